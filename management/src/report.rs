@@ -69,7 +69,9 @@ impl Model {
             }
             Status::Creating => reported == Status::Uncreated && self.is_to_be_loaded(element),
             Status::Unloaded => reported == Status::Uncreated,
-            Status::Destroying => !reported.is_gone(),
+            Status::Destroying | Status::DestroyFailed => !reported.is_gone(),
+            // An instance keeps no note of what it has destroyed: after a restart it follows the same order once more.
+            Status::Destroyed => matches!(reported, Status::Unloaded | Status::Uncreated) || reported.is_gone(),
             _ => false,
         }
     }

@@ -96,6 +96,26 @@ fn an_element_that_loaded_by_old_orders_and_was_taken_back_is_unloaded() {
 }
 
 #[test]
+fn an_instance_that_is_restarted_while_a_database_is_destroyed_may_begin_anew() {
+    for recorded in [Status::Destroying, Status::DestroyFailed, Status::Destroyed] {
+        let mut model = loaded(3, 3, Some(1));
+        accept(&mut model, Command::UnloadDatabase { name: "demo".to_owned(), force: false, at_ms: THEN });
+        all_report(&mut model, Status::Unloaded);
+        accept(&mut model, Command::DestroyDatabase { name: "demo".to_owned(), at_ms: THEN });
+        report(&mut model, 1, &[(1, recorded, "")]);
+        accept(&mut model, up(1, 2));
+        for first in [Status::Uncreated, Status::Unloaded] {
+            report(&mut model, 1, &[(1, first, "")]);
+            assert_eq!(statuses(&model, 1), [recorded]);
+        }
+        report(&mut model, 1, &[(1, Status::Destroying, "")]);
+        report(&mut model, 1, &[(1, Status::Destroyed, "")]);
+        let refused = try_report(&mut model, 1, &[(1, Status::Loaded, "")]);
+        assert_eq!(refused, [(1, Status::Destroyed, Status::Loaded)], "what is destroyed does not come back");
+    }
+}
+
+#[test]
 fn the_past_is_not_believed() {
     let mut model = a1_open();
     accept(&mut model, up(3, 5));
