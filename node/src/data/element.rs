@@ -253,9 +253,11 @@ fn unreadable(path: &Path, error: std::io::Error) -> OpenError {
 fn is_lost(error: &StoreError) -> bool {
     match error {
         StoreError::Missing(_) | StoreError::Foreign { .. } | StoreError::Record { .. } => true,
-        // RocksDB's own words for what it read and for what it did not find. It also calls corruption what it was not allowed to look at.
+        // RocksDB's own words for what it read and for what it did not find. It also calls corruption whatever error of the system keeps it from
+        // opening a table; of those only the disk's own says anything about the file.
         StoreError::Damaged { cause, .. } => {
-            (cause.contains("Corruption") || cause.contains("No such file")) && !cause.contains("Permission denied")
+            let was_kept_out = cause.contains("IO error") && !cause.contains("Input/output error");
+            cause.contains("No such file") || (cause.contains("Corruption") && !was_kept_out)
         }
         StoreError::Version { .. } | StoreError::Unsupported(_) => false,
     }
@@ -435,8 +437,11 @@ mod tests {
         let directory = folder.path().join("7");
         open(&directory, false).expect("made").close().await.expect("closed");
         let aside = folder.path().join("aside");
+        let files = std::fs::read_dir(directory.join("1")).expect("a store");
+        let mut names = files.map(|file| format!("1/{}", file.expect("a file").file_name().display()));
+        let table = names.find(|name| name.ends_with(".sst")).expect("it was flushed");
         // Root may read everything; a link to itself nobody can follow.
-        for name in [DAMAGED, CURRENT, "1", "1/CURRENT"] {
+        for name in [DAMAGED, CURRENT, "1", "1/CURRENT", &table] {
             let path = directory.join(name);
             let was_there = std::fs::rename(&path, &aside).is_ok();
             std::os::unix::fs::symlink(&path, &path).expect("linked");
