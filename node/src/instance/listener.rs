@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use quorate_management::service::{AdminService, Port};
 use quorate_proto::admin::AdminServer;
-use quorate_raft::peers::{PREFACE, Peers};
+use quorate_raft::peers::{HELLO_BYTES, PREFACE, Peers, is_partial_hello};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -109,23 +109,27 @@ async fn accept(
 }
 
 /// Who may call here.
+#[derive(Debug, PartialEq, Eq)]
 enum Caller {
     Peer,
     Operator,
 }
 
-/// Finds out who calls. A client of SQL hears where to go, and there is nothing else to say to it.
+/// What a client of HTTP/2 sends first. Its server waits for all of it without a limit.
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// Finds out who calls. A client of SQL hears where to go, and there is nothing else to say to it, nor anything to others.
 async fn identify(stream: TcpStream, sql_address: &str) -> io::Result<Option<(Caller, TcpStream)>> {
-    let mut first = [0; PREFACE.len()];
-    peek(&stream, &mut first).await?;
-    Ok(match first {
-        first if &first == PREFACE => Some((Caller::Peer, stream)),
+    let mut room = [0; HELLO_BYTES];
+    Ok(match peek(&stream, &mut room).await? {
+        first if first.starts_with(PREFACE) => Some((Caller::Peer, stream)),
+        first if first.starts_with(HTTP2_PREFACE) => Some((Caller::Operator, stream)),
         // It begins with the length of its first message.
         [0, ..] => {
             point_to_sql(stream, sql_address).await?;
             None
         }
-        _ => Some((Caller::Operator, stream)),
+        _ => None,
     })
 }
 
@@ -199,15 +203,16 @@ async fn refuse_operator(mut stream: TcpStream, most: usize) -> io::Result<()> {
 /// Between two looks at a client that has begun to speak.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
-/// Looks at the first bytes without taking them.
-async fn peek(stream: &TcpStream, first: &mut [u8]) -> Result<(), io::Error> {
+/// Looks at the first bytes without taking them, until whoever serves the connection would not have to wait for more.
+async fn peek<'a>(stream: &TcpStream, room: &'a mut [u8]) -> io::Result<&'a [u8]> {
     loop {
-        let seen = stream.peek(first).await?;
-        if seen == first.len() || (seen > 0 && first[..seen] != PREFACE[..seen]) {
-            return Ok(());
-        }
+        let seen = stream.peek(room).await?;
         if seen == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let is_partial_preface = seen < HTTP2_PREFACE.len() && HTTP2_PREFACE.starts_with(&room[..seen]);
+        if !is_partial_preface && !is_partial_hello(&room[..seen]) {
+            return Ok(&room[..seen]);
         }
         // What has come stays readable: only time brings more.
         tokio::time::sleep(LOOK_AGAIN).await;
@@ -241,4 +246,39 @@ async fn point_to_sql(mut stream: TcpStream, sql_address: &str) -> Result<(), io
     answer.extend_from_slice(fields.as_bytes());
     stream.write_all(&answer).await?;
     stream.shutdown().await
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use quorate_raft::peers::WIRE_VERSION;
+
+    use super::*;
+
+    /// What is made of a connection that has sent this; `None` while more is waited for.
+    async fn taken_for(sent: &[u8]) -> Option<Option<Caller>> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let mut caller = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
+        caller.write_all(sent).await.expect("sent");
+        let (called, _) = listener.accept().await.expect("accepted");
+        called.readable().await.expect("it has come");
+        let identified = tokio::task::unconstrained(identify(called, "")).now_or_never()?;
+        Some(identified.expect("it is open").map(|(caller, _)| caller))
+    }
+
+    #[tokio::test]
+    async fn a_connection_counts_as_silent_until_its_opening_is_whole() {
+        let mut hello = [&PREFACE[..], &WIRE_VERSION.to_be_bytes()].concat();
+        hello.resize(HELLO_BYTES, 0);
+        let of_another_version = [&PREFACE[..], &[1, 9]].concat();
+        for (opening, caller) in
+            [(&hello[..], Caller::Peer), (&of_another_version, Caller::Peer), (HTTP2_PREFACE, Caller::Operator)]
+        {
+            for length in 1..opening.len() {
+                assert_eq!(taken_for(&opening[..length]).await, None, "{length} bytes of a {caller:?}");
+            }
+            assert_eq!(taken_for(opening).await, Some(Some(caller)));
+        }
+        assert_eq!(taken_for(b"G").await, Some(None));
+    }
 }

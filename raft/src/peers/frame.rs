@@ -171,7 +171,7 @@ impl Hello {
     }
 
     pub(super) async fn write(&self, stream: &mut (impl AsyncWrite + Unpin)) -> Result<(), io::Error> {
-        let mut out = BytesMut::with_capacity(35);
+        let mut out = BytesMut::with_capacity(HELLO_BYTES);
         out.put_slice(PREFACE);
         out.put_u16(WIRE_VERSION);
         out.put_u8(self.class);
@@ -201,6 +201,15 @@ impl Hello {
         let to = stream.read_u32().await?;
         Ok(Ok(Self { class, from: Identity { grid: Uuid::from_bytes(grid), instance, incarnation }, to }))
     }
+}
+
+/// Length of a hello of this wire version, its preface included.
+pub const HELLO_BYTES: usize = 35;
+
+/// Whether a connection that began with these bytes may be a peer's that cannot be answered before more have come.
+pub fn is_partial_hello(first: &[u8]) -> bool {
+    let Some(rest) = first.strip_prefix(PREFACE) else { return PREFACE.starts_with(first) };
+    rest.first_chunk().is_none_or(|version| u16::from_be_bytes(*version) == WIRE_VERSION && first.len() < HELLO_BYTES)
 }
 
 pub(super) async fn write_welcome(

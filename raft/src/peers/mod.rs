@@ -40,6 +40,7 @@ use introduction::{Acquaintances, Peer};
 use link::Link;
 use server::Visits;
 
+pub use frame::{HELLO_BYTES, is_partial_hello};
 pub use introduction::{Start, draw_start};
 pub use link::Call;
 
