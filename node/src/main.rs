@@ -117,7 +117,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         quorate_node::files::keep_new_files_private();
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .thread_name("sql")
+        .thread_name(instance::SERVING_THREADS)
         .enable_all()
         .build()
         .context("start the runtime")?;

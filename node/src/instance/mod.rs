@@ -15,6 +15,8 @@ mod port;
 mod verify;
 mod watchdog;
 
+pub use watchdog::SERVING_THREADS;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -4,11 +4,15 @@
 //! down for all. Ending is the one way out that needs nothing of what stands still: others are elected, and the supervisor starts the instance again.
 //!
 //! What counts is how often the runtime of consensus had its turn meanwhile, not the time: when the whole process or machine stood still, or is
-//! slow, both runtimes did not get on.
+//! slow, both runtimes did not get on. Nor is it a standstill while a serving thread computes: a costly statement ends by itself, and must not end
+//! one instance after the other as its client tries them.
 
 use std::time::Duration;
 
 use tokio::runtime::Handle;
+
+/// The name of the threads that serve sessions and transactions.
+pub const SERVING_THREADS: &str = "sql";
 
 /// Length of a turn.
 const TURN: Duration = Duration::from_millis(500);
@@ -18,17 +22,26 @@ const TURNS_MAX: u32 = 20;
 
 /// Watches the runtime that serves; to be run on the other one.
 pub async fn watch(serving: Handle) {
-    stands_still(&serving, TURN, TURNS_MAX).await;
+    stands_still(&serving, TURN, TURNS_MAX, || computes(SERVING_THREADS)).await;
     quorate_raft::fatal("sessions and transactions were not served for 10 s, while consensus went on");
 }
 
-/// Completes when the runtime has not got to a task that does nothing within so many turns.
-async fn stands_still(serving: &Handle, turn: Duration, turns_max: u32) {
+/// Whether a thread of this name runs, or waits for nothing but a processor. Where the system does not tell, it may.
+fn computes(name: &str) -> bool {
+    let Ok(threads) = std::fs::read_dir("/proc/self/task") else { return true };
+    let running = format!(" ({name}) R ");
+    threads
+        .flatten()
+        .any(|thread| std::fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| stat.contains(&running)))
+}
+
+/// Completes when the runtime has not got to a task that does nothing within so many turns in a row at whose end it did not compute.
+async fn stands_still(serving: &Handle, turn: Duration, turns_max: u32, computes: impl Fn() -> bool) {
     loop {
         let mut task = serving.spawn(async {});
         let mut turns = 0;
         while tokio::time::timeout(turn, &mut task).await.is_err() {
-            turns += 1;
+            turns = if computes() { 0 } else { turns + 1 };
             if turns == turns_max {
                 return;
             }
@@ -40,6 +53,8 @@ async fn stands_still(serving: &Handle, turn: Duration, turns_max: u32) {
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
+    use std::sync::mpsc;
+    use std::time::Instant;
 
     use futures::poll;
     use tokio::runtime::{Builder, Runtime};
@@ -55,7 +70,7 @@ mod tests {
     async fn a_runtime_that_stands_still_is_found_by_turns_and_not_by_time() {
         let serving = serving();
         let handle = serving.handle().clone();
-        let mut watch = pin!(stands_still(&handle, TURN, 3));
+        let mut watch = pin!(stands_still(&handle, TURN, 3, || false));
         for _ in 0..3 {
             assert!(poll!(&mut watch).is_pending());
             // As when the process was stopped for a day: however long, it is one turn.
@@ -66,10 +81,33 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_runtime_stands_still_when_its_threads_wait_and_not_while_they_compute() {
+        let serving = Builder::new_multi_thread().worker_threads(1).thread_name("watched").build().expect("a runtime");
+        let ((begin, begun), (go_on, told)) = (mpsc::channel(), mpsc::channel());
+        serving.spawn(async move {
+            begin.send(()).expect("the test waits");
+            while told.try_recv() == Err(mpsc::TryRecvError::Empty) {
+                std::hint::spin_loop();
+            }
+            told.recv()
+        });
+        begun.recv().expect("it has begun");
+        let handle = serving.handle().clone();
+        let mut watch = pin!(stands_still(&handle, TURN, TURNS_MAX, || computes("watched")));
+        assert!(tokio::time::timeout(TURN * TURNS_MAX * 3, &mut watch).await.is_err());
+        go_on.send(()).expect("it listens");
+        let began = Instant::now();
+        while tokio::time::timeout(TURN, &mut watch).await.is_err() {
+            assert!(began.elapsed() < Duration::from_secs(30), "a thread that waits is taken for one that computes");
+        }
+        serving.shutdown_background();
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_slow_runtime_is_none_that_stands_still() {
         let serving = serving();
         let handle = serving.handle().clone();
-        let mut watch = pin!(stands_still(&handle, TURN, 3));
+        let mut watch = pin!(stands_still(&handle, TURN, 3, || false));
         for _ in 0..10 {
             assert!(poll!(&mut watch).is_pending());
             tokio::time::advance(TURN).await;
