@@ -79,10 +79,12 @@ impl Instance {
         self.complete(Command::new(&self.program))
     }
 
-    /// The same with at most so many files open.
+    /// The same with a hard limit of so many open files, and a soft one of half as many.
     pub fn command_with_files(&self, most: u32) -> Command {
         let mut shell = Command::new("sh");
-        shell.args(["-c", &format!("ulimit -n {most} && exec \"$0\" \"$@\"")]).arg(&self.program);
+        shell
+            .args(["-c", &format!("ulimit -Sn {} && ulimit -Hn {most} && exec \"$0\" \"$@\"", most / 2)])
+            .arg(&self.program);
         self.complete(shell)
     }
 

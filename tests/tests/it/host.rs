@@ -81,7 +81,8 @@ async fn an_instance_can_be_stopped_at_any_moment_of_its_start() {
     let instance = grid.instance(1);
     instance.signal("TERM");
     instance.ended(SETTLE).await;
-    for moment in (30..180).step_by(15) {
+    // Up to 1.3 s in growing steps, so that several fall into the start on a machine of any speed.
+    for moment in std::iter::successors(Some(30), |moment| Some(moment * 5 / 4)).take(18) {
         instance.start(&[]);
         // No wait for anything: the moment is what is tried.
         tokio::time::sleep(Duration::from_millis(moment)).await;
@@ -108,15 +109,16 @@ async fn more_clients_than_files_are_refused_and_the_others_served() {
     let mut session = grid.session(1);
     session.batch("CREATE TABLE t (id bigint PRIMARY KEY)").await.unwrap();
     // None of them says anything. Whether each gets in is its own affair.
-    let idle: Vec<_> = [sql_port, peer_port]
+    let idle: Vec<_> = [peer_port, sql_port]
         .into_iter()
         .flat_map(|port| (0..200).map(move |_| TcpStream::connect(("127.0.0.1", port))))
         .collect();
+    // At once: after some seconds those who are silent are sent away.
+    let failure = grid.session(1).number("SELECT 1").await.unwrap_err();
+    assert_eq!(failure.code(), Some("53300"), "{failure}");
     for id in 0..50 {
         session.batch(&format!("INSERT INTO t VALUES ({id})")).await.unwrap();
     }
-    let failure = grid.session(1).number("SELECT 1").await.unwrap_err();
-    assert_eq!(failure.code(), Some("53300"), "{failure}");
     assert!(grid.admin().run(&["dbStatus"]).await.done().is_ok(), "operators find room beside those who are silent");
     drop(idle);
     eventually("there is room again", SETTLE, async || Ok(grid.session(1).number("SELECT 1").await?)).await;

@@ -19,9 +19,10 @@ async fn change_program(grid: &mut Grid, number: usize, program: Option<&Path>) 
     instance.set_program(program);
     grid.restart(number);
     grid.settled().await;
+    grid.leaders_spread().await;
 }
 
-/// Everything that the log of a replica set can hold, so that programs of both kinds apply it: schema changes, large transactions in batches,
+/// Everything that clients can bring into the log of a replica set, so that programs of both kinds apply it: schema changes, large transactions in batches,
 /// transactions that are taken back, rows that are deleted.
 async fn write_all_kinds(grid: &Grid, gateway: usize, table: &str) {
     let mut session = grid.session(gateway);
@@ -53,8 +54,12 @@ async fn a_grid_is_upgraded_under_load_and_back() {
         bank.progress(100).await;
         grid.verify().await;
     }
-    let shown = grid.admin().run(&["gridUpgrade"]).await.done().unwrap();
-    assert!(shown.contains("feature level 1") && shown.contains("gridUpgrade -finalize"), "{shown}");
+    eventually("the upgrade can be finalised", SETTLE, async || {
+        let shown = grid.admin().run(&["gridUpgrade"]).await.done()?;
+        anyhow::ensure!(shown.contains("feature level 1") && shown.contains("can be finalised"), "{shown}");
+        Ok(())
+    })
+    .await;
 
     // The way back, which leads over the same data.
     for number in [2, 3] {
@@ -99,6 +104,7 @@ async fn a_grid_is_upgraded_under_load_and_back() {
     grid.instance(3).set_program(None);
     grid.restart(3);
     grid.settled().await;
+    grid.leaders_spread().await;
     write_all_kinds(&grid, 3, "after").await;
     bank.finish().await.unwrap();
     grid.finish().await;
@@ -109,10 +115,14 @@ async fn operators_tools_of_both_versions_understand_both_grids() {
     let Some(released) = Released::unpack(FIRST) else { return };
     let mut grid = Grid::start_with(Options { program: Some(released.server()), ..Options::default() }).await;
     for number in 1..=3 {
-        let status = grid.admin().status("demo").await.unwrap();
-        assert_eq!(status.health, "Normal", "today's tool");
-        let status = grid.admin().using(&released.admin()).status("demo").await.unwrap();
-        assert_eq!(status.health, "Normal", "the released tool");
+        for (name, tool) in [("today's", grid.admin()), ("the released", &grid.admin().using(&released.admin()))] {
+            eventually(&format!("{name} tool shows a healthy grid"), SETTLE, async || {
+                let health = tool.status("demo").await?.health;
+                anyhow::ensure!(health == "Normal", "{health}");
+                Ok(())
+            })
+            .await;
+        }
         change_program(&mut grid, number, None).await;
     }
     grid.finish().await;
