@@ -5,6 +5,7 @@
 #   make check    formatting, clippy and docs, warnings denied; reads only
 #   make fix      writes what `make check` would ask for and a tool can do
 #   make bench    pgbench against a grid and against PostgreSQL with synchronous standbys   (ARGS="--short …")
+#   make compare  pgbench and TPC-H against this program and another one, in turn           (ARGS="--baseline PROGRAM …")
 #   make build    the two programs, quorate and quorate-admin
 
 SHELL := /bin/bash
@@ -65,3 +66,9 @@ bench:
 	@scripts/install-prerequisites build bench
 	cargo build $(CARGO_SCOPE) --bins
 	@exec bench/run --quorate "$(BIN)/quorate" $(ARGS)
+
+.PHONY: compare
+compare:
+	@scripts/install-prerequisites build bench
+	cargo build $(CARGO_SCOPE) --bins --example tpch_rows
+	@exec bench/compare --quorate "$(BIN)/quorate" --tpch-rows "$(BIN)/examples/tpch_rows" $(ARGS)

@@ -8,6 +8,7 @@ import subprocess
 import tempfile
 import time
 
+WORKLOADS = {"select-only": "-S", "simple-update": "-N", "tpcb-like": "TPC-B"}
 TICK = os.sysconf("SC_CLK_TCK")
 # Latencies of this share of the transactions are logged: all would cost a fast client more than its work.
 SAMPLING = {"select-only": 0.1}

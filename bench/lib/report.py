@@ -40,6 +40,10 @@ def table(rows, workloads):
         for gateway in gateways:
             ours = pick("quorate", gateway)
             lines.append([workloads[workload], str(clients), gateway, *compare(ours, theirs)])
+    return markdown(heads, lines)
+
+
+def markdown(heads, lines):
     widths = [max(len(cells[column]) for cells in [heads, *lines]) for column in range(len(heads))]
     shape = lambda cells: "| " + " | ".join(cell.rjust(width) for cell, width in zip(cells, widths)) + " |"
     return "\n".join([shape(heads), "|" + "|".join("-" * (width + 1) + ":" for width in widths) + "|", *map(shape, lines)])

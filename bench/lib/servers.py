@@ -83,8 +83,11 @@ class Server:
         return time.time() - start
 
     def sql(self, text, database=None):
+        return self.psql("-c", text, database=database)
+
+    def psql(self, *arguments, database=None, **options):
         address = ["-h", "127.0.0.1", "-p", str(self.ports[0]), "-U", self.user, "-d", database or self.database]
-        return run(["psql", "-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", *address, "-c", text]).strip()
+        return run(["psql", "-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", *address, *arguments], **options).strip()
 
     def before_run(self):
         """Puts the server into the same state before each run."""
@@ -107,7 +110,7 @@ class Quorate(Server):
         self.process = None
 
     def start(self):
-        base = free_ports(20)
+        base = self.ports[0] if self.ports else free_ports(20)
         self.ports = list(range(base, base + self.instances))
         command = [self.program, "demo", "--no-shell", "--data", self.folder, "--base-port", str(base),
                    "--instances", str(self.instances), "--replica-sets", str(self.replica_sets)]

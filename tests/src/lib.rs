@@ -21,4 +21,5 @@ pub mod proxy;
 pub mod random_query;
 pub mod released;
 pub mod sql;
+pub mod tpch;
 pub mod wait;

@@ -2,7 +2,7 @@
 //!
 //! The tables and queries are in `tests/tpch`. Answers are compared in the order of their rows, as far as ORDER BY settles it.
 
-use std::fmt::{Display, Write as _};
+use std::fmt::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -11,53 +11,18 @@ use futures::SinkExt as _;
 use quorate_tests::grid::Grid;
 use quorate_tests::postgres::Postgres;
 use quorate_tests::sql::{Failure, Session};
-use tpchgen::generators::{
-    CustomerGenerator, LineItemGenerator, NationGenerator, OrderGenerator, PartGenerator, PartSuppGenerator,
-    RegionGenerator, SupplierGenerator,
-};
+use quorate_tests::tpch::{TABLES, generate};
 
-const SCALE: f64 = 0.1;
-/// Bytes of one message of COPY.
-const CHUNK: usize = 1 << 20;
 /// The queries that order by sums or prices and dates, which several rows may share, with the places of these keys in the answer: the rows
 /// are compared in any order, their keys in order. All others have one row, or order by what no two rows of the answer share: all that
 /// they group by, the key of a table, or the name of a supplier, which is made of its key.
 const TIES: &[(u32, &[usize])] = &[(3, &[1, 2]), (5, &[1]), (10, &[2]), (11, &[1]), (18, &[4, 3])];
-const TABLES: [&str; 8] = ["region", "nation", "supplier", "customer", "part", "partsupp", "orders", "lineitem"];
 
 /// Values as text; NULL is `None`.
 type Row = Vec<Option<String>>;
 
 fn file(name: &str) -> String {
     std::fs::read_to_string(Path::new("tpch").join(name)).unwrap()
-}
-
-/// Rows in the generator's form, `a|b|`, as chunks of COPY with that delimiter.
-fn chunks(rows: impl Iterator<Item = impl Display>) -> Vec<Bytes> {
-    let (mut chunks, mut chunk) = (Vec::new(), String::new());
-    for row in rows {
-        write!(chunk, "{row}").unwrap();
-        assert_eq!(chunk.pop(), Some('|'), "a row ends with a delimiter");
-        chunk.push('\n');
-        if chunk.len() >= CHUNK {
-            chunks.push(Bytes::from(std::mem::take(&mut chunk)));
-        }
-    }
-    chunks.push(Bytes::from(chunk));
-    chunks
-}
-
-fn generate(table: &str) -> Vec<Bytes> {
-    match table {
-        "region" => chunks(RegionGenerator::new(SCALE, 1, 1).iter()),
-        "nation" => chunks(NationGenerator::new(SCALE, 1, 1).iter()),
-        "supplier" => chunks(SupplierGenerator::new(SCALE, 1, 1).iter()),
-        "customer" => chunks(CustomerGenerator::new(SCALE, 1, 1).iter()),
-        "part" => chunks(PartGenerator::new(SCALE, 1, 1).iter()),
-        "partsupp" => chunks(PartSuppGenerator::new(SCALE, 1, 1).iter()),
-        "orders" => chunks(OrderGenerator::new(SCALE, 1, 1).iter()),
-        _ => chunks(LineItemGenerator::new(SCALE, 1, 1).iter()),
-    }
 }
 
 async fn load(session: &mut Session, table: &str, data: &[Bytes]) {
