@@ -15,11 +15,11 @@ use datafusion::common::{Result as EngineResult, ScalarValue};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature, TypeSignature, Volatility};
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::exec::{order_of, row_memory};
+use quorate_sql::exec::order_of;
 use quorate_sql::functions::{Accumulator as State, AggregateSig};
 use quorate_sql::row::RowCodec;
 use quorate_sql::types::Type;
-use quorate_sql::value::{Row, Value};
+use quorate_sql::value::{Row, Value, row_memory};
 
 use crate::column::{ColumnReader, data_type, scalar};
 use crate::error::to_engine;

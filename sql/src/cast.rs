@@ -5,12 +5,12 @@
 
 mod convert;
 
-pub(crate) use convert::{date_to_timestamp, is_infinite};
+pub(crate) use convert::date_to_timestamp;
 
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::functions::EvalContext;
 use crate::types::{Category, Type};
-use crate::value::Value;
+use crate::value::{Value, coerce_length};
 
 /// Where a conversion is to take place; later ones allow all that earlier ones do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,7 +75,7 @@ impl Cast {
         }
         let converted =
             if self.from.same_base(&self.to) { value } else { convert::convert(context, value, &self.from, &self.to)? };
-        convert::coerce_length(converted, &self.to, self.explicit)
+        coerce_length(converted, &self.to, self.explicit)
     }
 }
 
@@ -176,11 +176,40 @@ pub fn cast(
     resolve_cast(from, to, kind)?.apply(context, value)
 }
 
-/// Fits a value that has the type's base already to its length or precision, as an assignment does: for values that come
-/// from outside in binary form.
+/// The type to which all branches of a CASE, COALESCE, VALUES list, UNION and the like are converted
+/// (PostgreSQL's `select_common_type`). Only unknown literals make `text`; no types at all make `text` too.
 ///
 /// # Errors
-/// 22001, 22003.
-pub fn fit(value: Value, to: &Type) -> Result<Value, Error> {
-    convert::coerce_length(value, to, false)
+/// 42804 `{context} types integer and boolean cannot be matched`.
+pub fn common_type(context: &str, types: &[Type]) -> Result<Type, Error> {
+    let mut known = types.iter().filter(|ty| !matches!(ty, Type::Unknown));
+    let Some(first) = known.next() else { return Ok(Type::Text) };
+    // All alike: the modifier is kept only if it is the same everywhere. A literal has none, nor has a parameter.
+    if known.clone().all(|ty| ty.same_base(first)) {
+        return Ok(if types.iter().all(|ty| ty == first) { first.clone() } else { first.base() });
+    }
+    let mut best = first.base();
+    for ty in known {
+        if ty.same_base(&best) {
+            continue;
+        }
+        if ty.category() != best.category() {
+            return Err(Error::new(
+                SqlState::DATATYPE_MISMATCH,
+                format!("{context} types {} and {} cannot be matched", best.plain_name(), ty.plain_name()),
+            ));
+        }
+        if !best.is_preferred() && is_implicit(&best, ty) && !is_implicit(ty, &best) {
+            best = ty.base();
+        }
+    }
+    for ty in types.iter().filter(|ty| !matches!(ty, Type::Unknown)) {
+        if !ty.same_base(&best) && !is_implicit(ty, &best) {
+            return Err(Error::new(
+                SqlState::CANNOT_COERCE,
+                format!("{context} could not convert type {} to {}", ty.plain_name(), best.plain_name()),
+            ));
+        }
+    }
+    Ok(best)
 }

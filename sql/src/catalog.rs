@@ -6,8 +6,9 @@
 //! A table keeps its `id` for life. Its `storage_id`, with which its keys begin, is replaced by DROP, TRUNCATE and rewrites, so that
 //! these cost nothing and old rows can be collected later. Columns have ids that are never used again in their table.
 
+pub mod definition;
 mod edit;
-pub mod virtual_tables;
+pub mod oids;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -201,7 +202,7 @@ impl Table {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
     pub(crate) fn table(id: u32, name: &str) -> Table {

@@ -20,13 +20,13 @@ pub use context::StatementContext;
 pub use select::{SelectStream, compare_values as order_of};
 pub use write::{KEY_BYTES_MAX, ROW_BYTES_MAX, Written, change, duplicate_on_commit, insert};
 
+use crate::cancel::CancelHandle;
 use crate::error::{Error, SqlState};
 use crate::plan::Plan;
 use crate::plan::binder::Prerequisite;
 use crate::plan::expression::{Scope, Slot};
-use crate::session::{CancelHandle, Row};
 use crate::storage::{Database, Transaction};
-use crate::value::{Array, Value};
+use crate::value::{Array, Row, Value, row_memory};
 
 /// Rows of one batch at most.
 pub const BATCH_ROWS: usize = 1024;
@@ -149,9 +149,4 @@ impl Run {
 /// About how many bytes rows hold.
 pub fn memory(rows: &[Row]) -> usize {
     rows.iter().map(|row| row_memory(row)).sum()
-}
-
-/// About how many bytes a row holds.
-pub fn row_memory(row: &[Value]) -> usize {
-    row.iter().map(Value::memory).sum::<usize>() + std::mem::size_of::<Row>()
 }

@@ -20,6 +20,7 @@ mod math;
 mod numeric_format;
 mod operators;
 mod pattern;
+mod procedure;
 mod regexp;
 mod registry;
 mod resolve;
@@ -30,77 +31,19 @@ mod time_format;
 use serde::{Deserialize, Serialize};
 
 use crate::cast::Cast;
+use crate::context::EvalContext;
 use crate::error::Error;
-use crate::format::FormatSettings;
 use crate::types::Type;
 use crate::value::Value;
 
 pub(crate) use registry::listed;
 
 pub use aggregate::{Accumulator, AggregateSig, is_aggregate, resolve_aggregate};
-pub use catalog::relation_text;
 pub use date_parts::extract;
 pub use operators::{resolve_binary, resolve_unary};
 pub use pattern::{like, like_insensitive, regex_matches};
 pub use registry::{is_function, resolve_function};
-pub use system::{format_type, quote_ident, quote_literal};
-
-/// What evaluation may ask of the session. Times are microseconds since 2000-01-01 UTC, as in `Value::TimestampTz`.
-pub trait EvalContext: Send + Sync {
-    /// When the transaction began: `now()`.
-    fn transaction_timestamp(&self) -> i64;
-    /// When the statement arrived.
-    fn statement_timestamp(&self) -> i64;
-    /// The time now.
-    fn clock_timestamp(&self) -> i64 {
-        crate::value::timestamp_from_system(std::time::SystemTime::now())
-    }
-    /// Time zone, date style and the other settings on which text depends.
-    fn format(&self) -> &FormatSettings;
-    /// The value of a setting, as SHOW prints it; `None` if there is none of that name.
-    fn setting(&self, name: &str) -> Option<String>;
-    /// Asks for a setting to be changed once the statement has ended well; its value then, as SHOW prints it.
-    ///
-    /// # Errors
-    /// 42704 for an unknown name, 22023 for a value that makes no sense, 55P02 for what cannot be changed.
-    fn change_setting(&self, name: &str, value: &str, local: bool) -> Result<String, Error>;
-    /// The database connected to.
-    fn database(&self) -> &str;
-    /// The current user.
-    fn user(&self) -> &str;
-    /// The user who connected.
-    fn session_user(&self) -> &str {
-        self.user()
-    }
-    /// The schema in which new tables are made; `None` if the search path names none that exists.
-    fn schema(&self) -> Option<String> {
-        Some("public".to_owned())
-    }
-    /// The process id that was reported to the client.
-    fn backend_pid(&self) -> i32;
-    /// What `version()` says.
-    fn version(&self) -> String {
-        format!("PostgreSQL 15.0 (Quorate {})", env!("CARGO_PKG_VERSION"))
-    }
-    /// A random number in [0, 1).
-    fn random(&self) -> f64 {
-        rand::random()
-    }
-    /// The tables; `None` where there are none to tell of.
-    fn catalog(&self) -> Option<&crate::catalog::Catalog> {
-        None
-    }
-    /// The OID of a relation by its name as written (perhaps quoted, perhaps with a schema): `'t'::regclass`.
-    fn relation_oid(&self, name: &str) -> Option<u32> {
-        let _ = name;
-        None
-    }
-    /// The name of a relation, quoted where needed: `regclass` as text.
-    fn relation_name(&self, oid: u32) -> Option<String> {
-        let _ = oid;
-        None
-    }
-}
+pub use system::{format_type, quote_literal};
 
 /// How often a function may answer differently for the same arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -387,6 +330,3 @@ impl FunctionSig {
 
 #[cfg(test)]
 mod tests;
-
-#[cfg(test)]
-pub(crate) use tests::test_context;

@@ -25,7 +25,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::error::{Error, SqlState};
 use crate::types::Type;
-use crate::value::{Numeric, Value};
+use crate::value::{Numeric, Value, pad};
 
 /// Hash slots of a database. Part of the stored format.
 pub const SLOTS: u16 = 4096;
@@ -176,16 +176,6 @@ pub fn decode_value(input: &mut &[u8], ty: &Type) -> Result<Value, Error> {
         }
         _ => return Err(damaged()),
     })
-}
-
-/// A string filled up with blanks to the length of its `character(n)`.
-pub(crate) fn pad(mut text: String, length: Option<u32>) -> String {
-    if let Some(length) = length {
-        // As long in bytes as it should be in characters is common, and cheaper to see.
-        let missing = (length as usize).saturating_sub(if text.is_ascii() { text.len() } else { text.chars().count() });
-        text.extend(std::iter::repeat_n(' ', missing));
-    }
-    text
 }
 
 fn encode_integer(value: i64, out: &mut Vec<u8>) {

@@ -66,6 +66,14 @@ pub fn can_name_a_table(word: &str) -> bool {
     matches!(class(word), None | Some(Class::ColumnName))
 }
 
+/// An identifier as it has to be written in SQL: quoted only if need be.
+pub fn quote_ident(name: &str) -> String {
+    let plain = name.starts_with(|c: char| c.is_ascii_lowercase() || c == '_')
+        && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_')
+        && class(name).is_none();
+    if plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

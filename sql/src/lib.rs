@@ -3,23 +3,41 @@
 //!
 //! The life of a statement: [`session`] takes its text, [`parse`] makes a syntax tree of it, [`plan`] settles names, types and the way to the
 //! rows against the [`catalog`], [`exec`] runs the plan against a transaction of [`storage`]. Plans are kept with the text.
+//!
+//! The modules are layers: each uses only those of the groups that stand before its own here. `tests/tests/tidy.rs` holds that.
+
+pub mod error;
+pub mod keywords;
+
+mod cancel;
+pub mod types;
+
+mod answer;
+pub mod value;
+
+pub mod format;
+pub mod key;
+
+pub mod parse;
+pub mod row;
 
 pub mod catalog;
-pub mod exec;
-pub mod memory;
-pub mod parse;
-pub mod plan;
-pub mod program;
-pub mod session;
 pub mod settings;
+
+pub mod context;
 pub mod storage;
 
 pub mod cast;
-pub mod error;
-pub mod format;
+
 pub mod functions;
-pub mod key;
-pub mod keywords;
-pub mod row;
-pub mod types;
-pub mod value;
+
+pub mod virtual_tables;
+
+pub mod plan;
+
+pub mod program;
+
+pub mod exec;
+pub mod memory;
+
+pub mod session;

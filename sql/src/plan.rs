@@ -10,6 +10,7 @@ pub mod explain;
 pub mod expression;
 pub mod from;
 pub mod level;
+pub(crate) mod portable;
 pub mod pushdown;
 pub mod recorded;
 pub mod relational;
@@ -38,11 +39,11 @@ use binder::{Binder, Prerequisite};
 use select::SelectPlan;
 use write::{ChangePlan, CopyInPlan, InsertPlan};
 
+use crate::answer::Column;
 use crate::catalog::{Catalog, Table};
+use crate::context::EvalContext;
 use crate::error::Error;
-use crate::functions::EvalContext;
 use crate::parse::{Copy, CopyRelation, Parsed, Statement};
-use crate::session::Column;
 use crate::types::Type;
 
 /// A statement ready to run.

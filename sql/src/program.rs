@@ -2,12 +2,11 @@
 //!
 //! A program filters rows, keeps the columns wanted, and perhaps groups them and begins the work of their aggregates. The gateway makes it of a plan
 //! (`exec`), as bytes that only this module reads; an element runs it over the rows of one page ([`Runner`]), without a session, a catalog or a clock:
-//! expressions that would need one of them do not travel ([`expression`]). The gateway reads what comes out with [`rows`] and [`groups`]. Expressions
+//! expressions that would need one of them do not travel ([`portable`]). The gateway reads what comes out with [`rows`] and [`groups`]. Expressions
 //! and aggregates are the same code at both ends, so values and errors are the same wherever a row is met.
 //!
 //! A row that fails a program fails the scan, with the error that the gateway would have reported.
 
-mod expression;
 mod run;
 mod wire;
 
@@ -20,13 +19,11 @@ pub use wire::{decode_error, encode_error};
 use crate::error::Error;
 use crate::plan::expression::Expr;
 use crate::plan::level::AggregateCall;
+use crate::plan::portable::{self, Call, Fixed, Form};
 use crate::row::RowCodec;
 use crate::types::Type;
 use crate::value::{Row, Value};
-use expression::{Call, Form};
 use wire::{Raw, damaged, put, take};
-
-pub(crate) use expression::Fixed;
 
 /// Larger programs are not sent: they go with every page.
 pub const PROGRAM_BYTES_MAX: usize = 64 << 10;
@@ -70,21 +67,11 @@ pub(crate) enum Wanted<'a> {
     Groups { keys: &'a [Expr], calls: &'a [AggregateCall] },
 }
 
-/// Whether an expression can be part of a program.
-pub(crate) fn travels(expr: &Expr) -> bool {
-    expression::of(expr, &mut |_| Some(Value::Null)).is_some()
-}
-
-/// Whether an aggregate can be begun by a program.
-pub(crate) fn call_travels(call: &AggregateCall) -> bool {
-    expression::of_call(call, &mut |_| Some(Value::Null)).is_some()
-}
-
 /// The program as bytes; `None` if it cannot travel.
 pub(crate) fn encode(parts: &Parts<'_>, fixed: Fixed<'_>) -> Option<Bytes> {
     let mut filter = Vec::with_capacity(parts.filter.len());
     for condition in parts.filter {
-        filter.push(expression::of(condition, fixed)?);
+        filter.push(portable::of(condition, fixed)?);
     }
     let filter = if filter.len() > 1 { Some(Form::And(filter)) } else { filter.pop() };
     let output = match parts.output {
@@ -92,11 +79,11 @@ pub(crate) fn encode(parts: &Parts<'_>, fixed: Fixed<'_>) -> Option<Bytes> {
         Wanted::Groups { keys, calls } => {
             let mut forms = Vec::with_capacity(keys.len());
             for key in keys {
-                forms.push(expression::of(key, fixed)?);
+                forms.push(portable::of(key, fixed)?);
             }
             let mut begun = Vec::with_capacity(calls.len());
             for call in calls {
-                begun.push(expression::of_call(call, fixed)?);
+                begun.push(portable::of_call(call, fixed)?);
             }
             Output::Groups { keys: forms, calls: begun }
         }

@@ -22,9 +22,8 @@ use bytes::Bytes;
 
 use crate::error::{Error, SqlState};
 use crate::format::{decode_binary, encode_binary};
-use crate::key::pad;
 use crate::types::Type;
-use crate::value::{Interval, Numeric, Value};
+use crate::value::{Interval, Numeric, Value, pad};
 
 const VERSION: u8 = 1;
 const VERSION_MASK: u8 = 0x3F;

@@ -13,7 +13,6 @@
 //! first statement of a transaction. For one that commits by itself, results up to 4 MiB are held back until the commit succeeded.
 
 mod api;
-mod cancel;
 mod cursors;
 mod prepared;
 mod savepoints;
@@ -27,9 +26,10 @@ use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-pub use api::{Column, CommandTag, CopyFormat, Environment, Notice, Row, Timer, TransactionStatus};
-pub use cancel::CancelHandle;
-pub(crate) use cancel::yield_now;
+pub use crate::answer::{Column, CommandTag, Notice};
+pub use crate::cancel::CancelHandle;
+pub use crate::value::Row;
+pub use api::{CopyFormat, Environment, Timer, TransactionStatus};
 pub use prepared::Prepared;
 pub use statement::HELD_BACK_BYTES_MAX;
 pub use streams::{CopyIn, CopyOut, Execution, RowStream, Script};

@@ -401,44 +401,6 @@ impl Type {
     }
 }
 
-/// The type to which all branches of a CASE, COALESCE, VALUES list, UNION and the like are converted
-/// (PostgreSQL's `select_common_type`). Only unknown literals make `text`; no types at all make `text` too.
-///
-/// # Errors
-/// 42804 `{context} types integer and boolean cannot be matched`.
-pub fn common_type(context: &str, types: &[Type]) -> Result<Type, Error> {
-    let mut known = types.iter().filter(|ty| !matches!(ty, Type::Unknown));
-    let Some(first) = known.next() else { return Ok(Type::Text) };
-    // All alike: the modifier is kept only if it is the same everywhere. A literal has none, nor has a parameter.
-    if known.clone().all(|ty| ty.same_base(first)) {
-        return Ok(if types.iter().all(|ty| ty == first) { first.clone() } else { first.base() });
-    }
-    let mut best = first.base();
-    for ty in known {
-        if ty.same_base(&best) {
-            continue;
-        }
-        if ty.category() != best.category() {
-            return Err(Error::new(
-                SqlState::DATATYPE_MISMATCH,
-                format!("{context} types {} and {} cannot be matched", best.plain_name(), ty.plain_name()),
-            ));
-        }
-        if !best.is_preferred() && crate::cast::is_implicit(&best, ty) && !crate::cast::is_implicit(ty, &best) {
-            best = ty.base();
-        }
-    }
-    for ty in types.iter().filter(|ty| !matches!(ty, Type::Unknown)) {
-        if !ty.same_base(&best) && !crate::cast::is_implicit(ty, &best) {
-            return Err(Error::new(
-                SqlState::CANNOT_COERCE,
-                format!("{context} could not convert type {} to {}", ty.plain_name(), best.plain_name()),
-            ));
-        }
-    }
-    Ok(best)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -523,18 +485,5 @@ mod tests {
         assert_eq!(code("integer", &[4]), Err("42601".to_owned()));
         assert_eq!(code("varchar", &[10_485_760]), Ok(Type::Varchar(Some(10_485_760))));
         assert_eq!(code("varchar", &[10_485_761]), Err("22023".to_owned()));
-    }
-
-    #[test]
-    fn a_common_type_is_found_as_postgres_does() {
-        use Type::*;
-        assert_eq!(common_type("CASE", &[Int32, Unknown, Int64]), Ok(Int64));
-        assert_eq!(common_type("CASE", &[Int32, Numeric(Some((5, 2))), Float8]), Ok(Float8));
-        assert_eq!(common_type("CASE", &[Unknown, Unknown]), Ok(Text));
-        assert_eq!(common_type("CASE", &[Varchar(Some(3)), Varchar(Some(3))]), Ok(Varchar(Some(3))));
-        assert_eq!(common_type("CASE", &[Varchar(Some(3)), Varchar(Some(4))]), Ok(Varchar(None)));
-        assert_eq!(common_type("CASE", &[Date, TimestampTz(None)]), Ok(TimestampTz(None)));
-        let error = common_type("CASE", &[Int32, Bool]).map_err(|e| e.message.clone());
-        assert_eq!(error, Err("CASE types integer and boolean cannot be matched".to_owned()));
     }
 }

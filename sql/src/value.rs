@@ -11,6 +11,7 @@
 mod array;
 mod compare;
 mod datetime;
+mod fit;
 mod interval;
 mod numeric;
 mod numeric_math;
@@ -31,6 +32,8 @@ pub use numeric::Numeric;
 pub use time_zone::TimeZone;
 
 pub(crate) use compare::canonical_bits;
+pub(crate) use datetime::is_infinite;
+pub(crate) use fit::{coerce_length, fit, pad};
 pub(crate) use time_zone::abbreviation_offset;
 
 use crate::error::Error;
@@ -80,6 +83,11 @@ pub enum Value {
 
 /// A row, in the order of its columns.
 pub type Row = Vec<Value>;
+
+/// About how many bytes a row holds.
+pub fn row_memory(row: &[Value]) -> usize {
+    row.iter().map(Value::memory).sum::<usize>() + std::mem::size_of::<Row>()
+}
 
 impl Value {
     /// A text value.

@@ -157,6 +157,40 @@ fn crates_stay_free_of_what_they_must_never_hear_of() {
     refuse(offences, "a library that a crate must never hear of");
 }
 
+/// The first names of the paths in a file that begin at the root of its crate, which is `depth` modules above it. A list there is an empty name.
+fn modules_named(text: &str, depth: usize) -> Vec<&str> {
+    let mut upwards = "super::".repeat(depth);
+    let mut named = Vec::new();
+    for line in text.lines().filter(|line| !line.trim_start().starts_with("//")) {
+        if line.ends_with("mod tests {") {
+            upwards.push_str("super::");
+        }
+        let paths = line.split("crate::").skip(1).chain(line.split(upwards.as_str()).skip(1));
+        named.extend(paths.filter_map(|path| path.split(|c: char| !c.is_alphanumeric() && c != '_').next()));
+    }
+    named
+}
+
+#[test]
+fn modules_of_sql_use_only_the_layers_below_them() {
+    let sources = root().join("sql/src");
+    let declared = std::fs::read_to_string(sources.join("lib.rs")).unwrap();
+    let layer = |module: &str| declared.split("\n\n").position(|group| group.contains(&format!("mod {module};")));
+    let (mut offences, mut uses) = (Vec::new(), 0);
+    for (path, text) in rust_files() {
+        let Ok(path) = path.strip_prefix(&sources) else { continue };
+        let module = path.iter().next().unwrap().to_str().unwrap().trim_end_matches(".rs");
+        for used in modules_named(&text, path.iter().count()).into_iter().filter(|used| *used != module) {
+            uses += 1;
+            if layer(used).is_none() || layer(used) >= layer(module) {
+                offences.push(format!("{} uses `{used}`", path.display()));
+            }
+        }
+    }
+    assert!(uses > 100, "the sources are read wrongly: {uses} uses");
+    refuse(offences, "modules in a circle can only be understood together: move what both need down (sql/src/lib.rs)");
+}
+
 #[test]
 fn every_file_says_first_what_it_is_for() {
     let silent = rust_files()

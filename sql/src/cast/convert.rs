@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::to_text;
-use crate::functions::EvalContext;
 use crate::types::Type;
 use crate::value::{
     Array, DATE_INFINITY, DATE_NEG_INFINITY, Interval, Numeric, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY,
-    USECS_PER_DAY, Value, check_timestamp, mismatch, split_timestamp, timestamp_from_parts,
+    USECS_PER_DAY, Value, check_timestamp, is_infinite, mismatch, split_timestamp, timestamp_from_parts,
 };
 
 /// Converts a value that is not NULL to another base type. The pair is one that casts allow.
@@ -125,10 +125,6 @@ fn convert_scalar(context: &dyn EvalContext, value: &Value, from: &Type, to: &Ty
     }
 }
 
-pub(crate) fn is_infinite(micros: i64) -> bool {
-    micros == TIMESTAMP_INFINITY || micros == TIMESTAMP_NEG_INFINITY
-}
-
 /// Applies a change of zone to a finite timestamp.
 fn to_utc(micros: i64, change: impl Fn(i64) -> i64) -> Result<i64, Error> {
     if is_infinite(micros) { Ok(micros) } else { check_timestamp(Some(change(micros))) }
@@ -219,63 +215,6 @@ fn to_numeric(value: &Value) -> Result<Numeric, Error> {
         Value::Float8(value) => Numeric::from_f64(*value),
         other => other.as_i64().map(Numeric::from).ok_or_else(|| mismatch("a number", other)),
     }
-}
-
-/// Fits a value to the length or precision of its type. Explicit casts cut strings, assignments refuse what is no blank.
-pub(super) fn coerce_length(value: Value, to: &Type, explicit: bool) -> Result<Value, Error> {
-    match (to, value) {
-        (Type::Varchar(Some(n)), Value::Text(text)) => match overlong(&text, *n) {
-            None => Ok(Value::Text(text)),
-            Some(cut) => Ok(Value::Text(cut_to(&text, cut, explicit, || format!("character varying({n})"))?.into())),
-        },
-        (Type::Char(Some(n)), Value::Char(text)) => match overlong(&text, *n) {
-            Some(cut) => Ok(Value::Char(cut_to(&text, cut, explicit, || format!("character({n})"))?.into())),
-            None if text.len() == *n as usize && text.is_ascii() => Ok(Value::Char(text)),
-            None => Ok(Value::Char(crate::key::pad(text.to_string(), Some(*n)).into())),
-        },
-        (Type::Numeric(Some((precision, scale))), Value::Numeric(value)) => {
-            value.coerce(*precision, *scale).map(Value::Numeric)
-        }
-        (Type::Time(Some(digits)), Value::Time(micros)) => Ok(Value::Time(round_micros(micros, *digits))),
-        (Type::Timestamp(Some(digits)), Value::Timestamp(micros)) if !is_infinite(micros) => {
-            Ok(Value::Timestamp(check_timestamp(Some(round_micros(micros, *digits)))?))
-        }
-        (Type::TimestampTz(Some(digits)), Value::TimestampTz(micros)) if !is_infinite(micros) => {
-            Ok(Value::TimestampTz(check_timestamp(Some(round_micros(micros, *digits)))?))
-        }
-        (Type::Array(element), Value::Array(array)) if element.modifier() >= 0 => {
-            let values = array
-                .values()
-                .iter()
-                .map(|value| coerce_length(value.clone(), element, explicit))
-                .collect::<Result<_, _>>()?;
-            Ok(Value::Array(Arc::new(Array::new(array.element_type().clone(), values))))
-        }
-        (_, value) => Ok(value),
-    }
-}
-
-/// Where to cut a text of more than `n` characters; `None` if it has no more.
-fn overlong(text: &str, n: u32) -> Option<usize> {
-    if text.len() <= n as usize {
-        return None;
-    }
-    text.char_indices().nth(n as usize).map(|(at, _)| at)
-}
-
-fn cut_to(text: &str, at: usize, explicit: bool, ty: impl Fn() -> String) -> Result<&str, Error> {
-    if !explicit && text[at..].bytes().any(|byte| byte != b' ') {
-        return Err(Error::new(SqlState::STRING_DATA_RIGHT_TRUNCATION, format!("value too long for type {}", ty())));
-    }
-    Ok(&text[..at])
-}
-
-/// Rounds to so many digits of a second, halves away from zero.
-fn round_micros(micros: i64, digits: u8) -> i64 {
-    let unit = 10i64.pow(6 - u32::from(digits.min(6)));
-    let half = unit / 2;
-    let shifted = if micros >= 0 { micros.saturating_add(half) } else { micros.saturating_sub(half) };
-    shifted / unit * unit
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Casts, against what PostgreSQL 15 answers.
 
 use super::*;
-use crate::cast::{CastContext, can_cast, cast};
-use crate::functions::test_context;
+use crate::cast::{CastContext, can_cast, cast, common_type};
+use crate::context::testing::test_context;
 
 fn text_of_cast(text: &str, from: &Type, to: &Type, kind: CastContext) -> Result<String, String> {
     let context = test_context();
@@ -116,4 +116,17 @@ fn relations_are_looked_up() {
     assert_eq!(name, Ok(Value::text("known")));
     let unknown = cast(&context, Value::text("nowhere"), &Type::Unknown, &Type::Regclass, CastContext::Explicit);
     assert_eq!(unknown.map_err(|e| e.code), Err(SqlState::UNDEFINED_TABLE));
+}
+
+#[test]
+fn a_common_type_is_found_as_postgres_does() {
+    use Type::*;
+    assert_eq!(common_type("CASE", &[Int32, Unknown, Int64]), Ok(Int64));
+    assert_eq!(common_type("CASE", &[Int32, Numeric(Some((5, 2))), Float8]), Ok(Float8));
+    assert_eq!(common_type("CASE", &[Unknown, Unknown]), Ok(Text));
+    assert_eq!(common_type("CASE", &[Varchar(Some(3)), Varchar(Some(3))]), Ok(Varchar(Some(3))));
+    assert_eq!(common_type("CASE", &[Varchar(Some(3)), Varchar(Some(4))]), Ok(Varchar(None)));
+    assert_eq!(common_type("CASE", &[Date, TimestampTz(None)]), Ok(TimestampTz(None)));
+    let error = common_type("CASE", &[Int32, Bool]).map_err(|e| e.message.clone());
+    assert_eq!(error, Err("CASE types integer and boolean cannot be matched".to_owned()));
 }

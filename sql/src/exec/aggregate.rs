@@ -2,16 +2,15 @@
 
 use std::collections::HashMap;
 
+use super::Run;
 use super::select::compare_values;
-use super::{Run, row_memory};
 use crate::error::Error;
 use crate::functions::Accumulator;
 use crate::functions::aggregate::Seen;
 use crate::plan::level::AggregateCall;
 use crate::plan::select::Grouping;
 use crate::program::{self, Partial};
-use crate::session::Row;
-use crate::value::Value;
+use crate::value::{Row, Value, row_memory};
 
 /// A guess at the size of one group besides its key.
 const GROUP_BYTES: usize = 128;

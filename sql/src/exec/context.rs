@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::catalog::virtual_tables::{self, VirtualTable};
 use crate::catalog::{Catalog, PUBLIC};
+use crate::context::EvalContext;
 use crate::error::Error;
 use crate::format::FormatSettings;
-use crate::functions::EvalContext;
+use crate::keywords::quote_ident;
 use crate::parse::SetScope;
 use crate::settings::{SERVER_VERSION, View, Wishes};
 use crate::storage::Database;
+use crate::virtual_tables::{self, VirtualTable};
 
 /// The session as one statement sees it. Cheap to make: it shares what it can.
 #[derive(Clone)]
@@ -105,7 +106,13 @@ impl EvalContext for StatementContext {
     }
 
     fn relation_name(&self, oid: u32) -> Option<String> {
-        crate::functions::relation_text(self, oid)
+        let (schema, name) = virtual_tables::relation_name(&self.catalog, oid)?;
+        let name = quote_ident(name);
+        Some(if self.relation_is_visible(oid)? { name } else { format!("{schema}.{name}") })
+    }
+
+    fn relation_is_visible(&self, oid: u32) -> Option<bool> {
+        virtual_tables::relation_name(&self.catalog, oid).map(|(schema, _)| schema != "information_schema")
     }
 
     fn catalog(&self) -> Option<&Catalog> {

@@ -57,7 +57,7 @@ impl CopyInState {
             self.since_yield += 1;
             if self.since_yield >= super::BATCH_ROWS {
                 self.since_yield = 0;
-                crate::session::yield_now().await;
+                crate::cancel::yield_now().await;
             }
         }
         Ok(())

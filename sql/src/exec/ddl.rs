@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::StatementContext;
 use super::write::RowWriter;
-use crate::catalog::virtual_tables::VirtualTable;
+use crate::answer::{CommandTag, Notice};
 use crate::catalog::{Catalog, Column, Distribution, PUBLIC, Table};
 use crate::error::{Error, SqlState};
 use crate::format::{FormatSettings, encode_text};
@@ -16,8 +16,8 @@ use crate::plan::access::codec;
 use crate::plan::binder::{Binder, find_table};
 use crate::plan::expression::Scope;
 use crate::plan::write::{Target, no_column};
-use crate::session::{CommandTag, Notice};
 use crate::storage::{Placement, Scan, Transaction};
+use crate::virtual_tables::VirtualTable;
 
 /// Longest primary key, in columns.
 const KEY_COLUMNS_MAX: usize = 32;

@@ -9,7 +9,7 @@ use crate::plan::expression::Expr;
 use crate::plan::pushdown::{Pushdown, conditions, pushdown};
 use crate::plan::select::{SelectPlan, Source};
 use crate::program::{self, Parts, Wanted};
-use crate::session::Row;
+use crate::value::Row;
 
 /// What one execution of a query has the replicas do.
 pub(super) struct Pushed {

@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use super::Run;
 use crate::error::Error;
 use crate::plan::relational::Node;
-use crate::session::Row;
 use crate::storage::Transaction;
+use crate::value::Row;
 
 /// Runs trees of relational operators.
 pub trait Engine: Send + Sync {

@@ -9,15 +9,14 @@ use bytes::Bytes;
 use super::aggregate::Groups;
 use super::pushdown::Pushed;
 use super::source::{Found, Pulled, SourceState, TableReader, lock};
-use super::{BATCH_ROWS, Run, row_memory};
+use super::{BATCH_ROWS, Run};
 use crate::error::{Error, SqlState};
 use crate::plan::access::Access;
 use crate::plan::expression::Expr;
 use crate::plan::pushdown::conditions;
 use crate::plan::select::{SelectPlan, SortKey, Source};
-use crate::session::Row;
 use crate::storage::Transaction;
-use crate::value::Value;
+use crate::value::{Row, Value, row_memory};
 
 /// With a LIMIT, sorting keeps this many times its rows before it drops the rest.
 const TOP_SLACK: usize = 2;
@@ -243,7 +242,7 @@ impl SelectStream {
                     if !output.take(project(plan, run, rows)?, run) {
                         return Ok(None);
                     }
-                    crate::session::yield_now().await;
+                    crate::cancel::yield_now().await;
                 }
             }
             Some(grouping) => {
@@ -256,7 +255,7 @@ impl SelectStream {
                     if !fits {
                         return Ok(None);
                     }
-                    crate::session::yield_now().await;
+                    crate::cancel::yield_now().await;
                 }
                 for rows in groups.finish(run)?.chunks(BATCH_ROWS) {
                     if !output.take(project(plan, run, rows.to_vec())?, run) {
@@ -337,7 +336,7 @@ async fn sorted_and_locked(
         if held > run.work_memory {
             return Err(run.too_much());
         }
-        crate::session::yield_now().await;
+        crate::cancel::yield_now().await;
     }
     sort(&mut first);
     let found = first.into_iter().map(|(_, found)| found).collect();

@@ -13,10 +13,9 @@ use crate::key;
 use crate::plan::access::{Access, KeyValues, Path, RangePath};
 use crate::plan::select::Source;
 use crate::plan::series::Series;
-use crate::session::Row;
 use crate::storage::{Placement, ReadMode, Scan, ScanCursor, Transaction, row_id_slot};
 use crate::types::Type;
-use crate::value::Value;
+use crate::value::{Row, Value};
 
 /// Keys read in one call.
 const KEYS_AT_ONCE: usize = 1000;
@@ -118,7 +117,7 @@ impl SourceState {
                     }
                     if values.len() == BATCH_ROWS {
                         // It waits for nothing, and may have thousands of millions of values.
-                        crate::session::yield_now().await;
+                        crate::cancel::yield_now().await;
                     }
                     Ok(Some(values.into_iter().map(|value| vec![value]).collect()))
                 }
@@ -223,7 +222,7 @@ impl TableReader {
                 }
                 if run.cancel.is_cancelled() || found.len() > BATCH_ROWS {
                     // Pages may come from memory without a wait; let interrupts be seen.
-                    crate::session::yield_now().await;
+                    crate::cancel::yield_now().await;
                 }
                 Ok(Some(found))
             }
@@ -248,7 +247,7 @@ impl TableReader {
         *done = page.next.is_none();
         *from = page.next;
         // A page may have cost much and say nothing: let interrupts be seen.
-        crate::session::yield_now().await;
+        crate::cancel::yield_now().await;
         if let Some(output) = page.output {
             return Ok(Some(Pulled::Output(output)));
         }

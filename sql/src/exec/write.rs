@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::select::keep;
 use super::source::{Found, TableReader, lock, placement, repeated};
-use super::{Run, SelectStream, row_memory};
+use super::{Run, SelectStream};
 use crate::catalog::{Distribution, Table};
 use crate::error::{Error, SqlState};
 use crate::format::{FormatSettings, to_text};
@@ -18,10 +18,9 @@ use crate::key;
 use crate::plan::expression::Expr;
 use crate::plan::select::{SelectPlan, Source};
 use crate::plan::write::{ChangePlan, InsertPlan, InsertSource, Returning, Target};
-use crate::session::Row;
 use crate::storage::{Placement, ReadMode, Transaction};
 use crate::types::Type;
-use crate::value::Value;
+use crate::value::{Row, Value, row_memory};
 
 /// Rows that are looked up and written in one go.
 const CHUNK_ROWS: usize = 500;
@@ -142,7 +141,7 @@ pub async fn insert(plan: &InsertPlan, run: &Run, transaction: &mut dyn Transact
                     writer.add(&plan.target, &row, transaction).await?;
                     take(&row, &mut written)?;
                 }
-                crate::session::yield_now().await;
+                crate::cancel::yield_now().await;
             }
             for row in kept {
                 let row = evaluate(whole, run, &row)?;
@@ -249,7 +248,7 @@ async fn change_found(
             run.check_memory(held)?;
             changes.push((Found { placement: placement(table, &key)?, key, row }, new, beside));
         }
-        crate::session::yield_now().await;
+        crate::cancel::yield_now().await;
     }
     let mut written = Written { count: changes.len() as u64, ..Written::default() };
     if let Some(returning) = &plan.returning {

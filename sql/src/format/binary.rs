@@ -93,7 +93,7 @@ pub fn decode_binary(bytes: &[u8], ty: &Type) -> Result<Value, Error> {
         Type::Void => Value::Null,
         Type::Record => return Err(Error::unsupported("input of rows", "")),
     };
-    crate::cast::fit(value, ty)
+    crate::value::fit(value, ty)
 }
 
 fn exactly<const N: usize>(bytes: &[u8], ty: &Type) -> Result<[u8; N], Error> {

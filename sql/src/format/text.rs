@@ -72,7 +72,7 @@ pub fn to_text(value: &Value, settings: &FormatSettings) -> String {
 /// # Errors
 /// 22P02, 22003, 22001, 22007, 22008, with PostgreSQL's messages.
 pub fn decode_text(text: &str, ty: &Type, settings: &FormatSettings) -> Result<Value, Error> {
-    crate::cast::fit(parse_value(text, ty, settings)?, ty)
+    crate::value::fit(parse_value(text, ty, settings)?, ty)
 }
 
 /// The same without regard to length or precision.

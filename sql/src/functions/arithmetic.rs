@@ -1,8 +1,8 @@
 //! Arithmetic on numbers. Whatever leaves the range of its type is 22003, never wrapped; floats overflow and underflow as errors, as
 //! in PostgreSQL.
 
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::functions::EvalContext;
 use crate::value::{Numeric, Value, mismatch};
 
 type Result = std::result::Result<Value, Error>;

@@ -6,11 +6,13 @@
 use std::sync::Arc;
 
 use super::strings::{bounded, count, int, text};
-use super::{BinaryEval, BinaryFn, BinaryOp, Body, EvalContext, FunctionEval, FunctionSig, Volatility};
-use crate::catalog::virtual_tables::Procedure;
+use super::{BinaryEval, BinaryFn, BinaryOp, Body, FunctionEval, FunctionSig, Volatility};
+use crate::cast::common_type;
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::to_text;
-use crate::types::{Type, common_type};
+use crate::functions::procedure::Procedure;
+use crate::types::Type;
 use crate::value::{Array, Value, mismatch};
 
 type Result<T, E = Error> = std::result::Result<T, E>;
@@ -260,7 +262,7 @@ pub(super) fn cardinality(_: Context<'_>, a: &[Value]) -> Result<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::functions::test_context;
+    use crate::context::testing::test_context;
 
     #[test]
     fn subscripts_begin_with_one() {

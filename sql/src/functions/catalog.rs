@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::catalog::virtual_tables::{Procedure, oids, procedures, relation_name};
-use crate::catalog::{PUBLIC, Table, virtual_tables};
+use crate::catalog::{PUBLIC, Table, definition, oids};
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::functions::EvalContext;
+use crate::functions::listed;
+use crate::functions::procedure::Procedure;
 use crate::types::Type;
 use crate::value::{Array, Value};
 
@@ -50,11 +51,7 @@ pub(super) fn expression(_: Context<'_>, a: &[Value]) -> Result<Value> {
 
 /// `pg_table_is_visible(relation)`: whether its name alone means it, as the search path is.
 pub(super) fn table_is_visible(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    let Some(catalog) = context.catalog() else { return Ok(Value::Null) };
-    Ok(match virtual_tables::relation_name(catalog, oid(&a[0])) {
-        Some((schema, _)) => Value::Bool(schema != "information_schema"),
-        None => Value::Null,
-    })
+    Ok(context.relation_is_visible(oid(&a[0])).into())
 }
 
 /// `pg_get_indexdef(index [, column, pretty])`: column 0 is the whole.
@@ -63,9 +60,9 @@ pub(super) fn index_definition(context: Context<'_>, a: &[Value]) -> Result<Valu
     let Some(key) = &table.primary_key else { return Ok(Value::Null) };
     let column = a.get(1).and_then(Value::as_i64).unwrap_or(0);
     Ok(match usize::try_from(column) {
-        Ok(0) => virtual_tables::index_definition(table, key).into(),
+        Ok(0) => definition::index_definition(table, key).into(),
         // As in PostgreSQL, a column that is not there has an empty definition.
-        Ok(number) => virtual_tables::key_column(table, number).unwrap_or_default().into(),
+        Ok(number) => definition::key_column(table, number).unwrap_or_default().into(),
         Err(_) => Value::Null,
     })
 }
@@ -73,11 +70,11 @@ pub(super) fn index_definition(context: Context<'_>, a: &[Value]) -> Result<Valu
 /// `pg_get_constraintdef(constraint [, pretty])`
 pub(super) fn constraint_definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let table = table(context, oids::table_of_constraint(oid(&a[0])));
-    Ok(table.map(|table| virtual_tables::key_definition(table)).into())
+    Ok(table.map(|table| definition::key_definition(table)).into())
 }
 
 fn procedure(value: &Value) -> Option<Procedure> {
-    procedures().nth(oids::place_of_function(oid(value))?)
+    listed().nth(oids::place_of_function(oid(value))?)
 }
 
 /// `pg_get_function_result(oid)`
@@ -212,17 +209,10 @@ pub(super) fn encoding(_: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(Value::Int32(if name.eq_ignore_ascii_case("utf8") { 6 } else { -1 }))
 }
 
-/// `regclass` as text: the schema is named where the search path does not lead to it.
-pub fn relation_text(context: Context<'_>, oid: u32) -> Option<String> {
-    let (schema, name) = relation_name(context.catalog()?, oid)?;
-    let name = super::quote_ident(name);
-    Some(if schema == "information_schema" { format!("{schema}.{name}") } else { name })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::functions::test_context;
+    use crate::context::testing::test_context;
     use crate::value::Numeric;
 
     #[test]

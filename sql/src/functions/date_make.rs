@@ -1,7 +1,7 @@
 //! Dates and times from numbers: `make_date` and its kin, `to_timestamp(double precision)`.
 
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::functions::EvalContext;
 use crate::functions::dates::named_zone;
 use crate::value::{
     TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, UNIX_EPOCH_DAYS, USECS_PER_SEC, Value, check_date, check_timestamp,

@@ -1,14 +1,14 @@
 //! `extract`, `date_part` and `date_trunc`.
 
-use crate::cast::{date_to_timestamp, is_infinite};
+use crate::cast::date_to_timestamp;
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::functions::EvalContext;
 use crate::functions::dates::{infinite_date, named_zone};
 use crate::types::Type;
 use crate::value::{
     Civil, DATE_INFINITY, DATE_NEG_INFINITY, Interval, Numeric, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, TimeZone,
     Timed, UNIX_EPOCH_DAYS, USECS_PER_DAY, USECS_PER_SEC, Value, check_timestamp, civil_from_days, days_from_civil,
-    mismatch, split_timestamp, timestamp_from_parts,
+    is_infinite, mismatch, split_timestamp, timestamp_from_parts,
 };
 
 type Result<T> = std::result::Result<T, Error>;

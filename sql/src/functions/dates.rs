@@ -2,14 +2,14 @@
 
 use std::cmp::Ordering;
 
-use crate::cast::{date_to_timestamp, is_infinite};
+use crate::cast::date_to_timestamp;
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::functions::EvalContext;
 use crate::functions::date_parts::day_of_week;
 use crate::value::{
     Civil, DATE_INFINITY, DATE_NEG_INFINITY, Interval, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, TimeZone, Timed,
-    USECS_PER_DAY, USECS_PER_SEC, Value, check_date, check_timestamp, civil_from_days, days_in_month, mismatch,
-    split_timestamp,
+    USECS_PER_DAY, USECS_PER_SEC, Value, check_date, check_timestamp, civil_from_days, days_in_month, is_infinite,
+    mismatch, split_timestamp,
 };
 
 type Result<T> = std::result::Result<T, Error>;

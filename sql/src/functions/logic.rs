@@ -2,8 +2,9 @@
 
 use std::cmp::Ordering;
 
+use crate::context::EvalContext;
 use crate::error::Error;
-use crate::functions::{BinaryFn, BinaryOp, EvalContext};
+use crate::functions::{BinaryFn, BinaryOp};
 use crate::value::{Array, Value};
 
 /// From so many elements on, equal ones are looked up.

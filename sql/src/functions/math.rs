@@ -1,7 +1,7 @@
 //! Mathematical functions on numbers.
 
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::functions::EvalContext;
 use crate::functions::arithmetic::{absolute, as_numeric, float_overflow, float_underflow, power};
 use crate::value::{Numeric, Value, mismatch};
 

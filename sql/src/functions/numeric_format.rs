@@ -1,7 +1,7 @@
 //! `to_char` and `to_number` for numbers: the patterns `9 0 . , D G S MI PL SG PR L FM EEEE V TH RN` and quoted text.
 
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::functions::EvalContext;
 use crate::value::{Numeric, Value, mismatch};
 
 type Result<T> = std::result::Result<T, Error>;

@@ -1,10 +1,11 @@
 //! The operators and the types they exist for, as in PostgreSQL's `pg_operator`.
 
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::functions::resolve::{Choice, choose};
 use crate::functions::{
-    BinaryEval, BinaryFn, BinaryOp, EvalContext, UnaryEval, UnaryFn, UnaryOp, Volatility, arithmetic, arrays, dates,
-    pattern, strings,
+    BinaryEval, BinaryFn, BinaryOp, UnaryEval, UnaryFn, UnaryOp, Volatility, arithmetic, arrays, dates, pattern,
+    strings,
 };
 use crate::types::{Category, Type};
 use crate::value::Value;

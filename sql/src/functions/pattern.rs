@@ -8,8 +8,8 @@ use std::cell::RefCell;
 use regex::{Regex, RegexBuilder};
 
 use super::strings::lower_case;
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::functions::EvalContext;
 use crate::value::{Value, mismatch};
 
 type Result<T> = std::result::Result<T, Error>;

@@ -2,8 +2,8 @@
 
 use regex::{Captures, Match, Regex};
 
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::functions::EvalContext;
 use crate::functions::pattern::with_regex;
 use crate::functions::strings::{bounded, count, int, text};
 use crate::value::{Array, Value};

@@ -1,8 +1,8 @@
 //! The scalar functions, as in PostgreSQL's `pg_proc`, and how a call finds its function.
 
 use crate::cast::{CastContext, can_cast, resolve_cast};
-use crate::catalog::virtual_tables::Procedure;
 use crate::error::Error;
+use crate::functions::procedure::Procedure;
 use crate::functions::resolve::{ANY, Choice, choose};
 use crate::functions::system::{ambiguous_function, no_function};
 use crate::functions::{

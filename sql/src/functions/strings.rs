@@ -1,8 +1,9 @@
 //! Functions on strings and byte strings. Positions and lengths count characters, unless the name says otherwise.
 
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::to_text;
-use crate::functions::EvalContext;
+use crate::keywords::quote_ident;
 use crate::value::{Array, Value, mismatch};
 
 type Result<T> = std::result::Result<T, Error>;
@@ -396,7 +397,7 @@ pub(super) fn format_function(context: Context<'_>, a: &[Value]) -> Result<Value
                     "null values cannot be formatted as an SQL identifier",
                 ));
             }
-            ('I', argument) => super::quote_ident(&shown(context, argument)),
+            ('I', argument) => quote_ident(&shown(context, argument)),
             ('L', Value::Null) => "NULL".to_owned(),
             ('L', argument) => super::quote_literal(&shown(context, argument)),
             (other, _) => {

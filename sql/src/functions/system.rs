@@ -1,8 +1,9 @@
 //! Functions that tell about the session, the server and types, and the errors for functions that don't exist.
 
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::to_text;
-use crate::functions::EvalContext;
+use crate::keywords::quote_ident;
 use crate::types::Type;
 use crate::value::Value;
 
@@ -42,14 +43,6 @@ pub fn format_type(oid: u32, modifier: Option<i32>) -> String {
 pub(super) fn format_type_function(_: Context<'_>, a: &[Value]) -> Result<Value> {
     let Some(oid) = a[0].as_i64() else { return Ok(Value::Null) };
     Ok(Value::text(format_type(oid as u32, a[1].as_i64().map(|modifier| modifier as i32))))
-}
-
-/// An identifier as it has to be written in SQL: quoted only if need be.
-pub fn quote_ident(name: &str) -> String {
-    let plain = name.starts_with(|c: char| c.is_ascii_lowercase() || c == '_')
-        && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_')
-        && crate::keywords::class(name).is_none();
-    if plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
 }
 
 /// A string literal as it has to be written in SQL.

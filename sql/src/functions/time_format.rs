@@ -1,13 +1,12 @@
 //! `to_char`, `to_timestamp` and `to_date`: dates and times by patterns such as `YYYY-MM-DD HH24:MI:SS`.
 
-use crate::cast::is_infinite;
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::functions::EvalContext;
 use crate::functions::date_parts::{day_of_week, iso_week};
 use crate::functions::numeric_format::ordinal;
 use crate::value::{
     Civil, Timed, USECS_PER_SEC, Value, check_date, check_timestamp, civil_from_days, days_from_civil, days_in_month,
-    mismatch, split_timestamp, timestamp_from_parts,
+    is_infinite, mismatch, split_timestamp, timestamp_from_parts,
 };
 
 type Result<T> = std::result::Result<T, Error>;

@@ -10,13 +10,13 @@ use super::literals::or_empty;
 use super::operators::unnested;
 use super::relational::{Member, Subquery, SubqueryKind};
 use super::select::SelectPlan;
+use crate::answer::Column;
 use crate::cast::{CastContext, resolve_cast};
 use crate::error::{Error, SqlState};
 use crate::functions::{
     BinaryOp, is_aggregate, resolve_aggregate, resolve_binary, resolve_function, subscript_function,
 };
 use crate::parse::fold;
-use crate::session::Column;
 use crate::types::Type;
 use crate::value::Value;
 

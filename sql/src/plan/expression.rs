@@ -10,8 +10,9 @@ use std::sync::Arc;
 use super::relational::Subquery;
 use super::series::SeriesPlan;
 use crate::cast::Cast;
+use crate::context::EvalContext;
 use crate::error::Error;
-use crate::functions::{BinaryFn, BinaryOp, EvalContext, FunctionSig, UnaryFn, logic};
+use crate::functions::{BinaryFn, BinaryOp, FunctionSig, UnaryFn, logic};
 use crate::types::Type;
 use crate::value::{Array, Row, Value};
 

@@ -12,16 +12,16 @@ use super::level::{Level, Relation, RelationColumn};
 use super::relational::Node;
 use super::select::{SelectPlan, Source};
 use super::series::SeriesPlan;
-use crate::cast::CastContext;
-use crate::catalog::virtual_tables::VirtualTable;
+use crate::answer::Column;
+use crate::cast::{CastContext, common_type};
 use crate::catalog::{PUBLIC, Table};
 use crate::error::{Error, SqlState};
 use crate::functions::{BinaryOp, is_aggregate, resolve_binary};
 use crate::keywords;
 use crate::parse::{TableName, fold};
-use crate::session::Column;
-use crate::types::{Type, common_type};
+use crate::types::Type;
 use crate::value::{Array, Value};
+use crate::virtual_tables::VirtualTable;
 
 impl Relation {
     /// The relation that a stored table is.

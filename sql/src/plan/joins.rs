@@ -10,12 +10,12 @@ use super::expression::Expr;
 use super::level::{Merged, Star};
 use super::relational::{JoinKind, Node};
 use super::select::{SelectPlan, Source, conjunction};
-use crate::cast::CastContext;
+use crate::answer::Column;
+use crate::cast::{CastContext, common_type};
 use crate::error::{Error, SqlState};
 use crate::functions::BinaryOp;
 use crate::parse::fold;
-use crate::session::Column;
-use crate::types::{Type, common_type};
+use crate::types::Type;
 
 /// Stands in a layout for the constant column of a relation of which no column is used.
 const NO_COLUMN: usize = usize::MAX;

@@ -5,11 +5,11 @@ use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 use super::binder::{Binder, Typed};
 use super::expression::{Comparison, Expr, Quantified, Special};
 use super::literals::{number, or_empty, text_of};
-use crate::cast::{CastContext, resolve_cast};
+use crate::cast::{CastContext, common_type, resolve_cast};
 use crate::error::{Error, SqlState};
 use crate::functions::{BinaryOp, UnaryOp, resolve_binary, resolve_unary};
 use crate::parse::data_type;
-use crate::types::{Type, common_type};
+use crate::types::Type;
 use crate::value::{Array, Value};
 
 impl Binder<'_> {

@@ -8,9 +8,9 @@ use super::binder::{Binder, Typed};
 use super::expression::Expr;
 use super::level::{Aggregates, Merged, Star};
 use super::select::{SortKey, same};
+use crate::answer::Column;
 use crate::error::{Error, SqlState};
 use crate::parse::fold;
-use crate::session::Column;
 use crate::types::Type;
 
 /// The select list while it is being bound: the visible columns, then hidden sort keys.

@@ -6,8 +6,8 @@
 
 use super::access::{Access, Path};
 use super::expression::Expr;
+use super::portable;
 use super::select::{SelectPlan, Source};
-use crate::program;
 use crate::types::Type;
 
 /// Bytes a row that have to be saved before leaving out columns is worth a program of its own.
@@ -42,7 +42,7 @@ pub fn pushdown(plan: &SelectPlan) -> Option<Pushdown> {
         return None;
     }
     let all = conditions(&plan.filter);
-    let pushed = all.iter().take_while(|condition| program::travels(condition)).count();
+    let pushed = all.iter().take_while(|condition| portable::travels(condition)).count();
     let mut used = vec![false; access.columns.len()];
     for condition in &all[pushed..] {
         note(condition, &mut used);
@@ -54,8 +54,8 @@ pub fn pushdown(plan: &SelectPlan) -> Option<Pushdown> {
             groups = pushed == all.len()
                 && grouping.sets.is_none()
                 && grouping.groupings.is_empty()
-                && grouping.keys.iter().all(program::travels)
-                && grouping.aggregates.iter().all(program::call_travels);
+                && grouping.keys.iter().all(portable::travels)
+                && grouping.aggregates.iter().all(portable::call_travels);
             if !groups {
                 grouping.keys.iter().for_each(|expr| note(expr, &mut used));
                 for call in &grouping.aggregates {

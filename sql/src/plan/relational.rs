@@ -12,9 +12,9 @@ use std::sync::Arc;
 use super::expression::Expr;
 use super::level::{AggregateCall, WindowCall};
 use super::select::{SelectPlan, SortKey, Source};
+use crate::answer::Column;
 use crate::cast::Cast;
 use crate::functions::{AggregateSig, BinaryFn};
-use crate::session::Column;
 use crate::types::Type;
 
 /// An operator with its inputs.

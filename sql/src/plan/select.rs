@@ -15,13 +15,13 @@ use super::output::{Output, order_expressions};
 use super::relational::{Node, SetKind};
 use super::series::SeriesPlan;
 use super::stages::Stages;
-use crate::cast::CastContext;
-use crate::catalog::virtual_tables::VirtualTable;
+use crate::answer::Column;
+use crate::cast::{CastContext, common_type};
 use crate::error::{Error, SqlState};
 use crate::parse::refuse_clauses;
-use crate::session::Column;
-use crate::types::{Type, common_type};
+use crate::types::Type;
 use crate::value::Value;
+use crate::virtual_tables::VirtualTable;
 
 /// A query.
 #[derive(Clone, Debug)]
@@ -124,14 +124,6 @@ impl SelectPlan {
     /// Whether rows come out as the source gives them: no sorting, grouping or DISTINCT, which hold rows back.
     pub fn streams(&self) -> bool {
         self.grouping.is_none() && !self.distinct && self.order_by.is_empty()
-    }
-}
-
-impl Column {
-    /// A column that is not one of a table.
-    pub fn plain(name: impl Into<String>, ty: Type) -> Column {
-        let type_modifier = ty.modifier();
-        Column { name: name.into(), ty, type_modifier, table_oid: 0, column_no: 0 }
     }
 }
 

@@ -1,8 +1,9 @@
 //! generate_series(): its values one after the other, or all of them as an array.
 
 use super::expression::{Expr, Scope};
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::functions::{BinaryFn, EvalContext};
+use crate::functions::BinaryFn;
 use crate::types::Type;
 use crate::value::{Array, Value};
 

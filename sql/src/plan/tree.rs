@@ -3,7 +3,7 @@
 use super::expression::Expr;
 use super::relational::Node;
 use super::select::SelectPlan;
-use crate::session::Column;
+use crate::answer::Column;
 use crate::types::Type;
 
 impl SelectPlan {

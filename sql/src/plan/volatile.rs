@@ -9,8 +9,8 @@ use super::expression::Expr;
 use super::joins::rows;
 use super::relational::Node;
 use super::select::{SelectPlan, Source};
+use crate::answer::Column;
 use crate::error::Error;
-use crate::session::Column;
 
 impl SelectPlan {
     /// Whether its rows may be different each time.

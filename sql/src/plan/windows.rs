@@ -7,11 +7,11 @@ use super::calls::plain_argument;
 use super::expression::Expr;
 use super::level::{Aggregates, WindowCall};
 use super::relational::{Frame, FrameBound, FrameUnit, WindowFunction};
-use crate::cast::CastContext;
+use crate::cast::{CastContext, common_type};
 use crate::error::{Error, SqlState};
 use crate::functions::is_aggregate;
 use crate::parse::fold;
-use crate::types::{Type, common_type};
+use crate::types::Type;
 use crate::value::Value;
 
 /// How deep named windows may refer to each other.

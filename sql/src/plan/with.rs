@@ -10,11 +10,11 @@ use super::expression::Expr;
 use super::level::Relation;
 use super::relational::{Node, SetKind};
 use super::select::{SelectPlan, Source};
-use crate::cast::{CastContext, resolve_cast};
+use crate::answer::Column;
+use crate::cast::{CastContext, common_type, resolve_cast};
 use crate::error::{Error, SqlState};
 use crate::parse::{TableName, fold};
-use crate::session::Column;
-use crate::types::{Type, common_type};
+use crate::types::Type;
 
 /// A query that a name stands for.
 #[derive(Clone, Debug)]

@@ -14,15 +14,15 @@ use super::level::{Aggregates, Level, Relation};
 use super::literals::text_of;
 use super::relational::Node;
 use super::select::{SelectPlan, Source, conjunction, null};
+use crate::answer::Column;
 use crate::cast::CastContext;
 use crate::catalog::Table;
-use crate::catalog::virtual_tables::VirtualTable;
 use crate::error::{Error, SqlState};
 use crate::format::copy::CopyOptions;
 use crate::parse::{TableName, fold, parse_expression};
 use crate::row::RowCodec;
-use crate::session::Column;
 use crate::types::Type;
+use crate::virtual_tables::VirtualTable;
 
 /// RETURNING.
 #[derive(Clone, Debug)]

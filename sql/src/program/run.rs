@@ -6,9 +6,10 @@ use bytes::Bytes;
 
 use super::wire::{Raw, put, take};
 use super::{Output, Wire};
+use crate::context::EvalContext;
 use crate::error::Error;
 use crate::format::FormatSettings;
-use crate::functions::{Accumulator, EvalContext};
+use crate::functions::Accumulator;
 use crate::plan::expression::{Expr, Scope};
 use crate::plan::level::AggregateCall;
 use crate::row::RowCodec;
@@ -208,7 +209,7 @@ impl Groups {
             *place
         } else {
             let place = self.groups.len();
-            self.held += 2 * crate::exec::row_memory(&key);
+            self.held += 2 * crate::value::row_memory(&key);
             self.groups.push((key.clone(), self.states()));
             self.places.insert(key, place);
             place

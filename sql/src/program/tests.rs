@@ -1,8 +1,10 @@
 //! What travels comes back as it was, and programs give what the expressions themselves give.
 
 use super::*;
-use crate::functions::{BinaryOp, resolve_aggregate, resolve_binary, resolve_function, test_context};
+use crate::context::testing::test_context;
+use crate::functions::{BinaryOp, resolve_aggregate, resolve_binary, resolve_function};
 use crate::plan::expression::Scope;
+use crate::plan::portable::{call_travels, travels};
 use crate::value::{Array, Interval, Numeric};
 
 fn number(text: &str) -> Value {

@@ -8,15 +8,15 @@
 use std::sync::Arc;
 
 use super::Session;
-use super::api::{Column, CommandTag, Row};
 use super::prepared::Compiled;
 use super::statement::End;
 use super::streams::{Execution, RowStream};
 use super::transaction::Block;
+use crate::answer::{Column, CommandTag};
 use crate::error::{Error, SqlState};
 use crate::exec::memory;
 use crate::parse::{Declare, Fetch, Statement};
-use crate::value::Value;
+use crate::value::{Row, Value};
 
 /// Cursors of one session.
 const CURSORS_MAX: usize = 1000;

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::api::Column;
+use crate::answer::Column;
 use crate::catalog::Catalog;
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::functions::EvalContext;
 use crate::parse::{Parsed, Statement, parse};
 use crate::plan::Plan;
 use crate::types::Type;

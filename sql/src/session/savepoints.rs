@@ -6,8 +6,8 @@
 //! with that error again.
 
 use super::Session;
-use super::api::CommandTag;
 use super::transaction::{Block, Open};
+use crate::answer::CommandTag;
 use crate::error::{Error, SqlState};
 use crate::parse::TransactionModes;
 use crate::settings::Mark;

@@ -4,13 +4,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::api::{CommandTag, Notice, Row};
-use super::cancel::{CancelHandle, Deadline, Interrupt, interruptible};
+use super::Session;
 use super::prepared::Compiled;
 use super::savepoints::ends_transaction;
-use super::streams::{CopyIn, CopyOut, Execution, RowStream};
+use super::streams::{CopyIn, CopyOut, Execution, Live, RowStream};
 use super::transaction::{Block, Open};
-use super::{Session, cancel};
+use crate::answer::{CommandTag, Notice};
+use crate::cancel::{CancelHandle, Deadline, Interrupt, interruptible};
 use crate::catalog::Catalog;
 use crate::error::{Error, SqlState};
 use crate::exec::context::Identity;
@@ -20,7 +20,7 @@ use crate::parse::Statement;
 use crate::plan::{Body, Plan};
 use crate::settings::{View, Wishes};
 use crate::storage::{Database, ReadExtent, Transaction};
-use crate::value::Value;
+use crate::value::{Row, Value};
 
 /// Result rows held back until their transaction is committed, in bytes. Larger results stream, and a lost race is an error at their end.
 pub const HELD_BACK_BYTES_MAX: usize = 4 << 20;
@@ -259,7 +259,7 @@ impl Session {
 
     fn execution(&mut self, run: Run, outcome: Outcome, deadline: Option<Deadline>, commits: bool) -> Execution {
         let serial = self.open.as_ref().map_or(0, |open| open.serial);
-        let live = cancel::Live { serial, deadline, commits };
+        let live = Live { serial, deadline, commits };
         match outcome {
             Outcome::Rows(rows, None) => {
                 Execution::Rows(RowStream::held(run.plan.columns.clone(), rows, CommandTag::counted("SELECT", 0)))

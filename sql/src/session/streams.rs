@@ -6,15 +6,17 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use super::Session;
-use super::api::{Column, CommandTag, CopyFormat, Row};
-use super::cancel::{Deadline, Interrupt, Live, interruptible};
+use super::api::CopyFormat;
 use super::prepared::Compiled;
 use super::statement::{End, interrupted, valid};
 use super::transaction::{Block, Open};
+use crate::answer::{Column, CommandTag};
+use crate::cancel::{Deadline, Interrupt, interruptible};
 use crate::error::{Error, SqlState};
 use crate::exec::copy::{CopyInState, CopyLines, CopyOutState};
 use crate::exec::{Run, SelectStream, memory};
 use crate::plan::Body;
+use crate::value::Row;
 
 /// A statement that was started.
 pub enum Execution {
@@ -28,6 +30,16 @@ pub enum Execution {
     CopyOut(CopyOut),
     /// There was nothing to run.
     Empty,
+}
+
+/// What a half-run statement keeps between calls.
+pub(super) struct Live {
+    /// The transaction that it belongs to.
+    pub(super) serial: u64,
+    /// `statement_timeout`, from the statement's beginning.
+    pub(super) deadline: Option<Deadline>,
+    /// Whether the transaction commits at the statement's end.
+    pub(super) commits: bool,
 }
 
 /// Rows of a statement.

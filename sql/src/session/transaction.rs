@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Session;
-use super::api::{CommandTag, Notice, TransactionStatus};
-use super::cancel::Deadline;
+use super::api::TransactionStatus;
+use crate::answer::{CommandTag, Notice};
+use crate::cancel::Deadline;
 use crate::catalog::Catalog;
 use crate::error::{Error, SqlState};
 use crate::exec::duplicate_on_commit;

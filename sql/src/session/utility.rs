@@ -5,9 +5,9 @@ use std::sync::Arc;
 use sqlparser::ast;
 
 use super::Session;
-use super::api::{Column, CommandTag, Notice, Row};
 use super::prepared::{Compiled, Prepared};
 use super::streams::{Execution, RowStream};
+use crate::answer::{Column, CommandTag, Notice};
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
 use crate::parse::{Parsed, Positions, Statement};
@@ -15,7 +15,7 @@ use crate::plan::binder::Binder;
 use crate::plan::expression::Scope;
 use crate::settings::{display_name, unknown_setting};
 use crate::types::Type;
-use crate::value::Value;
+use crate::value::{Row, Value};
 
 impl Session {
     /// Runs a statement that concerns the session alone; `None` for all others.

@@ -138,6 +138,11 @@ pub fn timestamp_from_system(time: SystemTime) -> i64 {
     micros.clamp(TIMESTAMP_MIN, TIMESTAMP_END - 1)
 }
 
+/// Whether a timestamp is `infinity` or `-infinity`.
+pub(crate) fn is_infinite(micros: i64) -> bool {
+    micros == TIMESTAMP_INFINITY || micros == TIMESTAMP_NEG_INFINITY
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,7 +10,7 @@ fn run(name: &str, ty: &Type, values: impl IntoIterator<Item = Value>) -> Result
     for value in values {
         let cast = crate::cast::resolve_cast(ty, &aggregate.arguments[0], crate::cast::CastContext::Implicit)
             .expect("castable");
-        let value = cast.apply(&crate::functions::test_context(), value).expect("casts");
+        let value = cast.apply(&crate::context::testing::test_context(), value).expect("casts");
         state.update(&[value]).map_err(|e| e.code.to_string())?;
     }
     let value = state.finish().map_err(|e| e.code.to_string())?;

@@ -65,16 +65,6 @@ impl Deadline {
     }
 }
 
-/// What a half-run statement keeps between calls.
-pub(crate) struct Live {
-    /// The transaction that it belongs to.
-    pub(crate) serial: u64,
-    /// `statement_timeout`, from the statement's beginning.
-    pub(crate) deadline: Option<Deadline>,
-    /// Whether the transaction commits at the statement's end.
-    pub(crate) commits: bool,
-}
-
 /// Runs `work` until it is done, cancelled, or one of the deadlines completes: that of the statement, and that of the transaction.
 ///
 /// The work is pinned already since it takes kilobytes, and would be copied in here.

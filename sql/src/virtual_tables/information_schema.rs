@@ -1,7 +1,8 @@
 //! The standard's `information_schema`, as far as tables, columns and primary keys have something to say in it.
 
-use super::relations::{key_columns, kind_of};
+use super::relations::kind_of;
 use super::{Definition, Sources, definitions, server, system_table};
+use crate::catalog::definition::key_columns;
 use crate::catalog::{Column, PUBLIC, PrimaryKey, Table};
 use crate::types::Type;
 use crate::value::Value;

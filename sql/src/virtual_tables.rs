@@ -6,7 +6,6 @@
 
 mod empty;
 mod information_schema;
-pub mod oids;
 mod procedures;
 mod relations;
 mod server;
@@ -14,13 +13,10 @@ mod types;
 
 use std::sync::Arc;
 
-use super::{Catalog, PUBLIC};
+use crate::catalog::{Catalog, PUBLIC, Table, oids};
 use crate::settings::View;
 use crate::types::Type;
 use crate::value::{Row, Value};
-
-pub use procedures::{Procedure, procedures};
-pub use relations::{index_definition, key_column, key_definition};
 
 /// A table of the system with its columns and where its rows come from.
 pub struct Definition {
@@ -65,8 +61,8 @@ macro_rules! system_table {
         $name:ident = $schema:literal . $table:literal ($oid:literal),
         |$sources:ident| $rows:expr, |$row:pat_param| { $($column:literal $ty:literal = $value:expr;)* }
     ) => {
-        pub(super) static $name: $crate::catalog::virtual_tables::Definition =
-            $crate::catalog::virtual_tables::Definition {
+        pub(super) static $name: $crate::virtual_tables::Definition =
+            $crate::virtual_tables::Definition {
                 schema: $schema,
                 name: $table,
                 oid: $oid,
@@ -144,7 +140,7 @@ pub fn relation_oid(catalog: &Catalog, schema: Option<&str>, name: &str) -> Opti
     if let Some(table) = catalog.table(name) {
         return Some(table.id);
     }
-    let keyed = |table: &&Arc<super::Table>| table.primary_key.as_ref().is_some_and(|key| key.name == name);
+    let keyed = |table: &&Arc<Table>| table.primary_key.as_ref().is_some_and(|key| key.name == name);
     catalog.tables().find(keyed).map(|table| oids::index(table.id))
 }
 

@@ -1,8 +1,8 @@
 //! Tables, their columns, and primary keys with their indexes: `pg_class`, `pg_attribute`, `pg_index`, `pg_constraint` and their kin.
 
-use super::{Definition, Sources, array, definitions, oids, server, system_table, types};
-use crate::catalog::{Column, Distribution, PUBLIC, PrimaryKey, Table};
-use crate::functions::quote_ident;
+use super::{Definition, Sources, array, definitions, server, system_table, types};
+use crate::catalog::definition::{index_definition, key_columns};
+use crate::catalog::{Distribution, PUBLIC, PrimaryKey, Table, oids};
 use crate::types::Type;
 use crate::value::Value;
 
@@ -320,30 +320,6 @@ fn number(count: usize) -> Value {
     Value::Int16(i16::try_from(count).unwrap_or(i16::MAX))
 }
 
-pub(super) fn key_columns(table: &Table) -> impl Iterator<Item = &Column> {
-    table.key_columns().iter().map(|position| &table.columns[*position])
-}
-
 fn column_numbers(key: &PrimaryKey) -> Value {
     array(Type::Int16, key.columns.iter().map(|position| number(position + 1)))
-}
-
-fn key_list(table: &Table) -> String {
-    key_columns(table).map(|column| quote_ident(&column.name)).collect::<Vec<_>>().join(", ")
-}
-
-/// `CREATE UNIQUE INDEX ...`, as `pg_get_indexdef` gives it.
-pub fn index_definition(table: &Table, key: &PrimaryKey) -> String {
-    let (index, name) = (quote_ident(&key.name), quote_ident(&table.name));
-    format!("CREATE UNIQUE INDEX {index} ON {PUBLIC}.{name} USING btree ({})", key_list(table))
-}
-
-/// `PRIMARY KEY (...)`, as `pg_get_constraintdef` gives it.
-pub fn key_definition(table: &Table) -> String {
-    format!("PRIMARY KEY ({})", key_list(table))
-}
-
-/// The column of a primary key by its number in the key, as `pg_get_indexdef` gives it.
-pub fn key_column(table: &Table, number: usize) -> Option<String> {
-    key_columns(table).nth(number.checked_sub(1)?).map(|column| quote_ident(&column.name))
 }

@@ -1,7 +1,7 @@
 //! What is not about single tables: schemas, the database, roles, access methods, tablespaces and settings.
 
-use super::{Definition, Sources, oids, system_table};
-use crate::catalog::PUBLIC;
+use super::{Definition, Sources, system_table};
+use crate::catalog::{PUBLIC, oids};
 use crate::types::Type;
 use crate::value::Value;
 

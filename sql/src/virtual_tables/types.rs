@@ -1,6 +1,7 @@
 //! Types and what belongs to them: `pg_type` and `pg_collation`.
 
-use super::{Definition, oids, system_table};
+use super::{Definition, system_table};
+use crate::catalog::oids;
 use crate::types::{Category, Type};
 use crate::value::Value;
 

@@ -1,4 +1,4 @@
-//! Expressions as data, and back.
+//! Expressions as data, and back: the form in which they travel in the program of a scan.
 //!
 //! Operators, functions, casts and aggregates travel by name and types, and are found again as the binder finds them. [`of`] makes sure that they are: what
 //! would come back as something else does not travel. What depends on nothing but constants, parameters and the session is worked out before;
@@ -6,14 +6,14 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::expression::{Comparison, Expr, Quantified, Special};
+use super::level::AggregateCall;
 use crate::cast::{Cast, CastContext, resolve_cast};
 use crate::error::Error;
 use crate::functions::{
     BinaryFn, BinaryOp, FunctionSig, UnaryOp, Volatility, resolve_aggregate, resolve_binary, resolve_function,
     resolve_unary,
 };
-use crate::plan::expression::{Comparison, Expr, Quantified, Special};
-use crate::plan::level::AggregateCall;
 use crate::types::Type;
 use crate::value::Value;
 
@@ -22,15 +22,15 @@ const DEPTH_MAX: usize = 64;
 
 /// An operator with two operands.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Operator(BinaryOp, Type, Type);
+pub(crate) struct Operator(BinaryOp, Type, Type);
 
 /// A conversion: from, to, whether explicit.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Conversion(Type, Type, bool);
+pub(crate) struct Conversion(Type, Type, bool);
 
 /// `x op value`, with the conversion of `x`.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Test {
+pub(crate) struct Test {
     op: Operator,
     cast: Option<Conversion>,
     value: Form,
@@ -38,7 +38,7 @@ pub(super) struct Test {
 
 /// An expression.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Form {
+pub(crate) enum Form {
     Constant(Value),
     Column(usize),
     Unary(UnaryOp, Type, Box<Form>),
@@ -64,7 +64,7 @@ pub(super) enum Form {
 
 /// A call of an aggregate.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Call {
+pub(crate) struct Call {
     name: String,
     types: Vec<Type>,
     arguments: Vec<Form>,
@@ -74,14 +74,24 @@ pub(super) struct Call {
 /// Works out what is the same for all rows; `None` if that fails, and then the rows shall say so, if there are any.
 pub(crate) type Fixed<'f> = &'f mut dyn FnMut(&Expr) -> Option<Value>;
 
+/// Whether an expression can be part of a program.
+pub(crate) fn travels(expr: &Expr) -> bool {
+    of(expr, &mut |_| Some(Value::Null)).is_some()
+}
+
+/// Whether an aggregate can be begun by a program.
+pub(crate) fn call_travels(call: &AggregateCall) -> bool {
+    of_call(call, &mut |_| Some(Value::Null)).is_some()
+}
+
 /// The expression as data; `None` if it cannot travel.
-pub(super) fn of(expr: &Expr, fixed: Fixed<'_>) -> Option<Form> {
+pub(crate) fn of(expr: &Expr, fixed: Fixed<'_>) -> Option<Form> {
     Maker { fixed, depth: 0 }.form(expr)
 }
 
 /// The call as data; `None` if it cannot travel, or states of it cannot be put together to what one state would give, bit by bit. A sum of `numeric` or `interval` at the
 /// edge of its type may be refused in parts and not as a whole, which the order of rows decides in one state too.
-pub(super) fn of_call(call: &AggregateCall, fixed: Fixed<'_>) -> Option<Call> {
+pub(crate) fn of_call(call: &AggregateCall, fixed: Fixed<'_>) -> Option<Call> {
     let function = &call.function;
     let merges = match (function.name.as_str(), &function.result) {
         // Sums of floating point numbers depend on their order.
@@ -164,7 +174,7 @@ impl Maker<'_, '_> {
             }
             Expr::Binary(binary) => Form::Binary(operator(&binary.0)?, self.pair(&binary.1, &binary.2)?),
             Expr::Function(function, arguments) => {
-                travels(function)?;
+                function_travels(function)?;
                 Form::Function(function.name.clone(), function.arguments.clone(), self.all(arguments)?)
             }
             Expr::Cast(cast) => Form::Cast(conversion(&cast.0)?, self.boxed(&cast.1)?),
@@ -230,7 +240,7 @@ fn operator(op: &BinaryFn) -> Option<Operator> {
     (same && op.volatility == Volatility::Immutable).then(|| Operator(op.op, op.left.clone(), op.right.clone()))
 }
 
-fn travels(function: &FunctionSig) -> Option<()> {
+fn function_travels(function: &FunctionSig) -> Option<()> {
     if function.volatility != Volatility::Immutable {
         return None;
     }
@@ -299,7 +309,7 @@ fn pair(forms: (Form, Form)) -> Result<(Expr, Expr), Error> {
 
 impl Form {
     /// The expression.
-    pub(super) fn expr(self) -> Result<Expr, Error> {
+    pub(crate) fn expr(self) -> Result<Expr, Error> {
         let boxed = |form: Box<Form>| form.expr().map(Box::new);
         Ok(match self {
             Form::Constant(value) => Expr::Constant(value),
@@ -354,7 +364,7 @@ impl Form {
 
 impl Call {
     /// The call.
-    pub(super) fn call(self) -> Result<AggregateCall, Error> {
+    pub(crate) fn call(self) -> Result<AggregateCall, Error> {
         Ok(AggregateCall {
             function: resolve_aggregate(&self.name, &self.types)?,
             arguments: exprs(self.arguments)?,

@@ -1,0 +1,70 @@
+//! What casts, operators and functions may ask of the session in which they are evaluated. Those who evaluate them implement it.
+
+#[cfg(test)]
+pub(crate) mod testing;
+
+use crate::catalog::Catalog;
+use crate::error::Error;
+use crate::format::FormatSettings;
+
+/// What evaluation may ask of the session. Times are microseconds since 2000-01-01 UTC, as in `Value::TimestampTz`.
+pub trait EvalContext: Send + Sync {
+    /// When the transaction began: `now()`.
+    fn transaction_timestamp(&self) -> i64;
+    /// When the statement arrived.
+    fn statement_timestamp(&self) -> i64;
+    /// The time now.
+    fn clock_timestamp(&self) -> i64 {
+        crate::value::timestamp_from_system(std::time::SystemTime::now())
+    }
+    /// Time zone, date style and the other settings on which text depends.
+    fn format(&self) -> &FormatSettings;
+    /// The value of a setting, as SHOW prints it; `None` if there is none of that name.
+    fn setting(&self, name: &str) -> Option<String>;
+    /// Asks for a setting to be changed once the statement has ended well; its value then, as SHOW prints it.
+    ///
+    /// # Errors
+    /// 42704 for an unknown name, 22023 for a value that makes no sense, 55P02 for what cannot be changed.
+    fn change_setting(&self, name: &str, value: &str, local: bool) -> Result<String, Error>;
+    /// The database connected to.
+    fn database(&self) -> &str;
+    /// The current user.
+    fn user(&self) -> &str;
+    /// The user who connected.
+    fn session_user(&self) -> &str {
+        self.user()
+    }
+    /// The schema in which new tables are made; `None` if the search path names none that exists.
+    fn schema(&self) -> Option<String> {
+        Some("public".to_owned())
+    }
+    /// The process id that was reported to the client.
+    fn backend_pid(&self) -> i32;
+    /// What `version()` says.
+    fn version(&self) -> String {
+        format!("PostgreSQL 15.0 (Quorate {})", env!("CARGO_PKG_VERSION"))
+    }
+    /// A random number in [0, 1).
+    fn random(&self) -> f64 {
+        rand::random()
+    }
+    /// The tables; `None` where there are none to tell of.
+    fn catalog(&self) -> Option<&Catalog> {
+        None
+    }
+    /// The OID of a relation by its name as written (perhaps quoted, perhaps with a schema): `'t'::regclass`.
+    fn relation_oid(&self, name: &str) -> Option<u32> {
+        let _ = name;
+        None
+    }
+    /// Whether a relation's name alone means it, as the search path is; `None` if there is none of this OID.
+    fn relation_is_visible(&self, oid: u32) -> Option<bool> {
+        let _ = oid;
+        None
+    }
+    /// The name of a relation, quoted where needed: `regclass` as text.
+    fn relation_name(&self, oid: u32) -> Option<String> {
+        let _ = oid;
+        None
+    }
+}
