@@ -9,7 +9,8 @@ use sqlparser::ast;
 use sqlparser::tokenizer::Location;
 
 use super::expression::Expr;
-use super::level::{Aggregates, Level};
+use super::level::Level;
+use super::name_scope::{Clause, NameScope};
 use super::select::SelectPlan;
 use super::similar::column_hint;
 use super::with::WithQuery;
@@ -109,7 +110,7 @@ impl<'a> Binder<'a> {
             prerequisites: Vec::new(),
             tables: Vec::new(),
             shows_catalog: false,
-            level: Level::new(None, "this clause"),
+            level: Level::new(None, Clause::From),
             outer: Vec::new(),
             with: Vec::new(),
             untyped: Vec::new(),
@@ -192,6 +193,22 @@ impl<'a> Binder<'a> {
         result
     }
 
+    /// Binds in another scope of the present level.
+    pub fn within<T>(&mut self, scope: impl Into<NameScope>, bind: impl FnOnce(&mut Self) -> T) -> T {
+        let around = std::mem::replace(&mut self.level.scope, scope.into());
+        let bound = bind(self);
+        self.level.scope = around;
+        bound
+    }
+
+    /// Binds at a level of its own, which sees of the present one what its scope does.
+    pub(super) fn nested<T>(&mut self, bind: impl FnOnce(&mut Self) -> T) -> T {
+        self.outer.push(std::mem::replace(&mut self.level, Level::new(None, Clause::From)));
+        let bound = bind(self);
+        self.level = self.outer.pop().expect("it was pushed above");
+        bound
+    }
+
     /// A column by its name, perhaps qualified.
     ///
     /// # Errors
@@ -228,7 +245,7 @@ impl<'a> Binder<'a> {
         };
         // Those that a name may refer to here.
         let levels = std::iter::once(&self.level).chain(&self.outer);
-        let visible = levels.flat_map(|level| level.relations.get(level.visible.clone()).unwrap_or_default());
+        let visible = levels.flat_map(|level| level.relations.get(level.visible()).unwrap_or_default());
         let table = qualifier.map(|(_, table)| table.as_str());
         let refusal = match column_hint(name, table, visible) {
             Some(hint) if refusal.code == SqlState::UNDEFINED_COLUMN => refusal.with_hint(hint),
@@ -334,17 +351,15 @@ impl<'a> Binder<'a> {
         }
     }
 
-    /// Binds a condition where no aggregates may stand.
+    /// Binds a condition.
     ///
     /// # Errors
     /// What is wrong with the expression.
-    pub fn bind_condition(&mut self, expr: &ast::Expr, clause: &'static str) -> Result<Expr, Error> {
-        let before = std::mem::replace(&mut self.level.allow_aggregates, Aggregates::NotIn(clause));
-        let result = self
-            .expression(expr)
-            .and_then(|typed| self.condition(typed, clause).map_err(|error| self.locate(error, expr)));
-        self.level.allow_aggregates = before;
-        result
+    pub fn bind_condition(&mut self, expr: &ast::Expr, scope: impl Into<NameScope>) -> Result<Expr, Error> {
+        self.within(scope, |binder| {
+            let typed = binder.expression(expr)?;
+            binder.condition(typed, binder.level.scope.clause.name()).map_err(|error| binder.locate(error, expr))
+        })
     }
 
     /// Converts for storing into a column.

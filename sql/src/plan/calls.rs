@@ -5,8 +5,9 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 use super::binder::{Binder, Prerequisite, Typed};
 use super::expression::{Comparison, Expr};
 use super::from::is_set_returning;
-use super::level::{AggregateCall, Aggregates, Level};
+use super::level::AggregateCall;
 use super::literals::or_empty;
+use super::name_scope::Clause;
 use super::operators::unnested;
 use super::relational::{Member, Subquery, SubqueryKind};
 use super::select::SelectPlan;
@@ -268,15 +269,7 @@ impl Binder<'_> {
 
     /// A set-returning function in a select list.
     fn set_returning(&mut self, name: &str, arguments: Vec<Typed>) -> Result<Typed, Error> {
-        let refused = |message: String| Error::new(SqlState::FEATURE_NOT_SUPPORTED, message);
-        if !self.level.allow_sets {
-            return Err(match self.level.allow_aggregates {
-                Aggregates::NotIn(clause) if !clause.is_empty() => {
-                    refused(format!("set-returning functions are not allowed in {clause}"))
-                }
-                _ => refused("set-returning functions are not allowed in calls of aggregates".to_owned()),
-            });
-        }
+        self.level.scope.clause.admit_set()?;
         let mut nested = false;
         for argument in &arguments {
             argument.expr.walk(&mut |part| nested |= matches!(part, Expr::Element(_)));
@@ -313,28 +306,15 @@ impl Binder<'_> {
     }
 
     fn aggregate(&mut self, name: &str, function: &ast::Function) -> Result<Typed, Error> {
-        if let Aggregates::NotIn(clause) = self.level.allow_aggregates {
-            let message = match clause {
-                "" => "aggregate function calls cannot be nested".to_owned(),
-                clause => format!("aggregate functions are not allowed in {clause}"),
-            };
-            return Err(Error::new(SqlState::GROUPING_ERROR, message));
-        }
+        self.level.scope.clause.admit_aggregate()?;
         let FunctionArguments::List(list) = &function.args else {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
                 format!("{name}(*) must be used to call a parameterless aggregate function"),
             ));
         };
-        // Inside, no further aggregate may stand.
-        self.level.allow_aggregates = Aggregates::NotIn("");
-        let windows = std::mem::take(&mut self.level.allow_windows);
-        let sets = std::mem::take(&mut self.level.allow_sets);
-        let call = self.aggregate_call(name, list, function.filter.as_deref());
-        self.level.allow_windows = windows;
-        self.level.allow_sets = sets;
-        self.level.allow_aggregates = Aggregates::Allowed;
-        let call = call?;
+        let call =
+            self.within(Clause::Aggregate, |binder| binder.aggregate_call(name, list, function.filter.as_deref()))?;
         let of_outer = |expr: &Expr| expr.refers_out() && expr.columns().is_empty();
         if !call.arguments.is_empty() && call.arguments.iter().all(of_outer) {
             return Err(Error::unsupported(
@@ -442,13 +422,7 @@ impl Binder<'_> {
 
     /// Plans a subquery at a level of its own, from which names of the present level can be seen.
     fn subquery(&mut self, query: &ast::Query) -> Result<SelectPlan, Error> {
-        self.deeper(|binder| {
-            let level = std::mem::replace(&mut binder.level, Level::new(None, "this clause"));
-            binder.outer.push(level);
-            let plan = binder.query(query);
-            binder.level = binder.outer.pop().expect("it was pushed above");
-            plan
-        })
+        self.deeper(|binder| binder.nested(|binder| binder.query(query)))
     }
 
     fn one_column(&mut self, query: &ast::Query) -> Result<(SelectPlan, Type), Error> {

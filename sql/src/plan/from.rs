@@ -9,6 +9,7 @@ use super::binder::{Binder, Typed};
 use super::expression::Expr;
 use super::joins::rows;
 use super::level::{Level, Relation, RelationColumn};
+use super::name_scope::Clause;
 use super::relational::Node;
 use super::select::{SelectPlan, Source};
 use super::series::SeriesPlan;
@@ -130,7 +131,7 @@ impl Binder<'_> {
         alias: Option<&ast::TableAlias>,
         ordinality: bool,
     ) -> Result<(Source, Relation), Error> {
-        self.level = Level::new(None, "functions in FROM");
+        self.level = Level::new(None, Clause::From);
         let bound: Vec<Typed> = arguments.iter().map(|expr| self.expression(expr)).collect::<Result<_, _>>()?;
         // Several arrays side by side, each a column.
         let calls: Vec<Vec<Typed>> =

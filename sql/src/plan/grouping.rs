@@ -4,7 +4,8 @@ use sqlparser::ast;
 
 use super::binder::{Binder, Typed};
 use super::expression::Expr;
-use super::level::{Aggregates, Level, WindowCall};
+use super::level::{Level, WindowCall};
+use super::name_scope::Clause;
 use super::output::Output;
 use super::select::{Grouping, same};
 use crate::error::{Error, SqlState};
@@ -104,10 +105,8 @@ impl Binder<'_> {
         let key = match place {
             Some(place) => Typed::new(output.exprs[place].clone(), output.types[place].clone()),
             None => {
-                let before = std::mem::replace(&mut self.level.allow_aggregates, Aggregates::NotIn("GROUP BY"));
-                let typed = self.expression(expr);
-                self.level.allow_aggregates = before;
-                self.settle(typed?)?
+                let typed = self.within(Clause::GroupBy, |binder| binder.expression(expr))?;
+                self.settle(typed)?
             }
         };
         let (mut aggregated, mut windowed) = (false, false);

@@ -8,6 +8,7 @@ use super::access::{choose_access, conjuncts};
 use super::binder::{Binder, Typed};
 use super::expression::Expr;
 use super::level::{Merged, Star};
+use super::name_scope::Clause;
 use super::relational::{JoinKind, Node};
 use super::select::{SelectPlan, Source, conjunction};
 use crate::answer::Column;
@@ -121,7 +122,6 @@ impl Binder<'_> {
                 Some(left) => join(left, right, JoinKind::Inner, Vec::new()),
             });
         }
-        self.level.visible = 0..self.level.relations.len();
         Ok(())
     }
 
@@ -153,8 +153,7 @@ impl Binder<'_> {
             let mut on = Vec::new();
             let using: Vec<ast::Ident> = match constraint {
                 JoinConstraint::On(condition) => {
-                    self.level.visible = begin..end;
-                    on = conjuncts(Some(self.bind_condition(condition, "JOIN/ON")?));
+                    on = conjuncts(Some(self.bind_condition(condition, Clause::Join.seeing(begin..end))?));
                     Vec::new()
                 }
                 JoinConstraint::Using(names) => names
@@ -199,7 +198,8 @@ impl Binder<'_> {
             TableFactor::Table { args: None, .. } | TableFactor::Derived { lateral: false, .. } => 0..0,
             _ => 0..self.level.relations.len(),
         };
-        let (mut source, relation) = self.apart(visible, |binder| binder.from(factor))?;
+        let (mut source, relation) =
+            self.within(Clause::From.seeing(visible), |binder| binder.nested(|binder| binder.from(factor)))?;
         if let Source::Relational(node) = &mut source {
             if node.references().iter().any(|(levels, _)| *levels == 1) {
                 self.level.lateral.push(self.level.relations.len());
@@ -216,21 +216,6 @@ impl Binder<'_> {
         self.level.relations.push(relation);
         sources.push(source);
         Ok((FromTree::Relation(number), star))
-    }
-
-    /// Binds at a level of its own, from which only these relations of the present one can be seen.
-    pub(super) fn apart<T>(
-        &mut self,
-        visible: std::ops::Range<usize>,
-        bind: impl FnOnce(&mut Self) -> Result<T, Error>,
-    ) -> Result<T, Error> {
-        let mut level = std::mem::replace(&mut self.level, super::level::Level::new(None, "this clause"));
-        let visible = std::mem::replace(&mut level.visible, visible);
-        self.outer.push(level);
-        let bound = bind(self);
-        self.level = self.outer.pop().expect("it was pushed above");
-        self.level.visible = visible;
-        bound
     }
 
     fn star_name(&self, star: &Star) -> &str {
@@ -265,8 +250,8 @@ impl Binder<'_> {
             .filter(|(relation, column)| self.level.relations[*relation].columns[*column].name == text)
             .collect();
         let mut side = |range: std::ops::Range<usize>, side: &str| -> Result<Typed, Error> {
-            self.level.visible = range;
-            self.column(std::slice::from_ref(name)).map_err(|error| {
+            let found = self.within(Clause::Join.seeing(range), |binder| binder.column(std::slice::from_ref(name)));
+            found.map_err(|error| {
                 if error.code != SqlState::UNDEFINED_COLUMN {
                     return error;
                 }

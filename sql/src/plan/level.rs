@@ -3,6 +3,7 @@
 use sqlparser::ast;
 
 use super::expression::Expr;
+use super::name_scope::{Clause, NameScope};
 use super::relational::{Frame, WindowFunction};
 use crate::error::{Error, SqlState};
 use crate::functions::AggregateSig;
@@ -71,15 +72,6 @@ pub struct AggregateCall {
     pub order_by: Vec<(Expr, Type, bool, bool)>,
 }
 
-/// Whether aggregates may stand where an expression is being bound.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Aggregates {
-    /// They may.
-    Allowed,
-    /// They may not, in this clause.
-    NotIn(&'static str),
-}
-
 /// A column of `*`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Star {
@@ -118,8 +110,8 @@ pub struct WindowCall {
 pub struct Level {
     /// FROM, from left to right.
     pub relations: Vec<Relation>,
-    /// Those that names refer to at the moment: all, or those of one JOIN while its condition is bound.
-    pub visible: std::ops::Range<usize>,
+    /// Of the expression that is being bound.
+    pub(super) scope: NameScope,
     /// The row that expressions see holds these columns, in this order.
     pub used: Vec<Used>,
     /// Those of FROM that refer to others on their left.
@@ -138,23 +130,17 @@ pub struct Level {
     pub sets: Vec<(Expr, Type)>,
     /// Whether GROUPING was found.
     pub grouping: bool,
-    /// Whether more aggregates may come.
-    pub allow_aggregates: Aggregates,
-    /// Whether window functions may come: only in the select list and ORDER BY.
-    pub allow_windows: bool,
-    /// Whether set-returning functions may come: only in the select list and ORDER BY.
-    pub allow_sets: bool,
     /// Whether FROM is certain to give no rows.
     pub void: bool,
 }
 
 impl Level {
-    /// A level without aggregates.
-    pub fn new(relation: Option<Relation>, clause: &'static str) -> Level {
+    /// A level whose expressions are in `clause` unless another scope is entered.
+    pub fn new(relation: Option<Relation>, clause: Clause) -> Level {
         let relations: Vec<Relation> = relation.into_iter().collect();
         let columns = relations.first().map_or(0, |relation| relation.columns.len());
         Level {
-            visible: 0..relations.len(),
+            scope: clause.into(),
             star: (0..columns).map(|column| Star::Column { relation: 0, column }).collect(),
             named_windows: Vec::new(),
             relations,
@@ -165,9 +151,6 @@ impl Level {
             windows: Vec::new(),
             sets: Vec::new(),
             grouping: false,
-            allow_aggregates: Aggregates::NotIn(clause),
-            allow_windows: false,
-            allow_sets: false,
             void: false,
         }
     }
@@ -188,7 +171,7 @@ impl Level {
             })
         };
         let mut found: Vec<(usize, usize)> = Vec::new();
-        for relation in self.visible.clone() {
+        for relation in self.visible() {
             let candidate = &self.relations[relation];
             if named(candidate) {
                 let columns = candidate.columns.iter().enumerate().filter(|(_, column)| column.name == name);
@@ -216,8 +199,13 @@ impl Level {
         }
     }
 
+    /// The relations that names may mean, by their places in FROM.
+    pub(super) fn visible(&self) -> std::ops::Range<usize> {
+        self.scope.relations.clone().unwrap_or(0..self.relations.len())
+    }
+
     pub(super) fn is_visible(&self, alias: &str) -> bool {
-        self.visible.clone().any(|relation| self.relations[relation].alias == alias)
+        self.visible().any(|relation| self.relations[relation].alias == alias)
     }
 
     /// The place of a column in the rows, which is made if there is none yet.

@@ -6,7 +6,8 @@ use sqlparser::ast::{self, SelectItem, SetExpr};
 
 use super::binder::{Binder, Typed};
 use super::expression::Expr;
-use super::level::{Aggregates, Merged, Star};
+use super::level::{Merged, Star};
+use super::name_scope::Clause;
 use super::select::{SortKey, same};
 use crate::answer::Column;
 use crate::error::{Error, SqlState};
@@ -133,9 +134,8 @@ impl Binder<'_> {
     /// As for a select list.
     pub fn returning(&mut self, items: &[SelectItem]) -> Result<(Vec<Expr>, Arc<[Column]>), Error> {
         let mut output = Output::default();
-        self.level.allow_aggregates = Aggregates::NotIn("RETURNING");
         for item in items {
-            self.select_item(item, &mut output)?;
+            self.within(Clause::Returning, |binder| binder.select_item(item, &mut output))?;
         }
         if output.exprs.iter().any(Expr::is_relational) {
             return Err(Error::unsupported("a subquery in RETURNING that refers to the row", "Read it with a SELECT."));

@@ -10,7 +10,8 @@ use sqlparser::ast::{self, SetExpr};
 use super::access::{Access, choose_access, conjuncts};
 use super::binder::{Binder, Typed};
 use super::expression::Expr;
-use super::level::{AggregateCall, Aggregates, Level};
+use super::level::{AggregateCall, Level};
+use super::name_scope::Clause;
 use super::output::{Output, order_expressions};
 use super::relational::{Node, SetKind};
 use super::series::SeriesPlan;
@@ -188,43 +189,33 @@ impl Binder<'_> {
     }
 
     fn select(&mut self, query: &ast::Query, select: &ast::Select) -> Result<SelectPlan, Error> {
-        self.level = Level::new(None, "this clause");
+        self.level = Level::new(None, Clause::From);
         let (mut sources, tree) = self.bind_from(&select.from)?;
         self.level.void = tree.as_ref().is_some_and(|tree| tree.is_void(&sources));
         let filter = match &select.selection {
-            Some(selection) => Some(self.bind_condition(selection, "WHERE")?),
+            Some(selection) => Some(self.bind_condition(selection, Clause::Where)?),
             None => None,
         };
         let mut filter = conjuncts(filter);
 
         // Output, then GROUP BY, HAVING and ORDER BY, which may refer to it.
-        self.level.allow_aggregates = Aggregates::Allowed;
-        self.level.allow_windows = true;
-        self.level.allow_sets = true;
         self.level.named_windows = select.named_window.clone();
         let mut output = Output::default();
         for item in &select.projection {
-            self.select_item(item, &mut output)?;
+            self.within(Clause::Output, |binder| binder.select_item(item, &mut output))?;
         }
-        self.level.allow_windows = false;
-        self.level.allow_sets = false;
         let visible = output.columns.len();
         let mut having = match &select.having {
-            Some(having) => {
-                let typed = self.expression(having)?;
-                Some(self.condition(typed, "HAVING").map_err(|error| self.locate(error, having))?)
-            }
+            Some(having) => Some(self.bind_condition(having, Clause::Having)?),
             None => None,
         };
-        self.level.allow_windows = true;
-        self.level.allow_sets = true;
         let on = match &select.distinct {
-            Some(ast::Distinct::On(exprs)) => Some(self.distinct_on(exprs, &mut output)?),
+            Some(ast::Distinct::On(exprs)) => {
+                Some(self.within(Clause::Output, |binder| binder.distinct_on(exprs, &mut output))?)
+            }
             _ => None,
         };
-        let order_by = self.order_items(query, &mut output)?;
-        self.level.allow_windows = false;
-        self.level.allow_sets = false;
+        let order_by = self.within(Clause::Output, |binder| binder.order_items(query, &mut output))?;
         if let Some(on) = &on {
             let mut left: Vec<usize> = on.clone();
             for key in &order_by {
@@ -244,7 +235,6 @@ impl Binder<'_> {
             return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
         }
         let keys = self.group_keys(select, &output)?;
-        self.level.allow_aggregates = Aggregates::NotIn("LIMIT");
         let (limit, offset) = self.limit(query)?;
         let condensed = keys.is_some() || !self.level.aggregates.is_empty() || distinct || on.is_some();
         let lock = self.locks(query, &sources, condensed)?;
@@ -341,21 +331,21 @@ impl Binder<'_> {
         };
         let one = ast::Expr::value(ast::Value::Number("1".to_owned(), false));
         let fetch = query.fetch.as_ref().map(|fetch| fetch.quantity.as_ref().unwrap_or(&one));
-        let mut count = |expr: Option<&ast::Expr>, clause: &'static str| -> Result<Option<Expr>, Error> {
+        let mut count = |expr: Option<&ast::Expr>, clause: Clause| -> Result<Option<Expr>, Error> {
             let Some(expr) = expr else { return Ok(None) };
-            let typed = self.expression(expr)?;
+            let typed = self.within(clause, |binder| binder.expression(expr))?;
             let bound =
                 self.coerce(typed, &Type::Int64, CastContext::Assignment).map_err(|error| self.locate(error, expr))?;
             if bound.uses_columns() {
                 let error = Error::new(
                     SqlState::INVALID_COLUMN_REFERENCE,
-                    format!("argument of {clause} must not contain variables"),
+                    format!("argument of {} must not contain variables", clause.name()),
                 );
                 return Err(self.locate(error, expr));
             }
             Ok(Some(bound))
         };
-        Ok((count(limit.or(fetch), "LIMIT")?, count(offset, "OFFSET")?))
+        Ok((count(limit.or(fetch), Clause::Limit)?, count(offset, Clause::Offset)?))
     }
 
     /// Whether FOR UPDATE or FOR SHARE is there; both lock for writing.
@@ -390,7 +380,7 @@ impl Binder<'_> {
     }
 
     fn values(&mut self, query: &ast::Query, values: &ast::Values) -> Result<SelectPlan, Error> {
-        self.level = Level::new(None, "VALUES");
+        self.level = Level::new(None, Clause::Values);
         let (rows, types) = self.value_rows(values)?;
         let columns: Vec<Column> =
             (1..).zip(&types).map(|(n, ty)| Column::plain(format!("column{n}"), ty.clone())).collect();

@@ -5,7 +5,8 @@ use sqlparser::ast::{self, FunctionArgumentClause, FunctionArguments, NamedWindo
 use super::binder::{Binder, Typed};
 use super::calls::plain_argument;
 use super::expression::Expr;
-use super::level::{Aggregates, WindowCall};
+use super::level::WindowCall;
+use super::name_scope::Clause;
 use super::relational::{Frame, FrameBound, FrameUnit, WindowFunction};
 use crate::cast::{CastContext, common_type};
 use crate::error::{Error, SqlState};
@@ -20,17 +21,9 @@ const NAMES_MAX: usize = 32;
 impl Binder<'_> {
     /// Binds a call with OVER.
     pub(super) fn window(&mut self, name: &str, function: &ast::Function, over: &WindowType) -> Result<Typed, Error> {
-        if !self.level.allow_windows {
-            return Err(Error::new(SqlState::WINDOWING_ERROR, "window functions are not allowed here")
-                .with_hint("They stand in the select list and in ORDER BY; put them into a FROM subquery."));
-        }
+        self.level.scope.clause.admit_window()?;
         let spec = self.window_spec(over)?;
-        self.level.allow_windows = false;
-        let sets = std::mem::take(&mut self.level.allow_sets);
-        let call = self.window_call(name, function, &spec);
-        self.level.allow_windows = true;
-        self.level.allow_sets = sets;
-        let call = call?;
+        let call = self.within(Clause::Window, |binder| binder.window_call(name, function, &spec))?;
         let ty = call.ty.clone();
         self.level.windows.push(call);
         Ok(Typed::new(Expr::Window(self.level.windows.len() - 1), ty))
@@ -75,10 +68,7 @@ impl Binder<'_> {
             return Err(Error::syntax(format!("the form of the call of {name} is not known")));
         };
         let (function, arguments, filter, ty) = if is_aggregate(name) {
-            let before = std::mem::replace(&mut self.level.allow_aggregates, Aggregates::Allowed);
-            let call = self.aggregate_call(name, list, function.filter.as_deref());
-            self.level.allow_aggregates = before;
-            let call = call?;
+            let call = self.aggregate_call(name, list, function.filter.as_deref())?;
             if call.distinct {
                 return Err(Error::new(
                     SqlState::FEATURE_NOT_SUPPORTED,

@@ -10,8 +10,9 @@ use super::assignment::assigned_pairs;
 use super::binder::{Binder, Typed};
 use super::expression::Expr;
 use super::joins::FromTree;
-use super::level::{Aggregates, Level, Relation};
+use super::level::{Level, Relation};
 use super::literals::text_of;
+use super::name_scope::Clause;
 use super::relational::Node;
 use super::select::{SelectPlan, Source, conjunction, null};
 use crate::answer::Column;
@@ -204,7 +205,7 @@ impl Binder<'_> {
         let plain =
             query.order_by.is_none() && query.limit_clause.is_none() && query.fetch.is_none() && query.with.is_none();
         if let (SetExpr::Values(values), true) = (&*query.body, plain) {
-            self.level = Level::new(None, "VALUES");
+            self.level = Level::new(None, Clause::Values);
             let mut rows = Vec::with_capacity(values.rows.len());
             let width = values.rows.first().map_or(0, |row| row.content.len());
             for row in &values.rows {
@@ -281,15 +282,14 @@ impl Binder<'_> {
     /// 0A000 for subqueries, 42703 for columns, 42804 for a type that does not fit.
     pub fn default_expression(&mut self, text: &str, name: &str, ty: &Type) -> Result<Expr, Error> {
         let parsed = parse_expression(text)?;
-        let level = std::mem::replace(&mut self.level, Level::new(None, "DEFAULT expressions"));
         let before = self.prerequisites.len();
-        let bound = self.expression(&parsed).and_then(|typed| {
+        let typed = self.within(Clause::Default.seeing(0..0), |binder| binder.expression(&parsed));
+        let bound = typed.and_then(|typed| {
             if matches!(typed.expr, Expr::Parameter(_)) || self.prerequisites.len() > before {
                 return Err(Error::unsupported("a subquery or parameter in a DEFAULT expression", ""));
             }
             self.assign(typed, name, ty)
         });
-        self.level = level;
         bound.map_err(|mut error| {
             error.position = None;
             error
@@ -302,7 +302,7 @@ impl Binder<'_> {
         alias: Option<String>,
         items: &[ast::SelectItem],
     ) -> Result<Returning, Error> {
-        self.level = Level::new(Some(Relation::of_table(table, alias)), "RETURNING");
+        self.level = Level::new(Some(Relation::of_table(table, alias)), Clause::Returning);
         self.level.use_all();
         let (output, columns) = self.returning(items)?;
         Ok(Returning { output, columns })
@@ -353,7 +353,7 @@ impl Binder<'_> {
             return Err(Error::unsupported("this clause of UPDATE", ""));
         }
         let (table, relation) = self.target_relation(&update.table, "UPDATE")?;
-        self.level = Level::new(Some(relation), "UPDATE");
+        self.level = Level::new(Some(relation), Clause::Set);
         self.level.use_all();
         let others = self.others(&table, from)?;
         let mut new_row: Vec<Expr> = (0..table.columns.len()).map(Expr::Column).collect();
@@ -396,7 +396,7 @@ impl Binder<'_> {
         let (ast::FromTable::WithFromKeyword(from) | ast::FromTable::WithoutKeyword(from)) = &delete.from;
         let [target] = &from[..] else { return Err(Error::syntax("DELETE takes one table")) };
         let (table, relation) = self.target_relation(target, "DELETE")?;
-        self.level = Level::new(Some(relation), "DELETE");
+        self.level = Level::new(Some(relation), Clause::Where);
         if delete.returning.is_some() {
             self.level.use_all();
         }
@@ -476,9 +476,8 @@ impl Binder<'_> {
         moves: bool,
         returning: Option<&[ast::SelectItem]>,
     ) -> Result<ChangePlan, Error> {
-        self.level.allow_aggregates = Aggregates::NotIn("WHERE");
         let filter = match selection {
-            Some(selection) => Some(self.bind_condition(selection, "WHERE")?),
+            Some(selection) => Some(self.bind_condition(selection, Clause::Where)?),
             None => None,
         };
         let returning = match returning {

@@ -13,6 +13,7 @@ use crate::error::{Error, SqlState};
 use crate::parse::{Parsed, Positions, Statement};
 use crate::plan::binder::Binder;
 use crate::plan::expression::Scope;
+use crate::plan::name_scope::Clause;
 use crate::settings::{display_name, unknown_setting};
 use crate::types::Type;
 use crate::value::{Row, Value};
@@ -153,7 +154,7 @@ impl Session {
         let mut binder = Binder::new(&catalog, &context, positions, &[]);
         let mut values = Vec::with_capacity(arguments.len());
         for (argument, ty) in arguments.iter().zip(&prepared.parameters) {
-            let typed = binder.expression(argument)?;
+            let typed = binder.within(Clause::Execute, |binder| binder.expression(argument))?;
             let expr = binder.coerce(typed, ty, CastContext::Assignment)?;
             if !binder.prerequisites.is_empty() || !binder.parameters.is_empty() {
                 return Err(Error::unsupported("a subquery or parameter in EXECUTE", "Give constants."));
