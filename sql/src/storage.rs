@@ -156,8 +156,9 @@ pub trait Transaction: Send {
     async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error>;
     /// A storage id never used before, for a new or rewritten table.
     async fn new_storage_id(&mut self) -> Result<u32, Error>;
-    /// Says that the statement uses this version of a table: DDL that races with it is a conflict. Implementations that learn this from the keys
-    /// that are read and written need not listen.
+    /// Says, before anything of it is read or written, that a statement relies on this table as [`Self::catalog`] has it. If it is another by now, a
+    /// later read fails with 40001, or at the latest `validate` or `commit`, whether or not any key of the table is touched. DDL need not say it: it
+    /// relies on the whole catalog ([`Self::catalog_is_current`]).
     fn uses_table(&mut self, table: &crate::catalog::Table);
     /// Reads rows by key, own writes included. The answer has one element per key.
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error>;

@@ -1,12 +1,12 @@
 //! A SQL session's transaction over the replica sets: placement, catalog rows, pages of scans.
 //!
-//! A statement is planned with a cached catalog. In one replica set that takes part in the transaction, the catalog row of each table that it touches is
+//! A statement is planned with a cached catalog. In one replica set that takes part in the transaction, the catalog row of each table that it uses is
 //! read at the transaction's snapshot and compared with the one planned with; being read, it is validated on commit like any other
 //! row. One set is enough, since DDL writes the row in all of them with one timestamp: at the snapshot either every copy shows it or none, and until
 //! the outcome is known the row that was read keeps DDL from preparing. So a statement never mixes schemas, and DDL that races with it
 //! is a conflict, never damage.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -43,8 +43,9 @@ pub struct SessionTransaction {
     next_storage_id: Option<u32>,
     /// Tables whose catalog rows were compared.
     compared: HashSet<u32>,
-    /// Tables whose catalog rows are still to be compared before the end.
-    pending: HashSet<u32>,
+    /// Tables whose catalog rows are still to be compared: with the next read, or before the end. They stay here until they are, since a
+    /// statement that is cancelled meanwhile may not be the last.
+    pending: BTreeSet<u32>,
     /// The set that the transaction read first.
     read_from: Option<SetId>,
     /// Sets that the transaction locked or wrote in; the last is where rows without a key go.
@@ -80,7 +81,7 @@ impl SessionTransaction {
             savepoints: Vec::new(),
             next_storage_id: None,
             compared: HashSet::new(),
-            pending: HashSet::new(),
+            pending: BTreeSet::new(),
             read_from: None,
             wrote_to: Vec::new(),
             recorded: false,
@@ -90,7 +91,7 @@ impl SessionTransaction {
         }
     }
 
-    /// Nothing was read or written yet.
+    /// No table was used yet, and nothing read.
     fn is_untouched(&self) -> bool {
         self.compared.is_empty() && self.pending.is_empty() && self.txn.snapshot().is_none()
     }
@@ -133,16 +134,14 @@ impl SessionTransaction {
         Ok(())
     }
 
-    /// The table that a key belongs to, if its catalog row must be compared: not for system rows nor for what this
-    /// transaction itself made.
-    fn relies_on(&self, key: &[u8]) -> Option<u32> {
-        let table = *self.known.by_storage.get(&quorate_sql::key::storage_id(key)?)?;
-        (self.altered.is_none() && !self.compared.contains(&table)).then_some(table)
+    /// The keys of the catalog rows that are still to be compared.
+    fn pending_keys(&self) -> Vec<Bytes> {
+        self.pending.iter().map(|table| table_key(*table)).collect()
     }
 
-    /// Compares catalog rows with those planned with.
-    async fn compare(&mut self, set: SetId, tables: Vec<u32>, rows: Vec<Option<Bytes>>) -> Result<(), Error> {
-        for (table, row) in tables.into_iter().zip(rows) {
+    /// Compares the rows of [`Self::pending_keys`] with those planned with.
+    async fn compare(&mut self, set: SetId, rows: Vec<Option<Bytes>>) -> Result<(), Error> {
+        for (&table, row) in self.pending.iter().zip(rows) {
             if row.as_ref() != self.known.rows.get(&table) {
                 let name = self.known.catalog.table_by_id(table).map(|table| table.name.clone()).unwrap_or_default();
                 self.database.refresh_catalog(set).await?;
@@ -150,49 +149,28 @@ impl SessionTransaction {
                     .with_detail("TT005: the statement was planned with the table's earlier definition.")
                     .with_hint("The transaction might succeed if retried."));
             }
-            self.compared.insert(table);
-            self.pending.remove(&table);
         }
+        self.compared.extend(std::mem::take(&mut self.pending));
         Ok(())
     }
 
-    /// Reads keys of a set together with the catalog rows that they rely on.
+    /// Reads keys of a set together with the catalog rows that are still to be compared.
     async fn get_in(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
         self.read_from.get_or_insert(set);
-        let tables = self.unseen(keys);
-        // Of tables that were written to, the rows are compared before the end in any case.
-        let own =
-            || keys.iter().all(|key| self.txn.writes(set, key)) && tables.iter().all(|t| self.pending.contains(t));
-        if tables.is_empty() || own() {
+        // What the transaction has written needs no message that they could go with.
+        if self.pending.is_empty() || keys.iter().all(|key| self.txn.writes(set, key)) {
             return self.txn.get(set, keys).await.map_err(self.fail());
         }
-        let all: Vec<Bytes> = tables.iter().map(|table| table_key(*table)).chain(keys.iter().cloned()).collect();
+        let mut all = self.pending_keys();
+        all.extend_from_slice(keys);
         let mut rows = self.txn.get(set, &all).await.map_err(self.fail())?;
-        let values = rows.split_off(tables.len());
-        self.compare(set, tables, rows).await?;
+        let values = rows.split_off(self.pending.len());
+        self.compare(set, rows).await?;
         Ok(values)
     }
 
-    /// Tables of these keys whose catalog rows were not compared.
-    fn unseen(&self, keys: &[Bytes]) -> Vec<u32> {
-        let mut tables: Vec<u32> = Vec::new();
-        let mut last: &[u8] = &[];
-        for key in keys {
-            let prefix = &key[..key.len().min(quorate_sql::key::STORAGE_ID_LENGTH)];
-            if prefix != last {
-                last = prefix;
-                if let Some(table) = self.relies_on(key).filter(|table| !tables.contains(table)) {
-                    tables.push(table);
-                }
-            }
-        }
-        tables
-    }
-
-    /// The set is locked or written in; the catalog rows of these keys must be compared before the end.
-    fn writes_in(&mut self, set: SetId, keys: &[Bytes]) {
-        let tables = self.unseen(keys);
-        self.pending.extend(tables);
+    /// The set is locked or written in.
+    fn writes_in(&mut self, set: SetId) {
         if self.wrote_to.last() != Some(&set) {
             self.wrote_to.retain(|known| *known != set);
             self.wrote_to.push(set);
@@ -200,18 +178,15 @@ impl SessionTransaction {
     }
 
     async fn compare_pending(&mut self) -> Result<(), Error> {
-        // They stay pending until they are compared: a statement that is cancelled meanwhile may not be the last.
-        let mut tables: Vec<u32> = self.pending.iter().copied().collect();
-        if tables.is_empty() {
+        if self.pending.is_empty() {
             return Ok(());
         }
-        tables.sort_unstable();
+        self.take_cut(false).await?;
         // At a set that takes part anyway, if possible one that this instance leads: it need not wait for a follower to catch up.
         let led = self.wrote_to.iter().copied().find(|set| self.database.router.leads(*set));
         let set = led.unwrap_or_else(|| self.reading_set());
-        let keys: Vec<Bytes> = tables.iter().map(|table| table_key(*table)).collect();
-        let rows = self.txn.get_to_check(set, &keys).await.map_err(self.fail())?;
-        self.compare(set, tables, rows).await
+        let rows = self.txn.get_to_check(set, &self.pending_keys()).await.map_err(self.fail())?;
+        self.compare(set, rows).await
     }
 
     /// Leaves the record by which `txid_status` knows the transaction.
@@ -462,8 +437,11 @@ impl Transaction for SessionTransaction {
         Ok(id)
     }
 
-    fn uses_table(&mut self, _table: &Table) {
-        // The keys that a statement touches say which tables it uses, and where.
+    fn uses_table(&mut self, table: &Table) {
+        // Who has changed the catalog has read its version, which stands for all tables.
+        if self.altered.is_none() && !self.compared.contains(&table.id) {
+            self.pending.insert(table.id);
+        }
     }
 
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
@@ -491,7 +469,7 @@ impl Transaction for SessionTransaction {
                 ReadMode::Snapshot => self.get_in(set, &wanted).await?,
                 ReadMode::Lock => {
                     let found = self.txn.lock_get(set, &wanted).await.map_err(self.fail())?;
-                    self.writes_in(set, &wanted);
+                    self.writes_in(set);
                     found
                 }
             };
@@ -505,12 +483,10 @@ impl Transaction for SessionTransaction {
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
         let sets = self.sets(scan.placement);
         self.take_cut(sets.len() > 1).await?;
-        let tables = self.unseen(std::slice::from_ref(&scan.range.start));
-        if let (Some(set), false) = (sets.first().copied(), tables.is_empty()) {
+        if let (Some(set), false) = (sets.first().copied(), self.pending.is_empty()) {
             self.read_from.get_or_insert(set);
-            let keys: Vec<Bytes> = tables.iter().map(|table| table_key(*table)).collect();
-            let rows = self.txn.get(set, &keys).await.map_err(self.fail())?;
-            self.compare(set, tables, rows).await?;
+            let rows = self.txn.get(set, &self.pending_keys()).await.map_err(self.fail())?;
+            self.compare(set, rows).await?;
         }
         if sets.len() > 1 && (scan.ordered || scan.reverse) {
             return self.scan_merged(&sets, scan, from).await;
@@ -523,13 +499,13 @@ impl Transaction for SessionTransaction {
             Placement::Duplicate => self.sets(Placement::AllSlots),
             Placement::Slot(slot) => {
                 let set = self.database.set_of_slot(slot);
-                self.writes_in(set, std::slice::from_ref(&key));
+                self.writes_in(set);
                 return self.txn.put(set, key, value, insert).await.map_err(self.fail());
             }
             Placement::AllSlots => return Err(Error::internal("a row is written to one slot or to every set")),
         };
         for set in sets {
-            self.writes_in(set, std::slice::from_ref(&key));
+            self.writes_in(set);
             self.txn.put(set, key.clone(), value.clone(), insert).await.map_err(self.fail())?;
         }
         Ok(())

@@ -116,10 +116,7 @@ impl Ddl<'_> {
         for name in names {
             let current = catalog.as_ref().unwrap_or(&self.catalog);
             match find_table(current, name) {
-                Ok(table) => {
-                    self.transaction.uses_table(table);
-                    catalog = Some(current.without_table(table.id));
-                }
+                Ok(table) => catalog = Some(current.without_table(table.id)),
                 Err(_) if if_exists => {
                     self.notice("00000", format!("table \"{}\" does not exist, skipping", name.name))
                 }
@@ -138,7 +135,6 @@ impl Ddl<'_> {
         let mut catalog = (*self.catalog).clone();
         for name in names {
             let mut table = (**find_table(&catalog, name)?).clone();
-            self.transaction.uses_table(&table);
             table.storage_id = self.transaction.new_storage_id().await?;
             table.version += 1;
             catalog = catalog.with_table(table);
@@ -155,7 +151,6 @@ impl Ddl<'_> {
             }
             Err(error) => return Err(error),
         };
-        self.transaction.uses_table(&old);
         let mut table = (*old).clone();
         table.version += 1;
         for operation in &alter.operations {

@@ -125,3 +125,27 @@ async fn no_row_is_lost_while_its_table_is_emptied_and_replaced() {
     assert_eq!(found, acknowledged, "rows found in all tables together, and rows acknowledged");
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn statements_that_come_to_no_row_see_what_another_gateway_made_of_their_table() {
+    let grid = Grid::start().await;
+    let (mut changes, mut asks) = (grid.session(1), grid.session(2));
+    for (change, statement, expected) in [
+        ("ALTER TABLE t ALTER v DROP NOT NULL", "INSERT INTO t VALUES (1, NULL)", None),
+        ("ALTER TABLE t ALTER v SET DEFAULT 7", "INSERT INTO t VALUES (1)", None),
+        ("ALTER TABLE t DROP v", "SELECT v FROM t LIMIT 0", Some("42703")),
+        ("DROP TABLE t", "SELECT * FROM t WHERE id = NULL", Some("42P01")),
+        ("DROP TABLE t", "DELETE FROM t WHERE id > 2 AND id < 1", Some("42P01")),
+        ("DROP TABLE t", "INSERT INTO t SELECT 1, 1 WHERE false", Some("42P01")),
+        ("DROP TABLE t", "EXPLAIN SELECT * FROM t", Some("42P01")),
+    ] {
+        // The gateway that makes a table knows it so.
+        asks.batch("DROP TABLE IF EXISTS t").await.unwrap();
+        asks.batch("CREATE TABLE t (id integer PRIMARY KEY, v integer NOT NULL)").await.unwrap();
+        changes.batch(change).await.unwrap();
+        let answer = asks.batch(statement).await;
+        let refusal = answer.as_ref().err().map(|failure| failure.code().unwrap());
+        assert_eq!(refusal, expected, "{change}; {statement}: {answer:?}");
+    }
+    grid.finish().await;
+}
