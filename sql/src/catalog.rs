@@ -8,6 +8,7 @@
 
 pub mod definition;
 mod edit;
+mod keys;
 pub mod oids;
 
 use std::collections::{BTreeMap, HashMap};

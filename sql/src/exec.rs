@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 pub use context::StatementContext;
 pub use select::{SelectStream, compare_values as order_of};
-pub use write::{KEY_BYTES_MAX, ROW_BYTES_MAX, Written, change, duplicate_on_commit, insert};
+pub use write::{KEY_BYTES_MAX, ROW_BYTES_MAX, Written, change, insert};
 
 use crate::cancel::CancelHandle;
 use crate::error::{Error, SqlState};

@@ -16,7 +16,6 @@ use crate::catalog::{Catalog, Table};
 use crate::error::Error;
 use crate::storage::{
     Database, Placement, ReadMode, Scan, ScanCursor, ScanPage, StoredRow, Transaction, TransactionOptions,
-    duplicate_key,
 };
 
 const SETS: usize = 3;
@@ -194,6 +193,11 @@ impl MemoryTransaction {
 
     fn own(&self, set: usize, key: &Bytes) -> Option<&Option<Bytes>> {
         self.writes.get(&(set, key.clone()))
+    }
+
+    fn duplicate_key(&self, key: &[u8]) -> Error {
+        let own = self.altered.clone().or_else(|| self.catalog.clone());
+        own.unwrap_or_else(|| self.database.cached_catalog()).duplicate_key(key)
     }
 
     /// Forgets an outdated catalog, so that a repetition does not meet it again.
@@ -404,7 +408,7 @@ impl Transaction for MemoryTransaction {
         for set in sets {
             if insert {
                 match self.own(set, &key) {
-                    Some(Some(_)) => return Err(duplicate_key(&key)),
+                    Some(Some(_)) => return Err(self.duplicate_key(&key)),
                     // Deleted by this transaction: room again.
                     Some(None) => {}
                     None => drop(self.inserts.insert((set, key.clone()))),
@@ -481,7 +485,7 @@ impl Transaction for MemoryTransaction {
                 .inserts
                 .iter()
                 .find(|(set, key)| state.newest(*set, key).is_some_and(|(_, value)| value.is_some()));
-            existing.map(|(_, key)| duplicate_key(key))
+            existing.map(|(_, key)| self.duplicate_key(key))
         };
         if let Some(failure) = failure {
             drop(state);

@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use crate::catalog::Catalog;
-use crate::error::{Error, SqlState};
+use crate::error::Error;
 
 /// Where rows live.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,21 +28,6 @@ pub enum Placement {
 pub fn row_id_slot(row_id: &[u8; 16]) -> u16 {
     u16::from_be_bytes([row_id[0], row_id[1]])
 }
-
-/// The error of a [`Transaction::put`] with `insert` whose key is there already, for `put` and `commit` to report. The engine puts the
-/// table's and the constraint's names to it before anybody sees it.
-pub fn duplicate_key(key: &[u8]) -> Error {
-    Error::new(SqlState::UNIQUE_VIOLATION, "duplicate key value violates unique constraint")
-        .with_detail(format!("{KEY_MARK}{}", hex::encode(key)))
-}
-
-/// The key that [`duplicate_key`] was made for.
-pub fn duplicated_key(error: &Error) -> Option<Bytes> {
-    let hex = error.detail.as_deref()?.strip_prefix(KEY_MARK)?;
-    hex::decode(hex).ok().map(Bytes::from)
-}
-
-const KEY_MARK: &str = "Key in hexadecimal: ";
 
 /// How a read treats the rows it finds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,7 +150,7 @@ pub trait Transaction: Send {
     /// Reads a piece of a range, own writes included; the span read is remembered for validation, whatever a program keeps of it. A program is not
     /// run over a range in which the transaction has written. An error of a program is that of the statement.
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error>;
-    /// Buffers a write; `value` `None` deletes. With `insert` an existing row is an error: 23505, made by [`duplicate_key`], at once if the
+    /// Buffers a write; `value` `None` deletes. With `insert` an existing row is an error: 23505, by [`Catalog::duplicate_key`] of its own catalog, at once if the
     /// transaction itself wrote it, else on commit or by a later `put`, which then reports another row than its own. Above
     /// `transaction_memory` what is buffered goes to the replica sets ahead of the commit, and this waits for it.
     async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error>;

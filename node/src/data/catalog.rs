@@ -86,17 +86,14 @@ pub struct Known {
     pub version: VersionRow,
     /// The rows as stored, by table id: what a replica set must still hold when a statement relies on it.
     pub rows: HashMap<u32, Bytes>,
-    /// Tables by the storage id with which their rows' keys begin.
-    pub by_storage: HashMap<u32, u32>,
 }
 
 impl Known {
     /// Puts a catalog together from its rows.
     pub fn new(version: VersionRow, rows: Vec<Bytes>) -> Result<Self, Error> {
         let tables = rows.iter().map(|row| Table::decode(row)).collect::<Result<Vec<_>, _>>()?;
-        let by_storage = tables.iter().map(|table| (table.storage_id, table.id)).collect();
         let rows = tables.iter().map(|table| table.id).zip(rows).collect();
-        Ok(Self { catalog: Arc::new(Catalog::new(version.version, tables)), version, rows, by_storage })
+        Ok(Self { catalog: Arc::new(Catalog::new(version.version, tables)), version, rows })
     }
 }
 

@@ -128,7 +128,7 @@ impl Inner {
         set: SetId,
     ) -> Result<Arc<Known>, Error> {
         let before = self.known();
-        let fail = |error: TxnError| session_error(error, &before);
+        let fail = |error: TxnError| session_error(error, &before.catalog);
         let row = txn.get(set, &[VersionRow::key()]).await.map_err(fail)?.pop().flatten();
         let version = VersionRow::decode(row)?;
         if version == before.version {
@@ -164,7 +164,7 @@ impl Inner {
     pub(super) async fn refresh_catalog(&self, set: SetId) -> Result<Arc<Known>, Error> {
         let mut txn = self.coordinator.begin(Options::default());
         let known = self.read_catalog(&mut txn, set).await?;
-        txn.commit().await.map_err(|error| session_error(error, &known))?;
+        txn.commit().await.map_err(|error| session_error(error, &known.catalog))?;
         Ok(known)
     }
 }
@@ -192,7 +192,7 @@ impl storage::Database for Database {
         let Ok(number) = u64::try_from(txid) else { return Ok(None) };
         let txn = TxnId(number);
         let known = self.inner.known();
-        let fail = |error: TxnError| session_error(error, &known);
+        let fail = |error: TxnError| session_error(error, &known.catalog);
         let (key, slot) = transaction_key(txn);
         let set = self.inner.set_of_slot(slot);
         let recorded = async || -> Result<bool, Error> {

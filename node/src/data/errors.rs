@@ -1,14 +1,11 @@
 //! What a failed transaction is to a SQL session: the one place where SQLSTATEs of the transaction layer are decided.
 
+use quorate_sql::catalog::Catalog;
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::format::FormatSettings;
-use quorate_sql::key;
 use quorate_txn::coordinator::{RetryCause, TxnError};
 
-use super::catalog::Known;
-
-/// Translates; `known` names tables for people.
-pub fn session_error(error: TxnError, known: &Known) -> Error {
+/// Translates; `catalog` names tables for people.
+pub fn session_error(error: TxnError, catalog: &Catalog) -> Error {
     match error {
         TxnError::Retry { cause, key, with } => {
             let why = match cause {
@@ -20,14 +17,14 @@ pub fn session_error(error: TxnError, known: &Known) -> Error {
             };
             let mut detail = String::from("TT005: the transaction was not committed");
             if let Some(key) = key {
-                detail.push_str(&format!("; it lost over {}", describe(&key, known)));
+                detail.push_str(&format!("; it lost over {}", describe(&key, catalog)));
             }
             if let Some(with) = with {
                 detail.push_str(&format!(" to transaction {}", with.0));
             }
             Error::retry(why).with_detail(detail + ".").with_hint("The transaction might succeed if retried.")
         }
-        TxnError::Duplicate { key } => duplicate(&key, known),
+        TxnError::Duplicate { key } => catalog.duplicate_key(&key),
         TxnError::Unavailable { set } => Error::new(SqlState::SYSTEM_ERROR, format!("replica set {set} is down"))
             .with_detail("TT-03723: no leader of the replica set can be reached.")
             .with_hint(format!("Roll back, and retry after replica set {set} has recovered; `quorate-admin dbStatus -replicaset` shows it.")),
@@ -47,38 +44,8 @@ pub fn session_error(error: TxnError, known: &Known) -> Error {
 }
 
 /// `table "t" (id)=(7)` where the key can be read, else its bytes.
-fn describe(bytes: &[u8], known: &Known) -> String {
-    match parts(bytes, known) {
-        Some((table, columns, values)) => format!("table \"{table}\" ({columns})=({values})"),
-        None => format!("an internal key ({})", hex::encode(bytes)),
-    }
-}
-
-fn parts(bytes: &[u8], known: &Known) -> Option<(String, String, String)> {
-    let table = known.by_storage.get(&key::storage_id(bytes)?)?;
-    let table = known.catalog.table_by_id(*table)?;
-    let columns: Vec<_> = table.key_columns().iter().map(|position| &table.columns[*position]).collect();
-    let types: Vec<_> = columns.iter().map(|column| column.ty.clone()).collect();
-    let values = key::decode_key(bytes, &types).ok().filter(|values| !values.is_empty())?;
-    let settings = FormatSettings::default();
-    let values: Vec<_> = values.iter().map(|value| quorate_sql::format::to_text(value, &settings)).collect();
-    let names: Vec<_> = columns.iter().map(|column| column.name.clone()).collect();
-    Some((table.name.clone(), names.join(", "), values.join(", ")))
-}
-
-fn duplicate(bytes: &[u8], known: &Known) -> Error {
-    let table = key::storage_id(bytes).and_then(|id| known.by_storage.get(&id));
-    let table = table.and_then(|id| known.catalog.table_by_id(*id));
-    let constraint = table.and_then(|table| table.primary_key.as_ref()).map_or("primary key", |key| key.name.as_str());
-    let error = Error::new(
-        SqlState::UNIQUE_VIOLATION,
-        format!("duplicate key value violates unique constraint \"{constraint}\""),
-    )
-    .with_constraint(constraint);
-    match (table, parts(bytes, known)) {
-        (Some(table), Some((_, columns, values))) => error
-            .with_table(quorate_sql::catalog::PUBLIC, table.name.clone())
-            .with_detail(format!("Key ({columns})=({values}) already exists.")),
-        _ => error,
-    }
+fn describe(key: &[u8], catalog: &Catalog) -> String {
+    let shown =
+        catalog.table_of_key(key).and_then(|table| Some(format!("table \"{}\" {}", table.name, table.show_key(key)?)));
+    shown.unwrap_or_else(|| format!("an internal key ({})", hex::encode(key)))
 }

@@ -96,9 +96,14 @@ impl SessionTransaction {
         self.compared.is_empty() && self.pending.is_empty() && self.txn.snapshot().is_none()
     }
 
+    /// The catalog with what the transaction has changed in it.
+    fn own_catalog(&self) -> Arc<Catalog> {
+        self.altered.as_ref().unwrap_or(&self.known.catalog).clone()
+    }
+
     fn fail(&self) -> impl Fn(TxnError) -> Error + use<> {
-        let known = self.known.clone();
-        move |error| session_error(error, &known)
+        let catalog = self.own_catalog();
+        move |error| session_error(error, &catalog)
     }
 
     /// The set in which copies of duplicate rows are read: one in use already, else one led nearby.
@@ -402,7 +407,7 @@ impl Transaction for SessionTransaction {
     }
 
     async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
-        let old = self.altered.clone().unwrap_or_else(|| self.known.catalog.clone());
+        let old = self.own_catalog();
         let sets = self.sets(Placement::AllSlots);
         if self.altered.is_none() {
             // While the rows of the catalog are still those that it was planned with.

@@ -25,7 +25,7 @@ const KEY_COLUMNS_MAX: usize = 32;
 /// Runs a statement that changes the catalog.
 ///
 /// # Errors
-/// What is wrong with the change; nothing is changed then.
+/// What is wrong with the change; the transaction has to be rolled back then, at least to a savepoint.
 pub async fn run(
     parsed: &Parsed,
     context: &StatementContext,
@@ -292,6 +292,8 @@ impl Ddl<'_> {
         table.set_primary_key(definition)?;
         check_key(table)?;
         table.storage_id = self.transaction.new_storage_id().await?;
+        // First, so that the transaction can name a duplicate among the new keys.
+        self.transaction.alter_catalog(Arc::new(self.catalog.with_table(table.clone()))).await?;
         let target = Target { table: Arc::new(table.clone()), codec: Arc::new(codec(table)) };
         let ordinals: Vec<usize> = old.columns.iter().map(|column| column.id).collect();
         let mut writer = RowWriter::new(false);

@@ -2,7 +2,7 @@
 //!
 //! Uniqueness: in a block, the first rows of an INSERT are looked up before they are written, so that a duplicate is reported by the
 //! statement that makes it. A statement with many rows then writes without looking, as does one that commits by itself; the leaders refuse
-//! an existing key when the writes reach them, at the latest on commit ([`crate::storage::duplicate_key`]).
+//! an existing key when the writes reach them, at the latest on commit ([`Transaction::put`]).
 
 use std::collections::HashSet;
 
@@ -19,7 +19,6 @@ use crate::plan::expression::Expr;
 use crate::plan::select::{SelectPlan, Source};
 use crate::plan::write::{ChangePlan, InsertPlan, InsertSource, Returning, Target};
 use crate::storage::{Placement, ReadMode, Transaction};
-use crate::types::Type;
 use crate::value::{Row, Value, row_memory};
 
 /// Rows that are looked up and written in one go.
@@ -67,10 +66,7 @@ impl RowWriter {
             return transaction.put(placement, key, Some(value), false).await;
         }
         if !self.check || self.checked >= CHECKED_ROWS {
-            return transaction
-                .put(placement, key.clone(), Some(value), true)
-                .await
-                .map_err(|error| named(error, &target.table, &key));
+            return transaction.put(placement, key.clone(), Some(value), true).await;
         }
         self.checked += 1;
         self.pending.push((placement, key, value));
@@ -88,7 +84,7 @@ impl RowWriter {
         let existing = there.iter().position(Option::is_some);
         let twice = if keys.len() > 1 { repeated(&keys) } else { None };
         if let Some(n) = [existing, twice].into_iter().flatten().min() {
-            return Err(duplicate(table, &keys[n].1));
+            return Err(table.duplicate_key(&keys[n].1));
         }
         for (placement, key, value) in self.pending.drain(..) {
             transaction.put(placement, key, Some(value), false).await?;
@@ -289,12 +285,12 @@ async fn move_rows(
     }
     let keys: Vec<(Placement, Bytes)> = new.iter().map(|(placement, key, _)| (*placement, key.clone())).collect();
     if let Some(n) = repeated(&keys) {
-        return Err(duplicate(table, &keys[n].1));
+        return Err(table.duplicate_key(&keys[n].1));
     }
     let strangers: Vec<(Placement, Bytes)> = keys.into_iter().filter(|(_, key)| !gone.contains(key)).collect();
     let there = transaction.get(&strangers, ReadMode::Snapshot).await?;
     if let Some(n) = there.iter().position(Option::is_some) {
-        return Err(duplicate(table, &strangers[n].1));
+        return Err(table.duplicate_key(&strangers[n].1));
     }
     for (found, _) in moved {
         transaction.put(found.placement, found.key, None, false).await?;
@@ -381,48 +377,4 @@ fn null_violation(table: &Table, column: &str, row: &[Value]) -> Error {
         .with_detail(format!("Failing row contains ({}).", shown.join(", ")))
         .with_table(crate::catalog::PUBLIC, &table.name)
         .with_column(column)
-}
-
-/// PostgreSQL's error for a key that is there already.
-pub fn duplicate(table: &Table, key: &[u8]) -> Error {
-    let constraint = table.primary_key.as_ref().map_or("", |key| &key.name);
-    let error = Error::new(
-        SqlState::UNIQUE_VIOLATION,
-        format!("duplicate key value violates unique constraint \"{constraint}\""),
-    )
-    .with_table(crate::catalog::PUBLIC, &table.name)
-    .with_constraint(constraint);
-    let types: Vec<Type> = table.key_columns().iter().map(|column| table.columns[*column].ty.clone()).collect();
-    let Ok(values) = key::decode_key(key, &types) else { return error };
-    let names: Vec<&str> = table.key_columns().iter().map(|column| table.columns[*column].name.as_str()).collect();
-    let settings = FormatSettings::default();
-    let shown: Vec<String> =
-        values.iter().map(|value| to_text(value, &settings).trim_end_matches(' ').to_owned()).collect();
-    error.with_detail(format!("Key ({})=({}) already exists.", names.join(", "), shown.join(", ")))
-}
-
-/// Puts names to a duplicate that the storage found.
-fn named(error: Error, table: &Table, key: &[u8]) -> Error {
-    if error.code != SqlState::UNIQUE_VIOLATION {
-        return error;
-    }
-    // A write may report the duplicate of an earlier one, and the storage may have named it already.
-    match crate::storage::duplicated_key(&error) {
-        Some(other) => duplicate(table, &other),
-        None if error.detail.is_none() => duplicate(table, key),
-        None => error,
-    }
-}
-
-/// Puts names to a duplicate that the commit found.
-pub fn duplicate_on_commit(error: Error, catalog: &crate::catalog::Catalog) -> Error {
-    if error.code != SqlState::UNIQUE_VIOLATION {
-        return error;
-    }
-    let Some(key) = crate::storage::duplicated_key(&error) else { return error };
-    let storage_id = key::storage_id(&key);
-    match catalog.tables().find(|table| Some(table.storage_id) == storage_id) {
-        Some(table) => duplicate(table, &key),
-        None => error,
-    }
 }

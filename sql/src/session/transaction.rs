@@ -9,7 +9,6 @@ use crate::answer::{CommandTag, Notice};
 use crate::cancel::Deadline;
 use crate::catalog::Catalog;
 use crate::error::{Error, SqlState};
-use crate::exec::duplicate_on_commit;
 use crate::parse::{Statement, TransactionModes};
 use crate::settings::{Settings, Wishes};
 use crate::storage::{Transaction, TransactionOptions};
@@ -35,7 +34,7 @@ pub(super) struct Open {
     pub(super) began: i64,
     /// Statements that were answered in it.
     pub(super) answered: u64,
-    /// The catalog that the last statement saw, to put names to errors on commit.
+    /// The catalog that the last statement saw, which statements prepared before have to fit.
     pub(super) catalog: Option<Arc<Catalog>>,
     /// `transaction_timeout`.
     pub(super) deadline: Option<Deadline>,
@@ -105,13 +104,7 @@ impl Session {
             return Err(error);
         }
         let result = match self.open.take() {
-            Some(open) => {
-                let catalog = open.catalog.clone();
-                open.transaction.commit().await.map_err(|error| match &catalog {
-                    Some(catalog) => duplicate_on_commit(error, catalog),
-                    None => error,
-                })
-            }
+            Some(open) => open.transaction.commit().await,
             None => Ok(()),
         };
         if result.is_ok() {

@@ -10,6 +10,7 @@ mod differential;
 mod directories;
 mod documentation;
 mod drivers;
+mod duplicates;
 mod host;
 mod in_doubt;
 mod kills;
