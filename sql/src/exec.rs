@@ -10,6 +10,7 @@ pub mod copy;
 pub mod ddl;
 mod pushdown;
 pub mod relational;
+mod row_writer;
 mod select;
 mod source;
 mod write;
@@ -17,8 +18,9 @@ mod write;
 use std::sync::Arc;
 
 pub use context::StatementContext;
+pub use row_writer::{KEY_BYTES_MAX, ROW_BYTES_MAX};
 pub use select::{SelectStream, compare_values as order_of};
-pub use write::{KEY_BYTES_MAX, ROW_BYTES_MAX, Written, change, insert};
+pub use write::{Written, change, insert};
 
 use crate::cancel::CancelHandle;
 use crate::error::{Error, SqlState};

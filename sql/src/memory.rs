@@ -419,7 +419,7 @@ impl Transaction for MemoryTransaction {
         Ok(())
     }
 
-    fn new_row_id(&mut self) -> ([u8; 16], u16) {
+    fn new_row_id(&mut self) -> [u8; 16] {
         let mut state = lock(&self.database.state);
         let counter = state.next_row_id;
         state.next_row_id += 1;
@@ -427,7 +427,7 @@ impl Transaction for MemoryTransaction {
         let mut id = [0; 16];
         id[..2].copy_from_slice(&u16::to_be_bytes(slot));
         id[8..].copy_from_slice(&counter.to_be_bytes());
-        (id, slot)
+        id
     }
 
     async fn txid_current(&mut self) -> Result<i64, Error> {

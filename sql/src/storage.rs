@@ -10,8 +10,10 @@ use std::sync::atomic::AtomicU64;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, Distribution, Table};
 use crate::error::Error;
+use crate::key;
+use crate::value::Value;
 
 /// Where rows live.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,9 +26,28 @@ pub enum Placement {
     Duplicate,
 }
 
-/// The slot of a hidden row id: its first two bytes, big endian. Whoever makes row ids puts it there.
-pub fn row_id_slot(row_id: &[u8; 16]) -> u16 {
-    u16::from_be_bytes([row_id[0], row_id[1]])
+impl Placement {
+    /// Where the row of a key is. The key and the description of its table have to be enough for this, so that rows can be moved without being decoded.
+    ///
+    /// # Errors
+    /// XX001 for bytes that are no key of the table.
+    pub fn of_key(table: &Table, key: &[u8]) -> Result<Placement, Error> {
+        let damaged = || Error::corrupted(format!("a key of table \"{}\" is damaged", table.name));
+        let columns = key.get(key::STORAGE_ID_LENGTH..).ok_or_else(damaged)?;
+        match &table.distribution {
+            Distribution::Duplicate => Ok(Placement::Duplicate),
+            Distribution::RowId => Ok(Placement::Slot(u16::from_be_bytes(*columns.first_chunk().ok_or_else(damaged)?))),
+            Distribution::Hash(hash) if hash == table.key_columns() => Ok(Placement::Slot(key::slot_of_bytes(columns))),
+            Distribution::Hash(hash) => {
+                let values = table.key_values(key)?;
+                let value_of = |column: &usize| {
+                    table.key_columns().iter().position(|key| key == column).map(|place| &values[place])
+                };
+                let values: Option<Vec<&Value>> = hash.iter().map(value_of).collect();
+                Ok(Placement::Slot(key::slot(values.ok_or_else(damaged)?)?))
+            }
+        }
+    }
 }
 
 /// How a read treats the rows it finds.
@@ -144,7 +165,7 @@ pub trait Transaction: Send {
     /// Says, before anything of it is read or written, that a statement relies on this table as [`Self::catalog`] has it. If it is another by now, a
     /// later read fails with 40001, or at the latest `validate` or `commit`, whether or not any key of the table is touched. DDL need not say it: it
     /// relies on the whole catalog ([`Self::catalog_is_current`]).
-    fn uses_table(&mut self, table: &crate::catalog::Table);
+    fn uses_table(&mut self, table: &Table);
     /// Reads rows by key, own writes included. The answer has one element per key.
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error>;
     /// Reads a piece of a range, own writes included; the span read is remembered for validation, whatever a program keeps of it. A program is not
@@ -154,8 +175,8 @@ pub trait Transaction: Send {
     /// transaction itself wrote it, else on commit or by a later `put`, which then reports another row than its own. Above
     /// `transaction_memory` what is buffered goes to the replica sets ahead of the commit, and this waits for it.
     async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error>;
-    /// A hidden row id for a table without a primary key, and the slot it lives in.
-    fn new_row_id(&mut self) -> ([u8; 16], u16);
+    /// A hidden row id for a table without a primary key. Its first two bytes, big endian, are the slot that it lives in.
+    fn new_row_id(&mut self) -> [u8; 16];
     /// This transaction's id for `txid_current()`; the transaction then leaves a record for `txid_status()`.
     async fn txid_current(&mut self) -> Result<i64, Error>;
     /// Makes a savepoint; numbers rise within a transaction. Costs nothing until something is written.

@@ -516,7 +516,7 @@ impl Transaction for SessionTransaction {
         Ok(())
     }
 
-    fn new_row_id(&mut self) -> ([u8; 16], u16) {
+    fn new_row_id(&mut self) -> [u8; 16] {
         let number = self.database.next_row_number();
         let layout = self.database.layout.read().clone();
         // A transaction that has written keeps such rows where it writes anyway; the others spread them.
@@ -527,7 +527,7 @@ impl Transaction for SessionTransaction {
         id[..2].copy_from_slice(&slot.to_be_bytes());
         id[2..6].copy_from_slice(&self.database.gateway.0.to_be_bytes());
         id[8..].copy_from_slice(&number.to_be_bytes());
-        (id, slot)
+        id
     }
 
     async fn txid_current(&mut self) -> Result<i64, Error> {

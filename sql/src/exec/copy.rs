@@ -2,7 +2,8 @@
 
 use bytes::BytesMut;
 
-use super::write::{RowWriter, evaluate};
+use super::row_writer::{KeyCheck, RowWriter};
+use super::write::evaluate;
 use super::{Run, SelectStream};
 use crate::error::{Error, SqlState};
 use crate::format::copy::{CopyOptions, CopyReader, write_record};
@@ -31,7 +32,7 @@ impl CopyInState {
     pub fn new(plan: &CopyInPlan, run: &Run) -> Result<CopyInState, Error> {
         Ok(CopyInState {
             reader: CopyReader::new(plan.options.clone()),
-            writer: RowWriter::new(false),
+            writer: RowWriter::new(plan.target.clone(), KeyCheck::Storage),
             defaults: evaluate(&plan.defaults, run, &[])?,
             volatile: (0..plan.defaults.len()).filter(|column| plan.defaults[*column].is_volatile()).collect(),
             rows: 0,
@@ -52,7 +53,7 @@ impl CopyInState {
     ) -> Result<(), Error> {
         self.reader.push(data);
         while let Some(row) = self.row(plan, run, false)? {
-            self.writer.add(&plan.target, &row, transaction).await.map_err(|error| self.in_context(plan, error))?;
+            self.writer.change(None, Some(&row), transaction).await.map_err(|error| self.in_context(plan, error))?;
             self.rows += 1;
             self.since_yield += 1;
             if self.since_yield >= super::BATCH_ROWS {
@@ -74,10 +75,10 @@ impl CopyInState {
         transaction: &mut dyn Transaction,
     ) -> Result<u64, Error> {
         if let Some(row) = self.row(plan, run, true)? {
-            self.writer.add(&plan.target, &row, transaction).await.map_err(|error| self.in_context(plan, error))?;
+            self.writer.change(None, Some(&row), transaction).await.map_err(|error| self.in_context(plan, error))?;
             self.rows += 1;
         }
-        self.writer.flush(&plan.target.table, transaction).await?;
+        self.writer.finish(transaction).await?;
         Ok(self.rows)
     }
 

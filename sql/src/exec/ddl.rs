@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::StatementContext;
-use super::write::RowWriter;
+use super::row_writer::{KeyCheck, RowWriter};
 use crate::answer::{CommandTag, Notice};
 use crate::catalog::{Catalog, Column, Distribution, PUBLIC, Table};
 use crate::error::{Error, SqlState};
@@ -296,7 +296,7 @@ impl Ddl<'_> {
         self.transaction.alter_catalog(Arc::new(self.catalog.with_table(table.clone()))).await?;
         let target = Target { table: Arc::new(table.clone()), codec: Arc::new(codec(table)) };
         let ordinals: Vec<usize> = old.columns.iter().map(|column| column.id).collect();
-        let mut writer = RowWriter::new(false);
+        let mut writer = RowWriter::new(target.clone(), KeyCheck::Storage);
         let mut from = None;
         loop {
             let page = self.transaction.scan(&whole(&old, None), from).await?;
@@ -306,11 +306,11 @@ impl Ddl<'_> {
                 if let Some(column) = table.key_columns().iter().find(|column| row[**column].is_null()) {
                     return Err(contains_nulls(table, &table.columns[*column].name));
                 }
-                writer.add(&target, &row, self.transaction).await?;
+                writer.change(None, Some(&row), self.transaction).await?;
             }
             from = page.next;
             if from.is_none() {
-                return writer.flush(table, self.transaction).await;
+                return writer.finish(self.transaction).await;
             }
         }
     }

@@ -1,20 +1,18 @@
 //! Where rows come from: pieces of tables, series, lists.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::relational::RowSource;
 use super::{BATCH_ROWS, Run, SelectStream};
-use crate::catalog::{Distribution, Table};
+use crate::catalog::Distribution;
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::plan::access::{Access, KeyValues, Path, RangePath};
 use crate::plan::select::Source;
 use crate::plan::series::Series;
-use crate::storage::{Placement, ReadMode, Scan, ScanCursor, Transaction, row_id_slot};
-use crate::types::Type;
+use crate::storage::{Placement, ReadMode, Scan, ScanCursor, Transaction};
 use crate::value::{Row, Value};
 
 /// Keys read in one call.
@@ -217,7 +215,7 @@ impl TableReader {
                 let mut found = Vec::with_capacity(page.rows.len());
                 for stored in page.rows {
                     let placement =
-                        if access.lock { placement(&access.table, &stored.key)? } else { Placement::AllSlots };
+                        if access.lock { Placement::of_key(&access.table, &stored.key)? } else { Placement::AllSlots };
                     found.push(Found { placement, row: decode(access, &stored.value)?, key: stored.key });
                 }
                 if run.cancel.is_cancelled() || found.len() > BATCH_ROWS {
@@ -309,7 +307,7 @@ fn keys(access: &Access, columns: &[KeyValues], run: &Run) -> Result<Vec<(Placem
         }
         let row = key.iter().map(|value| &**value);
         let encoded = key::encode_key(table.storage_id, row)?;
-        return Ok(vec![(placement(table, &encoded)?, encoded)]);
+        return Ok(vec![(Placement::of_key(table, &encoded)?, encoded)]);
     }
     let mut made: Vec<Vec<u8>> = vec![key::storage_prefix(table.storage_id).to_vec()];
     for column in columns {
@@ -338,7 +336,7 @@ fn keys(access: &Access, columns: &[KeyValues], run: &Run) -> Result<Vec<(Placem
             .flat_map(|prefix| encoded.iter().map(move |value| [prefix.as_slice(), value.as_slice()].concat()))
             .collect();
     }
-    made.into_iter().map(|key| Ok((placement(table, &key)?, key.into()))).collect()
+    made.into_iter().map(|key| Ok((Placement::of_key(table, &key)?, key.into()))).collect()
 }
 
 /// The range of keys and where to look; `None` if a bound is NULL.
@@ -392,32 +390,4 @@ fn key_range(
         _ => Placement::AllSlots,
     };
     Ok(Some((placement, start..end)))
-}
-
-/// Where the row of a key is.
-///
-/// # Errors
-/// XX001 for bytes that are no key of the table.
-pub(super) fn placement(table: &Table, key: &[u8]) -> Result<Placement, Error> {
-    let damaged = || Error::corrupted(format!("a key of table \"{}\" is damaged", table.name));
-    let columns = key.get(key::STORAGE_ID_LENGTH..).ok_or_else(damaged)?;
-    match &table.distribution {
-        Distribution::Duplicate => Ok(Placement::Duplicate),
-        Distribution::RowId => Ok(Placement::Slot(row_id_slot(columns.try_into().map_err(|_| damaged())?))),
-        Distribution::Hash(hash) if hash == table.key_columns() => Ok(Placement::Slot(key::slot_of_bytes(columns))),
-        Distribution::Hash(hash) => {
-            let types: Vec<Type> = table.key_columns().iter().map(|column| table.columns[*column].ty.clone()).collect();
-            let values = key::decode_key(key, &types)?;
-            let value_of =
-                |column: &usize| table.key_columns().iter().position(|key| key == column).map(|place| &values[place]);
-            let values: Option<Vec<&Value>> = hash.iter().map(value_of).collect();
-            Ok(Placement::Slot(key::slot(values.ok_or_else(damaged)?)?))
-        }
-    }
-}
-
-/// Refuses keys that are used twice in one list; gives the first repeated one.
-pub(super) fn repeated(keys: &[(Placement, Bytes)]) -> Option<usize> {
-    let mut seen = HashSet::with_capacity(keys.len());
-    keys.iter().position(|(_, key)| !seen.insert(key))
 }

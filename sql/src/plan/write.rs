@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sqlparser::ast::{self, SetExpr};
 
-use super::access::{Access, choose_access, codec, conjuncts};
+use super::access::{Access, Path, choose_access, codec, conjuncts};
 use super::assignment::assigned_pairs;
 use super::binder::{Binder, Typed};
 use super::expression::Expr;
@@ -66,7 +66,7 @@ pub enum InsertSource {
 /// UPDATE or DELETE.
 #[derive(Clone, Debug)]
 pub struct ChangePlan {
-    /// The rows. For UPDATE they hold all columns.
+    /// The rows, with all columns.
     pub access: Access,
     /// WHERE as far as the access does not see to it; checked again on the locked row.
     pub filter: Option<Expr>,
@@ -75,10 +75,33 @@ pub struct ChangePlan {
     /// With FROM, USING, or subqueries that refer to the row: a query that finds the rows instead. Its columns are the whole old row, then for UPDATE
     /// the whole new one. What it reads is not locked, but validated with the transaction.
     pub found_by: Option<Box<SelectPlan>>,
-    /// Whether the primary key may change.
-    pub moves: bool,
+    /// The scan that finds which rows to lock, where neither keys nor a query name them.
+    pub search: Option<Search>,
     /// RETURNING.
     pub returning: Option<Returning>,
+}
+
+/// A scan for rows to change. It passes over most, so it decodes only what its condition needs.
+#[derive(Clone, Debug)]
+pub struct Search {
+    /// The rows, with the columns of the condition.
+    pub access: Access,
+    /// The condition over those.
+    pub filter: Option<Expr>,
+}
+
+impl Search {
+    /// For an access and a condition over whole rows; `None` if the access is by keys.
+    fn of(whole: &Access, filter: &Option<Expr>) -> Option<Search> {
+        let Path::Range(_) = whole.path else { return None };
+        let (mut filter, mut columns) = (filter.clone(), Vec::new());
+        if let Some(filter) = &mut filter {
+            columns = filter.columns();
+            columns.sort_unstable();
+            filter.map_columns(&mut |column| columns.partition_point(|before| *before < column));
+        }
+        Some(Search { access: whole.clone().wanting(columns), filter })
+    }
 }
 
 /// COPY FROM STDIN.
@@ -380,8 +403,7 @@ impl Binder<'_> {
                 };
             }
         }
-        let moves = table.key_columns().iter().any(|column| changed[*column]);
-        self.change(table, others, update.selection.as_ref(), Some(new_row), moves, update.returning.as_deref())
+        self.change(table, others, update.selection.as_ref(), Some(new_row), update.returning.as_deref())
     }
 
     /// Plans DELETE.
@@ -397,11 +419,9 @@ impl Binder<'_> {
         let [target] = &from[..] else { return Err(Error::syntax("DELETE takes one table")) };
         let (table, relation) = self.target_relation(target, "DELETE")?;
         self.level = Level::new(Some(relation), Clause::Where);
-        if delete.returning.is_some() {
-            self.level.use_all();
-        }
+        self.level.use_all();
         let others = self.others(&table, delete.using.as_deref().unwrap_or_default())?;
-        self.change(table, others, delete.selection.as_ref(), None, false, delete.returning.as_deref())
+        self.change(table, others, delete.selection.as_ref(), None, delete.returning.as_deref())
     }
 
     /// The relations that rows are changed by the help of.
@@ -419,7 +439,6 @@ impl Binder<'_> {
         others: Others,
         filter: Option<Expr>,
         new_row: Option<Vec<Expr>>,
-        moves: bool,
         returning: Option<Returning>,
     ) -> Result<ChangePlan, Error> {
         if table.primary_key.is_none() {
@@ -464,7 +483,7 @@ impl Binder<'_> {
         let whole = (0..table.columns.len()).map(Expr::Column).collect();
         let access = Access::everything(table.clone()).wanting((0..table.columns.len()).collect());
         let found_by = Some(Box::new(rows));
-        Ok(ChangePlan { access, filter: None, new_row: is_update.then_some(whole), found_by, moves, returning })
+        Ok(ChangePlan { access, filter: None, new_row: is_update.then_some(whole), found_by, search: None, returning })
     }
 
     fn change(
@@ -473,7 +492,6 @@ impl Binder<'_> {
         others: Others,
         selection: Option<&ast::Expr>,
         new_row: Option<Vec<Expr>>,
-        moves: bool,
         returning: Option<&[ast::SelectItem]>,
     ) -> Result<ChangePlan, Error> {
         let filter = match selection {
@@ -489,12 +507,14 @@ impl Binder<'_> {
         };
         let of_rows = |expr: &Expr| expr.is_relational();
         if others.sources.len() > 1 || filter.iter().chain(new_row.iter().flatten()).any(of_rows) {
-            return self.change_found(table, others, filter, new_row, moves, returning);
+            return self.change_found(table, others, filter, new_row, returning);
         }
         let used = self.level.used_of(0);
         let mut filter = conjuncts(filter);
         let access = choose_access(table, used, &mut filter, true);
-        Ok(ChangePlan { access, filter: conjunction(filter), new_row, found_by: None, moves, returning })
+        let filter = conjunction(filter);
+        let search = Search::of(&access, &filter);
+        Ok(ChangePlan { access, filter, new_row, found_by: None, search, returning })
     }
 
     /// Plans COPY FROM STDIN.
