@@ -166,6 +166,11 @@ pub trait Transaction: Send {
     /// later read fails with 40001, or at the latest `validate` or `commit`, whether or not any key of the table is touched. DDL need not say it: it
     /// relies on the whole catalog ([`Self::catalog_is_current`]).
     fn uses_table(&mut self, table: &Table);
+    /// Ends a statement that is answered before the commit. If it came to no row, the tables that it used may be looked at now: 40001 here lets the
+    /// statement be repeated, where at the commit its client would have been answered from an outdated catalog.
+    async fn confirm_tables(&mut self) -> Result<(), Error> {
+        Ok(())
+    }
     /// Reads rows by key, own writes included. The answer has one element per key.
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error>;
     /// Reads a piece of a range, own writes included; the span read is remembered for validation, whatever a program keeps of it. A program is not

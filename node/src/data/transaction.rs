@@ -449,6 +449,11 @@ impl Transaction for SessionTransaction {
         }
     }
 
+    async fn confirm_tables(&mut self) -> Result<(), Error> {
+        // Who writes saves a message for each statement by comparing once, at the end.
+        if self.wrote_to.is_empty() { self.compare_pending().await } else { Ok(()) }
+    }
+
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
         if mode == ReadMode::Snapshot {
             self.take_cut(false).await?;

@@ -287,7 +287,12 @@ async fn work(
     let mut notices = Vec::new();
     let mut run = plan(compiled, parameters, surroundings, open).await?;
     match perform(&mut run, compiled, database, &mut *open.transaction, hold, &mut notices).await {
-        Ok(outcome) => Ok((run, outcome, notices)),
+        Ok(outcome) => {
+            if !surroundings.commits && outcome.is_complete() {
+                open.transaction.confirm_tables().await?;
+            }
+            Ok((run, outcome, notices))
+        }
         Err(error) => Err(valid(error, &mut *open.transaction).await),
     }
 }
