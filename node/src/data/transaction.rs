@@ -189,8 +189,19 @@ impl SessionTransaction {
         self.take_cut(false).await?;
         // At a set that takes part anyway, if possible one that this instance leads: it need not wait for a follower to catch up.
         let led = self.wrote_to.iter().copied().find(|set| self.database.router.leads(*set));
-        let set = led.unwrap_or_else(|| self.reading_set());
-        let rows = self.txn.get_to_check(set, &self.pending_keys()).await.map_err(self.fail())?;
+        let mut set = led.unwrap_or_else(|| self.reading_set());
+        // Where none takes part any will do, so one that is down is no reason to fail.
+        let is_free = self.wrote_to.is_empty() && self.read_from.is_none();
+        let mut others = if is_free { self.sets(Placement::AllSlots) } else { Vec::new() };
+        others.retain(|other| *other != set);
+        let keys = self.pending_keys();
+        let rows = loop {
+            match (self.txn.get_to_check(set, &keys).await, others.pop()) {
+                (Err(TxnError::Unavailable { .. }), Some(other)) => set = other,
+                (read, _) => break read.map_err(self.fail())?,
+            }
+        };
+        self.read_from.get_or_insert(set);
         self.compare(set, rows).await
     }
 

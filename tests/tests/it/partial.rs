@@ -72,6 +72,11 @@ async fn t65_t66_t68_t69_t70_a_replica_set_that_is_gone_takes_only_its_own_rows_
     let mut session = grid.session(here[0]);
     session.batch("CREATE TABLE t (id bigint PRIMARY KEY, v bigint) DISTRIBUTE BY HASH (id)").await.unwrap();
     session.batch(&format!("INSERT INTO t SELECT i, i * 10 FROM generate_series(1, {ROWS}) AS g(i)")).await.unwrap();
+    // Of the gateways that stay, some ask the one set about tables first and some the other. All get to know this one.
+    let staying = [here[0], here[1], here[2], there[2]];
+    for number in staying {
+        grid.session(number).batch("SELECT * FROM t LIMIT 0").await.unwrap();
+    }
     // All management instances are numbered from 1; a majority of the six has to stay, so the set dies of two of its three.
     grid.kill(there[0]);
     grid.kill(there[1]);
@@ -85,6 +90,11 @@ async fn t65_t66_t68_t69_t70_a_replica_set_that_is_gone_takes_only_its_own_rows_
     let found = readable(&grid, here[0]).await;
     assert!(!found.is_empty() && found.len() < ROWS as usize, "rows of one set of two: {found:?}");
     assert_eq!(readable(&grid, there[2]).await, found, "the survivor of the lost set is as good a gateway");
+    // What comes to no row needs no set in particular.
+    for number in staying {
+        grid.session(number).batch("EXPLAIN SELECT * FROM t").await.unwrap();
+        assert_eq!(grid.session(number).refused("INSERT INTO t VALUES (NULL)").await, "23502");
+    }
     // Writing works where reading does; what touches both sets is refused as a whole.
     for id in 1..=ROWS {
         let outcome = attempted(&mut session, &format!("UPDATE t SET v = v WHERE id = {id}"), SAID_WITHIN).await;
