@@ -384,7 +384,7 @@ impl Transaction for SessionTransaction {
         if let Some(altered) = &self.altered {
             return Ok(altered.clone());
         }
-        // A transaction that has touched nothing yet may use the newest catalog; later it stays with the one it began with.
+        // A transaction that has touched nothing yet may use the newest catalog; later only that of its snapshot.
         if self.is_untouched() {
             self.known = self.database.known();
         }
@@ -410,7 +410,7 @@ impl Transaction for SessionTransaction {
         if known.version == before {
             return Ok(true);
         }
-        if !self.compared.is_empty() || !self.pending.is_empty() {
+        if self.compared.iter().chain(&self.pending).any(|table| known.rows.get(table) != self.known.rows.get(table)) {
             return Err(Error::retry("the catalog was changed by a concurrent transaction"));
         }
         self.known = known;

@@ -136,6 +136,8 @@ async fn statements_that_come_to_no_row_see_what_another_gateway_made_of_their_t
         ("ALTER TABLE t DROP v", "SELECT v FROM t LIMIT 0", Some("42703")),
         ("ALTER TABLE t ADD w text", "BEGIN; SELECT * FROM t LIMIT 0; COMMIT", None),
         ("ALTER TABLE t ADD w text", "BEGIN READ ONLY; SELECT * FROM t LIMIT 0; SELECT w FROM t; COMMIT", None),
+        ("CREATE TABLE u (id integer)", "BEGIN; SELECT * FROM t LIMIT 0; SELECT * FROM u; COMMIT", None),
+        ("CREATE TABLE w (id integer)", "BEGIN; INSERT INTO t VALUES (1, 1); DROP TABLE w; COMMIT", None),
         ("DROP TABLE t", "SELECT * FROM t WHERE id = NULL", Some("42P01")),
         ("DROP TABLE t", "DELETE FROM t WHERE id > 2 AND id < 1", Some("42P01")),
         ("DROP TABLE t", "INSERT INTO t SELECT 1, 1 WHERE false", Some("42P01")),
