@@ -134,6 +134,7 @@ impl Database for MemoryDatabase {
             writes: BTreeMap::new(),
             inserts: BTreeSet::new(),
             catalog: None,
+            catalog_read: false,
             altered: None,
             savepoints: Vec::new(),
             txid: None,
@@ -164,6 +165,8 @@ struct MemoryTransaction {
     inserts: BTreeSet<(usize, Bytes)>,
     /// The catalog given out last.
     catalog: Option<Arc<Catalog>>,
+    /// It relies on the catalog as a whole.
+    catalog_read: bool,
     altered: Option<Arc<Catalog>>,
     savepoints: Vec<Copy>,
     txid: Option<i64>,
@@ -213,8 +216,8 @@ impl MemoryTransaction {
             .tables_used
             .iter()
             .all(|(id, version)| catalog.table_by_id(*id).is_some_and(|table| table.version == *version));
-        let altered =
-            self.altered.is_none() || state.catalogs.last().is_none_or(|(timestamp, _)| *timestamp <= snapshot);
+        let whole = (self.altered.is_none() && !self.catalog_read)
+            || state.catalogs.last().is_none_or(|(timestamp, _)| *timestamp <= snapshot);
         let keys = self
             .keys_read
             .iter()
@@ -224,7 +227,7 @@ impl MemoryTransaction {
                 .range(range.clone())
                 .all(|(_, versions)| versions.last().is_none_or(|(timestamp, _)| *timestamp <= snapshot))
         };
-        tables && altered && keys && self.ranges_read.iter().all(unchanged)
+        tables && whole && keys && self.ranges_read.iter().all(unchanged)
     }
 
     async fn lock_key(&mut self, key: &Bytes) -> Result<(), Error> {
@@ -286,6 +289,7 @@ impl Transaction for MemoryTransaction {
         let database = self.database.clone();
         let state = lock(&database.state);
         let snapshot = self.snapshot(&state);
+        self.catalog_read = true;
         let truth = state
             .catalogs
             .iter()
