@@ -8,7 +8,8 @@ pub fn key_columns(table: &Table) -> impl Iterator<Item = &Column> {
     table.key_columns().iter().map(|position| &table.columns[*position])
 }
 
-fn key_list(table: &Table) -> String {
+/// Their names as SQL writes them: `a, "B"`.
+pub(super) fn key_list(table: &Table) -> String {
     key_columns(table).map(|column| quote_ident(&column.name)).collect::<Vec<_>>().join(", ")
 }
 

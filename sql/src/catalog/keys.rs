@@ -2,12 +2,11 @@
 
 use bytes::Bytes;
 
-use super::definition::key_columns;
+use super::definition::{key_columns, key_list};
 use super::{Catalog, PUBLIC, Table};
 use crate::error::{Error, SqlState};
 use crate::format::{FormatSettings, to_text};
 use crate::key;
-use crate::keywords::quote_ident;
 use crate::types::Type;
 use crate::value::Value;
 
@@ -51,8 +50,7 @@ impl Table {
         let values = self.key_values(key).ok().filter(|values| !values.is_empty())?;
         let settings = FormatSettings::default();
         let values: Vec<String> = values.iter().map(|value| to_text(value, &settings)).collect();
-        let names: Vec<String> = key_columns(self).map(|column| quote_ident(&column.name)).collect();
-        Some(format!("({})=({})", names.join(", "), values.join(", ")))
+        Some(format!("({})=({})", key_list(self), values.join(", ")))
     }
 
     /// PostgreSQL's error for a key that is there already (23505).
