@@ -1,6 +1,6 @@
 //! What travels between gateways and the leaders of replica sets.
 //!
-//! Keys and values are opaque here: `sql` encodes them. Every message that changes something names its transaction, so
+//! Keys and values are opaque here, but for [`is_system_key`]: `sql` encodes them. Every message that changes something names its transaction, so
 //! that a duplicate is recognised; messages that commit are addressed to one term of one replica set and are executed
 //! at most once in it. The encoding on the wire is postcard of [`Request`] and [`Response`]; the handshake between
 //! instances checks that both speak the same version.
@@ -18,6 +18,12 @@ pub type Term = u64;
 
 /// Position of an entry in a replica set's log.
 pub type LogIndex = u64;
+
+/// Whether a key is one of the system's, which very many commits read and few write. While such a key is locked, commits that have read it are
+/// refused, and the lock is granted only when those under way have ended: else its writer would find a reader in its way at every attempt.
+pub fn is_system_key(key: &[u8]) -> bool {
+    key.starts_with(&[0; 3])
+}
 
 /// Bits of a transaction id that count within one incarnation of a gateway.
 pub const TXN_COUNTER_BITS: u32 = 35;

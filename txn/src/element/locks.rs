@@ -120,10 +120,14 @@ impl LockTable {
         Acquired::Later(fate)
     }
 
+    /// Who has locked a key for itself.
+    pub(crate) fn holder(&self, key: &Bytes) -> Option<TxnId> {
+        self.keys.get(key).and_then(|lock| lock.holder).map(|(holder, _)| holder)
+    }
+
     /// Another transaction whose lock forbids writing a key.
     pub(crate) fn forbids(&self, key: &Bytes, txn: TxnId) -> Option<TxnId> {
-        let holder = self.keys.get(key).and_then(|lock| lock.holder).map(|(holder, _)| holder);
-        holder.filter(|holder| *holder != txn).or_else(|| {
+        self.holder(key).filter(|holder| *holder != txn).or_else(|| {
             let held =
                 self.spans.iter().find(|lock| lock.txn != txn && lock.waiting.is_none() && lock.span.contains(key));
             held.map(|lock| lock.txn)

@@ -9,10 +9,11 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::ReplicaSet;
+use super::claims::Claims;
 use super::read::{Obstacle, check_reasonable, leader};
 use super::state::{State, Wait, Woken};
 use crate::clock::Timestamp;
-use crate::protocol::{Failure, Patience, Refusal, Reply, Span, Term, TxnId, Write};
+use crate::protocol::{Failure, Patience, Refusal, Reply, Span, Term, TxnId, Write, is_system_key};
 
 /// How often facts from the store are gathered again because memory has moved on meanwhile.
 const ROUNDS_MAX: usize = 16;
@@ -263,7 +264,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Waits until nobody else is about to write into the spans; for those who hold locks on them, so nobody new comes.
+    /// Waits until nobody else is about to write into the spans, or to commit on the ground of a system key among them; for those who hold locks on
+    /// them, so nobody new comes.
     pub(super) async fn wait_for_writers(
         &self,
         txn: TxnId,
@@ -277,9 +279,19 @@ impl ReplicaSet {
         loop {
             let (intent, flight) = {
                 let mut state = self.leading_state()?;
-                let intent = spans.iter().find_map(|span| state.intents.writer_in(span, Some(txn)));
-                let flight_claims = &leader(&mut state).flight_claims;
-                let flight = spans.iter().find_map(|span| flight_claims.writer_in(span, Some(txn)));
+                let locks = &leader(&mut state).locks;
+                let own: Vec<&Bytes> = spans
+                    .iter()
+                    .map(|span| &span.start)
+                    .filter(|key| is_system_key(key) && locks.holder(key) == Some(txn))
+                    .collect();
+                let in_the_way = |claims: &Claims| {
+                    spans
+                        .iter()
+                        .find_map(|span| claims.writer_in(span, Some(txn)))
+                        .or_else(|| own.iter().find_map(|key| claims.reader_of(key, txn)))
+                };
+                let (intent, flight) = (in_the_way(&state.intents), in_the_way(&leader(&mut state).flight_claims));
                 (intent.map(|owned| Obstacle { key: owned.key, txn: owned.txn }), flight)
             };
             if let Some(flight) = flight {
@@ -321,14 +333,20 @@ fn claimed_by_others(state: &mut State, claim: &Claim<'_>) -> Option<Refusal> {
         }
     }
     let leader = state.leader.as_ref().expect("only a leader validates");
+    let txn = except.unwrap_or(TxnId(u64::MAX));
     if claim.purpose == Purpose::Committing {
         for span in claim.reads {
+            if is_system_key(&span.start)
+                && let Some(holder) = leader.locks.holder(&span.start).filter(|holder| *holder != txn)
+            {
+                return Some(conflict(span.start.clone(), holder));
+            }
             if let Some(owned) = leader.flight_claims.writer_in(span, except) {
                 return Some(conflict(owned.key, owned.txn));
             }
         }
     }
-    let txn = except.unwrap_or(TxnId(u64::MAX));
+
     for write in claim.writes {
         let span = Span::key(write.key.clone());
         for claims in [&state.intents, &leader.flight_claims, &leader.flight_staged] {

@@ -445,6 +445,12 @@ impl Transaction {
             Reply::Done => {}
             other => return Err(unexpected("Done", &other)),
         }
+        self.catch_up(self.parts[at].link.set).await
+    }
+
+    /// Moves the snapshot up to what a set has now, if everything read so far is unchanged.
+    pub async fn catch_up(&mut self, set: SetId) -> Result<(), TxnError> {
+        let at = self.part(set);
         self.unproven = true;
         let link = &self.parts[at].link;
         let now = self.shared.snapshot(link, Want { at: None, proof: false }).await?;

@@ -126,3 +126,22 @@ async fn who_waits_for_a_lock_is_told_when_leadership_is_lost() {
     set.settle().await;
     assert_eq!(waiting.await.unwrap().result, Err(Failure::NotLeader { hint: None }));
 }
+
+#[tokio::test]
+async fn the_lock_of_a_system_key_waits_for_its_readers_and_keeps_new_ones_back() {
+    const SYSTEM: &str = "\0\0\0table";
+    let set = TestSet::new();
+    let (snapshot, _) = set.snapshot().await;
+    set.hold(true);
+    let reader = set.send(commit(1, 1, snapshot, &[SYSTEM, "row"], &[("a", Some("1"))]));
+    set.settle().await;
+    let waiting = set.send(lock(2, &[SYSTEM, "row"]));
+    set.settle().await;
+    assert!(!waiting.is_finished());
+    assert!(is_conflict(&set.ask(prepare(1, 3, snapshot, &[SYSTEM], &[("b", Some("1"))])).await));
+    set.hold(false);
+    set.apply_held().await;
+    assert!(reader.await.unwrap().result.is_ok() && waiting.await.unwrap().result.is_ok());
+    set.ask(commit(1, 4, snapshot, &["row"], &[("c", Some("1"))])).await.expect("other locks keep no reader back");
+    set.ask(commit(1, 2, snapshot, &[SYSTEM], &[(SYSTEM, Some("new"))])).await.expect("nobody is in its way");
+}
