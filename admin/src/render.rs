@@ -278,7 +278,7 @@ pub fn verification(reply: &pb::DbVerifyReply, zone: Zone) -> String {
     format!("{title}\n\n{}", table::render(&columns, &rows))
 }
 
-/// What a verification comes to: `Ok` when all replicas are identical.
+/// What a verification comes to: `Ok` when all replicas are identical, and all indexes agree with their tables.
 ///
 /// # Errors
 /// The sets that differ, and those that could not be compared.
@@ -286,7 +286,7 @@ pub fn verification_result(reply: &pb::DbVerifyReply) -> Result<String, Refused>
     if reply.identical {
         let sets = reply.replica_sets.len();
         let plural = if sets == 1 { "" } else { "s" };
-        return Ok(format!("All replicas of {sets} replica set{plural} are identical"));
+        return Ok(format!("All replicas of {sets} replica set{plural} are identical{}", indexes_result(reply)?));
     }
     let differs = |set: &pb::SetVerification| {
         let mut hashes: Vec<&str> =
@@ -309,6 +309,29 @@ pub fn verification_result(reply: &pb::DbVerifyReply) -> Result<String, Refused>
         hints.push("The table says why a replica has no hash; compare again when its instance is back");
     }
     Err(Refused { number: 0, text: parts.join("; "), hint: hints.join("\n  ") })
+}
+
+/// A further line, if there are indexes.
+fn indexes_result(reply: &pb::DbVerifyReply) -> Result<String, Refused> {
+    let refused = |text, hint: &str| Err(Refused { number: 0, text, hint: hint.to_owned() });
+    if !reply.indexes_message.is_empty() {
+        return refused(
+            format!("the indexes could not be compared: {}", reply.indexes_message),
+            "Compare again when all replica sets have leaders",
+        );
+    }
+    let wrong = reply.indexes.iter().filter(|index| index.missing + index.surplus > 0).map(|index| {
+        let pb::IndexVerification { table, index, missing, surplus, .. } = index;
+        format!("index {index:?} contradicts table {table:?} (entries missing: {missing}, surplus: {surplus})")
+    });
+    match (wrong.collect::<Vec<_>>(), reply.indexes.len()) {
+        (wrong, _) if !wrong.is_empty() => {
+            refused(wrong.join("; "), "REINDEX INDEX makes it anew. Report it: this must not happen")
+        }
+        (_, 0) => Ok(String::new()),
+        (_, 1) => Ok("\n1 index agrees with its table".to_owned()),
+        (_, all) => Ok(format!("\n{all} indexes agree with their tables")),
+    }
 }
 
 /// A warning over an answer that may be out of date.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::session::{CommandTag, Execution, RowStream, Session, TransactionStatus};
+use quorate_sql::types::Type;
 
 use crate::extended::Portals;
 use crate::io::{Close, Io};
@@ -256,10 +257,18 @@ impl Conversation {
     ) -> Result<Progress, Trouble> {
         let mut left = limit.unwrap_or(usize::MAX);
         while left > 0 {
-            let Some(batch) = self.io.drive(rows.next(&mut self.session, left)).await? else {
+            let Some(mut batch) = self.io.drive(rows.next(&mut self.session, left)).await? else {
                 return Ok(Progress::Complete);
             };
             debug_assert!(batch.len() <= left, "the stream gives no more than it was asked for");
+            for (at, column) in rows.columns().iter().enumerate() {
+                if column.ty == Type::Regclass && !formats.is_binary(at) {
+                    batch
+                        .iter_mut()
+                        .filter_map(|row| row.get_mut(at))
+                        .for_each(|value| self.session.name_relation(value));
+                }
+            }
             for row in &batch {
                 values::put_row(row, rows.columns(), formats, self.session.format_settings(), &mut self.io.output)?;
                 self.io.flush_if_large().await?;

@@ -123,6 +123,12 @@ pub trait Port: Send + Sync + 'static {
         model: &Model,
         database: &Database,
     ) -> impl Future<Output = Result<Vec<SetHashes>, PortError>> + Send;
+
+    /// Compares the indexes of a database with their tables, or says why it cannot.
+    fn verify_indexes(
+        &self,
+        database: &Database,
+    ) -> impl Future<Output = Result<Vec<pb::IndexVerification>, String>> + Send;
 }
 
 /// Implements `quorate.admin.v1.Admin` over a [`Port`].
@@ -577,7 +583,14 @@ impl<P: Port> pb::Admin for AdminService<P> {
                 Target::Destroyed => return Err(PortError::Refused(Refused::BeingDestroyed(name.clone()))),
             }
             let hashes = self.port.verify(&model, database).await?;
-            Ok(verification(&model, database, &hashes, self.port.now_ms()))
+            let mut reply = verification(&model, database, &hashes, self.port.now_ms());
+            if reply.identical {
+                match self.port.verify_indexes(database).await {
+                    Ok(indexes) => reply.indexes = indexes,
+                    Err(why) => reply.indexes_message = why,
+                }
+            }
+            Ok(reply)
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_verify(request).await };
         self.inquire(&request, here, there).await
@@ -629,5 +642,6 @@ fn verification(model: &Model, database: &Database, hashes: &[SetHashes], now: M
         as_of_ms: now,
         identical: replica_sets.iter().all(|set| set.identical),
         replica_sets,
+        ..Default::default()
     }
 }

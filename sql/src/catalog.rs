@@ -1,27 +1,43 @@
-//! Tables and their columns, as one immutable value a version.
+//! Tables, their indexes and constraints, and sequences, as one immutable value a version.
 //!
 //! A [`Catalog`] is shared by `Arc` and never changes; DDL copies it, edits the copy and hands that to the transaction. The server
-//! stores one row a table, as [`Table::encode`] makes it, and puts the catalog together again with [`Catalog::new`].
+//! stores one row a table or sequence ([`Description`]), and puts the catalog together again with [`Catalog::new`].
 //!
 //! A table keeps its `id` for life. Its `storage_id`, with which its keys begin, is replaced by DROP, TRUNCATE and rewrites, so that
 //! these cost nothing and old rows can be collected later. Columns have ids that are never used again in their table.
 
-pub mod definition;
+mod constraint;
+pub(crate) mod definition;
+mod description;
 mod edit;
+mod index;
 mod keys;
 pub mod oids;
+mod sequence;
+mod successor;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::Error;
-use crate::types::Type;
+pub(crate) use constraint::{Check, Constraint, ForeignKey, Link, Reference};
+pub use description::{Description, TableStatistics};
+pub(crate) use edit::admit_key;
+pub(crate) use index::{Index, IndexKey, Role, Statistics, entry_value, split_entry_value};
+pub(crate) use keys::show_values;
+pub use sequence::Sequence;
+pub(crate) use sequence::Steps;
+pub(crate) use successor::Successor;
 
-/// First byte of an encoded table: the format's version.
-const FORMAT: u8 = 1;
+use crate::error::{Error, SqlState};
+use crate::parse::ddl::{Generated, RelationKind};
+use crate::parse::stored;
+use crate::types::Type;
+use crate::value::{Row, Value};
+
 /// The schema in which all tables are.
 pub const PUBLIC: &str = "public";
 /// Slots of a distribution map.
@@ -36,6 +52,8 @@ pub struct Catalog {
     /// Differs between any two catalogs of this process whose content may differ.
     stamp: u64,
     tables: BTreeMap<u32, Arc<Table>>,
+    sequences: BTreeMap<u32, Arc<Sequence>>,
+    /// Of tables and sequences.
     names: HashMap<String, u32>,
 }
 
@@ -54,10 +72,20 @@ pub struct Table {
     pub columns: Vec<Column>,
     /// The types of all columns that the table ever had, by their ids: the layout of its stored rows.
     pub layout: Vec<Type>,
-    /// The primary key, if it has one.
+    /// The key of its rows, if it has a primary key.
     pub primary_key: Option<PrimaryKey>,
     /// Where its rows are.
     pub distribution: Distribution,
+    #[serde(skip)]
+    pub(crate) indexes: Vec<Index>,
+    #[serde(skip)]
+    pub(crate) checks: Vec<Check>,
+    #[serde(skip)]
+    pub(crate) foreign_keys: Vec<ForeignKey>,
+    #[serde(skip)]
+    pub(crate) references: Vec<Reference>,
+    #[serde(skip)]
+    pub(crate) successor: Option<Successor>,
 }
 
 /// A primary key.
@@ -80,10 +108,12 @@ pub struct Column {
     pub ty: Type,
     /// NULL is refused.
     pub not_null: bool,
-    /// DEFAULT, as SQL text.
+    /// DEFAULT, or what GENERATED works out, as SQL text.
     pub default: Option<String>,
     /// What rows written before ADD COLUMN have, as text of the type; NULL if `None`.
     pub missing: Option<String>,
+    #[serde(skip)]
+    pub(crate) generated: Option<Generated>,
 }
 
 /// Where a table's rows are.
@@ -100,11 +130,13 @@ pub enum Distribution {
 static STAMPS: AtomicU64 = AtomicU64::new(1);
 
 impl Catalog {
-    /// Puts a catalog together from its stored tables.
-    pub fn new(version: u64, tables: impl IntoIterator<Item = Table>) -> Catalog {
-        let tables: BTreeMap<u32, Arc<Table>> = tables.into_iter().map(|table| (table.id, Arc::new(table))).collect();
-        let names = tables.values().map(|table| (table.name.clone(), table.id)).collect();
-        Catalog { version, stamp: STAMPS.fetch_add(1, Ordering::Relaxed), tables, names }
+    /// Puts a catalog together from its stored rows, in the order of their ids.
+    pub fn new(version: u64, descriptions: impl IntoIterator<Item = Description>) -> Catalog {
+        let stamp = STAMPS.fetch_add(1, Ordering::Relaxed);
+        let mut catalog =
+            Catalog { version, stamp, tables: BTreeMap::new(), sequences: BTreeMap::new(), names: HashMap::new() };
+        descriptions.into_iter().for_each(|description| catalog.insert(description));
+        catalog
     }
 
     /// Counts the committed changes. DDL raises it by one.
@@ -132,36 +164,116 @@ impl Catalog {
         self.tables.values()
     }
 
-    /// The ids of tables that differ from those of `older`: for the server, which writes only those.
+    /// The sequence of this id.
+    pub fn sequence_by_id(&self, id: u32) -> Option<&Arc<Sequence>> {
+        self.sequences.get(&id)
+    }
+
+    pub(crate) fn sequence(&self, name: &str) -> Option<&Arc<Sequence>> {
+        self.sequences.get(self.names.get(name)?)
+    }
+
+    pub(crate) fn sequences(&self) -> impl Iterator<Item = &Arc<Sequence>> {
+        self.sequences.values()
+    }
+
+    /// The sequence that a column owns; of several, the one that it draws from.
+    pub(crate) fn sequence_of(&self, table: &Table, column: &Column) -> Option<&Arc<Sequence>> {
+        let owned = self.sequences().filter(|sequence| sequence.owner == Some((table.id, column.id)));
+        owned.max_by_key(|sequence| column.draws_from(sequence))
+    }
+
+    /// Table and column whose identity a sequence is.
+    pub(crate) fn identity_of(&self, sequence: &Sequence) -> Option<(&Table, &Column)> {
+        let (table, column) = sequence.owner?;
+        let table = self.table_by_id(table)?;
+        let column = table.column_by_id(column);
+        (column.is_identity() && column.draws_from(sequence)).then_some((table, column))
+    }
+
+    /// All indexes that users know of, with their tables.
+    pub(crate) fn indexes(&self) -> impl Iterator<Item = (&Table, Cow<'_, Index>)> {
+        self.tables().flat_map(|table| table.visible_indexes().map(move |index| (&**table, index)))
+    }
+
+    /// An index that users know of, by its OID.
+    pub(crate) fn index(&self, oid: u32) -> Option<(&Table, Cow<'_, Index>)> {
+        let table = match oids::table_of_index(oid) {
+            Some(id) => self.table_by_id(id)?,
+            None => self.tables().find(|table| table.index(oid).is_some())?,
+        };
+        Some((table, table.visible_indexes().find(|index| index.id == oid)?))
+    }
+
+    /// Kind and OID of whatever has this name.
+    pub(crate) fn relation(&self, name: &str) -> Option<(RelationKind, u32)> {
+        match self.names.get(name) {
+            Some(id) if self.tables.contains_key(id) => Some((RelationKind::Table, *id)),
+            Some(id) => Some((RelationKind::Sequence, *id)),
+            None => {
+                self.indexes().find(|(_, index)| index.name == name).map(|(_, index)| (RelationKind::Index, index.id))
+            }
+        }
+    }
+
+    /// The name of a table, a sequence or an index.
+    pub fn relation_name(&self, oid: u32) -> Option<String> {
+        let name = self.tables.get(&oid).map(|table| &table.name).or_else(|| Some(&self.sequences.get(&oid)?.name));
+        name.cloned().or_else(|| Some(self.index(oid)?.1.name.clone()))
+    }
+
+    /// The ids of the stored rows that differ from those of `older`: for the server, which writes only those.
     pub fn changed_since<'a>(&'a self, older: &'a Catalog) -> impl Iterator<Item = u32> + 'a {
-        let changed = self
-            .tables
-            .values()
-            .filter(|table| older.tables.get(&table.id).is_none_or(|old| old != *table))
-            .map(|table| table.id);
-        let dropped = older.tables.keys().filter(|id| !self.tables.contains_key(id)).copied();
-        changed.chain(dropped)
+        fn changed<'m, T: Eq>(new: &'m BTreeMap<u32, T>, old: &'m BTreeMap<u32, T>) -> impl Iterator<Item = u32> + 'm {
+            let altered = new.keys().filter(|id| old.get(id) != new.get(id));
+            altered.chain(old.keys().filter(|id| !new.contains_key(id))).copied()
+        }
+        let stored = |catalog: &Catalog, id| catalog.description(id).map(|description| description.encode());
+        let of_tables = changed(&self.tables, &older.tables).flat_map(|id| [id, oids::index(id)]);
+        of_tables
+            .filter(move |id| stored(self, *id) != stored(older, *id))
+            .chain(changed(&self.sequences, &older.sequences))
+    }
+}
+
+impl Column {
+    pub(crate) fn is_identity(&self) -> bool {
+        matches!(self.generated, Some(Generated::IdentityAlways | Generated::IdentityByDefault))
+    }
+
+    /// What it is worked out by, if it is GENERATED … STORED.
+    pub(crate) fn generation(&self) -> Option<&str> {
+        self.default.as_deref().filter(|_| self.generated == Some(Generated::Stored))
+    }
+
+    pub(crate) fn draws_from(&self, sequence: &Sequence) -> bool {
+        self.default.as_ref().is_some_and(|default| stored::names_sequence(default, &sequence.name))
     }
 }
 
 impl Table {
-    /// The stored form.
-    pub fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![FORMAT]).expect("a table always serialises")
+    /// The position of a column by its id.
+    pub(crate) fn position(&self, id: usize) -> usize {
+        self.columns.binary_search_by_key(&id, |column| column.id).expect("what names a column is dropped before it")
     }
 
-    /// Reads the stored form.
-    ///
-    /// # Errors
-    /// XX001 if the bytes are not a table.
-    pub fn decode(bytes: &[u8]) -> Result<Table, Error> {
-        let Some((&FORMAT, rest)) = bytes.split_first() else {
-            return Err(Error::corrupted("a table's description has an unknown format"));
-        };
-        let table: Table = postcard::from_bytes(rest)
-            .map_err(|error| Error::corrupted(format!("decode a table's description: {error}")))?;
-        table.check()?;
-        Ok(table)
+    pub(crate) fn column_by_id(&self, id: usize) -> &Column {
+        &self.columns[self.position(id)]
+    }
+
+    /// The values of some columns of a whole row, by their ids.
+    pub(crate) fn pick(&self, ids: &[usize], row: &[Value]) -> Row {
+        ids.iter().map(|id| row[self.position(*id)].clone()).collect()
+    }
+
+    /// As [`Table::column`], or 42703.
+    pub(crate) fn find_column(&self, name: &str) -> Result<usize, Error> {
+        self.column(name).ok_or_else(|| {
+            Error::new(
+                SqlState::UNDEFINED_COLUMN,
+                format!("column \"{name}\" of relation \"{}\" does not exist", self.name),
+            )
+        })
     }
 
     /// The position of a column by its name.
@@ -189,7 +301,14 @@ impl Table {
     pub fn check(&self) -> Result<(), Error> {
         let key = self.key_columns();
         let in_bounds = key.iter().chain(self.hash_columns()).all(|position| *position < self.columns.len());
+        let indexed = self
+            .indexes
+            .iter()
+            .flat_map(|index| index.keys.iter().filter_map(IndexKey::column).chain(index.include.iter().copied()));
+        let linked =
+            self.foreign_keys.iter().map(|key| &key.columns).chain(self.references.iter().map(|key| &key.referenced));
         let sound = in_bounds
+            && indexed.chain(linked.flatten().copied()).all(|id| self.columns.iter().any(|column| column.id == id))
             && self.hash_columns().iter().all(|position| key.contains(position))
             && key.iter().all(|position| self.columns[*position].not_null)
             && self.columns.iter().all(|column| self.layout.get(column.id) == Some(&column.ty))
@@ -214,23 +333,27 @@ pub(crate) mod tests {
             not_null,
             default: None,
             missing: None,
+            generated: None,
         };
         Table {
-            id,
-            storage_id: id,
-            version: 1,
-            name: name.to_owned(),
             columns: vec![column(0, "a", true), column(1, "b", false)],
             layout: vec![Type::Int32, Type::Int32],
             primary_key: Some(PrimaryKey { name: format!("{name}_pkey"), columns: vec![0] }),
             distribution: Distribution::Hash(vec![0]),
+            ..Table::new(id, name)
         }
     }
 
     #[test]
     fn a_table_survives_its_stored_form() {
-        let table = table(7, "t");
-        assert_eq!(Table::decode(&table.encode()), Ok(table));
+        let plain = table(7, "t");
+        let mut constrained = plain.clone();
+        constrained.indexes.extend(plain.row_index());
+        constrained.columns[1].generated = Some(Generated::Stored);
+        for (form, table) in [(1, Description::Table(plain)), (2, Description::Table(constrained))] {
+            assert_eq!(table.encode()[0], form);
+            assert_eq!(Description::decode(&table.encode()), Ok(table));
+        }
     }
 
     #[test]
@@ -238,19 +361,19 @@ pub(crate) mod tests {
         let mut bad = table(7, "t");
         bad.distribution = Distribution::Hash(vec![1]);
         assert_eq!(
-            Table::decode(&bad.encode()).map_err(|error| error.code.as_str().to_owned()),
+            Description::decode(&Description::Table(bad).encode()).map_err(|error| error.code.as_str().to_owned()),
             Err("XX001".to_owned())
         );
-        assert!(Table::decode(&[]).is_err());
-        assert!(Table::decode(&[9, 9]).is_err());
+        assert!(Description::decode(&[]).is_err());
+        assert!(Description::decode(&[9, 9]).is_err());
     }
 
     #[test]
     fn changes_are_the_new_the_altered_and_the_dropped() {
-        let old = Catalog::new(1, [table(1, "same"), table(2, "altered"), table(3, "dropped")]);
+        let old = Catalog::new(1, [table(1, "same"), table(2, "altered"), table(3, "dropped")].map(Description::Table));
         let mut altered = table(2, "altered");
         altered.version = 2;
-        let new = Catalog::new(2, [table(1, "same"), altered, table(4, "new")]);
+        let new = Catalog::new(2, [table(1, "same"), altered, table(4, "new")].map(Description::Table));
         assert_eq!(new.changed_since(&old).collect::<Vec<_>>(), [2, 4, 3]);
         assert_ne!(new.stamp(), old.stamp());
     }

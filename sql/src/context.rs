@@ -3,9 +3,26 @@
 #[cfg(test)]
 pub(crate) mod testing;
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, Table};
 use crate::error::Error;
 use crate::format::FormatSettings;
+use crate::types::Type;
+use crate::value::Value;
+
+/// What is asked of a sequence, which is named by its OID.
+#[derive(Clone, Copy, Debug)]
+pub enum SequenceCall {
+    /// `nextval`.
+    Next(u32),
+    /// `currval`.
+    Current(u32),
+    /// `lastval`.
+    Last,
+    /// `setval`, with the value and `is_called`.
+    Set(u32, i64, bool),
+    /// Where it stands; NULL if that number was not given out, unless `true` asks for it all the same.
+    Position(u32, bool),
+}
 
 /// What evaluation may ask of the session. Times are microseconds since 2000-01-01 UTC, as in `Value::TimestampTz`.
 pub trait EvalContext: Send + Sync {
@@ -47,6 +64,18 @@ pub trait EvalContext: Send + Sync {
     /// A random number in [0, 1).
     fn random(&self) -> f64 {
         rand::random()
+    }
+    /// Calls on a sequence.
+    ///
+    /// # Errors
+    /// 42809 for another relation, 25006, 2200H, 22003, 55000, and those of transactions.
+    fn sequence(&self, call: SequenceCall) -> Result<Value, Error> {
+        Err(Error::internal(format!("{call:?} outside a session")))
+    }
+    /// A stored expression over a table as PostgreSQL prints it; `ty` is that of the column which it fills.
+    fn deparse(&self, table: &Table, text: &str, ty: Option<&Type>, pretty: bool) -> String {
+        let _ = (table, ty, pretty);
+        text.to_owned()
     }
     /// The tables; `None` where there are none to tell of.
     fn catalog(&self) -> Option<&Catalog> {

@@ -77,6 +77,7 @@ states! {
     INVALID_DATETIME_FORMAT = "22007", "invalid datetime format";
     DATETIME_FIELD_OVERFLOW = "22008", "datetime field overflow";
     INVALID_TIME_ZONE_DISPLACEMENT = "22009", "invalid time zone displacement value";
+    SEQUENCE_GENERATOR_LIMIT_EXCEEDED = "2200H", "sequence generator limit exceeded";
     SUBSTRING_ERROR = "22011", "substring error";
     DIVISION_BY_ZERO = "22012", "division by zero";
     INVALID_ARGUMENT_FOR_NTILE_FUNCTION = "22014", "invalid argument for ntile function";
@@ -112,6 +113,7 @@ states! {
     INVALID_SQL_STATEMENT_NAME = "26000", "invalid SQL statement name";
     INVALID_AUTHORIZATION_SPECIFICATION = "28000", "invalid authorization specification";
     INVALID_PASSWORD = "28P01", "invalid password";
+    DEPENDENT_OBJECTS_STILL_EXIST = "2BP01", "dependent objects still exist";
     INVALID_TRANSACTION_TERMINATION = "2D000", "invalid transaction termination";
     INVALID_CURSOR_NAME = "34000", "invalid cursor name";
     INVALID_SAVEPOINT_SPECIFICATION = "3B001", "invalid savepoint specification";
@@ -140,6 +142,7 @@ states! {
     INVALID_FOREIGN_KEY = "42830", "invalid foreign key";
     CANNOT_COERCE = "42846", "cannot coerce";
     UNDEFINED_FUNCTION = "42883", "undefined function";
+    GENERATED_ALWAYS = "428C9", "generated always";
     RESERVED_NAME = "42939", "reserved name";
     UNDEFINED_TABLE = "42P01", "undefined table";
     UNDEFINED_PARAMETER = "42P02", "undefined parameter";
@@ -151,6 +154,7 @@ states! {
     AMBIGUOUS_PARAMETER = "42P08", "ambiguous parameter";
     INVALID_COLUMN_REFERENCE = "42P10", "invalid column reference";
     INVALID_TABLE_DEFINITION = "42P16", "invalid table definition";
+    INVALID_OBJECT_DEFINITION = "42P17", "invalid object definition";
     INDETERMINATE_DATATYPE = "42P18", "indeterminate datatype";
     WINDOWING_ERROR = "42P20", "windowing error";
     INDETERMINATE_COLLATION = "42P22", "indeterminate collation";
@@ -340,6 +344,21 @@ impl Error {
     pub fn at(mut self, position: u32) -> Self {
         self.position.get_or_insert(position);
         self
+    }
+
+    /// 25006: `what` would write.
+    #[must_use]
+    pub fn read_only(what: &str) -> Self {
+        Self::new(SqlState::READ_ONLY_SQL_TRANSACTION, format!("cannot execute {what} in a read-only transaction"))
+    }
+
+    /// [`Error::at`], if the place is known.
+    #[must_use]
+    pub fn located(self, position: Option<u32>) -> Self {
+        match position {
+            Some(position) => self.at(position),
+            None => self,
+        }
     }
 
     /// Adds schema and table.

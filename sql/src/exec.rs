@@ -7,19 +7,28 @@
 mod aggregate;
 pub mod context;
 pub mod copy;
-pub mod ddl;
+pub(crate) mod ddl;
+pub(crate) mod deferred;
+mod index_build;
+mod index_reader;
+mod integrity;
+mod old_rows;
 mod pushdown;
 pub mod relational;
 mod row_writer;
 mod select;
 mod source;
+mod upsert;
+pub(crate) mod verify;
 mod write;
 
 use std::sync::Arc;
 
 pub use context::StatementContext;
-pub use row_writer::{KEY_BYTES_MAX, ROW_BYTES_MAX};
+pub use index_build::Build;
+pub use row_writer::ROW_BYTES_MAX;
 pub use select::{SelectStream, compare_values as order_of};
+pub use verify::IndexReport;
 pub use write::{Written, change, insert};
 
 use crate::cancel::CancelHandle;
@@ -27,6 +36,7 @@ use crate::error::{Error, SqlState};
 use crate::plan::Plan;
 use crate::plan::binder::Prerequisite;
 use crate::plan::expression::{Scope, Slot};
+use crate::plan::lookup::LOOKUPS_MAX;
 use crate::storage::{Database, Transaction};
 use crate::value::{Array, Row, Value, row_memory};
 
@@ -110,8 +120,12 @@ impl Run {
                 }
                 rows.pop().and_then(|mut row| row.pop()).unwrap_or(Value::Null)
             }
-            Prerequisite::List(select, element) => {
-                let rows = self.collect(select, transaction, usize::MAX).await?;
+            Prerequisite::List(select, element) | Prerequisite::Lookups(select, element) => {
+                let too_many = if let Prerequisite::Lookups(..) = prerequisite { LOOKUPS_MAX + 1 } else { usize::MAX };
+                let rows = self.collect(select, transaction, too_many).await?;
+                if rows.len() == too_many {
+                    return Ok(Slot::Value(Value::Null));
+                }
                 let values = rows.into_iter().filter_map(|mut row| row.pop()).collect();
                 Value::Array(Arc::new(Array::new(element.clone(), values)))
             }

@@ -24,6 +24,7 @@ mod procedure;
 mod regexp;
 mod registry;
 mod resolve;
+mod sequences;
 mod strings;
 mod system;
 mod time_format;

@@ -30,6 +30,9 @@ use crate::value::{Numeric, Value, pad};
 /// Hash slots of a database. Part of the stored format.
 pub const SLOTS: u16 = 4096;
 
+/// The longest key, the storage id included.
+pub const KEY_BYTES_MAX: usize = 8 << 10;
+
 /// Length of the storage id at the start of a key.
 pub const STORAGE_ID_LENGTH: usize = 4;
 
@@ -40,6 +43,21 @@ const NULL: u8 = 0xFF;
 /// Whether a column of this type may be part of a key.
 pub fn is_supported(ty: &Type) -> bool {
     ty.is_storable() && !matches!(ty, Type::Array(_))
+}
+
+/// Whether a value of this type comes out of a key just as it went in, and not merely equal.
+pub(crate) fn is_exact(ty: &Type) -> bool {
+    !matches!(ty, Type::Numeric(None) | Type::Interval | Type::Float4 | Type::Float8 | Type::Char(None))
+}
+
+/// 54000 for a key of more than [`KEY_BYTES_MAX`].
+pub(crate) fn admit_length(bytes: usize, what: std::fmt::Arguments<'_>) -> Result<(), Error> {
+    if bytes <= KEY_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!("{what} takes {bytes} bytes, more than the {KEY_BYTES_MAX} allowed");
+    Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+        .with_hint("Use a hash of long values in keys, such as md5()."))
 }
 
 /// The start of every key of a table.

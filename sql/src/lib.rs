@@ -28,6 +28,7 @@ pub mod context;
 pub mod storage;
 
 pub mod cast;
+mod sequences;
 
 pub mod functions;
 

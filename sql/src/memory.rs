@@ -11,11 +11,13 @@ use std::task::{Poll, Waker};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 
-use crate::catalog::{Catalog, Table};
+use crate::catalog::{Catalog, Sequence, Table};
 use crate::error::Error;
 use crate::storage::{
-    Database, Placement, ReadMode, Scan, ScanCursor, ScanPage, StoredRow, Transaction, TransactionOptions,
+    Database, Placement, ReadMode, Scan, ScanCursor, ScanPage, SequenceBlocks, StoredRow, Transaction,
+    TransactionOptions,
 };
 
 const SETS: usize = 3;
@@ -73,6 +75,7 @@ fn version_at(versions: &Versions, snapshot: u64) -> Option<Bytes> {
 pub struct MemoryDatabase {
     state: Arc<Mutex<State>>,
     cached: Arc<Mutex<Arc<Catalog>>>,
+    blocks: Arc<SequenceBlocks>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -102,12 +105,20 @@ impl MemoryDatabase {
             waiting: Vec::new(),
             races_to_lose: 0,
         };
-        MemoryDatabase { state: Arc::new(Mutex::new(state)), cached: Arc::new(Mutex::new(catalog)) }
+        MemoryDatabase {
+            blocks: Arc::default(),
+            state: Arc::new(Mutex::new(state)),
+            cached: Arc::new(Mutex::new(catalog)),
+        }
     }
 
     /// Another gateway of the same database, with the catalog cache as it is now.
     pub fn another_gateway(&self) -> MemoryDatabase {
-        MemoryDatabase { state: self.state.clone(), cached: Arc::new(Mutex::new(lock(&self.cached).clone())) }
+        MemoryDatabase {
+            blocks: Arc::default(),
+            state: self.state.clone(),
+            cached: Arc::new(Mutex::new(lock(&self.cached).clone())),
+        }
     }
 
     /// Makes the next `count` commits fail with 40001.
@@ -131,6 +142,8 @@ impl Database for MemoryDatabase {
             keys_read: BTreeSet::new(),
             ranges_read: Vec::new(),
             tables_used: HashMap::new(),
+            sequences_used: Vec::new(),
+            expected: Vec::new(),
             writes: BTreeMap::new(),
             inserts: BTreeSet::new(),
             catalog: None,
@@ -144,6 +157,17 @@ impl Database for MemoryDatabase {
 
     fn cached_catalog(&self) -> Arc<Catalog> {
         lock(&self.cached).clone()
+    }
+
+    fn sequence_blocks(&self) -> &SequenceBlocks {
+        &self.blocks
+    }
+
+    fn block_on(&self, work: BoxFuture<'_, ()>) {
+        // On a thread of its own: executors cannot be nested.
+        std::thread::scope(|scope| {
+            scope.spawn(|| futures::executor::block_on(work));
+        });
     }
 
     async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error> {
@@ -161,6 +185,8 @@ struct MemoryTransaction {
     ranges_read: Vec<(usize, Range<Bytes>)>,
     /// Versions of the tables used, by their ids.
     tables_used: HashMap<u32, u32>,
+    sequences_used: Vec<Sequence>,
+    expected: Vec<(Bytes, Option<Bytes>)>,
     writes: BTreeMap<(usize, Bytes), Option<Bytes>>,
     inserts: BTreeSet<(usize, Bytes)>,
     /// The catalog given out last.
@@ -227,7 +253,10 @@ impl MemoryTransaction {
                 .range(range.clone())
                 .all(|(_, versions)| versions.last().is_none_or(|(timestamp, _)| *timestamp <= snapshot))
         };
-        tables && whole && keys && self.ranges_read.iter().all(unchanged)
+        let sequences =
+            self.sequences_used.iter().all(|used| catalog.sequence_by_id(used.id).is_some_and(|now| **now == *used));
+        let expected = self.expected.iter().all(|(key, value)| state.at(0, key, state.clock) == *value);
+        tables && sequences && expected && whole && keys && self.ranges_read.iter().all(unchanged)
     }
 
     async fn lock_key(&mut self, key: &Bytes) -> Result<(), Error> {
@@ -325,8 +354,20 @@ impl Transaction for MemoryTransaction {
         self.snapshot(&state);
         // Tables made or changed by this very transaction are checked as the catalog that it alters.
         if self.altered.is_none() {
-            self.tables_used.insert(table.id, table.version);
+            self.tables_used.entry(table.id).or_insert(table.version);
         }
+    }
+
+    fn uses_sequence(&mut self, sequence: &Sequence) {
+        let database = self.database.clone();
+        self.snapshot(&lock(&database.state));
+        if self.altered.is_none() && !self.sequences_used.contains(sequence) {
+            self.sequences_used.push(sequence.clone());
+        }
+    }
+
+    fn expects(&mut self, key: Bytes, value: Option<Bytes>) {
+        self.expected.push((key, value));
     }
 
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {

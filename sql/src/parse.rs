@@ -1,21 +1,28 @@
 //! SQL text → statements, or a refusal with a position.
 //!
-//! The text is cut into tokens once and split at semicolons. What `sqlparser` knows well (queries, INSERT, UPDATE, DELETE, CREATE and ALTER TABLE)
-//! goes to it; small commands whose PostgreSQL form it does not know (COPY, SET, VACUUM, transaction control, ...) are parsed here with its token
+//! The text is cut into tokens once and split at semicolons. What `sqlparser` knows well (queries, INSERT, UPDATE, DELETE)
+//! goes to it; commands whose PostgreSQL form it does not know in full (DDL, COPY, SET, VACUUM, transaction control, ...) are parsed here with its token
 //! reader. Statements that this product refuses are recognised by their first words, before any grammar looks at them, so
 //! that the refusal names them whether or not `sqlparser` could read them.
 //!
 //! Positions are 1-based characters in the whole text, as PostgreSQL reports them.
 
+mod alter;
 mod check;
 mod clause;
 mod command;
+mod constraint;
 mod copy;
 mod cursor;
 mod data_type;
+pub(crate) mod ddl;
 mod dialect;
+mod index;
+mod insert;
 mod refuse;
+mod sequence;
 mod statement;
+pub(crate) mod stored;
 mod strings;
 mod table;
 
@@ -28,10 +35,10 @@ use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
 pub use clause::refuse_clauses;
 pub use copy::{Copy, CopyRelation};
 pub use data_type::data_type;
-pub use statement::{
-    AlterOperation, AlterTable, ColumnDefinition, CreateTable, Declare, DistributeBy, Explain, Fetch, KeyDefinition,
-    SetScope, SetValue, Statement, TableName, TransactionModes,
-};
+pub use ddl::Ddl;
+pub use insert::Insert;
+pub(crate) use insert::Overriding;
+pub use statement::{Declare, Explain, Fetch, SetScope, SetValue, Statement, TableName, TransactionModes};
 
 use self::dialect::QuorateDialect;
 use crate::error::{Error, SqlState};
@@ -51,7 +58,10 @@ pub struct Positions {
 }
 
 impl Positions {
-    fn new(text: &str) -> Positions {
+    /// For what stands in no statement's text.
+    pub(crate) const NONE: &Positions = &Positions { line_starts: Vec::new(), length: 0 };
+
+    pub(crate) fn new(text: &str) -> Positions {
         let mut line_starts = vec![0];
         let mut length = 0;
         for (after, character) in (1u32..).zip(text.chars()) {
@@ -112,6 +122,11 @@ pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
                 piece.truncate(piece.len() - 1);
                 piece.push(token);
             }
+            // `TRIM(BOTH FROM a)`, as pg_dump writes it, which the library knows without FROM.
+            Token::Word(ref word)
+                if word.keyword == Keyword::FROM
+                    && matches!(&piece[..], [.., trim, _, side] if is_word(trim, "TRIM") && ["BOTH", "LEADING", "TRAILING"].iter().any(|word| is_word(side, word))) =>
+                {}
             Token::SemiColon => statements.push((std::mem::take(&mut piece), Some(token))),
             _ => match without_sign(&token.token) {
                 Some((operator, sign)) => {
@@ -183,7 +198,7 @@ fn ended(error: Error, semicolon: Option<TokenWithSpan>, positions: &Positions) 
 pub fn parse_expression(text: &str) -> Result<sqlparser::ast::Expr, Error> {
     let failed = |error: ParserError| Error::syntax(error.to_string());
     let dialect = QuorateDialect::new(text.len());
-    let mut parser = Parser::new(&dialect).try_with_sql(text).map_err(failed)?;
+    let mut parser = Parser::new(&dialect).with_recursion_limit(MAX_NESTING).try_with_sql(text).map_err(failed)?;
     let expression = parser.parse_expr().map_err(failed)?;
     match parser.peek_token_ref().token {
         Token::EOF => Ok(expression),
@@ -221,12 +236,9 @@ fn parse_statement(tokens: Vec<TokenWithSpan>, positions: &Positions) -> Result<
     if let Some(word) = check::misplaced_word(&tokens) {
         return Err(unexpected(word, positions));
     }
-    // Statements that hold another one, or a clause of ours, are cut up; only they need their tokens twice.
-    let kept = if matches!(first_word(&tokens), Keyword::CREATE | Keyword::EXPLAIN | Keyword::PREPARE) {
-        tokens.clone()
-    } else {
-        Vec::new()
-    };
+    // Statements that hold another one are cut up; only they need their tokens twice.
+    let kept =
+        if matches!(first_word(&tokens), Keyword::EXPLAIN | Keyword::PREPARE) { tokens.clone() } else { Vec::new() };
     let dialect = QuorateDialect::new(tokens.len());
     let parser = Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
     let mut reader = Reader { parser, dialect: &dialect, positions };
@@ -256,6 +268,10 @@ fn first_word(tokens: &[TokenWithSpan]) -> Keyword {
     }
 }
 
+fn is_word(token: &TokenWithSpan, word: &str) -> bool {
+    matches!(&token.token, Token::Word(w) if w.quote_style.is_none() && w.value.eq_ignore_ascii_case(word))
+}
+
 /// The token reader with what the grammar's files share.
 pub(crate) struct Reader<'a> {
     pub(crate) parser: Parser<'a>,
@@ -269,9 +285,40 @@ impl Reader<'_> {
         Err(Stop::Refusal(unexpected(self.parser.peek_token_ref(), self.positions)))
     }
 
+    /// Whether `word` comes next.
+    fn sees(&self, word: &str) -> bool {
+        is_word(self.parser.peek_token_ref(), word)
+    }
+
+    fn sees_parenthesis(&self) -> bool {
+        self.parser.peek_token_ref().token == Token::LParen
+    }
+
+    fn in_parentheses<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, Stop>) -> Result<T, Stop> {
+        self.parser.expect_token(&Token::LParen)?;
+        let inside = read(self)?;
+        self.parser.expect_token(&Token::RParen)?;
+        Ok(inside)
+    }
+
+    /// One or more, with commas between them.
+    fn list<T>(&mut self, mut read: impl FnMut(&mut Self) -> Result<T, Stop>) -> Result<Vec<T>, Stop> {
+        let mut items = vec![read(self)?];
+        while self.parser.consume_token(&Token::Comma) {
+            items.push(read(self)?);
+        }
+        Ok(items)
+    }
+
+    /// Goes on at the beginning of other tokens, and gives back all that it had.
+    fn replace_tokens(&mut self, tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+        let parser = Parser::new(self.dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
+        std::mem::replace(&mut self.parser, parser).into_tokens()
+    }
+
     /// Consumes `word` in any case if it comes next; for words that need not be keywords of the library.
     pub(crate) fn word(&mut self, word: &str) -> bool {
-        let found = matches!(&self.parser.peek_token_ref().token, Token::Word(w) if w.quote_style.is_none() && w.value.eq_ignore_ascii_case(word));
+        let found = self.sees(word);
         if found {
             self.parser.next_token();
         }
@@ -431,7 +478,7 @@ mod tests {
     #[test]
     fn what_is_refused_is_refused_by_name() {
         for (text, name) in [
-            ("create unique index i on t (a)", "CREATE INDEX"),
+            ("create global temporary table t (a int)", "CREATE TEMPORARY TABLE"),
             ("create view v as select 1", "CREATE VIEW"),
             ("listen x", "LISTEN"),
         ] {

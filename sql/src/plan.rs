@@ -9,7 +9,9 @@ pub mod binder;
 pub mod explain;
 pub mod expression;
 pub mod from;
+pub mod index_path;
 pub mod level;
+pub(crate) mod lookup;
 pub mod name_scope;
 pub(crate) mod portable;
 pub mod pushdown;
@@ -17,18 +19,24 @@ pub mod recorded;
 pub mod relational;
 pub mod select;
 pub mod series;
+pub mod target;
+pub mod upsert;
 pub mod write;
 
 mod assignment;
 mod calls;
+mod choice;
+mod deparse;
 mod grouping;
 mod joins;
 mod literals;
 mod operators;
 mod outer;
 mod output;
+mod sequences;
 mod similar;
 mod stages;
+mod stand_ins;
 mod tree;
 mod volatile;
 mod windows;
@@ -41,7 +49,7 @@ use select::SelectPlan;
 use write::{ChangePlan, CopyInPlan, InsertPlan};
 
 use crate::answer::Column;
-use crate::catalog::{Catalog, Table};
+use crate::catalog::{Catalog, Sequence, Table};
 use crate::context::EvalContext;
 use crate::error::Error;
 use crate::parse::{Copy, CopyRelation, Parsed, Statement};
@@ -60,6 +68,8 @@ pub struct Plan {
     pub prerequisites: Vec<Prerequisite>,
     /// Tables used.
     pub tables: Vec<Arc<Table>>,
+    /// Sequences that it is known to draw from.
+    pub sequences: Vec<Arc<Sequence>>,
     /// The catalog's stamp with which it was made.
     pub stamp: u64,
     /// Whether its answer shows what is in the catalog, so that an outdated one will not do.
@@ -101,7 +111,7 @@ impl Plan {
         let body = match &*parsed.statement {
             Statement::Query(query) => match recorded::without_expanded_keys(query) {
                 Some(query) => Body::Select(binder.query(&query)?),
-                None => Body::Select(binder.query(query)?),
+                None => Body::Select(binder.answer(query)?),
             },
             Statement::Insert(insert) => Body::Insert(Box::new(binder.insert(insert)?)),
             Statement::Update(update) => Body::Change(Box::new(binder.update(update)?)),
@@ -113,6 +123,10 @@ impl Plan {
                 binder.parameters = plan.parameters.iter().cloned().map(Some).collect();
                 binder.tables.clone_from(&plan.tables);
                 Body::Explain(explain::lines(&plan, explain.verbose))
+            }
+            Statement::SetConstraints { names, .. } => {
+                binder.shows_catalog = !names.is_empty();
+                Body::Utility(parsed.statement.clone())
             }
             _ => Body::Utility(parsed.statement.clone()),
         };
@@ -130,6 +144,7 @@ impl Plan {
             columns,
             prerequisites: std::mem::take(&mut binder.prerequisites),
             tables: std::mem::take(&mut binder.tables),
+            sequences: std::mem::take(&mut binder.sequences),
             stamp: catalog.stamp(),
             shows_catalog: binder.shows_catalog,
         })
@@ -139,12 +154,13 @@ impl Plan {
     pub fn fits(&self, catalog: &Catalog) -> bool {
         self.stamp == catalog.stamp()
             || (!self.uses_catalog()
+                && self.sequences.iter().all(|used| catalog.sequence_by_id(used.id) == Some(used))
                 && self.tables.iter().all(|used| catalog.table_by_id(used.id).is_some_and(|table| **table == **used)))
     }
 
     /// Whether the plan depends on the catalog as a whole.
     fn uses_catalog(&self) -> bool {
-        matches!(self.body, Body::Utility(_))
+        self.shows_catalog || matches!(self.body, Body::Utility(_))
     }
 }
 

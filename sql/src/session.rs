@@ -14,6 +14,7 @@
 
 mod api;
 mod cursors;
+mod indexes;
 mod prepared;
 mod savepoints;
 mod statement;
@@ -40,8 +41,9 @@ use savepoints::Savepoint;
 use statement::End;
 use transaction::{Block, Open};
 
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::exec::context::Identity;
+use crate::exec::context::{Identity, Remembered};
 use crate::format::FormatSettings;
 use crate::settings::Settings;
 use crate::storage::Database;
@@ -56,6 +58,7 @@ pub struct Session {
     database: Arc<dyn Database>,
     environment: Environment,
     identity: Arc<Identity>,
+    remembered: Arc<Remembered>,
     settings: Settings,
     cancel: CancelHandle,
     /// Of the transaction that is open or was last; 0 as long as it has none.
@@ -99,6 +102,7 @@ impl Session {
             environment,
             identity,
             settings,
+            remembered: Arc::default(),
             cancel: CancelHandle::default(),
             transaction_id: Arc::default(),
             block: Block::None,
@@ -265,6 +269,16 @@ impl Session {
     /// How values are read and printed, by the settings in force.
     pub fn format_settings(&self) -> &FormatSettings {
         self.settings.format()
+    }
+
+    /// Makes a `regclass` that goes out as text the name of its relation.
+    pub fn name_relation(&self, value: &mut Value) {
+        let Value::Oid(oid) = *value else { return };
+        let catalog =
+            self.open.as_ref().and_then(|open| open.catalog.clone()).unwrap_or_else(|| self.database.cached_catalog());
+        if let Some(name) = self.surroundings().context(&catalog, self.now()).relation_name(oid) {
+            *value = name.into();
+        }
     }
 
     /// How long the client may send nothing, as things stand now; `None` without a limit.

@@ -3,14 +3,23 @@
 //! The engine knows nothing of networking, Raft or replica sets: it names rows by a [`Placement`] and a key, and the
 //! implementation finds the replica set. Keys are order-preserving and begin with the table's storage id (see `key`).
 
+mod blocks;
+mod pages;
+pub(crate) mod system_rows;
+
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 
-use crate::catalog::{Catalog, Distribution, Table};
+pub(crate) use blocks::Block;
+pub use blocks::SequenceBlocks;
+pub(crate) use pages::Pages;
+
+use crate::catalog::{Catalog, Distribution, Index, Sequence, Table};
 use crate::error::Error;
 use crate::key;
 use crate::value::Value;
@@ -27,6 +36,24 @@ pub enum Placement {
 }
 
 impl Placement {
+    /// Where a table's rows and entries are when nothing more is known.
+    pub(crate) fn of_all(table: &Table) -> Placement {
+        if table.distribution == Distribution::Duplicate { Placement::Duplicate } else { Placement::AllSlots }
+    }
+
+    /// Where the entries are whose first parts have these values. [`Placement::AllSlots`] if they lie beside rows that may be anywhere; the key of such
+    /// an entry ends with that of its row. Those with NULL do so in a global index too, lest they all meet in one slot.
+    pub(crate) fn of_entries(table: &Table, index: &Index, values: &[Value]) -> Result<Placement, Error> {
+        let hashed: Option<Vec<&Value>> = match &table.distribution {
+            _ if index.is_global(table) => index.is_whole(values).then(|| values.iter().collect()),
+            Distribution::Hash(hash) => {
+                hash.iter().map(|column| values.get(index.part_of(table.columns[*column].id)?)).collect()
+            }
+            Distribution::RowId | Distribution::Duplicate => None,
+        };
+        hashed.map_or(Ok(Placement::of_all(table)), |values| key::slot(values).map(Placement::Slot))
+    }
+
     /// Where the row of a key is. The key and the description of its table have to be enough for this, so that rows can be moved without being decoded.
     ///
     /// # Errors
@@ -98,6 +125,8 @@ pub struct Scan {
     pub limit: Option<u64>,
     /// Done with the rows where they are read ([`crate::program`]), if the implementation can: each page says whether it was.
     pub program: Option<Bytes>,
+    /// Few rows are expected: it is validated like a read by key, and worth no snapshot of all replica sets.
+    pub short: bool,
 }
 
 /// Options of a new transaction.
@@ -133,6 +162,44 @@ pub trait Database: Send + Sync {
     }
     /// `committed`, `aborted`, `in progress`, or `None` when it is not known any more.
     async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error>;
+    /// The numbers of sequences that this gateway holds.
+    fn sequence_blocks(&self) -> &SequenceBlocks;
+    /// Holds the calling thread until `work` is done, while other sessions go on. Where too many threads are held already, `work` is dropped.
+    fn block_on(&self, work: BoxFuture<'_, ()>);
+}
+
+/// The true catalog of a transaction, which relies on all of it from then on.
+pub(crate) async fn current_catalog(transaction: &mut dyn Transaction) -> Result<Arc<Catalog>, Error> {
+    loop {
+        let catalog = transaction.catalog().await?;
+        if transaction.catalog_is_current().await? {
+            return Ok(catalog);
+        }
+    }
+}
+
+/// Waits for `work` where nothing can be awaited: within an expression.
+pub(crate) fn blocking<T: Send>(
+    database: &dyn Database,
+    work: impl Future<Output = Result<T, Error>> + Send,
+) -> Result<T, Error> {
+    let mut result = None;
+    database.block_on(Box::pin(async { result = Some(work.await) }));
+    result.unwrap_or_else(|| Err(Error::retry("too many statements wait for sequences at once")))
+}
+
+/// Runs a small transaction of SQL's own, and again while it loses races. Those wait for locks, so there is no pause between attempts.
+pub(crate) async fn repeated<T, F: Future<Output = Result<T, Error>>>(
+    mut attempt: impl FnMut() -> F,
+) -> Result<T, Error> {
+    const ATTEMPTS_MAX: usize = 50;
+    for _ in 1..ATTEMPTS_MAX {
+        match attempt().await {
+            Err(error) if error.is_retryable() => {}
+            ended => return ended,
+        }
+    }
+    attempt().await
 }
 
 /// One transaction. Dropping it without `commit` rolls it back.
@@ -160,12 +227,32 @@ pub trait Transaction: Send {
     }
     /// Replaces the catalog by `new` within this transaction; committed with it. Needs every replica set.
     async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error>;
-    /// A storage id never used before, for a new or rewritten table.
+    /// An id that no committed transaction has used, for whatever is new or rewritten in the catalog.
     async fn new_storage_id(&mut self) -> Result<u32, Error>;
     /// Says, before anything of it is read or written, that a statement relies on this table as [`Self::catalog`] has it. If it is another by now, a
     /// later read fails with 40001, or at the latest `validate` or `commit`, whether or not any key of the table is touched. DDL need not say it: it
     /// relies on the whole catalog ([`Self::catalog_is_current`]).
     fn uses_table(&mut self, table: &Table);
+    /// As [`Self::uses_table`].
+    fn uses_sequence(&mut self, sequence: &Sequence);
+    /// As [`Self::uses_table`], for another row that every replica set has: the statement relies on its having this value.
+    fn expects(&mut self, key: Bytes, value: Option<Bytes>);
+    /// From now until the end of this transaction no other that uses the table commits a change, and all that did are seen. For DDL that goes through
+    /// the rows, which would else never get past busy writers; nothing but that progress rests on it.
+    async fn hold_writers(&mut self, table: &Table) -> Result<(), Error> {
+        let _ = table;
+        Ok(())
+    }
+    /// Whether [`Self::await_tables`] may have anything to do. Costs nothing.
+    fn meets_ddl(&self) -> bool {
+        false
+    }
+    /// Before a statement that uses these tables. Holds the writers of those that this transaction has altered, who could only spoil it. If the statement
+    /// `writes`, waits while another holds any, rather than work for a commit that would be refused. `Ok(true)`: call `catalog` and plan again.
+    async fn await_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> Result<bool, Error> {
+        let _ = (tables, writes);
+        Ok(false)
+    }
     /// Ends a statement that is answered before the commit. If it came to no row, the tables that it used may be looked at now: 40001 here lets the
     /// statement be repeated, where at the commit its client would have been answered from an outdated catalog.
     async fn confirm_tables(&mut self) -> Result<(), Error> {

@@ -4,16 +4,24 @@
 //! `smallint[]`, `oidvector` is `oid[]`, `xid` is `oid`, `aclitem[]` is `text[]`, `pg_node_tree` is `text`). Tables about things that do
 //! not exist here, such as views and triggers, are there without rows, so that the queries of tools get an answer.
 
+mod constraints;
+mod dependencies;
 mod empty;
+mod indexes;
 mod information_schema;
 mod procedures;
 mod relations;
+mod sequences;
 mod server;
 mod types;
 
 use std::sync::Arc;
 
-use crate::catalog::{Catalog, PUBLIC, Table, oids};
+pub(crate) use server::operator_class_name;
+
+use crate::catalog::{Catalog, Column, PUBLIC, Table, oids};
+use crate::context::EvalContext;
+use crate::error::Error;
 use crate::settings::View;
 use crate::types::Type;
 use crate::value::{Row, Value};
@@ -28,8 +36,10 @@ pub struct Definition {
     /// Names and types: `oid oid, relname name`.
     columns: &'static str,
     /// `None` for tables that never have rows.
-    rows: Option<fn(&Sources<'_>) -> Vec<Row>>,
+    rows: Option<MakeRows>,
 }
+
+type MakeRows = fn(&Sources<'_>) -> Result<Vec<Row>, Error>;
 
 /// A table of the system.
 #[derive(Clone, Copy)]
@@ -53,6 +63,30 @@ pub struct Sources<'a> {
     pub databases: &'a [(u32, String)],
     /// The user, who is the only role.
     pub user: &'a str,
+    /// Prints expressions, and reads sequences.
+    pub context: &'a dyn EvalContext,
+    /// Reads the builds of indexes.
+    pub(crate) builds: &'a dyn Fn() -> Result<Vec<Progress>, Error>,
+}
+
+/// The build of an index.
+pub(crate) struct Progress {
+    pub table: u32,
+    pub index: u32,
+    pub process_id: i32,
+    pub rows_done: u64,
+}
+
+impl Sources<'_> {
+    fn show(&self, table: &Table, text: &str) -> String {
+        self.context.deparse(table, text, None, false)
+    }
+
+    /// A column's default or generation expression; that of an identity is not shown.
+    fn default_of(&self, table: &Table, column: &Column) -> Option<String> {
+        let text = column.default.as_ref().filter(|_| !column.is_identity())?;
+        Some(self.context.deparse(table, text, Some(&column.ty), false))
+    }
 }
 
 /// Defines a table: columns with their types, and beside each what a row has in it.
@@ -68,7 +102,7 @@ macro_rules! system_table {
                 oid: $oid,
                 columns: concat!($($column, " ", $ty, ",",)*),
                 rows: Some(|$sources| {
-                    $rows.into_iter().map(|$row| vec![$($crate::value::Value::from($value)),*]).collect()
+                    $rows.into_iter().map(|$row| Ok(vec![$($crate::value::Value::from($value)),*])).collect()
                 }),
             };
     };
@@ -77,7 +111,17 @@ pub(crate) use system_table;
 
 /// All tables with names.
 fn definitions() -> impl Iterator<Item = &'static Definition> {
-    let filled = [relations::TABLES, types::TABLES, procedures::TABLES, server::TABLES, information_schema::TABLES];
+    let filled = [
+        relations::TABLES,
+        indexes::TABLES,
+        constraints::TABLES,
+        sequences::TABLES,
+        dependencies::TABLES,
+        types::TABLES,
+        procedures::TABLES,
+        server::TABLES,
+        information_schema::TABLES,
+    ];
     filled.into_iter().flatten().copied().chain(empty::TABLES)
 }
 
@@ -124,12 +168,12 @@ impl VirtualTable {
     }
 
     /// All rows.
-    pub fn rows(&self, sources: &Sources<'_>) -> Vec<Row> {
-        self.0.rows.map_or_else(Vec::new, |rows| rows(sources))
+    pub(crate) fn rows(&self, sources: &Sources<'_>) -> Result<Vec<Row>, Error> {
+        self.0.rows.map_or(Ok(Vec::new()), |rows| rows(sources))
     }
 }
 
-/// The OID of a relation: a table, the index of a primary key, or a table of the system.
+/// The OID of a relation: a table, an index, a sequence, or a table of the system.
 pub fn relation_oid(catalog: &Catalog, schema: Option<&str>, name: &str) -> Option<u32> {
     if let Some(VirtualTable(table)) = VirtualTable::find(schema, name) {
         return Some(oids::system_table(table.oid));
@@ -137,22 +181,15 @@ pub fn relation_oid(catalog: &Catalog, schema: Option<&str>, name: &str) -> Opti
     if !matches!(schema, None | Some(PUBLIC)) {
         return None;
     }
-    if let Some(table) = catalog.table(name) {
-        return Some(table.id);
-    }
-    let keyed = |table: &&Arc<Table>| table.primary_key.as_ref().is_some_and(|key| key.name == name);
-    catalog.tables().find(keyed).map(|table| oids::index(table.id))
+    catalog.relation(name).map(|(_, oid)| oid)
 }
 
 /// The schema and name of a relation by its OID.
-pub fn relation_name(catalog: &Catalog, oid: u32) -> Option<(&'static str, &str)> {
-    if let Some(table) = catalog.table_by_id(oid) {
-        return Some((PUBLIC, &table.name));
+pub fn relation_name(catalog: &Catalog, oid: u32) -> Option<(&'static str, String)> {
+    match definitions().find(|table| oids::system_table(table.oid) == oid) {
+        Some(table) => Some((table.schema, table.name.to_owned())),
+        None => catalog.relation_name(oid).map(|name| (PUBLIC, name)),
     }
-    if let Some(table) = oids::table_of_index(oid).and_then(|id| catalog.table_by_id(id)) {
-        return table.primary_key.as_ref().map(|key| (PUBLIC, key.name.as_str()));
-    }
-    definitions().find(|table| oids::system_table(table.oid) == oid).map(|table| (table.schema, table.name))
 }
 
 /// A list of values as an array.
@@ -163,7 +200,9 @@ fn array(element: Type, values: impl IntoIterator<Item = Value>) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::catalog::Description;
     use crate::catalog::tests::table;
+    use crate::context::testing::test_context;
 
     /// Whether a value is one that a column of this type holds.
     fn fits(value: &Value, ty: &Type) -> bool {
@@ -183,7 +222,7 @@ mod tests {
 
     #[test]
     fn rows_have_the_columns_that_are_announced() {
-        let catalog = Catalog::new(1, [table(7, "t")]);
+        let catalog = Catalog::new(1, [Description::Table(table(7, "t"))]);
         let settings = View::default();
         let sources = Sources {
             catalog: &catalog,
@@ -191,11 +230,13 @@ mod tests {
             database: "test",
             databases: &[(1, "other".to_owned()), (2, "test".to_owned())],
             user: "ann",
+            context: &test_context(),
+            builds: &|| Ok(vec![Progress { table: 7, index: 8, process_id: 1, rows_done: 2 }]),
         };
         for table in definitions() {
             let columns: Vec<(&str, Type)> = table.columns().collect();
             assert_eq!(columns.len(), table.columns.split(',').filter(|column| !column.trim().is_empty()).count());
-            for row in VirtualTable(table).rows(&sources) {
+            for row in VirtualTable(table).rows(&sources).expect(table.name) {
                 assert_eq!(row.len(), columns.len(), "{}", table.name);
                 for (value, (column, ty)) in row.iter().zip(&columns) {
                     assert!(fits(value, ty), "{}.{column} is {ty}, not {value:?}", table.name);
@@ -215,11 +256,11 @@ mod tests {
 
     #[test]
     fn relations_are_found_by_name_and_named_by_oid() {
-        let catalog = Catalog::new(1, [table(7, "t")]);
+        let catalog = Catalog::new(1, [Description::Table(table(7, "t"))]);
         assert_eq!(relation_oid(&catalog, None, "t"), Some(7));
         for (schema, name) in [("public", "t"), ("public", "t_pkey"), ("pg_catalog", "pg_class")] {
             let oid = relation_oid(&catalog, Some(schema), name).expect(name);
-            assert_eq!(relation_name(&catalog, oid), Some((schema, name)));
+            assert_eq!(relation_name(&catalog, oid), Some((schema, name.to_owned())));
         }
         assert_eq!(relation_oid(&catalog, Some("pg_catalog"), "t"), None);
     }

@@ -213,7 +213,7 @@ fn rows_and_keys_have_a_longest_length() {
         code(&format!("insert into t values ('long', repeat('x', {row}))")),
         Err(SqlState::PROGRAM_LIMIT_EXCEEDED)
     );
-    let key = quorate_sql::exec::KEY_BYTES_MAX;
+    let key = quorate_sql::key::KEY_BYTES_MAX;
     assert_eq!(code(&format!("insert into t values (repeat('k', {}), '')", key - 100)), Ok(()));
     assert_eq!(code(&format!("insert into t values (repeat('k', {key}), '')")), Err(SqlState::PROGRAM_LIMIT_EXCEEDED));
 }

@@ -4,11 +4,14 @@ INSERT INTO moving SELECT 'x', i, '1 day', 0, 'k', i, 'w' || i FROM generate_ser
 ALTER TABLE moving DROP gone
 UPDATE moving SET a = 1.00, b = '24 hours', c = '-0', d = 'k ' WHERE w = 'w1' AND v = 1 RETURNING *
 SELECT * FROM moving WHERE a = 1.00 AND b = '24 hours' AND c = '-0' AND d = 'k '
+-- shape: the detail shows an equal value
 INSERT INTO moving VALUES (1.00, '24 hours', '-0', 'k ', 0)
 UPDATE moving SET a = CASE WHEN v % 4 = 0 THEN a ELSE a + 5000 END
 SELECT count(*), sum(a), sum(v) FROM moving
 -- Onto a row that stays, and onto another one that moves, far from it.
+-- shape: the detail shows an equal value
 UPDATE moving SET a = CASE WHEN v = 1 THEN 4 ELSE a END
+-- shape: the detail shows an equal value
 UPDATE moving SET a = -(v % 1199)
 UPDATE moving SET a = NULL WHERE v = 2
 UPDATE moving SET v = NULL WHERE v = 2

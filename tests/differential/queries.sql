@@ -83,6 +83,7 @@ SELECT * FROM a ORDER BY id
 INSERT INTO a SELECT b.id + 100, x.n FROM b JOIN (SELECT count(*) AS n FROM b) x ON true
 SELECT * FROM a ORDER BY id
 UPDATE a SET v = 1 FROM absent
+-- shape: which duplicate is found first is open
 UPDATE a SET id = b.id FROM b WHERE a.id > 100
 -- Literals and parameters beside a column with a length, which they do not take over.
 SELECT coalesce(code, 'unknown'), CASE WHEN code IS NULL THEN 'none' ELSE code END FROM (SELECT NULL::varchar(3) AS code) t

@@ -36,6 +36,19 @@ RS Index Elem Host  Instance  Hash             Message
 }
 
 #[test]
+fn an_index_that_contradicts_its_table_is_named() {
+    let grid = Grid::open();
+    let index =
+        quorate_proto::admin::IndexVerification { table: "t".to_owned(), index: "i".to_owned(), ..Default::default() };
+    lock(&grid.group.indexes).push(index);
+    assert!(grid.run("dbVerify database1").out.ends_with("are identical\n1 index agrees with its table\n"));
+    lock(&grid.group.indexes)[0].missing = 2;
+    let wrong = grid.run("dbVerify database1");
+    assert_eq!(wrong.code, 1);
+    assert!(wrong.err.contains(r#"index "i" contradicts table "t" (entries missing: 2, surplus: 0)"#), "{}", wrong.err);
+}
+
+#[test]
 fn sessions_and_their_transactions_are_listed() {
     let grid = Grid::open();
     assert_eq!(

@@ -34,6 +34,7 @@ pub struct Group {
     pub sessions: Mutex<u32>,
     /// Hash of every element that differs from the others of its set.
     pub hashes: Mutex<BTreeMap<u64, Result<String, String>>>,
+    pub indexes: Mutex<Vec<pb::IndexVerification>>,
     /// Statuses that the data instances report with the next question.
     pub script: Mutex<Vec<Status>>,
     /// Sessions of instance 3, each in a transaction that waits for the one before it.
@@ -238,6 +239,10 @@ impl Port for Group {
             message: String::new(),
         });
         Ok(sets.collect())
+    }
+
+    async fn verify_indexes(&self, _database: &Database) -> Result<Vec<pb::IndexVerification>, String> {
+        Ok(lock(&self.indexes).clone())
     }
 }
 

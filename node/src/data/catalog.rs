@@ -1,14 +1,14 @@
 //! How a database's catalog is stored: system rows that every replica set holds a copy of, in the same store and transactions as users' rows.
 //!
 //! Storage ids below [`FIRST_STORAGE_ID`] are the system's. Id 1 holds one row: the catalog's version and the next free storage id; every DDL
-//! writes it, so that two never race. Id 2 holds a row a table, by table id: what a statement relies on, and what its transaction validates in
-//! one of its sets. Id 3 holds records of transactions that asked for their own id.
+//! writes it, so that two never race. Id 2 holds a row a table or sequence, by its id: what a statement relies on, and what its transaction validates in
+//! one of its sets. Id 3 holds records of transactions that asked for their own id. Ids from 16 are the SQL engine's own.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quorate_sql::catalog::{Catalog, Table};
+use quorate_sql::catalog::{Catalog, Description};
 use quorate_sql::error::Error;
 use quorate_txn::protocol::TxnId;
 
@@ -63,6 +63,11 @@ pub fn table_key(id: u32) -> Bytes {
     key.freeze()
 }
 
+/// The id in the key of a table's row.
+pub fn table_of_key(key: &[u8]) -> Option<u32> {
+    Some(u32::from_be_bytes(key.strip_prefix(&TABLES.to_be_bytes())?.try_into().ok()?))
+}
+
 /// All tables' rows.
 pub fn table_range() -> (Bytes, Bytes) {
     (Bytes::copy_from_slice(&TABLES.to_be_bytes()), Bytes::copy_from_slice(&(TABLES + 1).to_be_bytes()))
@@ -91,14 +96,16 @@ pub struct Known {
 impl Known {
     /// Puts a catalog together from its rows.
     pub fn new(version: VersionRow, rows: Vec<Bytes>) -> Result<Self, Error> {
-        let tables = rows.iter().map(|row| Table::decode(row)).collect::<Result<Vec<_>, _>>()?;
-        let rows = tables.iter().map(|table| table.id).zip(rows).collect();
+        let tables = rows.iter().map(|row| Description::decode(row)).collect::<Result<Vec<_>, _>>()?;
+        let rows = tables.iter().map(Description::id).zip(rows).collect();
         Ok(Self { catalog: Arc::new(Catalog::new(version.version, tables)), version, rows })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_txn::protocol::is_system_key;
+
     use super::*;
 
     #[test]
@@ -114,6 +121,7 @@ mod tests {
         let user = quorate_sql::key::storage_prefix(FIRST_STORAGE_ID);
         for key in [VersionRow::key(), table_key(u32::MAX), transaction_key(TxnId(u64::MAX >> 1)).0] {
             assert!(key.as_ref() < user.as_slice());
+            assert!(is_system_key(&key) && !is_system_key(&user));
         }
         let (start, end) = table_range();
         assert!(start <= table_key(0) && table_key(u32::MAX) < end && VersionRow::key() < start);

@@ -1,30 +1,43 @@
 //! One database as this instance's SQL sessions see it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use parking_lot::RwLock;
+use quorate_management::FeatureLevel;
 use quorate_management::orders::DatabaseDirectory;
-use quorate_sql::catalog::Catalog;
-use quorate_sql::error::Error;
+use quorate_sql::catalog::{Catalog, Description};
+use quorate_sql::error::{Error, SqlState};
+use quorate_sql::exec::IndexReport;
 use quorate_sql::storage;
 use quorate_txn::clock::Clock;
 use quorate_txn::coordinator::{Config, Coordinator, Options, TxnError};
 use quorate_txn::protocol::{GatewayId, Outcome, SetId, TxnId, TxnStatus};
+use tokio::sync::Semaphore;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::catalog::{Known, VersionRow, table_range, transaction_key};
 use super::errors::session_error;
+use super::held_tables::HeldTables;
+use super::indexes;
 use super::router::Router;
 use super::transaction::SessionTransaction;
 
 /// Most table rows fetched at once when the catalog is read.
 const TABLES_PAGE: u32 = 1000;
+/// Threads that statements of one database may hold while they wait. Well below what the runtime can replace: with all held, nobody would be woken.
+const THREADS_HELD_MAX: usize = 128;
+/// The feature level of indexes, constraints and sequences.
+const LEVEL_OF_INDEXES: FeatureLevel = 2;
 
 /// The database; sessions share it.
 pub struct Database {
     inner: Arc<Inner>,
+    /// Goes on with builds of indexes that stand still.
+    builder: Option<AbortOnDropHandle<()>>,
 }
 
 pub(super) struct Inner {
@@ -37,6 +50,11 @@ pub(super) struct Inner {
     pub(super) layout: RwLock<Arc<Layout>>,
     known: RwLock<Arc<Known>>,
     row_ids: AtomicU64,
+    level: AtomicU32,
+    loaded: AtomicBool,
+    pub(super) held: HeldTables,
+    blocks: storage::SequenceBlocks,
+    threads: Semaphore,
 }
 
 /// Which replica set holds which slot.
@@ -65,6 +83,7 @@ impl Database {
     pub fn new(
         directory: &DatabaseDirectory,
         gateway: GatewayId,
+        level: FeatureLevel,
         router: Arc<Router>,
         all: Arc<RwLock<Vec<(u32, String)>>>,
         clock: Arc<Clock>,
@@ -84,12 +103,30 @@ impl Database {
             layout: RwLock::new(Arc::new(layout)),
             known: RwLock::new(Arc::new(known)),
             row_ids: AtomicU64::new(0),
+            level: AtomicU32::new(level),
+            loaded: AtomicBool::new(directory.loaded),
+            held: HeldTables::default(),
+            blocks: storage::SequenceBlocks::default(),
+            threads: Semaphore::new(THREADS_HELD_MAX),
         };
-        Self { inner: Arc::new(inner) }
+        let inner = Arc::new(inner);
+        Self { builder: Some(AbortOnDropHandle::new(tokio::spawn(indexes::keep_building(inner.clone())))), inner }
     }
 
-    /// Takes over where members live now.
-    pub fn set_directory(&self, directory: &DatabaseDirectory) {
+    /// For a session of the instance itself.
+    pub(super) fn of(inner: Arc<Inner>) -> Self {
+        Self { inner, builder: None }
+    }
+
+    /// Compares all indexes with their tables.
+    pub async fn verify_indexes(&self) -> Result<Vec<IndexReport>, Error> {
+        indexes::verify(&self.inner).await
+    }
+
+    /// Takes over where members live now, and the grid's feature level.
+    pub fn set_directory(&self, directory: &DatabaseDirectory, level: FeatureLevel) {
+        self.inner.level.store(level, Ordering::Relaxed);
+        self.inner.loaded.store(directory.loaded, Ordering::Relaxed);
         self.inner.router.set_directory(&directory.sets);
         let layout = Layout::new(directory);
         self.inner.coordinator.watch(&layout.sets);
@@ -103,11 +140,28 @@ impl Database {
 
     /// Ends background work once sessions have ended.
     pub async fn shut_down(&self) {
+        self.builder.iter().for_each(AbortOnDropHandle::abort);
         self.inner.coordinator.shutdown(Duration::from_secs(2)).await;
     }
 }
 
 impl Inner {
+    pub(super) fn may_have_indexes(&self) -> bool {
+        self.loaded.load(Ordering::Relaxed) && self.level.load(Ordering::Relaxed) >= LEVEL_OF_INDEXES
+    }
+
+    /// A row of the catalog, unless an instance of the grid may be unable to read it (0A000).
+    pub(super) fn encode(&self, description: &Description) -> Result<bytes::Bytes, Error> {
+        let level = self.level.load(Ordering::Relaxed);
+        let Some(feature) = description.feature_of_level_2().filter(|_| level < LEVEL_OF_INDEXES) else {
+            return Ok(description.encode().into());
+        };
+        let message = format!(
+            "{feature} needs feature level {LEVEL_OF_INDEXES}, and this grid works at level {level} until its upgrade is finalised"
+        );
+        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("quorate-admin gridUpgrade"))
+    }
+
     pub(super) fn known(&self) -> Arc<Known> {
         self.known.read().clone()
     }
@@ -155,6 +209,7 @@ impl Inner {
         let known = Arc::new(Known::new(version, rows)?);
         let mut cached = self.known.write();
         if known.version.version > cached.version.version {
+            self.held.retain(|table| known.catalog.table_by_id(*table).is_some());
             *cached = known.clone();
         }
         Ok(known)
@@ -182,6 +237,16 @@ impl storage::Database for Database {
 
     fn cached_catalog(&self) -> Arc<Catalog> {
         self.inner.known().catalog.clone()
+    }
+
+    fn sequence_blocks(&self) -> &storage::SequenceBlocks {
+        &self.inner.blocks
+    }
+
+    fn block_on(&self, work: BoxFuture<'_, ()>) {
+        if let Ok(_thread) = self.inner.threads.try_acquire() {
+            tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(work));
+        }
     }
 
     fn all(&self) -> Vec<(u32, String)> {

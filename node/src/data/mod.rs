@@ -6,6 +6,8 @@ mod duties;
 pub mod element;
 pub mod elements;
 pub mod errors;
+mod held_tables;
+mod indexes;
 mod membership;
 mod program;
 pub mod router;

@@ -8,10 +8,11 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_sql::catalog::{Catalog, Table};
+use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::program;
 use quorate_sql::storage::{Placement, ReadExtent, ReadMode, Scan, ScanCursor, ScanPage, StoredRow, Transaction};
@@ -29,6 +30,8 @@ const PAGE_BYTES: u32 = 1 << 20;
 /// Bounds of what a program is run over for one page.
 const PROGRAM_ROWS: u32 = 65_536;
 const PROGRAM_BYTES: u32 = 16 << 20;
+/// How long a transaction that may hold locks waits for a table: whoever holds that may be waiting for those.
+const HELD_TABLE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The transaction.
 pub struct SessionTransaction {
@@ -46,6 +49,10 @@ pub struct SessionTransaction {
     /// Tables whose catalog rows are still to be compared: with the next read, or before the end. They stay here until they are, since a
     /// statement that is cancelled meanwhile may not be the last.
     pending: BTreeSet<u32>,
+    /// Other rows that are compared with those, and the values that they should have.
+    expected: Vec<(Bytes, Option<Bytes>)>,
+    /// Tables whose writers it holds.
+    holding: HashSet<u32>,
     /// The set that the transaction read first.
     read_from: Option<SetId>,
     /// Sets that the transaction locked or wrote in; the last is where rows without a key go.
@@ -82,6 +89,8 @@ impl SessionTransaction {
             next_storage_id: None,
             compared: HashSet::new(),
             pending: BTreeSet::new(),
+            expected: Vec::new(),
+            holding: HashSet::new(),
             read_from: None,
             wrote_to: Vec::new(),
             recorded: false,
@@ -141,20 +150,28 @@ impl SessionTransaction {
 
     /// The keys of the catalog rows that are still to be compared.
     fn pending_keys(&self) -> Vec<Bytes> {
-        self.pending.iter().map(|table| table_key(*table)).collect()
+        self.pending
+            .iter()
+            .map(|table| table_key(*table))
+            .chain(self.expected.iter().map(|(key, _)| key.clone()))
+            .collect()
     }
 
     /// Compares the rows of [`Self::pending_keys`] with those planned with.
     async fn compare(&mut self, set: SetId, rows: Vec<Option<Bytes>>) -> Result<(), Error> {
-        for (&table, row) in self.pending.iter().zip(rows) {
+        for (&table, row) in self.pending.iter().zip(&rows) {
             if row.as_ref() != self.known.rows.get(&table) {
-                let name = self.known.catalog.table_by_id(table).map(|table| table.name.clone()).unwrap_or_default();
+                let name = self.known.catalog.relation_name(table).unwrap_or_default();
                 self.database.refresh_catalog(set).await?;
                 return Err(Error::retry(format!("table \"{name}\" was changed by a concurrent transaction"))
                     .with_detail("TT005: the statement was planned with the table's earlier definition.")
                     .with_hint("The transaction might succeed if retried."));
             }
         }
+        if !rows[self.pending.len()..].iter().eq(self.expected.iter().map(|(_, value)| value)) {
+            return Err(Error::retry("a sequence was set by another session"));
+        }
+        self.expected.clear();
         self.compared.extend(std::mem::take(&mut self.pending));
         Ok(())
     }
@@ -169,9 +186,27 @@ impl SessionTransaction {
         let mut all = self.pending_keys();
         all.extend_from_slice(keys);
         let mut rows = self.txn.get(set, &all).await.map_err(self.fail())?;
-        let values = rows.split_off(self.pending.len());
+        let values = rows.split_off(all.len() - keys.len());
         self.compare(set, rows).await?;
         Ok(values)
+    }
+
+    fn uses(&mut self, id: u32) {
+        // Who has changed the catalog has read its version, which stands for all tables.
+        if self.altered.is_none() && !self.compared.contains(&id) {
+            self.pending.insert(id);
+        }
+    }
+
+    /// Locks rows of the catalog in every set, which holds back the commits of all who use them. Whether any was not locked yet and known to others.
+    async fn lock_descriptions(&mut self, mut ids: Vec<u32>) -> Result<bool, Error> {
+        ids.retain(|id| self.known.rows.contains_key(id) && !self.holding.contains(id));
+        let keys: Vec<Bytes> = ids.iter().copied().map(table_key).collect();
+        for set in self.sets(Placement::AllSlots) {
+            self.txn.lock_get(set, &keys).await.map_err(self.fail())?;
+        }
+        self.holding.extend(ids);
+        Ok(!keys.is_empty())
     }
 
     /// The set is locked or written in.
@@ -438,7 +473,7 @@ impl Transaction for SessionTransaction {
         };
         for set in sets {
             for id in new.changed_since(&old) {
-                let row = new.table_by_id(id).map(|table| Bytes::from(table.encode()));
+                let row = new.description(id).map(|description| self.database.encode(&description)).transpose()?;
                 self.txn.put(set, table_key(id), row, false).await.map_err(self.fail())?;
             }
             self.txn.put(set, VersionRow::key(), Some(version.encode()), false).await.map_err(self.fail())?;
@@ -454,10 +489,49 @@ impl Transaction for SessionTransaction {
     }
 
     fn uses_table(&mut self, table: &Table) {
-        // Who has changed the catalog has read its version, which stands for all tables.
-        if self.altered.is_none() && !self.compared.contains(&table.id) {
-            self.pending.insert(table.id);
+        self.uses(table.id);
+    }
+
+    fn uses_sequence(&mut self, sequence: &Sequence) {
+        self.uses(sequence.id);
+    }
+
+    fn expects(&mut self, key: Bytes, value: Option<Bytes>) {
+        assert!(!self.pending.is_empty(), "a row is compared along with those of the catalog");
+        self.expected.push((key, value));
+    }
+
+    async fn hold_writers(&mut self, table: &Table) -> Result<(), Error> {
+        if self.lock_descriptions(vec![table.id]).await? {
+            for set in self.sets(Placement::AllSlots) {
+                self.txn.catch_up(set).await.map_err(self.fail())?;
+            }
         }
+        Ok(())
+    }
+
+    fn meets_ddl(&self) -> bool {
+        self.altered.is_some() || self.database.held.any()
+    }
+
+    async fn await_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> Result<bool, Error> {
+        for table in tables {
+            if self.altered.is_some()
+                && self.known.catalog.table_by_id(table.id).is_some_and(|old| old.version != table.version)
+            {
+                self.hold_writers(table).await?;
+            }
+        }
+        let held = tables
+            .iter()
+            .flat_map(|table| table.with_related())
+            .find(|table| self.database.held.contains(*table) && !self.holding.contains(table));
+        let Some(held) = held.filter(|_| writes) else { return Ok(false) };
+        let waiting = self.database.await_table(held, self.reading_set());
+        if self.is_untouched() {
+            return waiting.await.map(|()| true);
+        }
+        tokio::time::timeout(HELD_TABLE_PATIENCE, waiting).await.unwrap_or(Ok(())).map(|()| false)
     }
 
     async fn confirm_tables(&mut self) -> Result<(), Error> {
@@ -503,7 +577,7 @@ impl Transaction for SessionTransaction {
 
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
         let sets = self.sets(scan.placement);
-        self.take_cut(sets.len() > 1).await?;
+        self.take_cut(sets.len() > 1 && !scan.short).await?;
         if let (Some(set), false) = (sets.first().copied(), self.pending.is_empty()) {
             self.read_from.get_or_insert(set);
             let rows = self.txn.get(set, &self.pending_keys()).await.map_err(self.fail())?;
@@ -581,11 +655,16 @@ impl Transaction for SessionTransaction {
 
     async fn commit(mut self: Box<Self>) -> Result<(), Error> {
         self.compare_pending().await?;
+        if let Some(altered) = &self.altered {
+            let changed = altered.changed_since(&self.known.catalog).collect();
+            Box::pin(self.lock_descriptions(changed)).await?;
+        }
         let fail = self.fail();
         let mut this = *self;
         // Only a transaction that left a record can be asked for later; of others a participant that never heard of them would say "aborted".
         let recorded = if this.recorded { Some(this.txn.id().0) } else { None };
-        this.txn.commit().await.map(drop).map_err(|error| match (fail(error), recorded) {
+        let committed = this.txn.commit().await.inspect_err(|error| this.database.held.note(error));
+        committed.map(drop).map_err(|error| match (fail(error), recorded) {
             (error, Some(id)) if error.code == SqlState::STATEMENT_COMPLETION_UNKNOWN => {
                 error.with_hint(format!("SELECT txid_status({id}) tells once its replica sets answer again."))
             }

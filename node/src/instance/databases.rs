@@ -186,12 +186,13 @@ impl KnownDatabases {
             if let Some(known) = state.by_name.get_mut(&directory.name).filter(|known| known.number == directory.number)
             {
                 (known.open, known.loaded) = (directory.open, directory.loaded);
-                known.database.set_directory(directory);
+                known.database.set_directory(directory, orders.level);
                 continue;
             }
             let surroundings = state.surroundings.as_ref().expect("orders come to members of a grid only");
             let (clock, config, all) = (surroundings.clock.clone(), surroundings.config.clone(), state.all.clone());
-            let database = Arc::new(Database::new(directory, surroundings.gateway, router, all, clock, config));
+            let database =
+                Arc::new(Database::new(directory, surroundings.gateway, orders.level, router, all, clock, config));
             let (open, loaded) = (directory.open, directory.loaded);
             let known = Known { number: directory.number, open, loaded, database };
             state.by_name.insert(directory.name.clone(), known);

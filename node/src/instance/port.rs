@@ -8,7 +8,9 @@ use quorate_management::model::Database;
 use quorate_management::service::{Port, PortError, SetHashes};
 use quorate_management::status::LiveView;
 use quorate_management::{Command, InstanceNumber, Millis, Model, Refused, Reply};
+use quorate_proto::admin as pb;
 use quorate_raft::peers::Peers;
+use quorate_sql::exec::IndexReport;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -179,5 +181,18 @@ impl Port for OperatorPort {
         let known =
             known.ok_or_else(|| PortError::Failed(format!("database {} is not known here yet", database.name)))?;
         Ok(verify::verify(&running, known.router(), model, database).await)
+    }
+
+    async fn verify_indexes(&self, database: &Database) -> Result<Vec<pb::IndexVerification>, String> {
+        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        let reports = known.verify_indexes().await.map_err(|error| error.message.clone())?;
+        let told = |IndexReport { table, index, entries, missing, surplus }| pb::IndexVerification {
+            table,
+            index,
+            entries,
+            missing,
+            surplus,
+        };
+        Ok(reports.into_iter().map(told).collect())
     }
 }

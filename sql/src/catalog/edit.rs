@@ -3,39 +3,49 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::{Catalog, Column, Distribution, MAX_COLUMNS, PrimaryKey, STAMPS, Table};
+use super::{Catalog, Column, Description, Distribution, MAX_COLUMNS, PrimaryKey, STAMPS, Table, TableStatistics};
 use crate::error::{Error, SqlState};
-use crate::parse::{ColumnDefinition, CreateTable, DistributeBy, KeyDefinition};
+use crate::key;
+use crate::parse::ddl::{ColumnDefinition, Indexed, Names};
+use crate::types::Type;
 
-fn locate(error: Error, position: Option<u32>) -> Error {
-    match position {
-        Some(position) => error.at(position),
-        None => error,
-    }
-}
+/// Most columns of a key or an index.
+const KEY_COLUMNS_MAX: usize = 32;
 
 impl Catalog {
-    /// The catalog with `table` added or replaced.
-    #[must_use]
-    pub fn with_table(&self, table: Table) -> Catalog {
-        let mut new = self.next();
-        if let Some(old) = new.tables.get(&table.id) {
-            let name = old.name.clone();
-            new.names.remove(&name);
-        }
-        new.names.insert(table.name.clone(), table.id);
-        new.tables.insert(table.id, Arc::new(table));
+    /// The catalog with a table or sequence added or replaced.
+    pub(crate) fn with(&self, description: Description) -> Catalog {
+        let mut new = self.without(description.id());
+        new.insert(description);
         new
     }
 
-    /// The catalog without a table.
-    #[must_use]
-    pub fn without_table(&self, id: u32) -> Catalog {
+    /// The catalog without a table or sequence.
+    pub(crate) fn without(&self, id: u32) -> Catalog {
         let mut new = self.next();
-        if let Some(table) = new.tables.remove(&id) {
-            new.names.remove(&table.name);
-        }
+        new.tables.remove(&id);
+        new.sequences.remove(&id);
+        new.names.retain(|_, named| *named != id);
         new
+    }
+
+    pub(super) fn insert(&mut self, description: Description) {
+        match description {
+            Description::Table(table) => {
+                self.names.insert(table.name.clone(), table.id);
+                self.tables.insert(table.id, Arc::new(table));
+            }
+            Description::Statistics(TableStatistics { table, by_index }) => {
+                for index in self.tables.get_mut(&table).into_iter().flat_map(|table| &mut Arc::make_mut(table).indexes)
+                {
+                    index.statistics = by_index.iter().find(|(id, _)| *id == index.id).map(|(_, found)| found.clone());
+                }
+            }
+            Description::Sequence(sequence) => {
+                self.names.insert(sequence.name.clone(), sequence.id);
+                self.sequences.insert(sequence.id, Arc::new(sequence));
+            }
+        }
     }
 
     fn next(&self) -> Catalog {
@@ -44,74 +54,69 @@ impl Catalog {
 }
 
 impl Table {
-    /// The table that CREATE TABLE describes, under `id`, which is its storage id too.
-    ///
-    /// # Errors
-    /// 42701, 42703, 42P16 and 54011 as PostgreSQL; 42P16 for a distribution that is not part of the primary key.
-    pub fn create(statement: &CreateTable, id: u32) -> Result<Table, Error> {
-        if statement.columns.len() > MAX_COLUMNS {
-            return Err(Error::new(
-                SqlState::TOO_MANY_COLUMNS,
-                format!("tables can have at most {MAX_COLUMNS} columns"),
-            ));
-        }
-        let mut table = Table {
+    /// Without columns; `id` is its storage id too.
+    pub(crate) fn new(id: u32, name: &str) -> Table {
+        Table {
             id,
             storage_id: id,
-            version: 1,
-            name: statement.name.name.clone(),
-            columns: Vec::with_capacity(statement.columns.len()),
-            layout: Vec::with_capacity(statement.columns.len()),
+            version: 0,
+            name: name.to_owned(),
+            columns: Vec::new(),
+            layout: Vec::new(),
             primary_key: None,
             distribution: Distribution::RowId,
-        };
-        for column in &statement.columns {
-            table.add_column(column, None)?;
+            indexes: Vec::new(),
+            checks: Vec::new(),
+            foreign_keys: Vec::new(),
+            references: Vec::new(),
+            successor: None,
         }
-        if let Some(key) = &statement.primary_key {
-            table.set_primary_key(key)?;
-        }
-        match &statement.distribute_by {
-            None => {}
-            Some(DistributeBy::Duplicate) => table.distribution = Distribution::Duplicate,
-            Some(DistributeBy::Hash(columns)) => {
-                table.distribution = Distribution::Hash(table.distribution_columns(columns)?)
-            }
-        }
-        table.check()?;
-        Ok(table)
     }
 
-    fn distribution_columns(&self, names: &[(String, Option<u32>)]) -> Result<Vec<usize>, Error> {
+    /// All stored expressions of it.
+    pub(crate) fn expressions_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        let of_indexes = self.indexes.iter_mut().flat_map(|index| {
+            let parts = index
+                .keys
+                .iter_mut()
+                .filter_map(|part| if let Indexed::Expression(text) = &mut part.indexed { Some(text) } else { None });
+            parts.chain(&mut index.predicate)
+        });
+        let defaults = self.columns.iter_mut().filter_map(|column| column.default.as_mut());
+        defaults.chain(self.checks.iter_mut().map(|check| &mut check.expression)).chain(of_indexes)
+    }
+
+    /// The positions of the columns of DISTRIBUTE BY HASH; 42P16 unless they are part of the primary key.
+    pub(crate) fn distribution_columns(&self, names: &Names) -> Result<Vec<usize>, Error> {
         let mut columns = Vec::with_capacity(names.len());
         for (name, position) in names {
             let column =
-                self.column(name).ok_or_else(|| locate(missing_key_column(name, "distribution"), *position))?;
+                self.column(name).ok_or_else(|| missing_key_column(name, "distribution").located(*position))?;
             if !self.key_columns().contains(&column) {
                 let error = Error::new(
                     SqlState::INVALID_TABLE_DEFINITION,
                     format!("distribution column \"{name}\" is not part of the primary key"),
                 )
                 .with_hint("Make it part of the primary key: uniqueness is kept within one replica set.");
-                return Err(locate(error, *position));
+                return Err(error.located(*position));
             }
             if columns.contains(&column) {
                 let error = Error::new(
                     SqlState::DUPLICATE_COLUMN,
                     format!("column \"{name}\" appears twice in the distribution key"),
                 );
-                return Err(locate(error, *position));
+                return Err(error.located(*position));
             }
             columns.push(column);
         }
         Ok(columns)
     }
 
-    /// Adds a column at the end; `missing` is what rows have that are there already.
+    /// Adds a column at the end, without its default.
     ///
     /// # Errors
     /// 42701 if there is one of that name, 42P16 for a type that no column may have, 54011 if there are too many, dropped ones counted.
-    pub fn add_column(&mut self, definition: &ColumnDefinition, missing: Option<String>) -> Result<(), Error> {
+    pub(crate) fn add_column(&mut self, definition: &ColumnDefinition) -> Result<(), Error> {
         if self.layout.len() >= MAX_COLUMNS {
             return Err(Error::new(
                 SqlState::TOO_MANY_COLUMNS,
@@ -119,24 +124,25 @@ impl Table {
             ));
         }
         if self.column(&definition.name).is_some() {
-            let message = if self.version == 1 && self.storage_id == self.id && missing.is_none() {
+            let message = if self.version == 0 {
                 format!("column \"{}\" specified more than once", definition.name)
             } else {
                 format!("column \"{}\" of relation \"{}\" already exists", definition.name, self.name)
             };
-            return Err(locate(Error::new(SqlState::DUPLICATE_COLUMN, message), definition.position));
+            return Err(Error::new(SqlState::DUPLICATE_COLUMN, message).located(definition.position));
         }
         if !definition.ty.is_storable() {
             let message = format!("column \"{}\" has pseudo-type {}", definition.name, definition.ty);
-            return Err(locate(Error::new(SqlState::INVALID_TABLE_DEFINITION, message), definition.position));
+            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message).located(definition.position));
         }
         self.columns.push(Column {
             id: self.layout.len(),
             name: definition.name.clone(),
             ty: definition.ty.clone(),
             not_null: definition.not_null,
-            default: definition.default.as_ref().map(ToString::to_string),
-            missing,
+            default: None,
+            missing: None,
+            generated: None,
         });
         self.layout.push(definition.ty.clone());
         Ok(())
@@ -146,43 +152,36 @@ impl Table {
     ///
     /// # Errors
     /// 42P16 if there is one already, 42703 and 42701 for its columns.
-    pub fn set_primary_key(&mut self, key: &KeyDefinition) -> Result<(), Error> {
+    pub(crate) fn set_primary_key(&mut self, name: String, names: &Names) -> Result<(), Error> {
         if self.primary_key.is_some() {
             let message = format!("multiple primary keys for table \"{}\" are not allowed", self.name);
             return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
         }
-        let mut columns = Vec::with_capacity(key.columns.len());
-        for (name, position) in &key.columns {
-            let column = self.column(name).ok_or_else(|| locate(missing_key_column(name, "key"), *position))?;
+        let mut columns = Vec::with_capacity(names.len());
+        for (name, position) in names {
+            let column = self.column(name).ok_or_else(|| missing_key_column(name, "key").located(*position))?;
             if columns.contains(&column) {
                 let error = Error::new(
                     SqlState::DUPLICATE_COLUMN,
                     format!("column \"{name}\" appears twice in primary key constraint"),
                 );
-                return Err(locate(error, *position));
+                return Err(error.located(*position));
             }
             columns.push(column);
         }
+        admit_key("a primary key", columns.iter().map(|column| &self.columns[*column].ty))?;
         for column in &columns {
             self.columns[*column].not_null = true;
         }
         if !matches!(self.distribution, Distribution::Duplicate) {
             self.distribution = Distribution::Hash(columns.clone());
         }
-        let name = key.name.clone().unwrap_or_else(|| format!("{}_pkey", self.name));
         self.primary_key = Some(PrimaryKey { name, columns });
         Ok(())
     }
 
-    /// Removes a column; stored rows keep its value until they are written again.
-    ///
-    /// # Errors
-    /// 0A000 for a column of the primary key.
-    pub fn drop_column(&mut self, column: usize) -> Result<(), Error> {
-        if self.key_columns().contains(&column) {
-            let feature = format!("dropping column \"{}\" of the primary key", self.columns[column].name);
-            return Err(Error::unsupported(feature, "Create a new table and copy the rows with INSERT ... SELECT."));
-        }
+    /// Removes a column that nothing names any more; stored rows keep its value until they are written again.
+    pub(crate) fn drop_column(&mut self, column: usize) {
         self.columns.remove(column);
         let shift = |positions: &mut Vec<usize>| {
             positions.iter_mut().filter(|position| **position > column).for_each(|position| *position -= 1)
@@ -193,10 +192,25 @@ impl Table {
         if let Distribution::Hash(columns) = &mut self.distribution {
             shift(columns);
         }
-        Ok(())
     }
 }
 
 fn missing_key_column(name: &str, what: &str) -> Error {
     Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" named in {what} does not exist"))
+}
+
+/// 54011 or 0A000 unless values of these types can make up a key.
+pub(crate) fn admit_key<'t>(what: &str, mut types: impl ExactSizeIterator<Item = &'t Type>) -> Result<(), Error> {
+    if types.len() > KEY_COLUMNS_MAX {
+        return Err(Error::new(
+            SqlState::TOO_MANY_COLUMNS,
+            format!("cannot use more than {KEY_COLUMNS_MAX} columns in {what}"),
+        ));
+    }
+    match types.find(|ty| !key::is_supported(ty)) {
+        Some(ty) => {
+            Err(Error::unsupported(format_args!("{what} column of type {ty}"), "Use a column of a scalar type."))
+        }
+        None => Ok(()),
+    }
 }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::definition::{key_columns, key_list};
-use super::{Catalog, PUBLIC, Table};
+use super::definition::index_columns;
+use super::{Catalog, Index, PUBLIC, Table};
 use crate::error::{Error, SqlState};
 use crate::format::{FormatSettings, to_text};
 use crate::key;
@@ -11,10 +11,13 @@ use crate::types::Type;
 use crate::value::Value;
 
 impl Catalog {
-    /// The table that a key belongs to; `None` for keys of the system, and of tables that were emptied or dropped. For errors: it looks at all tables.
+    /// The table that the key of a row or an entry belongs to; `None` for keys of the system, and of what was emptied or dropped. For errors: it looks
+    /// at all tables.
     pub fn table_of_key(&self, key: &[u8]) -> Option<&Table> {
-        let storage_id = key::storage_id(key)?;
-        self.tables().map(|table| &**table).find(|table| table.storage_id == storage_id)
+        let id = key::storage_id(key)?;
+        self.tables()
+            .map(|table| &**table)
+            .find(|table| table.storage_id == id || table.stored_indexes().any(|index| index.storage_id == id))
     }
 
     /// As [`Table::duplicate_key`], for a key of any table.
@@ -41,25 +44,40 @@ impl Table {
     /// # Errors
     /// XX001 for bytes that are no such key.
     pub fn key_values(&self, key: &[u8]) -> Result<Vec<Value>, Error> {
-        let types: Vec<Type> = key_columns(self).map(|column| column.ty.clone()).collect();
+        let types: Vec<Type> = self.key_columns().iter().map(|column| self.columns[*column].ty.clone()).collect();
         key::decode_key(key, &types)
     }
 
-    /// `(a, b)=(1, x)`; `None` for a hidden row id, and for what is no whole key.
+    fn index_of_key(&self, key: &[u8]) -> Option<Index> {
+        let found = self.stored_indexes().find(|index| Some(index.storage_id) == key::storage_id(key));
+        found.cloned().or_else(|| self.row_index())
+    }
+
+    /// `(a, b)=(1, x)` for the key of a row or an entry; `None` for a hidden row id, and for what is no whole key.
     pub fn show_key(&self, key: &[u8]) -> Option<String> {
-        let values = self.key_values(key).ok().filter(|values| !values.is_empty())?;
-        let settings = FormatSettings::default();
-        let values: Vec<String> = values.iter().map(|value| to_text(value, &settings)).collect();
-        Some(format!("({})=({})", key_list(self), values.join(", ")))
+        let index = self.index_of_key(key)?;
+        let names = index_columns(self, &index, &str::to_owned)[..index.keys.len()].join(", ");
+        Some(format!("({names})=({})", show_values(&index.values(key).ok()?)))
     }
 
     /// PostgreSQL's error for a key that is there already (23505).
     pub fn duplicate_key(&self, key: &[u8]) -> Error {
-        let constraint = self.primary_key.as_ref().map_or("", |key| &key.name);
+        let constraint = self.index_of_key(key).map(|index| index.name).unwrap_or_default();
         let message = format!("duplicate key value violates unique constraint \"{constraint}\"");
-        let mut error =
-            Error::new(SqlState::UNIQUE_VIOLATION, message).with_table(PUBLIC, &self.name).with_constraint(constraint);
+        let mut error = self.violation(SqlState::UNIQUE_VIOLATION, &constraint, message);
         error.detail = self.show_key(key).map(|key| format!("Key {key} already exists."));
         error
     }
+
+    /// An error that names one of its constraints.
+    pub(crate) fn violation(&self, code: SqlState, constraint: &str, message: String) -> Error {
+        Error::new(code, message).with_table(PUBLIC, &self.name).with_constraint(constraint)
+    }
+}
+
+/// Values as the details of errors list them.
+pub(crate) fn show_values(values: &[Value]) -> String {
+    let settings = FormatSettings::default();
+    let shown = |value: &Value| if value.is_null() { "null".to_owned() } else { to_text(value, &settings) };
+    values.iter().map(shown).collect::<Vec<_>>().join(", ")
 }

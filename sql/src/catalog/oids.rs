@@ -1,6 +1,6 @@
 //! The OIDs of what has no number in the stored catalog.
 //!
-//! A table's OID is its id for life, counted upwards and far below 2²⁸. What belongs to it has the same number in a range of its own,
+//! The OID of a table, a sequence or an index is its id for life, counted upwards and far below 2²⁸. What belongs to it has the same number in a range of its own,
 //! so that it is stable and clashes with nothing; so have the tables of the system, whose numbers in PostgreSQL could be those of tables.
 //! Types, schemas, access methods and collations have PostgreSQL's numbers: each is looked up in a catalog of its own.
 
@@ -44,14 +44,9 @@ pub fn table_of_index(oid: u32) -> Option<u32> {
     (oid & RANGE == INDEXES).then_some(oid & !RANGE)
 }
 
-/// The constraint that a table's primary key is.
-pub fn constraint(table: u32) -> u32 {
-    CONSTRAINTS | table
-}
-
-/// The table whose primary key is this constraint.
-pub fn table_of_constraint(oid: u32) -> Option<u32> {
-    (oid & RANGE == CONSTRAINTS).then_some(oid & !RANGE)
+/// A constraint by its id, which for a primary key is that of its table.
+pub fn constraint(id: u32) -> u32 {
+    CONSTRAINTS | id
 }
 
 /// The default of a column, by its number in the table; a table has at most 1600. Unique among the first million tables.

@@ -3,11 +3,11 @@
 use bytes::BytesMut;
 
 use super::row_writer::{KeyCheck, RowWriter};
-use super::write::evaluate;
 use super::{Run, SelectStream};
 use crate::error::{Error, SqlState};
 use crate::format::copy::{CopyOptions, CopyReader, write_record};
 use crate::format::{decode_text, encode_text};
+use crate::plan::expression::Expr;
 use crate::plan::select::SelectPlan;
 use crate::plan::write::CopyInPlan;
 use crate::storage::Transaction;
@@ -16,7 +16,7 @@ use crate::value::Value;
 /// COPY FROM under way.
 pub struct CopyInState {
     reader: CopyReader,
-    writer: RowWriter,
+    writer: Box<RowWriter>,
     defaults: Vec<Value>,
     /// Columns whose defaults differ from row to row, such as `gen_random_uuid()`.
     volatile: Vec<usize>,
@@ -30,10 +30,12 @@ impl CopyInState {
     /// # Errors
     /// What evaluating defaults reports.
     pub fn new(plan: &CopyInPlan, run: &Run) -> Result<CopyInState, Error> {
+        let once =
+            |default: &Expr| if default.is_volatile() { Ok(Value::Null) } else { default.eval(&run.scope(), &[]) };
         Ok(CopyInState {
             reader: CopyReader::new(plan.options.clone()),
-            writer: RowWriter::new(plan.target.clone(), KeyCheck::Storage),
-            defaults: evaluate(&plan.defaults, run, &[])?,
+            writer: Box::new(RowWriter::new(plan.target.clone(), KeyCheck::Storage)),
+            defaults: plan.defaults.iter().map(once).collect::<Result<_, _>>()?,
             volatile: (0..plan.defaults.len()).filter(|column| plan.defaults[*column].is_volatile()).collect(),
             rows: 0,
             since_yield: 0,
@@ -52,8 +54,11 @@ impl CopyInState {
         data: &[u8],
     ) -> Result<(), Error> {
         self.reader.push(data);
-        while let Some(row) = self.row(plan, run, false)? {
-            self.writer.change(None, Some(&row), transaction).await.map_err(|error| self.in_context(plan, error))?;
+        while let Some(mut row) = self.row(plan, run, false)? {
+            self.writer
+                .change(None, Some(&mut row), &run.context, transaction)
+                .await
+                .map_err(|error| self.in_context(plan, error))?;
             self.rows += 1;
             self.since_yield += 1;
             if self.since_yield >= super::BATCH_ROWS {
@@ -74,11 +79,14 @@ impl CopyInState {
         run: &Run,
         transaction: &mut dyn Transaction,
     ) -> Result<u64, Error> {
-        if let Some(row) = self.row(plan, run, true)? {
-            self.writer.change(None, Some(&row), transaction).await.map_err(|error| self.in_context(plan, error))?;
+        if let Some(mut row) = self.row(plan, run, true)? {
+            self.writer
+                .change(None, Some(&mut row), &run.context, transaction)
+                .await
+                .map_err(|error| self.in_context(plan, error))?;
             self.rows += 1;
         }
-        self.writer.finish(transaction).await?;
+        self.writer.finish(&run.context, transaction).await?;
         Ok(self.rows)
     }
 

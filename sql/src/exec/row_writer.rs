@@ -1,5 +1,6 @@
 //! The one way by which rows change. INSERT, UPDATE, DELETE, COPY and rewrites hand the old and the new row to [`RowWriter::change`], both whole, so
-//! that whatever has to hold for a table's rows is seen to here. Where a row goes follows from its key alone ([`Placement::of_key`]).
+//! that whatever has to hold for a table's rows is seen to here: generated columns, checks, entries of indexes, and what [`super::integrity`] has
+//! to know. Where a row goes follows from its key alone ([`Placement::of_key`]).
 //!
 //! Uniqueness: in a block, the first rows of an INSERT are looked up before they are written, so that a duplicate is reported by the
 //! statement that makes it. A statement with many rows then writes without looking, as does one that commits by itself; the leaders refuse
@@ -8,26 +9,30 @@
 //! After an error some of the statement's rows may be written: the transaction is rolled back, at least to a savepoint.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::source::Found;
-use crate::catalog::Table;
+use super::StatementContext;
+use super::integrity::Obligations;
+use super::source::{Found, KEYS_AT_ONCE};
+use crate::catalog::{Index, PUBLIC, Role, Table, show_values};
 use crate::error::{Error, SqlState};
-use crate::format::{FormatSettings, to_text};
 use crate::key;
-use crate::plan::write::Target;
+use crate::parse::ddl::Timing;
+use crate::plan::expression::Scope;
+use crate::plan::target::{Record, Target, Twins};
 use crate::storage::{Placement, ReadMode, Transaction};
-use crate::value::Value;
+use crate::value::{Row, Value};
 
 /// Rows that are looked up and written in one go.
-const CHUNK_ROWS: usize = 500;
+const CHUNK_ROWS: u64 = 500;
 /// Rows of a statement that are looked up before they are written.
-const CHECKED_ROWS: u64 = 1000;
+const CHECKED_ROWS: u64 = 2 * CHUNK_ROWS;
+/// Beyond so many bytes, changed unique values do not wait for the end of their statement.
+const REKEYED_BYTES_MAX: usize = 16 << 20;
 /// The longest encoded row, its key included. The storage takes no longer ones.
 pub const ROW_BYTES_MAX: usize = 1 << 20;
-/// The longest key, the storage id included.
-pub const KEY_BYTES_MAX: usize = 8 << 10;
 
 /// Who finds out that the key of an inserted row is taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,139 +43,329 @@ pub(super) enum KeyCheck {
     Storage,
 }
 
-/// A row under a key that must be free.
-struct NewRow {
-    placement: Placement,
-    key: Bytes,
-    value: Bytes,
+/// Rows and entries that are written later.
+#[derive(Default)]
+struct Held {
+    records: Vec<Record>,
+    bytes: usize,
+}
+
+impl Held {
+    fn push(&mut self, record: Record) {
+        self.bytes += size_of::<Record>() + record.key.len() + record.value.len();
+        self.records.push(record);
+    }
+
+    /// Looks the exclusive keys up, and writes all if those are free.
+    async fn write(&mut self, table: &Table, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        for records in std::mem::take(self).records.chunks(KEYS_AT_ONCE) {
+            let keys: Vec<_> = records
+                .iter()
+                .filter(|record| record.exclusive)
+                .map(|record| (record.placement, record.key.clone()))
+                .collect();
+            if !keys.is_empty() {
+                let there = transaction.get(&keys, ReadMode::Snapshot).await?;
+                let mut seen = HashSet::with_capacity(keys.len());
+                if let Some(((_, key), _)) =
+                    keys.iter().zip(there).find(|((_, key), there)| there.is_some() || !seen.insert(&key[..]))
+                {
+                    return Err(table.duplicate_key(key));
+                }
+            }
+            for record in records {
+                transaction.put(record.placement, record.key.clone(), Some(record.value.clone()), false).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A row's key, and the whole row.
+type Keyed<'a> = (&'a [u8], &'a [Value]);
+
+/// What becomes of a row.
+#[derive(Clone, Copy, PartialEq)]
+enum Fate {
+    Inserted,
+    /// It keeps its key.
+    Updated,
+    /// It gets another key, or goes.
+    Moved,
 }
 
 /// Changes the rows of one table for one statement, which is complete only after [`RowWriter::finish`].
 pub(super) struct RowWriter {
-    target: Target,
+    target: Arc<Target>,
     /// How many more inserted rows are looked up.
     to_check: u64,
-    /// Inserted rows that wait to be looked up together.
-    inserted: Vec<NewRow>,
-    /// Rows whose key changes. They come when all old ones have gone, so that `SET id = id + 1` neither meets them again nor finds duplicates of its
-    /// own making.
-    moved: Vec<NewRow>,
-    moved_bytes: usize,
+    /// Inserted rows with their entries, which wait to be looked up together.
+    inserted: Held,
+    /// Rows whose key changes, with their entries. They come when all old ones have gone, so that `SET id = id + 1` neither meets them again nor finds
+    /// duplicates of its own making.
+    moved: Held,
+    /// Exclusive entries of updated rows, which wait for the latter reason.
+    rekeyed: Held,
+    obligations: Obligations,
 }
 
 impl RowWriter {
-    pub(super) fn new(target: Target, check: KeyCheck) -> RowWriter {
-        let to_check = if check == KeyCheck::Statement { CHECKED_ROWS } else { 0 };
-        RowWriter { target, to_check, inserted: Vec::new(), moved: Vec::new(), moved_bytes: 0 }
+    pub(super) fn new(target: Arc<Target>, check: KeyCheck) -> RowWriter {
+        // A hidden row id is new by its making.
+        let may_be_taken = target.table.primary_key.is_some() || target.table.indexes.iter().any(|index| index.unique);
+        let to_check = if check == KeyCheck::Statement && may_be_taken { CHECKED_ROWS } else { 0 };
+        let (inserted, moved, rekeyed, obligations) = Default::default();
+        RowWriter { target, to_check, inserted, moved, rekeyed, obligations }
     }
 
     /// Replaces `old` by `new`: without an old row it inserts, without a new one it deletes. Rows have all columns of the table, in its order and of
-    /// their types.
+    /// their types; generated ones are filled in here.
     ///
     /// # Errors
-    /// 23502, 54000; 23505, perhaps for an earlier row.
+    /// 23502, 23514, 54000; 23505, perhaps for an earlier row.
     pub(super) async fn change(
         &mut self,
         old: Option<&Found>,
-        new: Option<&[Value]>,
+        mut new: Option<&mut [Value]>,
+        context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        let table = &self.target.table;
+        let target = self.target.clone();
+        let table = &target.table;
         let is_whole = |row: &[Value]| row.len() == table.columns.len();
-        assert!(old.is_none_or(|old| is_whole(&old.row)) && new.is_none_or(is_whole), "rows that change are whole");
-        if let Some(new) = new {
-            refuse_nulls(table, new)?;
+        assert!(
+            old.is_none_or(|old| is_whole(&old.row)) && new.as_deref().is_none_or(is_whole),
+            "rows that change are whole"
+        );
+        if let Some(new) = &mut new {
+            complete(&target, &Scope::of(context), new)?;
         }
-        let (old, value) = match (old, new) {
-            (None, None) => return Ok(()),
-            (None, Some(new)) => return self.insert(new, transaction).await,
-            (Some(old), None) => (old, None),
+        let new = new.as_deref();
+        self.obligations.note(table, old.map(|old| &old.row[..]), new)?;
+        let (fate, record) = match (old, new) {
             (Some(old), Some(new)) if table.key_columns().iter().all(|column| old.row[*column] == new[*column]) => {
-                (old, Some(encode(&self.target, &old.key, new)?))
+                let value = encode(&target, &old.key, new)?;
+                (
+                    Fate::Updated,
+                    Some(Record { placement: old.placement, key: old.key.clone(), value, exclusive: false }),
+                )
             }
-            (Some(old), Some(new)) => {
-                let moved = self.new_row(new, transaction)?;
-                self.moved_bytes += size_of::<NewRow>() + moved.key.len() + moved.value.len();
-                self.moved.push(moved);
-                (old, None)
-            }
+            _ => (
+                old.map_or(Fate::Inserted, |_| Fate::Moved),
+                new.map(|new| new_row(&target, new, transaction)).transpose()?,
+            ),
         };
-        transaction.put(old.placement, old.key.clone(), value, false).await
+        if let (Fate::Moved, Some(old)) = (fate, old) {
+            transaction.put(old.placement, old.key.clone(), None, false).await?;
+        }
+        let key = record
+            .as_ref()
+            .filter(|_| !target.indexes.is_empty() || target.twins.is_some())
+            .map(|record| record.key.clone());
+        if let Some(record) = record {
+            self.put(record, fate, transaction).await?;
+        }
+        if !target.indexes.is_empty() {
+            let old = old.map(|old| (&old.key[..], &old.row[..]));
+            Box::pin(self.change_entries(&target, [old, key.as_deref().zip(new)], fate, context, transaction)).await?;
+        }
+        if let Some(twins) = &target.twins {
+            Box::pin(self.change_twin(twins, old, key.as_deref().zip(new), fate, context, transaction)).await?;
+        }
+        if fate == Fate::Inserted && self.to_check > 0 {
+            self.to_check -= 1;
+            if self.to_check.is_multiple_of(CHUNK_ROWS) {
+                self.inserted.write(table, transaction).await?;
+            }
+        }
+        // What is held back could not be seen by it.
+        if self.obligations.are_many() && self.moved.bytes == 0 {
+            self.inserted.write(table, transaction).await?;
+            Box::pin(self.obligations.thin_out(table.id, context, transaction)).await?;
+        }
+        Ok(())
     }
 
-    /// Bytes that are held until the end of the statement.
+    async fn change_twin(
+        &mut self,
+        twins: &Twins,
+        old: Option<&Found>,
+        new: Option<Keyed<'_>>,
+        fate: Fate,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        // A row that cannot be converted has no twin.
+        let before = old.and_then(|old| twin(twins, (&old.key, &old.row), context).ok());
+        let after = new.map(|new| twin(twins, new, context)).transpose()?;
+        if let (Fate::Moved, Some((record, _))) = (fate, &before) {
+            transaction.put(record.placement, record.key.clone(), None, false).await?;
+        }
+        if let Some((record, _)) = &after {
+            self.put(record.clone(), fate, transaction).await?;
+        }
+        let rows = [&before, &after].map(|twin| twin.as_ref().map(|(record, row)| (&record.key[..], &row[..])));
+        self.change_entries(&twins.target, rows, fate, context, transaction).await
+    }
+
+    async fn change_entries(
+        &mut self,
+        target: &Target,
+        [old, new]: [Option<Keyed<'_>>; 2],
+        fate: Fate,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let scope = Scope::of(context);
+        for bound in &target.indexes {
+            let (table, index) = (&target.table, &bound.index);
+            let before = match old.map(|(key, row)| bound.entry(table, &scope, key, row)) {
+                // A row from before the index may be one that can have no entry.
+                Some(Err(_)) if index.building => None,
+                before => before.transpose()?.flatten(),
+            };
+            let after = new.map(|(key, row)| bound.entry(table, &scope, key, row)).transpose()?.flatten();
+            if before == after {
+                continue;
+            }
+            if let Some(before) = before {
+                remove(index, before, transaction).await?;
+            }
+            let Some(mut after) = after else { continue };
+            if index.timing != Timing::NotDeferrable
+                && let values = index.values(&after.key)?
+                && index.is_whole(&values)
+            {
+                self.obligations.note_values(index.id, values);
+            }
+            // The row's own key is looked at.
+            after.exclusive &= index.role != Role::Anchor;
+            self.put(after, fate, transaction).await?;
+        }
+        if self.rekeyed.bytes > REKEYED_BYTES_MAX {
+            self.rekeyed.write(&self.target.table, transaction).await?;
+        }
+        Ok(())
+    }
+
+    async fn put(&mut self, record: Record, fate: Fate, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        match fate {
+            Fate::Inserted if self.to_check > 0 => self.inserted.push(record),
+            Fate::Updated if record.exclusive => self.rekeyed.push(record),
+            Fate::Moved => self.moved.push(record),
+            Fate::Inserted | Fate::Updated => {
+                transaction.put(record.placement, record.key, Some(record.value), record.exclusive).await?
+            }
+        }
+        Ok(())
+    }
+
+    /// Bytes that are held until the end of the statement, however many they become.
     pub(super) fn held(&self) -> usize {
-        self.moved_bytes
+        self.moved.bytes
     }
 
-    /// Writes what was held back.
+    /// Writes what was held back, and leaves the rest of [`RowWriter::finish`] to the caller.
+    pub(super) async fn flush(&mut self, transaction: &mut dyn Transaction) -> Result<Obligations, Error> {
+        for held in [&mut self.inserted, &mut self.moved, &mut self.rekeyed] {
+            if held.bytes > 0 {
+                held.write(&self.target.table, transaction).await?;
+            }
+        }
+        Ok(std::mem::take(&mut self.obligations))
+    }
+
+    /// Writes what was held back, and sees to foreign keys.
     ///
     /// # Errors
-    /// 23505.
-    pub(super) async fn finish(self, transaction: &mut dyn Transaction) -> Result<(), Error> {
-        for rows in self.inserted.chunks(CHUNK_ROWS).chain(self.moved.chunks(CHUNK_ROWS)) {
-            put_checked(&self.target.table, rows, transaction).await?;
+    /// 23505, 23503.
+    pub(super) async fn finish(
+        &mut self,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let obligations = self.flush(transaction).await?;
+        if obligations.is_empty() {
+            return Ok(());
         }
-        Ok(())
-    }
-
-    async fn insert(&mut self, row: &[Value], transaction: &mut dyn Transaction) -> Result<(), Error> {
-        let new = self.new_row(row, transaction)?;
-        // A hidden row id is new by its making.
-        let may_be_taken = self.target.table.primary_key.is_some();
-        if !may_be_taken || self.to_check == 0 {
-            return transaction.put(new.placement, new.key, Some(new.value), may_be_taken).await;
-        }
-        self.to_check -= 1;
-        self.inserted.push(new);
-        if self.inserted.len() == CHUNK_ROWS {
-            put_checked(&self.target.table, &std::mem::take(&mut self.inserted), transaction).await?;
-        }
-        Ok(())
-    }
-
-    fn new_row(&self, row: &[Value], transaction: &mut dyn Transaction) -> Result<NewRow, Error> {
-        let table = &self.target.table;
-        let key = match table.primary_key {
-            Some(_) => table.key_of(row)?,
-            None => [&key::storage_prefix(table.storage_id)[..], &transaction.new_row_id()].concat().into(),
-        };
-        if key.len() > KEY_BYTES_MAX {
-            let message = format!(
-                "the primary key of a row of \"{}\" takes {} bytes, more than the {KEY_BYTES_MAX} allowed",
-                table.name,
-                key.len()
-            );
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
-        }
-        Ok(NewRow { placement: Placement::of_key(table, &key)?, value: encode(&self.target, &key, row)?, key })
+        Box::pin(obligations.settle(self.target.table.id, context, transaction)).await
     }
 }
 
-/// Looks the keys of rows up, and writes the rows if all are free.
-async fn put_checked(table: &Table, rows: &[NewRow], transaction: &mut dyn Transaction) -> Result<(), Error> {
-    let keys: Vec<(Placement, Bytes)> = rows.iter().map(|row| (row.placement, row.key.clone())).collect();
-    let there = transaction.get(&keys, ReadMode::Snapshot).await?;
-    let mut seen = HashSet::with_capacity(rows.len());
-    if let Some((row, _)) = rows.iter().zip(there).find(|(row, there)| there.is_some() || !seen.insert(&row.key[..])) {
-        return Err(table.duplicate_key(&row.key));
+/// While an index is built, an exclusive entry may be that of a duplicate which came since. Removing it would let that one slip past the builder.
+async fn remove(index: &Index, entry: Record, transaction: &mut dyn Transaction) -> Result<(), Error> {
+    if index.building
+        && entry.exclusive
+        && transaction.get(&[(entry.placement, entry.key.clone())], ReadMode::Snapshot).await? != [Some(entry.value)]
+    {
+        return Ok(());
     }
-    for ((placement, key), row) in keys.into_iter().zip(rows) {
-        transaction.put(placement, key, Some(row.value.clone()), false).await?;
+    transaction.put(entry.placement, entry.key, None, false).await
+}
+
+/// The twin of a row, as it is stored and whole.
+pub(super) fn twin(twins: &Twins, (key, old): Keyed<'_>, context: &StatementContext) -> Result<(Record, Row), Error> {
+    let (table, scope, mut row) = (&twins.target.table, Scope::of(context), old.to_vec());
+    row[twins.column] = twins.value.eval(&scope, old)?;
+    complete(&twins.target, &scope, &mut row)?;
+    let key = table.twin_key(key);
+    Ok((
+        Record {
+            placement: Placement::of_key(table, &key)?,
+            value: encode(&twins.target, &key, &row)?,
+            key,
+            exclusive: false,
+        },
+        row,
+    ))
+}
+
+fn new_row(target: &Target, row: &[Value], transaction: &mut dyn Transaction) -> Result<Record, Error> {
+    let table = &target.table;
+    let key = match table.primary_key {
+        Some(_) => table.key_of(row)?,
+        None => [&key::storage_prefix(table.storage_id)[..], &transaction.new_row_id()].concat().into(),
+    };
+    key::admit_length(key.len(), format_args!("the primary key of a row of \"{}\"", table.name))?;
+    Ok(Record {
+        placement: Placement::of_key(table, &key)?,
+        value: encode(target, &key, row)?,
+        key,
+        exclusive: table.primary_key.is_some(),
+    })
+}
+
+/// Works out the generated columns of a whole row, and looks at what has to hold of it alone (23502, 23514).
+pub(super) fn complete(target: &Target, scope: &Scope<'_>, row: &mut [Value]) -> Result<(), Error> {
+    let table = &target.table;
+    for (position, expr) in &target.generated {
+        row[*position] = expr.eval(scope, row)?;
+    }
+    let failing = |error: Error| Err(error.with_detail(format!("Failing row contains ({}).", show_values(row))));
+    if let Some((column, _)) =
+        table.columns.iter().zip(&*row).find(|(column, value)| column.not_null && value.is_null())
+    {
+        let message = format!(
+            "null value in column \"{}\" of relation \"{}\" violates not-null constraint",
+            column.name, table.name
+        );
+        return failing(
+            Error::new(SqlState::NOT_NULL_VIOLATION, message).with_table(PUBLIC, &table.name).with_column(&column.name),
+        );
+    }
+    for (check, condition) in table.checks.iter().zip(&target.checks) {
+        if condition.value(scope, row)?.as_bool()? == Some(false) {
+            let message =
+                format!("new row for relation \"{}\" violates check constraint \"{}\"", table.name, check.name);
+            return failing(table.violation(SqlState::CHECK_VIOLATION, &check.name, message));
+        }
     }
     Ok(())
 }
 
-fn refuse_nulls(table: &Table, row: &[Value]) -> Result<(), Error> {
-    match table.columns.iter().zip(row).find(|(column, value)| column.not_null && value.is_null()) {
-        Some((column, _)) => Err(null_violation(table, &column.name, row)),
-        None => Ok(()),
-    }
-}
-
 /// What is stored under `key`.
 fn encode(target: &Target, key: &[u8], row: &[Value]) -> Result<Bytes, Error> {
-    let Target { table, codec } = target;
+    let Target { table, codec, .. } = target;
     let encoded = if table.layout.len() == table.columns.len() {
         codec.encode(row)?
     } else {
@@ -192,16 +387,4 @@ fn encode(target: &Target, key: &[u8], row: &[Value]) -> Result<Bytes, Error> {
         );
     }
     Ok(encoded)
-}
-
-fn null_violation(table: &Table, column: &str, row: &[Value]) -> Error {
-    let settings = FormatSettings::default();
-    let shown: Vec<String> =
-        row.iter().map(|value| if value.is_null() { "null".to_owned() } else { to_text(value, &settings) }).collect();
-    let message =
-        format!("null value in column \"{column}\" of relation \"{}\" violates not-null constraint", table.name);
-    Error::new(SqlState::NOT_NULL_VIOLATION, message)
-        .with_detail(format!("Failing row contains ({}).", shown.join(", ")))
-        .with_table(crate::catalog::PUBLIC, &table.name)
-        .with_column(column)
 }

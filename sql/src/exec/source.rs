@@ -4,27 +4,57 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::index_reader::IndexReader;
 use super::relational::RowSource;
 use super::{BATCH_ROWS, Run, SelectStream};
 use crate::catalog::Distribution;
 use crate::error::{Error, SqlState};
 use crate::key;
+use crate::plan::Body;
 use crate::plan::access::{Access, KeyValues, Path, RangePath};
+use crate::plan::expression::Slot;
 use crate::plan::select::Source;
 use crate::plan::series::Series;
-use crate::storage::{Placement, ReadMode, Scan, ScanCursor, Transaction};
+use crate::storage::{Pages, Placement, ReadMode, Scan, ScanCursor, StoredRow, Transaction};
 use crate::value::{Row, Value};
 
 /// Keys read in one call.
-const KEYS_AT_ONCE: usize = 1000;
+pub(super) const KEYS_AT_ONCE: usize = 1000;
 /// Most keys that IN lists may multiply to.
-const KEYS_MAX: usize = 100_000;
+pub(super) const KEYS_MAX: usize = 100_000;
 
 /// A row found in a table, decoded, with its key.
 pub(super) struct Found {
     pub(super) placement: Placement,
     pub(super) key: Bytes,
     pub(super) row: Row,
+}
+
+impl Found {
+    pub(super) fn new(access: &Access, stored: StoredRow) -> Result<Found, Error> {
+        Ok(Found {
+            placement: Placement::of_key(&access.table, &stored.key)?,
+            row: decode(access, &stored.value)?,
+            key: stored.key,
+        })
+    }
+}
+
+/// All rows of a table, for those who have no plan.
+pub(super) struct TableRows {
+    access: Access,
+    pages: Pages,
+}
+
+impl TableRows {
+    pub(super) fn new(access: Access) -> TableRows {
+        TableRows { pages: Scan::of_all(&access.table, access.table.storage_id).pages(), access }
+    }
+
+    pub(super) async fn next(&mut self, transaction: &mut dyn Transaction) -> Result<Option<Vec<Found>>, Error> {
+        let page = self.pages.next(transaction).await?;
+        page.map(|page| page.into_iter().map(|stored| Found::new(&self.access, stored)).collect()).transpose()
+    }
 }
 
 /// The place in a source.
@@ -61,7 +91,7 @@ impl SourceState {
             Source::Table(access) => SourceState::Table(TableReader::new(access, run, limit, program)?),
             Source::Virtual(table, wanted) => {
                 let pick = |row: Row| wanted.iter().map(|column| row[*column].clone()).collect();
-                let rows: Vec<Row> = run.context.virtual_rows(table).into_iter().map(pick).collect();
+                let rows: Vec<Row> = run.context.virtual_rows(table)?.into_iter().map(pick).collect();
                 SourceState::Rows(rows.into_iter())
             }
             Source::Kept(slot) => SourceState::Kept(run.slots[*slot].rows()?, 0),
@@ -78,6 +108,7 @@ impl SourceState {
             SourceState::OneRow(left) => !left,
             SourceState::Table(TableReader::Keys(keys)) => keys.len() == 0,
             SourceState::Table(TableReader::Scan { done, .. }) => *done,
+            SourceState::Table(TableReader::Index(reader)) => reader.is_done(),
             SourceState::Series(series) => series.is_none(),
             SourceState::Rows(rows) => rows.len() == 0,
             SourceState::Kept(rows, given) => rows.len() == *given,
@@ -159,6 +190,7 @@ pub(super) enum Pulled {
 pub(super) enum TableReader {
     Keys(std::vec::IntoIter<(Placement, Bytes)>),
     Scan { scan: Scan, from: Option<ScanCursor>, done: bool },
+    Index(Box<IndexReader>),
 }
 
 impl TableReader {
@@ -168,13 +200,20 @@ impl TableReader {
         limit: Option<u64>,
         program: Option<&Bytes>,
     ) -> Result<TableReader, Error> {
-        match &access.path {
+        let lookup =
+            access.lookup.as_ref().filter(|(slot, _)| matches!(run.slots[*slot], Slot::Value(Value::Array(_))));
+        match lookup.map_or(&access.path, |(_, path)| path) {
+            Path::Index(path) => {
+                let repeatable = matches!(run.plan.body, Body::Select(_));
+                Ok(TableReader::Index(Box::new(IndexReader::new(access, path, &run.scope(), limit, repeatable)?)))
+            }
             Path::Keys(values) => Ok(TableReader::Keys(keys(access, values, run)?.into_iter())),
             Path::Range(range) => Ok(match key_range(access, range, run)? {
                 Some((placement, range)) => {
                     let limit = limit.filter(|_| access.limited);
                     let (ordered, reverse) = (access.ordered, access.reverse);
-                    let scan = Scan { placement, range, ordered, reverse, limit, program: program.cloned() };
+                    let scan =
+                        Scan { placement, range, ordered, reverse, limit, program: program.cloned(), short: false };
                     TableReader::Scan { scan, from: None, done: false }
                 }
                 // A comparison with NULL: no rows.
@@ -197,16 +236,9 @@ impl TableReader {
                     return Ok(None);
                 }
                 let mode = if access.lock { ReadMode::Lock } else { ReadMode::Snapshot };
-                let values = transaction.get(&wanted, mode).await?;
-                let found = wanted
-                    .into_iter()
-                    .zip(values)
-                    .filter_map(|((placement, key), value)| value.map(|value| (placement, key, value)));
-                found
-                    .map(|(placement, key, value)| Ok(Found { placement, key, row: decode(access, &value)? }))
-                    .collect::<Result<_, _>>()
-                    .map(Some)
+                fetch(access, &wanted, mode, transaction).await.map(Some)
             }
+            TableReader::Index(reader) => Box::pin(reader.next(access, transaction)).await,
             TableReader::Scan { done: true, .. } => Ok(None),
             TableReader::Scan { scan, from, done } => {
                 let page = transaction.scan(scan, from.take()).await?;
@@ -258,7 +290,12 @@ impl TableReader {
 
     /// Whether rows come unlocked although the plan wants locks.
     pub(super) fn needs_locking(&self, access: &Access) -> bool {
-        access.lock && matches!(self, TableReader::Scan { .. })
+        access.lock
+            && match self {
+                TableReader::Keys(_) => false,
+                TableReader::Scan { .. } => true,
+                TableReader::Index(reader) => reader.mode != ReadMode::Lock,
+            }
     }
 }
 
@@ -268,17 +305,27 @@ pub(super) async fn lock(
     found: Vec<Found>,
     transaction: &mut dyn Transaction,
 ) -> Result<Vec<Found>, Error> {
-    let mut locked = Vec::with_capacity(found.len());
     let wanted: Vec<(Placement, Bytes)> = found.into_iter().map(|found| (found.placement, found.key)).collect();
-    for chunk in wanted.chunks(KEYS_AT_ONCE) {
-        let values = transaction.get(chunk, ReadMode::Lock).await?;
+    fetch(access, &wanted, ReadMode::Lock, transaction).await
+}
+
+/// Reads rows by their keys. Those that are not there are left out.
+pub(super) async fn fetch(
+    access: &Access,
+    keys: &[(Placement, Bytes)],
+    mode: ReadMode,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<Found>, Error> {
+    let mut found = Vec::with_capacity(keys.len());
+    for chunk in keys.chunks(KEYS_AT_ONCE) {
+        let values = transaction.get(chunk, mode).await?;
         for ((placement, key), value) in chunk.iter().zip(values) {
             if let Some(value) = value {
-                locked.push(Found { placement: *placement, key: key.clone(), row: decode(access, &value)? });
+                found.push(Found { placement: *placement, key: key.clone(), row: decode(access, &value)? });
             }
         }
     }
-    Ok(locked)
+    Ok(found)
 }
 
 fn decode(access: &Access, value: &[u8]) -> Result<Row, Error> {
@@ -311,16 +358,9 @@ fn keys(access: &Access, columns: &[KeyValues], run: &Run) -> Result<Vec<(Placem
     }
     let mut made: Vec<Vec<u8>> = vec![key::storage_prefix(table.storage_id).to_vec()];
     for column in columns {
-        let values: Vec<Value> = match column {
-            KeyValues::One(value) => vec![value.eval(&scope, &[])?],
-            KeyValues::List(values) => values.iter().map(|value| value.eval(&scope, &[])).collect::<Result<_, _>>()?,
-            KeyValues::Array(array) => match array.eval(&scope, &[])? {
-                Value::Array(array) => array.values().to_vec(),
-                _ => Vec::new(),
-            },
-        };
+        let values = column.eval(&scope)?;
         let mut encoded: Vec<Vec<u8>> = Vec::with_capacity(values.len());
-        for value in values.iter().filter(|value| !value.is_null()) {
+        for value in &values {
             let mut bytes = Vec::new();
             key::encode_value(value, &mut bytes)?;
             encoded.push(bytes);

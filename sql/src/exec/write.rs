@@ -3,17 +3,20 @@
 //! A statement never reads what it has written itself. What it holds for that, and for RETURNING, counts against `work_memory` (53200).
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use super::row_writer::{KeyCheck, RowWriter};
 use super::select::keep;
-use super::source::{Found, TableReader, lock};
-use super::{Run, SelectStream, memory};
+use super::source::{Found, KEYS_MAX, TableReader, lock};
+use super::upsert::Upserter;
+use super::{BATCH_ROWS, Run, SelectStream, memory};
 use crate::cancel::yield_now;
 use crate::error::Error;
 use crate::plan::expression::Expr;
 use crate::plan::select::{SelectPlan, Source};
-use crate::plan::write::{ChangePlan, InsertPlan, InsertSource, Returning, Target};
-use crate::storage::{Placement, Transaction};
+use crate::plan::target::Target;
+use crate::plan::write::{ChangePlan, InsertPlan, InsertSource, Returning};
+use crate::storage::{Placement, Scan, Transaction};
 use crate::value::{Row, Value, row_memory};
 
 /// What a row change did.
@@ -26,30 +29,30 @@ pub struct Written {
 }
 
 /// The changes of one statement, and its answer so far.
-struct Changes<'a> {
+pub(super) struct Changes<'a> {
     writer: RowWriter,
     returning: Option<&'a Returning>,
-    run: &'a Run,
+    pub(super) run: &'a Run,
     written: Written,
     /// Bytes of RETURNING's rows.
     held: usize,
 }
 
 impl<'a> Changes<'a> {
-    fn new(target: Target, returning: Option<&'a Returning>, run: &'a Run) -> Changes<'a> {
+    fn new(target: Arc<Target>, returning: Option<&'a Returning>, run: &'a Run) -> Changes<'a> {
         let check = if run.commits { KeyCheck::Storage } else { KeyCheck::Statement };
         Changes { writer: RowWriter::new(target, check), returning, run, written: Written::default(), held: 0 }
     }
 
     /// Changes one row. `beside` is what RETURNING wants of other relations.
-    async fn make(
+    pub(super) async fn make(
         &mut self,
         old: Option<Found>,
-        new: Option<Row>,
+        mut new: Option<Row>,
         beside: Row,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        self.writer.change(old.as_ref(), new.as_deref(), transaction).await?;
+        self.writer.change(old.as_ref(), new.as_deref_mut(), &self.run.context, transaction).await?;
         self.written.count += 1;
         if let (Some(returning), Some(mut row)) = (self.returning, new.or(old.map(|old| old.row))) {
             row.extend(beside);
@@ -60,9 +63,25 @@ impl<'a> Changes<'a> {
         self.run.check_memory(self.held + self.writer.held())
     }
 
-    async fn finish(self, transaction: &mut dyn Transaction) -> Result<Written, Error> {
-        self.writer.finish(transaction).await?;
-        Ok(self.written)
+    /// Inserts whole rows.
+    async fn insert(
+        &mut self,
+        rows: Vec<Row>,
+        upserter: &mut Option<Box<Upserter<'_>>>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        if let Some(upserter) = upserter {
+            return Box::pin(upserter.rows(rows, self, transaction)).await;
+        }
+        for row in rows {
+            self.make(None, Some(row), Row::new(), transaction).await?;
+        }
+        Ok(())
+    }
+
+    async fn finish(&mut self, transaction: &mut dyn Transaction) -> Result<Written, Error> {
+        self.writer.finish(&self.run.context, transaction).await?;
+        Ok(std::mem::take(&mut self.written))
     }
 }
 
@@ -72,13 +91,18 @@ impl<'a> Changes<'a> {
 /// 23505, 23502, 54000, and what evaluation and reading report.
 pub async fn insert(plan: &InsertPlan, run: &Run, transaction: &mut dyn Transaction) -> Result<Written, Error> {
     let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run);
+    let mut upserter = plan.upsert.as_ref().map(|upsert| Box::new(Upserter::new(upsert, &plan.target)));
+    // An upsert asks for many keys at once; else no more than one whole row is held.
+    let at_once = if upserter.is_some() { BATCH_ROWS } else { 1 };
     match &plan.source {
         InsertSource::Rows(rows) => {
-            for row in rows {
-                changes.make(None, Some(evaluate(row, run, &[])?), Row::new(), transaction).await?;
+            for rows in rows.chunks(at_once) {
+                let rows = rows.iter().map(|row| evaluate(row, run, &[])).collect::<Result<_, _>>()?;
+                changes.insert(rows, &mut upserter, transaction).await?;
             }
         }
         InsertSource::Query(query, whole) => {
+            let filled = |rows: &[Row]| rows.iter().map(|row| evaluate(whole, run, row)).collect::<Result<_, _>>();
             let from_itself = reads(query, plan.target.table.id);
             let mut kept: Vec<Row> = Vec::new();
             let mut kept_bytes = 0;
@@ -90,13 +114,13 @@ pub async fn insert(plan: &InsertPlan, run: &Run, transaction: &mut dyn Transact
                     kept.extend(rows);
                     continue;
                 }
-                for row in rows {
-                    changes.make(None, Some(evaluate(whole, run, &row)?), Row::new(), transaction).await?;
+                for rows in rows.chunks(at_once) {
+                    changes.insert(filled(rows)?, &mut upserter, transaction).await?;
                 }
                 yield_now().await;
             }
-            for row in kept {
-                changes.make(None, Some(evaluate(whole, run, &row)?), Row::new(), transaction).await?;
+            for rows in kept.chunks(at_once) {
+                changes.insert(filled(rows)?, &mut upserter, transaction).await?;
             }
         }
     }
@@ -119,8 +143,7 @@ fn reads(query: &SelectPlan, table: u32) -> bool {
 /// # Errors
 /// 23505, 23502, 54000, and what evaluation and reading report.
 pub async fn change(plan: &ChangePlan, run: &Run, transaction: &mut dyn Transaction) -> Result<Written, Error> {
-    let target = Target { table: plan.access.table.clone(), codec: plan.access.codec.clone() };
-    let mut changes = Changes::new(target, plan.returning.as_ref(), run);
+    let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run);
     match &plan.found_by {
         Some(query) => change_found(plan, query, &mut changes, transaction).await?,
         None => change_locked(plan, &mut changes, transaction).await?,
@@ -139,10 +162,19 @@ async fn change_locked(
         Some(filter) => keep(found, filter, run),
         None => Ok(found),
     };
-    let first = plan.search.as_ref().map_or(&plan.access, |search| &search.access);
-    let mut reader = TableReader::new(first, run, None, None)?;
+    let mut reader = TableReader::new(&plan.access, run, None, None)?;
+    // All entries are read first, since a changed row's may move to where the reading has not been yet.
+    if let TableReader::Index(index) = &mut reader {
+        let table = &plan.access.table;
+        reader = match Box::pin(index.all_keys(table, KEYS_MAX, transaction)).await? {
+            Some(keys) => TableReader::Keys(keys.into_iter()),
+            None => TableReader::Scan { scan: Scan::of_all(table, table.storage_id), from: None, done: false },
+        };
+    }
+    let search = plan.search.as_ref().filter(|_| reader.needs_locking(&plan.access));
+    let first = search.map_or(&plan.access, |search| &search.access);
     while let Some(mut found) = reader.next(first, run, transaction).await? {
-        if let Some(search) = &plan.search {
+        if let Some(search) = search {
             found = lock(&plan.access, filtered(found, &search.filter)?, transaction).await?;
         }
         for old in filtered(found, &plan.filter)? {

@@ -13,7 +13,7 @@ use crate::value::{Array, Value};
 type Result<T> = std::result::Result<T, Error>;
 type Context<'a> = &'a dyn EvalContext;
 
-fn oid(value: &Value) -> u32 {
+pub(super) fn oid(value: &Value) -> u32 {
     value.as_i64().and_then(|number| u32::try_from(number).ok()).unwrap_or(0)
 }
 
@@ -44,9 +44,16 @@ pub(super) fn user_by_id(context: Context<'_>, a: &[Value]) -> Result<Value> {
     })
 }
 
-/// `pg_get_expr(expression, relation)`: expressions are kept as text.
-pub(super) fn expression(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(a[0].clone())
+fn is_pretty(argument: Option<&Value>) -> bool {
+    argument == Some(&Value::Bool(true))
+}
+
+/// `pg_get_expr(expression, relation [, pretty])`: tables of the system have expressions as text already.
+pub(super) fn expression(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    Ok(match (table(context, Some(oid(&a[1]))), a[0].as_str()) {
+        (Some(table), Some(text)) if is_pretty(a.get(2)) => context.deparse(table, text, None, true).into(),
+        _ => a[0].clone(),
+    })
 }
 
 /// `pg_table_is_visible(relation)`: whether its name alone means it, as the search path is.
@@ -56,21 +63,29 @@ pub(super) fn table_is_visible(context: Context<'_>, a: &[Value]) -> Result<Valu
 
 /// `pg_get_indexdef(index [, column, pretty])`: column 0 is the whole.
 pub(super) fn index_definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    let Some(table) = table(context, oids::table_of_index(oid(&a[0]))) else { return Ok(Value::Null) };
-    let Some(key) = &table.primary_key else { return Ok(Value::Null) };
+    let Some((table, index)) = context.catalog().and_then(|catalog| catalog.index(oid(&a[0]))) else {
+        return Ok(Value::Null);
+    };
+    let pretty = is_pretty(a.get(2));
+    let show = |text: &str| context.deparse(table, text, None, pretty);
     let column = a.get(1).and_then(Value::as_i64).unwrap_or(0);
     Ok(match usize::try_from(column) {
-        Ok(0) => definition::index_definition(table, key).into(),
+        Ok(0) => definition::index_definition(table, &index, pretty, &show).into(),
         // As in PostgreSQL, a column that is not there has an empty definition.
-        Ok(number) => definition::key_column(table, number).unwrap_or_default().into(),
+        Ok(number) => {
+            definition::index_columns(table, &index, &show).into_iter().nth(number - 1).unwrap_or_default().into()
+        }
         Err(_) => Value::Null,
     })
 }
 
 /// `pg_get_constraintdef(constraint [, pretty])`
 pub(super) fn constraint_definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    let table = table(context, oids::table_of_constraint(oid(&a[0])));
-    Ok(table.map(|table| definition::key_definition(table)).into())
+    let Some(catalog) = context.catalog() else { return Ok(Value::Null) };
+    let found = catalog.constraints().find(|(_, constraint)| oids::constraint(constraint.id()) == oid(&a[0]));
+    let Some((table, constraint)) = found else { return Ok(Value::Null) };
+    let show = |text: &str| context.deparse(table, text, None, is_pretty(a.get(1)));
+    Ok(definition::constraint_definition(catalog, table, &constraint, &show).into())
 }
 
 fn procedure(value: &Value) -> Option<Procedure> {

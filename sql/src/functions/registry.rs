@@ -1,5 +1,6 @@
 //! The scalar functions, as in PostgreSQL's `pg_proc`, and how a call finds its function.
 
+use super::sequences;
 use crate::cast::{CastContext, can_cast, resolve_cast};
 use crate::error::Error;
 use crate::functions::procedure::Procedure;
@@ -339,7 +340,14 @@ const TABLE: &[Entry] = functions! {
     stable "pg_get_partkeydef"(OID) -> TEXT, catalog::nothing;
     stable "pg_get_statisticsobjdef"(OID) -> TEXT, catalog::nothing;
     stable "pg_get_statisticsobjdef_columns"(OID) -> TEXT, catalog::nothing;
-    stable "pg_get_serial_sequence"(TEXT, TEXT) -> TEXT, catalog::nothing;
+    stable "pg_get_serial_sequence"(TEXT, TEXT) -> TEXT, sequences::of_column;
+    volatile "nextval"(Type::Regclass) -> INT8, sequences::next;
+    volatile "currval"(Type::Regclass) -> INT8, sequences::current;
+    volatile "lastval"() -> INT8, sequences::last;
+    volatile "setval"(Type::Regclass, INT8) -> INT8, sequences::set;
+    volatile "setval"(Type::Regclass, INT8, BOOL) -> INT8, sequences::set;
+    volatile "pg_sequence_last_value"(Type::Regclass) -> INT8, sequences::position;
+    volatile "pg_sequence_last_value"(Type::Regclass, BOOL) -> INT8, sequences::position;
     stable "pg_relation_is_publishable"(Type::Regclass) -> BOOL, catalog::is_publishable;
     stable "pg_table_size"(Type::Regclass) -> INT8, catalog::nothing;
     stable "pg_stat_get_numscans"(OID) -> INT8, catalog::nothing;

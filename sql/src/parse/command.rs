@@ -6,6 +6,7 @@ use sqlparser::ast;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::data_type::data_type;
+use super::ddl::{Change, Ddl};
 use super::statement::{Explain, SetScope, SetValue, Statement, TransactionModes};
 use super::strings::text_of;
 use super::{Reader, Stop};
@@ -14,19 +15,8 @@ use crate::format::{IntervalFields, IntervalStyle, parse_interval, parse_interva
 use crate::value::{Interval, TimeZone, USECS_PER_SEC};
 
 impl Reader<'_> {
-    /// One statement, at whose beginning the reader stands; `tokens` is all of it if it begins with CREATE, EXPLAIN or PREPARE.
+    /// One statement, at whose beginning the reader stands; `tokens` is all of it if it begins with EXPLAIN or PREPARE.
     pub(super) fn statement(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, Stop> {
-        if self.words(&["CREATE", "TABLE"]) {
-            return self.create_table(tokens);
-        }
-        if self.words(&["DROP", "TABLE"]) {
-            return self.drop_table();
-        }
-        if self.words(&["ALTER", "TABLE"]) {
-            self.parser.prev_token();
-            self.parser.prev_token();
-            return self.alter_table();
-        }
         let first = match &self.parser.peek_token_ref().token {
             Token::Word(word) if word.quote_style.is_none() => word.value.to_uppercase(),
             Token::LParen => String::new(),
@@ -34,7 +24,8 @@ impl Reader<'_> {
         };
         match first.as_str() {
             "" | "SELECT" | "WITH" | "VALUES" | "TABLE" => return Ok(Statement::Query(self.parser.parse_query()?)),
-            "INSERT" | "UPDATE" | "DELETE" => return self.row_statement(),
+            "INSERT" => return self.insert(),
+            "UPDATE" | "DELETE" => return self.row_statement(),
             _ => {}
         }
         self.parser.next_token();
@@ -60,7 +51,7 @@ impl Reader<'_> {
             "SET" => self.set(),
             "RESET" => Ok(Statement::Reset(self.setting_or_all()?)),
             "SHOW" => Ok(Statement::Show(self.setting_or_all()?)),
-            "TRUNCATE" => self.truncate(),
+            "CREATE" | "ALTER" | "DROP" | "TRUNCATE" | "REINDEX" => Ok(Statement::Ddl(Box::new(self.ddl(&first)?))),
             "COPY" => self.copy(),
             "EXPLAIN" => self.explain(tokens),
             "PREPARE" => self.prepare(tokens),
@@ -87,7 +78,6 @@ impl Reader<'_> {
 
     fn row_statement(&mut self) -> Result<Statement, Stop> {
         match self.parser.parse_statement()? {
-            ast::Statement::Insert(insert) => Ok(Statement::Insert(Box::new(insert))),
             ast::Statement::Update(update) => Ok(Statement::Update(Box::new(update))),
             ast::Statement::Delete(delete) => Ok(Statement::Delete(Box::new(delete))),
             other => Err(Error::unsupported(format_args!("the statement {other}"), "").into()),
@@ -157,6 +147,14 @@ impl Reader<'_> {
     fn set(&mut self) -> Result<Statement, Stop> {
         if self.words(&["SESSION", "CHARACTERISTICS", "AS", "TRANSACTION"]) {
             return Ok(Statement::SetTransaction { modes: self.transaction_modes()?, session: true });
+        }
+        if self.word("CONSTRAINTS") {
+            let names = if self.word("ALL") { Vec::new() } else { self.list(|reader| Ok(reader.table_name()?.name))? };
+            let deferred = self.word("DEFERRED");
+            if !deferred {
+                self.expect_word("IMMEDIATE")?;
+            }
+            return Ok(Statement::SetConstraints { names, deferred });
         }
         // Any other is refused before.
         if self.words(&["SESSION", "AUTHORIZATION", "DEFAULT"]) {
@@ -238,7 +236,7 @@ impl Reader<'_> {
         Ok(name.to_lowercase())
     }
 
-    fn setting_value(&mut self) -> Result<String, Stop> {
+    pub(super) fn setting_value(&mut self) -> Result<String, Stop> {
         let sign = if self.parser.consume_token(&Token::Minus) {
             "-"
         } else {
@@ -390,14 +388,18 @@ impl Reader<'_> {
 
     /// VACUUM or ANALYZE with all the options that PostgreSQL takes; the word is already read.
     fn maintenance(&mut self, command: &'static str) -> Result<Statement, Stop> {
-        if self.parser.consume_token(&Token::LParen) {
-            while !self.parser.consume_token(&Token::RParen) {
-                if self.parser.next_token().token == Token::EOF {
-                    return self.unexpected();
-                }
+        let mut analyze = command == "ANALYZE";
+        let in_parentheses = self.parser.consume_token(&Token::LParen);
+        loop {
+            if self.word("ANALYZE") || self.word("ANALYSE") {
+                analyze = true;
+            } else if ["FULL", "FREEZE", "VERBOSE"].iter().any(|word| self.word(word)) {
+                continue;
+            } else if !in_parentheses || self.parser.consume_token(&Token::RParen) {
+                break;
+            } else if self.parser.next_token().token == Token::EOF {
+                return self.unexpected();
             }
-        } else {
-            while ["FULL", "FREEZE", "VERBOSE", "ANALYZE", "ANALYSE"].iter().any(|word| self.word(word)) {}
         }
         let mut tables = Vec::new();
         while !self.at_end() {
@@ -409,6 +411,9 @@ impl Reader<'_> {
                 break;
             }
         }
-        Ok(Statement::Maintenance { command, tables })
+        if !analyze {
+            return Ok(Statement::Vacuum(tables));
+        }
+        Ok(Statement::Ddl(Box::new(Ddl { tag: command, concurrently: false, change: Change::Analyze(tables) })))
     }
 }

@@ -22,12 +22,6 @@ const MISSING: &[(&str, &str)] = &[
     ("tsquery", ""),
     ("time with time zone", "Use time, or timestamp with time zone."),
     ("timetz", "Use time, or timestamp with time zone."),
-    ("serial", "Use gen_random_uuid() or ids made by the application."),
-    ("serial4", "Use gen_random_uuid() or ids made by the application."),
-    ("bigserial", "Use gen_random_uuid() or ids made by the application."),
-    ("serial8", "Use gen_random_uuid() or ids made by the application."),
-    ("smallserial", "Use gen_random_uuid() or ids made by the application."),
-    ("serial2", "Use gen_random_uuid() or ids made by the application."),
 ];
 
 /// The type that `written` names.
@@ -91,7 +85,7 @@ mod tests {
 
     #[test]
     fn missing_types_are_refused_by_name() {
-        assert_eq!(by_text("BIGSERIAL").map_err(|error| error.code.as_str().to_owned()), Err("0A000".to_owned()));
+        assert_eq!(by_text("MONEY").map_err(|error| error.code.as_str().to_owned()), Err("0A000".to_owned()));
         assert_eq!(by_text(r#""Int8""#).map_err(|error| error.code.as_str().to_owned()), Err("42704".to_owned()));
         assert_eq!(by_text("nonsense").map_err(|error| error.code.as_str().to_owned()), Err("42704".to_owned()));
     }

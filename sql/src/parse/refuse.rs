@@ -7,18 +7,11 @@ use crate::error::Error;
 
 const NO_HINT: &str = "";
 const ONE_TABLE: &str = "Create the table with the columns and the primary key that it needs.";
-const KEYS: &str =
-    "The primary key is the only index. Choose it, and DISTRIBUTE BY, so that the rows wanted are found by it.";
 const NO_ROLES: &str = "There are no roles yet; the server trusts whom it lets connect.";
 const POLL: &str = "Poll a table instead.";
 
 /// First words, the feature's name, and the hint. The first match counts.
 const REFUSED: &[(&[&str], &str, &str)] = &[
-    (&["CREATE", "INDEX"], "CREATE INDEX", KEYS),
-    (&["CREATE", "UNIQUE", "INDEX"], "CREATE INDEX", KEYS),
-    (&["DROP", "INDEX"], "DROP INDEX", KEYS),
-    (&["ALTER", "INDEX"], "ALTER INDEX", KEYS),
-    (&["REINDEX"], "REINDEX", KEYS),
     (&["CLUSTER"], "CLUSTER", "Rows of a replica set are kept in the order of the primary key."),
     (&["CREATE", "VIEW"], "CREATE VIEW", "Put the query into the application."),
     (&["CREATE", "OR", "REPLACE", "VIEW"], "CREATE VIEW", "Put the query into the application."),
@@ -26,12 +19,11 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
     (&["REFRESH"], "REFRESH MATERIALIZED VIEW", "Fill a table with INSERT ... SELECT."),
     (&["CREATE", "TEMP"], "CREATE TEMPORARY TABLE", ONE_TABLE),
     (&["CREATE", "TEMPORARY"], "CREATE TEMPORARY TABLE", ONE_TABLE),
-    (&["CREATE", "GLOBAL"], "CREATE TEMPORARY TABLE", ONE_TABLE),
+    (&["CREATE", "GLOBAL", "TEMP"], "CREATE TEMPORARY TABLE", ONE_TABLE),
+    (&["CREATE", "GLOBAL", "TEMPORARY"], "CREATE TEMPORARY TABLE", ONE_TABLE),
     (&["CREATE", "LOCAL"], "CREATE TEMPORARY TABLE", ONE_TABLE),
     (&["CREATE", "UNLOGGED"], "CREATE UNLOGGED TABLE", "Leave UNLOGGED out."),
     (&["CREATE", "FOREIGN"], "CREATE FOREIGN TABLE", NO_HINT),
-    (&["CREATE", "SEQUENCE"], "CREATE SEQUENCE", "Use gen_random_uuid() or ids made by the application."),
-    (&["ALTER", "SEQUENCE"], "ALTER SEQUENCE", NO_HINT),
     (&["CREATE", "SCHEMA"], "CREATE SCHEMA", "All tables are in the schema \"public\"."),
     (&["DROP", "SCHEMA"], "DROP SCHEMA", "All tables are in the schema \"public\"."),
     (&["CREATE", "DATABASE"], "CREATE DATABASE", "Use quorate-admin dbCreate."),
@@ -81,11 +73,9 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
     (&["IMPORT"], "IMPORT FOREIGN SCHEMA", NO_HINT),
     (&["ALTER", "SYSTEM"], "ALTER SYSTEM", "Change the configuration file of the instance."),
     (&["ALTER", "DATABASE"], "ALTER DATABASE", "Use quorate-admin."),
-    (&["SET", "CONSTRAINTS"], "SET CONSTRAINTS", NO_HINT),
     (&["SET", "ROLE"], "SET ROLE", NO_ROLES),
     (&["SET", "SESSION", "AUTHORIZATION"], "SET SESSION AUTHORIZATION", NO_ROLES),
     (&["DROP", "VIEW"], "DROP VIEW", "There are no views."),
-    (&["DROP", "SEQUENCE"], "DROP SEQUENCE", "There are no sequences."),
     (&["DROP", "FUNCTION"], "DROP FUNCTION", "There are no user-defined functions."),
     (&["DROP", "TYPE"], "DROP TYPE", "There are no user-defined types."),
     (&["DROP", "EXTENSION"], "DROP EXTENSION", "There are no extensions."),

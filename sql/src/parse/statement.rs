@@ -7,6 +7,7 @@ use std::sync::Arc;
 use sqlparser::ast;
 
 use super::copy::Copy;
+use super::{Ddl, Insert};
 use crate::types::Type;
 
 /// A table as a statement names it.
@@ -26,24 +27,20 @@ pub enum Statement {
     /// SELECT, VALUES or TABLE.
     Query(Box<ast::Query>),
     /// INSERT.
-    Insert(Box<ast::Insert>),
+    Insert(Box<Insert>),
     /// UPDATE.
     Update(Box<ast::Update>),
     /// DELETE.
     Delete(Box<ast::Delete>),
-    /// CREATE TABLE.
-    CreateTable(Box<CreateTable>),
-    /// ALTER TABLE.
-    AlterTable(Box<AlterTable>),
-    /// DROP TABLE.
-    DropTable {
-        /// The tables.
-        names: Vec<TableName>,
-        /// Missing tables are a notice, not an error.
-        if_exists: bool,
+    /// Whatever changes the catalog.
+    Ddl(Box<Ddl>),
+    /// SET CONSTRAINTS.
+    SetConstraints {
+        /// None for ALL.
+        names: Vec<String>,
+        /// Until the commit.
+        deferred: bool,
     },
-    /// TRUNCATE.
-    Truncate(Vec<TableName>),
     /// COPY, in either direction.
     Copy(Box<Copy>),
     /// EXPLAIN.
@@ -112,13 +109,8 @@ pub enum Statement {
     CloseCursor(String),
     /// DISCARD, with what was named (`ALL`, `PLANS`, `SEQUENCES`, `TEMP`); CLOSE ALL (`CURSORS`) and UNLISTEN * (`CHANNELS`).
     Discard(&'static str),
-    /// VACUUM or ANALYZE: nothing to do here.
-    Maintenance {
-        /// `VACUUM` or `ANALYZE`.
-        command: &'static str,
-        /// The tables named.
-        tables: Vec<TableName>,
-    },
+    /// VACUUM without ANALYZE, with the tables named: nothing to do here.
+    Vacuum(Vec<TableName>),
 }
 
 impl Statement {
@@ -130,10 +122,7 @@ impl Statement {
                 | Statement::Update(_)
                 | Statement::Delete(_)
                 | Statement::Copy(_)
-                | Statement::CreateTable(_)
-                | Statement::AlterTable(_)
-                | Statement::DropTable { .. }
-                | Statement::Truncate(_)
+                | Statement::Ddl(_)
                 | Statement::Execute { .. }
         )
     }
@@ -159,108 +148,6 @@ pub struct Fetch {
     pub count: Option<u64>,
     /// MOVE: the rows are passed over.
     pub moves: bool,
-}
-
-/// CREATE TABLE.
-#[derive(Clone, Debug)]
-pub struct CreateTable {
-    /// The new table.
-    pub name: TableName,
-    /// An existing table of that name is a notice, not an error.
-    pub if_not_exists: bool,
-    /// In order.
-    pub columns: Vec<ColumnDefinition>,
-    /// The primary key, wherever it was declared.
-    pub primary_key: Option<KeyDefinition>,
-    /// The placement, if one was written.
-    pub distribute_by: Option<DistributeBy>,
-}
-
-/// A column of CREATE TABLE or ADD COLUMN.
-#[derive(Clone, Debug)]
-pub struct ColumnDefinition {
-    /// The name.
-    pub name: String,
-    /// Where it stands in the text.
-    pub position: Option<u32>,
-    /// The type.
-    pub ty: Type,
-    /// NOT NULL was written.
-    pub not_null: bool,
-    /// DEFAULT.
-    pub default: Option<ast::Expr>,
-    /// PRIMARY KEY was written.
-    pub primary_key: bool,
-}
-
-/// A primary key.
-#[derive(Clone, Debug)]
-pub struct KeyDefinition {
-    /// The constraint's name, if one was written.
-    pub name: Option<String>,
-    /// The columns with their places in the text.
-    pub columns: Vec<(String, Option<u32>)>,
-}
-
-/// Where rows go.
-#[derive(Clone, Debug)]
-pub enum DistributeBy {
-    /// By a hash of these columns.
-    Hash(Vec<(String, Option<u32>)>),
-    /// A full copy in every replica set.
-    Duplicate,
-}
-
-/// ALTER TABLE.
-#[derive(Clone, Debug)]
-pub struct AlterTable {
-    /// The table.
-    pub name: TableName,
-    /// A missing table is a notice, not an error.
-    pub if_exists: bool,
-    /// What to do, in order.
-    pub operations: Vec<AlterOperation>,
-}
-
-/// One change of ALTER TABLE.
-#[derive(Clone, Debug)]
-pub enum AlterOperation {
-    /// ADD PRIMARY KEY.
-    AddPrimaryKey(KeyDefinition),
-    /// ADD COLUMN.
-    AddColumn {
-        /// The column.
-        column: ColumnDefinition,
-        /// An existing column of that name is a notice, not an error.
-        if_not_exists: bool,
-    },
-    /// DROP COLUMN.
-    DropColumn {
-        /// The column.
-        name: String,
-        /// A missing column is a notice, not an error.
-        if_exists: bool,
-    },
-    /// RENAME TO.
-    RenameTable(String),
-    /// RENAME COLUMN.
-    RenameColumn {
-        /// Before.
-        from: String,
-        /// After.
-        to: String,
-    },
-    /// ALTER COLUMN ... SET DEFAULT, or DROP DEFAULT with `None`.
-    SetDefault {
-        /// The column.
-        column: String,
-        /// The new default.
-        default: Option<ast::Expr>,
-    },
-    /// ALTER COLUMN ... SET NOT NULL.
-    SetNotNull(String),
-    /// ALTER COLUMN ... DROP NOT NULL.
-    DropNotNull(String),
 }
 
 /// EXPLAIN.

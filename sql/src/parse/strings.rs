@@ -467,10 +467,14 @@ mod tests {
 
     #[test]
     fn stored_defaults_are_plain_constants() {
+        use crate::parse::ddl::{Change, Filling};
+
         let default = |text: &str| {
             let parsed = parse(&format!("create table t (a text default {text})")).expect(text);
-            let Statement::CreateTable(table) = &*parsed[0].statement else { panic!("{text}") };
-            table.columns[0].default.as_ref().expect("given").to_string()
+            let Statement::Ddl(ddl) = &*parsed[0].statement else { panic!("{text}") };
+            let Change::CreateTable(table) = &ddl.change else { panic!("{text}") };
+            let Some(Filling::Default(default)) = &table.columns[0].filling else { panic!("{text}") };
+            default.clone()
         };
         assert_eq!(default("'a'\n'b'"), "'ab'");
         assert_eq!(default("'it''s'"), "'it''s'");

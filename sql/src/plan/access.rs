@@ -1,16 +1,19 @@
-//! The way to a table's rows: by whole primary keys, by a range of them, or all rows.
+//! The way to a table's rows: by whole primary keys, by a range of them, through an index, or all rows.
 //!
 //! Conditions `column op value` that the way itself fulfils are taken out of the filter. A value may be used only if it is encoded in a key as
 //! the column's own values are: of the same type, or both integers, or both text.
 
 use std::sync::Arc;
 
-use super::expression::Expr;
-use super::select::SortKey;
+use super::expression::{Expr, Scope};
+use super::index_path::IndexPath;
+use super::select::{SortKey, same};
 use crate::catalog::{Distribution, Table};
+use crate::error::Error;
 use crate::functions::BinaryOp;
 use crate::row::RowCodec;
 use crate::types::Type;
+use crate::value::Value;
 
 /// How a table is read.
 #[derive(Clone, Debug)]
@@ -25,13 +28,15 @@ pub struct Access {
     pub ordinals: Vec<usize>,
     /// The way.
     pub path: Path,
-    /// Rows are wanted in the order of the primary key.
+    /// A narrower way to the rows that a join needs, to be taken if this slot holds the values to look up.
+    pub lookup: Option<(usize, Path)>,
+    /// Rows are wanted in the order of the way's keys.
     pub ordered: bool,
     /// Descending.
     pub reverse: bool,
     /// Lock what is found, and read its newest version.
     pub lock: bool,
-    /// Every row found is a row of the answer, so that LIMIT bounds the reading.
+    /// LIMIT says how many rows are read at first.
     pub limited: bool,
 }
 
@@ -42,6 +47,8 @@ pub enum Path {
     Keys(Vec<KeyValues>),
     /// All rows whose key begins with some values, within bounds for the column after them.
     Range(RangePath),
+    /// Through an index, or through several ranges of the primary key.
+    Index(Arc<IndexPath>),
 }
 
 /// Values for one column of the primary key.
@@ -53,6 +60,26 @@ pub enum KeyValues {
     List(Vec<Expr>),
     /// `column = ANY (array)`
     Array(Expr),
+}
+
+impl KeyValues {
+    pub(super) fn expressions(&self) -> &[Expr] {
+        match self {
+            KeyValues::One(value) | KeyValues::Array(value) => std::slice::from_ref(value),
+            KeyValues::List(values) => values,
+        }
+    }
+
+    /// The values but NULL, which is equal to nothing.
+    pub(crate) fn eval(&self, scope: &Scope<'_>) -> Result<Vec<Value>, Error> {
+        let mut values =
+            self.expressions().iter().map(|value| value.eval(scope, &[])).collect::<Result<Vec<_>, _>>()?;
+        if let (KeyValues::Array(_), [Value::Array(array)]) = (self, &values[..]) {
+            values = array.values().to_vec();
+        }
+        values.retain(|value| !value.is_null());
+        Ok(values)
+    }
 }
 
 /// A range of keys; all of it is the whole table.
@@ -77,11 +104,23 @@ impl Access {
             columns: Vec::new(),
             ordinals: Vec::new(),
             path: Path::Range(RangePath::default()),
+            lookup: None,
             ordered: false,
             reverse: false,
             lock: false,
             limited: false,
         }
+    }
+
+    /// All rows of a table with all columns.
+    pub fn whole_rows(table: Arc<Table>) -> Access {
+        let columns = (0..table.columns.len()).collect();
+        Access::everything(table).wanting(columns)
+    }
+
+    /// For a query that ends at its LIMIT, with what is left of its `filter`. Pages of an index grow if that drops rows.
+    pub(super) fn limit_reading(&mut self, filter: &[Expr]) {
+        self.limited = filter.is_empty() || matches!(self.path, Path::Index(_));
     }
 
     /// The same with these columns in its rows.
@@ -143,19 +182,14 @@ pub fn conjuncts(filter: Option<Expr>) -> Vec<Expr> {
     parts
 }
 
-/// Chooses the way to the rows for which all of `filter` holds, and takes out of it what the way fulfils.
+/// The way by the primary key to the rows for which all of `filter` holds; takes out of it what the way fulfils.
 /// `columns` are those that the rows hold.
-pub fn choose_access(table: Arc<Table>, columns: Vec<usize>, filter: &mut Vec<Expr>, lock: bool) -> Access {
-    let path = choose_path(&table, &columns, filter);
-    Access { path, lock, ..Access::everything(table).wanting(columns) }
-}
-
-fn choose_path(table: &Table, columns: &[usize], filter: &mut Vec<Expr>) -> Path {
+pub(super) fn choose_path(table: &Table, columns: &[usize], filter: &mut Vec<Expr>) -> Path {
     let key = table.key_columns();
     if key.is_empty() {
         return Path::Range(RangePath::default());
     }
-    let place = |column: usize| columns.iter().position(|used| *used == column);
+    let place = |column: usize| columns.iter().position(|used| *used == column).map(Expr::Column);
     let mut taken = vec![false; filter.len()];
 
     // Every key column by values: single rows.
@@ -164,8 +198,8 @@ fn choose_path(table: &Table, columns: &[usize], filter: &mut Vec<Expr>) -> Path
         .map(|column| {
             let (place, ty) = (place(*column)?, &table.columns[*column].ty);
             let single =
-                filter.iter().enumerate().find_map(|(n, part)| Some((n, KeyValues::One(equal_to(part, place, ty)?))));
-            single.or_else(|| filter.iter().enumerate().find_map(|(n, part)| Some((n, one_of(part, place, ty)?))))
+                filter.iter().enumerate().find_map(|(n, part)| Some((n, KeyValues::One(equal_to(part, &place, ty)?))));
+            single.or_else(|| filter.iter().enumerate().find_map(|(n, part)| Some((n, one_of(part, &place, ty)?))))
         })
         .collect();
     if values.iter().all(Option::is_some) {
@@ -197,7 +231,7 @@ fn choose_path(table: &Table, columns: &[usize], filter: &mut Vec<Expr>) -> Path
     {
         let ty = &table.columns[column].ty;
         for (n, part) in filter.iter().enumerate() {
-            match bound(part, place, ty) {
+            match bound(part, &place, ty) {
                 Some((BinaryOp::Greater, value)) if range.lower.is_none() => range.lower = Some((value, false)),
                 Some((BinaryOp::GreaterEqual, value)) if range.lower.is_none() => range.lower = Some((value, true)),
                 Some((BinaryOp::Less, value)) if range.upper.is_none() => range.upper = Some((value, false)),
@@ -210,7 +244,7 @@ fn choose_path(table: &Table, columns: &[usize], filter: &mut Vec<Expr>) -> Path
     if let Distribution::Hash(hash) = &table.distribution {
         let value_of = |column: &usize| {
             let (place, ty) = (place(*column)?, &table.columns[*column].ty);
-            filter.iter().find_map(|part| equal_to(part, place, ty))
+            filter.iter().find_map(|part| equal_to(part, &place, ty))
         };
         range.slot = hash.iter().map(value_of).collect();
     }
@@ -230,15 +264,15 @@ fn alike(column: &Type, other: &Type) -> bool {
 }
 
 /// Whether a value is the same for all rows of a statement.
-fn is_fixed(value: &Expr) -> bool {
+pub(super) fn is_fixed(value: &Expr) -> bool {
     !value.uses_columns() && !value.is_volatile()
 }
 
 /// The comparison `column op value` in `part`, whichever side the column is on.
-fn bound(part: &Expr, place: usize, ty: &Type) -> Option<(BinaryOp, Expr)> {
+pub(super) fn bound(part: &Expr, key: &Expr, ty: &Type) -> Option<(BinaryOp, Expr)> {
     let Expr::Binary(binary) = part else { return None };
     let (function, left, right) = &**binary;
-    let is_column = |expr: &Expr| matches!(expr, Expr::Column(n) if *n == place);
+    let is_column = |expr: &Expr| same(expr, key);
     if is_column(left) && is_fixed(right) && alike(ty, &function.right) {
         return function.op.is_comparison().then(|| (function.op, right.clone()));
     }
@@ -248,17 +282,17 @@ fn bound(part: &Expr, place: usize, ty: &Type) -> Option<(BinaryOp, Expr)> {
     None
 }
 
-fn equal_to(part: &Expr, place: usize, ty: &Type) -> Option<Expr> {
-    match bound(part, place, ty)? {
+pub(super) fn equal_to(part: &Expr, key: &Expr, ty: &Type) -> Option<Expr> {
+    match bound(part, key, ty)? {
         (BinaryOp::Equal, value) => Some(value),
         _ => None,
     }
 }
 
 /// `column IN (values)` or `column = ANY (array)`.
-fn one_of(part: &Expr, place: usize, ty: &Type) -> Option<KeyValues> {
+pub(super) fn one_of(part: &Expr, key: &Expr, ty: &Type) -> Option<KeyValues> {
     match part {
-        Expr::In { operand, list, negated: false } if matches!(**operand, Expr::Column(n) if n == place) => {
+        Expr::In { operand, list, negated: false } if same(operand, key) => {
             let usable = |comparison: &super::expression::Comparison| {
                 comparison.cast.is_none()
                     && is_fixed(&comparison.value)
@@ -270,9 +304,7 @@ fn one_of(part: &Expr, place: usize, ty: &Type) -> Option<KeyValues> {
                 .then(|| KeyValues::List(list.iter().map(|comparison| comparison.value.clone()).collect()))
         }
         Expr::Quantified(any) if !any.all && !any.negated && any.op.op == BinaryOp::Equal => {
-            let usable = matches!(any.operand, Expr::Column(n) if n == place)
-                && is_fixed(&any.array)
-                && alike(ty, &any.op.right);
+            let usable = same(&any.operand, key) && is_fixed(&any.array) && alike(ty, &any.op.right);
             usable.then(|| KeyValues::Array(any.array.clone()))
         }
         _ => None,

@@ -21,6 +21,7 @@ impl Binder<'_> {
         let differs = |first: &Prerequisite| match first {
             Prerequisite::Scalar(plan)
             | Prerequisite::List(plan, _)
+            | Prerequisite::Lookups(plan, _)
             | Prerequisite::Exists(plan)
             | Prerequisite::Rows(plan) => plan.is_volatile(),
             Prerequisite::TxidCurrent | Prerequisite::TxidStatus(_) => false,

@@ -13,13 +13,14 @@ use super::level::Level;
 use super::name_scope::{Clause, NameScope};
 use super::select::SelectPlan;
 use super::similar::column_hint;
+use super::target::is_unambiguous;
 use super::with::WithQuery;
 use crate::cast::{CastContext, resolve_cast};
-use crate::catalog::{Catalog, Table};
+use crate::catalog::{Catalog, Sequence, Table};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::parse::{Positions, TableName, fold};
-use crate::types::Type;
+use crate::types::{Category, Type};
 use crate::value::Value;
 
 /// How deep expressions may be nested: more than what the parser lets through, a chain of operators included.
@@ -56,6 +57,8 @@ pub enum Prerequisite {
     Scalar(Box<SelectPlan>),
     /// A subquery with one column; the slot gets an array.
     List(Box<SelectPlan>, Type),
+    /// As `List`, for a join by look-up; the slot gets NULL if there are too many.
+    Lookups(Box<SelectPlan>, Type),
     /// Whether a subquery has any row.
     Exists(Box<SelectPlan>),
     /// All rows of a relation that is read several times and may be different each time.
@@ -79,6 +82,8 @@ pub struct Binder<'a> {
     pub prerequisites: Vec<Prerequisite>,
     /// Tables used.
     pub tables: Vec<Arc<Table>>,
+    /// Sequences drawn from.
+    pub sequences: Vec<Arc<Sequence>>,
     /// Whether the answer shows what is in the catalog.
     pub shows_catalog: bool,
     /// The level being bound.
@@ -91,6 +96,8 @@ pub struct Binder<'a> {
     pub(super) untyped: Vec<usize>,
     /// Recursive queries so far.
     pub(super) recursions: usize,
+    /// If they are asked for: literals that depend on the session, by their places, as it reads them.
+    pub(super) readings: Option<Vec<(u32, Value)>>,
     depth: usize,
 }
 
@@ -109,12 +116,14 @@ impl<'a> Binder<'a> {
             parameters: parameters.to_vec(),
             prerequisites: Vec::new(),
             tables: Vec::new(),
+            sequences: Vec::new(),
             shows_catalog: false,
             level: Level::new(None, Clause::From),
             outer: Vec::new(),
             with: Vec::new(),
             untyped: Vec::new(),
             recursions: 0,
+            readings: None,
             depth: 0,
         }
     }
@@ -279,12 +288,19 @@ impl<'a> Binder<'a> {
     /// 42846 if there is no such cast; what reading a literal reports.
     pub fn coerce(&mut self, typed: Typed, target: &Type, context: CastContext) -> Result<Expr, Error> {
         let Typed { expr, mut ty, at } = typed;
+        self.shows_catalog |= *target == Type::Regclass;
         if matches!(ty, Type::Unknown) {
             match expr {
                 Expr::Constant(Value::Null) => return Ok(expr),
                 Expr::Constant(value) => {
                     let cast = resolve_cast(&Type::Unknown, target, context)?;
                     let read = cast.apply(self.context, value.clone()).map_err(|error| self.locate_at(error, at))?;
+                    if let (Some(readings), Some(at)) = (&mut self.readings, at)
+                        && target.category() == Category::DateTime
+                        && !is_unambiguous(&cast, &Expr::Constant(value.clone()))
+                    {
+                        readings.push((at, read.clone()));
+                    }
                     return Ok(if cast.is_immutable() {
                         Expr::Constant(read)
                     } else {
@@ -447,7 +463,12 @@ pub fn find_table<'c>(catalog: &'c Catalog, name: &TableName) -> Result<&'c Arc<
         None | Some(crate::catalog::PUBLIC) => catalog.table(&name.name),
         Some(_) => None,
     };
-    found.ok_or_else(|| no_table(name))
+    found.ok_or_else(|| match catalog.relation(&name.name) {
+        Some(_) if name.schema.is_none() => {
+            Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", name.name)).located(name.position)
+        }
+        _ => no_table(name),
+    })
 }
 
 /// `relation "t" does not exist`.

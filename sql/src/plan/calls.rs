@@ -119,10 +119,17 @@ impl Binder<'_> {
             let message = format!("cannot subscript type {} because it does not support subscripting", array.ty);
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
         };
-        let index = self.expression(index)?;
+        let mut index = self.expression(index)?;
+        if self.counts_from_zero(&array) {
+            index = self.plus(index, 1)?;
+        }
         let index = self.coerce(index, &Type::Int32, CastContext::Assignment)?;
         let function = subscript_function(array.ty.clone(), (*element).clone());
         Ok(Typed::new(Expr::Function(Box::new(function), vec![array.expr, index]), *element))
+    }
+
+    fn plus(&mut self, number: Typed, more: i32) -> Result<Typed, Error> {
+        self.binary(BinaryOp::Add, number, Typed::new(Expr::Constant(Value::Int32(more)), Type::Int32))
     }
 
     fn call_over(&mut self, name: &str, arguments: &[&ast::Expr]) -> Result<Typed, Error> {
@@ -206,8 +213,9 @@ impl Binder<'_> {
                 list.args.iter().map(plain_argument).collect::<Result<Vec<_>, _>>()?
             }
         };
+        let showed_catalog = self.shows_catalog;
         let bound = arguments.iter().map(|argument| self.expression(argument)).collect::<Result<Vec<_>, _>>()?;
-        self.named_call(&name, bound)
+        if name == "nextval" { self.next_value(bound, showed_catalog) } else { self.named_call(&name, bound) }
     }
 
     pub(super) fn named_call(&mut self, name: &str, arguments: Vec<Typed>) -> Result<Typed, Error> {
@@ -249,6 +257,10 @@ impl Binder<'_> {
             ) => {
                 Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("window function {name} requires an OVER clause")))
             }
+            ("generate_subscripts", 2) if self.counts_from_zero(&arguments[0]) => {
+                let from_one = self.set_returning(name, arguments)?;
+                self.plus(from_one, -1)
+            }
             _ if is_set_returning(name) => self.set_returning(name, arguments),
             ("grouping", 1..) => {
                 self.level.grouping = true;
@@ -260,8 +272,9 @@ impl Binder<'_> {
             {
                 Err(Error::unsupported("an advisory lock", "Lock a row with SELECT ... FOR UPDATE."))
             }
-            ("nextval" | "currval" | "setval" | "lastval", _) => {
-                Err(Error::unsupported("a sequence", "Use gen_random_uuid() or ids made by the application."))
+            ("to_regclass" | "pg_get_serial_sequence" | "pg_get_indexdef" | "pg_get_constraintdef", _) => {
+                self.shows_catalog = true;
+                self.call(name, arguments)
             }
             _ => self.call(name, arguments),
         }

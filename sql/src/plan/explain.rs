@@ -6,6 +6,8 @@
 use super::access::{Access, KeyValues, Path};
 use super::binder::Prerequisite;
 use super::expression::{Expr, Special};
+use super::index_path::IndexPath;
+use super::lookup::LOOKUPS_MAX;
 use super::pushdown::{conditions, pushdown};
 use super::relational::{JoinKind, Node, SubqueryKind};
 use super::select::{SelectPlan, Source};
@@ -14,6 +16,7 @@ use super::{Body, Plan};
 use crate::catalog::Distribution;
 use crate::format::{FormatSettings, to_text};
 use crate::key::{SLOTS, slot};
+use crate::storage::Placement;
 use crate::value::Value;
 
 /// The lines for a plan.
@@ -29,6 +32,7 @@ pub fn lines(plan: &Plan, verbose: bool) -> Vec<String> {
         match prerequisite {
             Prerequisite::Scalar(select)
             | Prerequisite::List(select, _)
+            | Prerequisite::Lookups(select, _)
             | Prerequisite::Exists(select)
             | Prerequisite::Rows(select) => {
                 out.line(&format!("First, slot {n}:"));
@@ -243,18 +247,8 @@ impl Lines {
             Path::Keys(columns) => {
                 let single = columns.iter().all(|column| matches!(column, KeyValues::One(_)));
                 self.line(&format!("{} on {}", if single { "Point get" } else { "Point gets" }, table.name));
-                let conditions: Vec<String> = columns
-                    .iter()
-                    .enumerate()
-                    .map(|(n, values)| match values {
-                        KeyValues::One(value) => format!("{} = {}", key_name(n), show(value, names)),
-                        KeyValues::List(values) => {
-                            let shown: Vec<String> = values.iter().map(|value| show(value, names)).collect();
-                            format!("{} IN ({})", key_name(n), shown.join(", "))
-                        }
-                        KeyValues::Array(array) => format!("{} = ANY ({})", key_name(n), show(array, names)),
-                    })
-                    .collect();
+                let conditions: Vec<String> =
+                    columns.iter().enumerate().map(|(n, values)| equality(key_name(n), values)).collect();
                 let hash: Option<Vec<&Expr>> = table
                     .hash_columns()
                     .iter()
@@ -268,6 +262,7 @@ impl Lines {
                     out.line(&place(access, hash));
                 });
             }
+            Path::Index(path) => self.index(access, path),
             Path::Range(range) => {
                 let mut conditions: Vec<String> = range
                     .prefix
@@ -313,6 +308,12 @@ impl Lines {
                 });
             }
         }
+        if let Some((slot, path)) = &access.lookup {
+            self.nested(|out| {
+                out.line(&format!("Instead, if slot {slot} has at most {LOOKUPS_MAX} values:"));
+                out.nested(|out| out.access(&Access { path: path.clone(), lookup: None, ..access.clone() }, names));
+            });
+        }
         if access.lock {
             let how = if matches!(access.path, Path::Keys(_)) {
                 "Locks: the keys"
@@ -321,6 +322,47 @@ impl Lines {
             };
             self.nested(|out| out.line(how));
         }
+    }
+
+    fn index(&mut self, access: &Access, path: &IndexPath) {
+        let (table, index) = (&access.table, &path.bound.index);
+        let kind = match (index.is_of_rows(), path.covering) {
+            (true, _) => "Range scans",
+            (_, true) => "Index only scan",
+            _ => "Index scan",
+        };
+        let order = match (access.ordered, access.reverse) {
+            (true, true) => " backwards",
+            (true, false) => " in its order",
+            _ => "",
+        };
+        self.line(&format!("{kind} on {} using {}{order}", table.name, index.name));
+        let names: Vec<String> = table.columns.iter().map(|column| column.name.clone()).collect();
+        let mut keys = path.bound.keys.iter().map(|key| show(key, &names));
+        let equal = |(values, key): (&Option<KeyValues>, String)| {
+            values.as_ref().map_or(format!("{key} IS NULL"), |values| equality(&key, values))
+        };
+        let mut conditions: Vec<String> = path.equal.iter().zip(&mut keys).map(equal).collect();
+        let next = keys.next().unwrap_or_default();
+        for (sign, bound) in [(">", &path.lower), ("<", &path.upper)] {
+            conditions.extend(bound.iter().map(|(value, inclusive)| {
+                format!("{next} {sign}{} {}", if *inclusive { "=" } else { "" }, show(value, &[]))
+            }));
+        }
+        conditions.extend(path.pattern.iter().map(|(pattern, _)| format!("{next} LIKE {}", show(pattern, &[]))));
+        // Any values show whether values decide the slot.
+        let values: Vec<Value> = path.equal.iter().map(|values| values.as_ref().map(|_| 0).into()).collect();
+        let place = match Placement::of_entries(table, index, &values) {
+            Ok(Placement::Slot(_)) => "one slot for each key",
+            Ok(Placement::Duplicate) => "any replica set",
+            _ => "all replica sets",
+        };
+        self.nested(|out| {
+            if !conditions.is_empty() {
+                out.line(&format!("Key: {}", conditions.join(" AND ")));
+            }
+            out.line(&format!("Placement: {}, {place}", if index.is_global(table) { "global" } else { "local" }));
+        });
     }
 
     fn insert(&mut self, plan: &InsertPlan) {
@@ -335,6 +377,14 @@ impl Lines {
                 Distribution::RowId => "Placement: with the rows that the transaction writes already".to_owned(),
                 Distribution::Duplicate => "Placement: all replica sets".to_owned(),
             });
+            if let Some(upsert) = &plan.upsert {
+                let names: Vec<&str> = upsert.arbiters.iter().map(|arbiter| arbiter.index.name.as_str()).collect();
+                out.line(&format!(
+                    "On conflict in ({}): {}",
+                    names.join(", "),
+                    if upsert.new_row.is_some() { "update" } else { "nothing" }
+                ));
+            }
             match &plan.source {
                 InsertSource::Rows(rows) => out.line(&format!("Values: {} rows", rows.len())),
                 InsertSource::Query(query, _) => out.select(query),
@@ -351,6 +401,15 @@ impl Lines {
                 out.nested(|out| out.line(&format!("Filter: {}", show(filter, &names))));
             }
         });
+    }
+}
+
+fn equality(key: &str, values: &KeyValues) -> String {
+    let shown = values.expressions().iter().map(|value| show(value, &[])).collect::<Vec<_>>().join(", ");
+    match values {
+        KeyValues::One(_) => format!("{key} = {shown}"),
+        KeyValues::List(_) => format!("{key} IN ({shown})"),
+        KeyValues::Array(_) => format!("{key} = ANY ({shown})"),
     }
 }
 

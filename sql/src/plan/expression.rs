@@ -27,6 +27,13 @@ pub struct Scope<'a> {
     pub slots: &'a [Slot],
 }
 
+impl<'a> Scope<'a> {
+    /// For expressions without parameters and subqueries.
+    pub fn of(context: &'a dyn EvalContext) -> Scope<'a> {
+        Scope { context, parameters: &[], slots: &[] }
+    }
+}
+
 /// What working out something before the first row has come to.
 #[derive(Clone, Debug)]
 pub enum Slot {

@@ -26,7 +26,7 @@ use crate::virtual_tables::VirtualTable;
 
 impl Relation {
     /// The relation that a stored table is.
-    pub fn of_table(table: &Arc<Table>, alias: Option<String>) -> Relation {
+    pub fn of_table(table: &Table, alias: Option<String>) -> Relation {
         let column = |(n, column): (usize, &crate::catalog::Column)| RelationColumn {
             name: column.name.clone(),
             ty: column.ty.clone(),
@@ -94,6 +94,9 @@ impl Binder<'_> {
             let mut relation = Relation::of_columns(alias.clone().unwrap_or_else(|| name.name.clone()), columns);
             relation.schema = if alias.is_none() { Some(system.schema().to_owned()) } else { None };
             return Ok((Source::Virtual(system, Vec::new()), relation));
+        }
+        if let Some(found) = self.sequence_source(name, alias.as_deref())? {
+            return Ok(found);
         }
         let table = self.table(name)?;
         let relation = Relation::of_table(&table, alias);
@@ -205,6 +208,8 @@ impl Binder<'_> {
                 let words = keywords::all().map(Value::text).collect();
                 Ok((Expr::Constant(Value::Array(Arc::new(Array::new(Type::Text, words)))), Type::Text))
             }
+            // No table is a partition; psql asks for each that has foreign keys.
+            ("pg_partition_ancestors", 1, _) => Ok((Expr::Array(Type::Regclass, Vec::new()), Type::Regclass)),
             ("generate_series", 2 | 3, Some(start)) => self.series(start, given.collect()),
             ("unnest", 1, Some(Typed { expr, ty: Type::Array(element), .. })) => Ok((expr, *element)),
             ("generate_subscripts", 2, Some(array @ Typed { ty: Type::Array(_), .. })) => {
@@ -299,7 +304,7 @@ impl Binder<'_> {
     /// 42P01, 42703.
     pub fn copy_table(&mut self, name: &TableName, columns: &[(String, Option<u32>)]) -> Result<SelectPlan, Error> {
         let table = self.table(name)?;
-        let wanted = super::write::named_columns(&table, columns)?;
+        let wanted = super::write::copied_columns(&table, columns)?;
         self.table_columns(name, Some(wanted))
     }
 
@@ -345,7 +350,7 @@ const KEYWORDS: &str = "pg_get_keywords";
 
 /// Whether a function gives a set of rows.
 pub(super) fn is_set_returning(name: &str) -> bool {
-    matches!(name, "generate_series" | "unnest" | "generate_subscripts" | "string_to_table")
+    matches!(name, "generate_series" | "unnest" | "generate_subscripts" | "string_to_table" | "pg_partition_ancestors")
 }
 
 /// Applies the column names of an alias.

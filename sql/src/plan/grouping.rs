@@ -213,7 +213,7 @@ impl Binder<'_> {
                 };
                 keys.exprs.iter().any(|key| matches!(key, Expr::Column(place) if is_it(*place)))
             };
-            !table.key_columns().is_empty() && table.key_columns().iter().all(grouped)
+            !table.key_columns().is_empty() && table.declared_key().iter().all(grouped)
         };
         (0..self.level.relations.len()).filter(whole).collect()
     }

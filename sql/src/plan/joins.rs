@@ -4,8 +4,9 @@
 
 use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
 
-use super::access::{choose_access, conjuncts};
+use super::access::conjuncts;
 use super::binder::{Binder, Typed};
+use super::choice::Order;
 use super::expression::Expr;
 use super::level::{Merged, Star};
 use super::name_scope::Clause;
@@ -30,7 +31,7 @@ pub(super) enum FromTree {
 }
 
 impl FromTree {
-    fn holds(&self, relation: usize) -> bool {
+    pub(super) fn holds(&self, relation: usize) -> bool {
         match self {
             FromTree::Relation(own) => *own == relation,
             FromTree::Join { left, right, .. } => left.holds(relation) || right.holds(relation),
@@ -283,7 +284,7 @@ impl Binder<'_> {
     /// The tree of operators below a query's other stages, with the condition in it; and which of the level's columns its rows hold, in order.
     pub(super) fn join_tree(
         &mut self,
-        sources: Vec<Source>,
+        mut sources: Vec<Source>,
         tree: Option<FromTree>,
         filter: Vec<Expr>,
     ) -> Result<(Node, Vec<usize>), Error> {
@@ -311,6 +312,7 @@ impl Binder<'_> {
                 None => above.push(condition),
             }
         }
+        self.plan_lookups(&tree, &mut sources, &filters);
         let mut leaves: Vec<Option<(Source, Vec<Expr>)>> = sources.into_iter().zip(filters).map(Some).collect();
         let (node, layout) = self.tree_node(tree, &mut leaves)?;
         for condition in &mut above {
@@ -369,7 +371,7 @@ impl Binder<'_> {
     }
 
     /// One relation with the columns that are used of it.
-    fn leaf(&self, relation: usize, source: Source, mut filter: Vec<Expr>) -> (Node, Vec<usize>) {
+    pub(super) fn leaf(&self, relation: usize, source: Source, mut filter: Vec<Expr>) -> (Node, Vec<usize>) {
         let mut places: Vec<usize> =
             (0..self.level.used.len()).filter(|place| self.level.used[*place].relation == relation).collect();
         let wanted = self.level.used_of(relation);
@@ -394,7 +396,11 @@ impl Binder<'_> {
                 filtered(Node::Project { input: node, output }, filter)
             }
             Source::Table(access) => {
-                let access = choose_access(access.table.clone(), wanted, &mut filter, false);
+                let mut access = access.wanting(wanted);
+                // What one of two ways fulfils is still to be looked at.
+                let whole = access.lookup.is_some().then(|| filter.clone());
+                self.choose_access(&mut access, &mut filter, Order::default());
+                let filter = whole.unwrap_or(filter);
                 Node::Rows(Box::new(rows(Source::Table(Box::new(access)), filter, columns)))
             }
             Source::Virtual(table, _) => Node::Rows(Box::new(rows(Source::Virtual(table, wanted), filter, columns))),

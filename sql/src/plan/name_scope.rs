@@ -33,6 +33,12 @@ pub enum Clause {
     Returning,
     /// A column's DEFAULT.
     Default,
+    /// CHECK.
+    Check,
+    /// The key or the predicate of an index.
+    Index,
+    /// What a column is worked out by: GENERATED, and USING of a change of its type.
+    Generation,
     /// The arguments of EXECUTE.
     Execute,
     /// Inside the call of an aggregate.
@@ -77,6 +83,9 @@ impl Clause {
             Clause::Set => "UPDATE",
             Clause::Returning => "RETURNING",
             Clause::Default => "DEFAULT expressions",
+            Clause::Check => "check constraints",
+            Clause::Index => "index expressions",
+            Clause::Generation => "column generation expressions",
             Clause::Execute => "EXECUTE parameters",
             Clause::Aggregate => "calls of aggregates",
             Clause::Window => "calls of window functions",

@@ -100,7 +100,7 @@ impl Binder<'_> {
             }
             ast::Expr::TypedString(typed) => {
                 let target = data_type(&typed.data_type)?;
-                let literal = self.literal(&typed.value.value)?;
+                let literal = Typed { at: self.place_of_expr(expr), ..self.literal(&typed.value.value)? };
                 Ok(Typed::new(self.coerce(literal, &target, CastContext::Explicit)?, target))
             }
             ast::Expr::Interval(interval) => self.interval(interval),
@@ -215,6 +215,17 @@ impl Binder<'_> {
     }
 
     fn distinct(&mut self, left: &ast::Expr, right: &ast::Expr, negated: bool) -> Result<Typed, Error> {
+        if let (ast::Expr::Tuple(left), ast::Expr::Tuple(right)) = (unnested(left), unnested(right)) {
+            if left.len() != right.len() {
+                return Err(Error::syntax("unequal number of entries in row expressions"));
+            }
+            let pairs = left
+                .iter()
+                .zip(right)
+                .map(|(left, right)| Ok(self.distinct(left, right, negated)?.expr))
+                .collect::<Result<_, Error>>()?;
+            return Ok(Typed::new(if negated { Expr::And(pairs) } else { Expr::Or(pairs) }, Type::Bool));
+        }
         let (left, right) = (self.expression(left)?, self.expression(right)?);
         // The equality operator says whether the two can be compared, and how each is converted; then one type must remain.
         let equal = resolve_binary(BinaryOp::Equal, &left.ty, &right.ty)?;
@@ -523,7 +534,7 @@ fn without_parentheses(ident: &ast::Ident) -> Option<&'static str> {
 }
 
 /// LIKE in its four forms, as an operator.
-fn like_operator(insensitive: bool, negated: bool) -> &'static BinaryOperator {
+pub(super) fn like_operator(insensitive: bool, negated: bool) -> &'static BinaryOperator {
     match (insensitive, negated) {
         (false, false) => &BinaryOperator::PGLikeMatch,
         (false, true) => &BinaryOperator::PGNotLikeMatch,
@@ -547,7 +558,7 @@ fn all_of(pattern: &ast::Expr) -> Option<&ast::Expr> {
     }
 }
 
-fn binary_operator(op: &BinaryOperator) -> Result<BinaryOp, Error> {
+pub(super) fn binary_operator(op: &BinaryOperator) -> Result<BinaryOp, Error> {
     Ok(match op {
         BinaryOperator::Plus => BinaryOp::Add,
         BinaryOperator::Minus => BinaryOp::Subtract,

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use sqlparser::ast::{self, SetExpr};
 
-use super::access::{Access, choose_access, conjuncts};
+use super::access::{Access, conjuncts};
 use super::binder::{Binder, Typed};
+use super::choice::Order;
 use super::expression::Expr;
 use super::level::{AggregateCall, Level};
 use super::name_scope::Clause;
@@ -286,15 +287,25 @@ impl Binder<'_> {
         let mut order_by = order_by;
         match &mut source {
             Source::Table(access) => {
-                **access = choose_access(access.table.clone(), used, &mut filter, lock);
+                **access = Access { lock, ..access.clone().wanting(used) };
                 let plain = grouping.is_none() && !distinct;
-                if plain && access.give_order(&order_by, &output) {
+                let extreme = grouping.as_ref().and_then(|grouping| self.extreme_row(access, &filter, grouping));
+                let order =
+                    Order { keys: if plain { &order_by } else { &[] }, output: &output, limited: limit.is_some() };
+                self.choose_access(access, &mut filter, order);
+                if access.ordered {
                     order_by.clear();
                     // Keys that were there for sorting alone have no use any more.
                     output.truncate(visible);
                     hidden.clear();
                 }
-                access.limited = limit.is_some() && plain && order_by.is_empty() && filter.is_empty();
+                if limit.is_some() && plain && order_by.is_empty() {
+                    access.limit_reading(&filter);
+                }
+                if let Some(extreme) = extreme {
+                    source = extreme;
+                    filter.clear();
+                }
             }
             Source::Virtual(_, wanted) | Source::Subquery(_, wanted) => *wanted = used,
             Source::Values(_)

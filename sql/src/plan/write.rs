@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use sqlparser::ast::{self, SetExpr};
 
-use super::access::{Access, Path, choose_access, codec, conjuncts};
+use super::access::{Access, Path, conjuncts};
 use super::assignment::assigned_pairs;
 use super::binder::{Binder, Typed};
+use super::choice::Order;
 use super::expression::Expr;
 use super::joins::FromTree;
 use super::level::{Level, Relation};
@@ -15,13 +16,15 @@ use super::literals::text_of;
 use super::name_scope::Clause;
 use super::relational::Node;
 use super::select::{SelectPlan, Source, conjunction, null};
+use super::target::Target;
+use super::upsert::Upsert;
 use crate::answer::Column;
 use crate::cast::CastContext;
 use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 use crate::format::copy::CopyOptions;
-use crate::parse::{TableName, fold, parse_expression};
-use crate::row::RowCodec;
+use crate::parse::ddl::Generated;
+use crate::parse::{Insert, Overriding, TableName, fold, parse_expression};
 use crate::types::Type;
 use crate::virtual_tables::VirtualTable;
 
@@ -38,20 +41,13 @@ pub struct Returning {
 #[derive(Clone, Debug)]
 pub struct InsertPlan {
     /// Into this table.
-    pub target: Target,
+    pub target: Arc<Target>,
     /// Where rows come from.
     pub source: InsertSource,
+    /// ON CONFLICT.
+    pub upsert: Option<Upsert>,
     /// RETURNING.
     pub returning: Option<Returning>,
-}
-
-/// A table that is written, with what writing needs.
-#[derive(Clone, Debug)]
-pub struct Target {
-    /// The table.
-    pub table: Arc<Table>,
-    /// Writes its rows.
-    pub codec: Arc<RowCodec>,
 }
 
 /// Rows to insert.
@@ -66,6 +62,8 @@ pub enum InsertSource {
 /// UPDATE or DELETE.
 #[derive(Clone, Debug)]
 pub struct ChangePlan {
+    /// In this table.
+    pub target: Arc<Target>,
     /// The rows, with all columns.
     pub access: Access,
     /// WHERE as far as the access does not see to it; checked again on the locked row.
@@ -75,7 +73,7 @@ pub struct ChangePlan {
     /// With FROM, USING, or subqueries that refer to the row: a query that finds the rows instead. Its columns are the whole old row, then for UPDATE
     /// the whole new one. What it reads is not locked, but validated with the transaction.
     pub found_by: Option<Box<SelectPlan>>,
-    /// The scan that finds which rows to lock, where neither keys nor a query name them.
+    /// The scan that finds which rows to lock, where neither keys nor a query name them, or an index names too many.
     pub search: Option<Search>,
     /// RETURNING.
     pub returning: Option<Returning>,
@@ -93,7 +91,9 @@ pub struct Search {
 impl Search {
     /// For an access and a condition over whole rows; `None` if the access is by keys.
     fn of(whole: &Access, filter: &Option<Expr>) -> Option<Search> {
-        let Path::Range(_) = whole.path else { return None };
+        if let Path::Keys(_) = whole.path {
+            return None;
+        }
         let (mut filter, mut columns) = (filter.clone(), Vec::new());
         if let Some(filter) = &mut filter {
             columns = filter.columns();
@@ -108,7 +108,7 @@ impl Search {
 #[derive(Clone, Debug)]
 pub struct CopyInPlan {
     /// Into this table.
-    pub target: Target,
+    pub target: Arc<Target>,
     /// The columns that a line has, as positions in the table.
     pub columns: Vec<usize>,
     /// Values of all columns that a line does not have; NULL for the others.
@@ -123,12 +123,6 @@ struct Others {
     tree: Option<FromTree>,
 }
 
-impl Target {
-    fn new(table: Arc<Table>) -> Target {
-        Target { codec: Arc::new(codec(&table)), table }
-    }
-}
-
 impl ChangePlan {
     /// Whether it is an UPDATE.
     pub fn is_update(&self) -> bool {
@@ -140,18 +134,8 @@ impl Binder<'_> {
     /// Plans INSERT.
     ///
     /// # Errors
-    /// What is wrong with it; 0A000 for ON CONFLICT and its kin.
-    pub fn insert(&mut self, insert: &ast::Insert) -> Result<InsertPlan, Error> {
-        match &insert.on {
-            Some(ast::OnInsert::OnConflict(_)) => {
-                return Err(Error::unsupported(
-                    "ON CONFLICT",
-                    "Read the row first in the same transaction, then INSERT or UPDATE.",
-                ));
-            }
-            Some(_) => return Err(Error::syntax("syntax error at or near \"ON\"")),
-            None => {}
-        }
+    /// What is wrong with it.
+    pub fn insert(&mut self, Insert { syntax: insert, overriding, arbiter }: &Insert) -> Result<InsertPlan, Error> {
         let ast::TableObject::TableName(name) = &insert.table else {
             return Err(Error::unsupported("INSERT into anything but a table", ""));
         };
@@ -188,15 +172,39 @@ impl Binder<'_> {
         let source = match &insert.source {
             // DEFAULT VALUES.
             None => InsertSource::Rows(vec![self.defaults(&table, &[])?]),
-            Some(query) => self.insert_source(query, &table, &columns, !named.is_empty())?,
+            Some(query) => self.insert_source(query, &table, &columns, !named.is_empty(), *overriding)?,
         };
-        let returning = match &insert.returning {
-            Some(items) => {
-                Some(self.over_row(&table, insert.table_alias.as_ref().map(|alias| fold(&alias.alias)), items)?)
+        let alias = insert.table_alias.as_ref().map(|alias| fold(&alias.alias));
+        let upsert = match &insert.on {
+            Some(ast::OnInsert::OnConflict(conflict)) => {
+                Some(self.upsert(&table, alias.clone(), conflict, arbiter.as_ref())?)
             }
+            Some(_) => return Err(Error::syntax("syntax error at or near \"ON\"")),
             None => None,
         };
-        Ok(InsertPlan { target: Target::new(table), source, returning })
+        let returning = insert.returning.as_ref().map(|items| self.over_row(&table, alias, items)).transpose()?;
+        Ok(InsertPlan { target: self.target(table)?, source, upsert, returning })
+    }
+
+    /// What INSERT puts into a column for which it has a `value`.
+    fn inserted(
+        &mut self,
+        value: Expr,
+        table: &Table,
+        position: usize,
+        overriding: Option<Overriding>,
+    ) -> Result<Expr, Error> {
+        let column = &table.columns[position];
+        let refusal =
+            || generated_always(column, format!("cannot insert a non-DEFAULT value into column \"{}\"", column.name));
+        match (column.generated, overriding) {
+            (Some(Generated::Stored), _) => Err(refusal()),
+            (Some(Generated::IdentityAlways), None) => {
+                Err(refusal().with_hint("Use OVERRIDING SYSTEM VALUE to override."))
+            }
+            (Some(_), Some(Overriding::User)) => self.default_of(table, position),
+            _ => Ok(value),
+        }
     }
 
     /// Bare parameters in the select list of an INSERT have the types of the columns.
@@ -222,6 +230,7 @@ impl Binder<'_> {
         table: &Arc<Table>,
         columns: &[usize],
         explicit: bool,
+        overriding: Option<Overriding>,
     ) -> Result<InsertSource, Error> {
         let too_many = || Error::syntax("INSERT has more expressions than target columns");
         let too_few = || Error::syntax("INSERT has more target columns than expressions");
@@ -249,7 +258,8 @@ impl Binder<'_> {
                     whole[*column] = if is_default(value) {
                         self.default_of(table, *column)?
                     } else {
-                        self.assigned(value, &target.name, &target.ty)?
+                        let value = self.assigned(value, &target.name, &target.ty)?;
+                        self.inserted(value, table, *column, overriding)?
                     };
                 }
                 rows.push(whole);
@@ -271,10 +281,11 @@ impl Binder<'_> {
         for (n, (source, column)) in plan.columns.iter().zip(given).enumerate() {
             let target = &table.columns[*column];
             // A literal takes the column's type, as it does in VALUES.
-            whole[*column] = match literal_item(query, n) {
+            let value = match literal_item(query, n) {
                 Some(literal) => self.assigned(literal, &target.name, &target.ty)?,
                 None => self.assign(Typed::new(Expr::Column(n), source.ty.clone()), &target.name, &target.ty)?,
             };
+            whole[*column] = self.inserted(value, table, *column, overriding)?;
         }
         Ok(InsertSource::Query(Box::new(plan), whole))
     }
@@ -291,9 +302,10 @@ impl Binder<'_> {
             .collect()
     }
 
-    fn default_of(&mut self, table: &Arc<Table>, column: usize) -> Result<Expr, Error> {
+    /// NULL for a stored generated column, which is worked out when the row is written.
+    pub(crate) fn default_of(&mut self, table: &Table, column: usize) -> Result<Expr, Error> {
         let column = &table.columns[column];
-        match &column.default {
+        match column.default.as_ref().filter(|_| column.generation().is_none()) {
             None => Ok(null()),
             Some(text) => self.default_expression(text, &column.name, &column.ty),
         }
@@ -379,31 +391,41 @@ impl Binder<'_> {
         self.level = Level::new(Some(relation), Clause::Set);
         self.level.use_all();
         let others = self.others(&table, from)?;
+        let new_row = self.new_row(&table, &update.assignments)?;
+        self.change(table, others, update.selection.as_ref(), Some(new_row), update.returning.as_deref())
+    }
+
+    /// The whole row after SET, over the old one.
+    pub(super) fn new_row(&mut self, table: &Table, assignments: &[ast::Assignment]) -> Result<Vec<Expr>, Error> {
         let mut new_row: Vec<Expr> = (0..table.columns.len()).map(Expr::Column).collect();
         let mut changed = vec![false; table.columns.len()];
-        for assignment in &update.assignments {
+        for assignment in assignments {
             for (name, value) in assigned_pairs(assignment)? {
                 let ident = name.0.first().and_then(|part| part.as_ident()).filter(|_| name.0.len() == 1);
                 let Some(ident) = ident else {
                     return Err(Error::unsupported("a qualified name before = in UPDATE", "Leave the qualifier out."));
                 };
                 let (column_name, position) = (fold(ident), self.place_of(ident));
-                let column = table
-                    .column(&column_name)
-                    .ok_or_else(|| self.locate_at(no_column(&table, &column_name), position))?;
+                let column = table.find_column(&column_name).map_err(|error| error.located(position))?;
                 if std::mem::replace(&mut changed[column], true) {
                     let message = format!("multiple assignments to same column \"{column_name}\"");
                     return Err(self.locate_at(Error::syntax(message), position));
                 }
                 let target = &table.columns[column];
                 new_row[column] = match &value {
-                    value if is_default(value) => self.default_of(&table, column)?,
+                    value if is_default(value) => self.default_of(table, column)?,
+                    _ if matches!(target.generated, Some(Generated::Stored | Generated::IdentityAlways)) => {
+                        return Err(generated_always(
+                            target,
+                            format!("column \"{column_name}\" can only be updated to DEFAULT"),
+                        ));
+                    }
                     Cow::Borrowed(value) => self.assigned(value, &target.name, &target.ty)?,
                     Cow::Owned(value) => self.assigned_of_row(value, &target.name, &target.ty)?,
                 };
             }
         }
-        self.change(table, others, update.selection.as_ref(), Some(new_row), update.returning.as_deref())
+        Ok(new_row)
     }
 
     /// Plans DELETE.
@@ -481,9 +503,17 @@ impl Binder<'_> {
         let columns = output.iter().map(shown).collect();
         let rows = SelectPlan::of_node(Node::Project { input: Box::new(node), output }, columns);
         let whole = (0..table.columns.len()).map(Expr::Column).collect();
-        let access = Access::everything(table.clone()).wanting((0..table.columns.len()).collect());
+        let access = Access::whole_rows(table.clone());
         let found_by = Some(Box::new(rows));
-        Ok(ChangePlan { access, filter: None, new_row: is_update.then_some(whole), found_by, search: None, returning })
+        Ok(ChangePlan {
+            target: self.target(table)?,
+            access,
+            filter: None,
+            new_row: is_update.then_some(whole),
+            found_by,
+            search: None,
+            returning,
+        })
     }
 
     fn change(
@@ -509,12 +539,13 @@ impl Binder<'_> {
         if others.sources.len() > 1 || filter.iter().chain(new_row.iter().flatten()).any(of_rows) {
             return self.change_found(table, others, filter, new_row, returning);
         }
-        let used = self.level.used_of(0);
+
         let mut filter = conjuncts(filter);
-        let access = choose_access(table, used, &mut filter, true);
+        let mut access = Access { lock: true, ..Access::whole_rows(table.clone()) };
+        self.choose_access(&mut access, &mut filter, Order::default());
         let filter = conjunction(filter);
         let search = Search::of(&access, &filter);
-        Ok(ChangePlan { access, filter, new_row, found_by: None, search, returning })
+        Ok(ChangePlan { target: self.target(table)?, access, filter, new_row, found_by: None, search, returning })
     }
 
     /// Plans COPY FROM STDIN.
@@ -528,9 +559,9 @@ impl Binder<'_> {
         options: &CopyOptions,
     ) -> Result<CopyInPlan, Error> {
         let table = self.writable(name)?;
-        let columns = named_columns(&table, columns)?;
+        let columns = copied_columns(&table, columns)?;
         let defaults = self.defaults(&table, &columns)?;
-        Ok(CopyInPlan { target: Target::new(table), columns, defaults, options: options.clone() })
+        Ok(CopyInPlan { target: self.target(table)?, columns, defaults, options: options.clone() })
     }
 }
 
@@ -545,7 +576,7 @@ pub fn named_columns(table: &Table, names: &[(String, Option<u32>)]) -> Result<V
     let mut columns = Vec::with_capacity(names.len());
     for (name, position) in names {
         let located = |error: Error| position.map_or(error.clone(), |position| error.at(position));
-        let column = table.column(name).ok_or_else(|| located(no_column(table, name)))?;
+        let column = table.find_column(name).map_err(located)?;
         if columns.contains(&column) {
             return Err(located(Error::new(
                 SqlState::DUPLICATE_COLUMN,
@@ -557,9 +588,24 @@ pub fn named_columns(table: &Table, names: &[(String, Option<u32>)]) -> Result<V
     Ok(columns)
 }
 
-/// `column "c" of relation "t" does not exist`.
-pub fn no_column(table: &Table, name: &str) -> Error {
-    Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" of relation \"{}\" does not exist", table.name))
+/// As [`named_columns`], for COPY, which leaves stored generated columns out (42P10).
+pub(super) fn copied_columns(table: &Table, names: &[(String, Option<u32>)]) -> Result<Vec<usize>, Error> {
+    let (generated, others): (Vec<_>, _) =
+        named_columns(table, names)?.into_iter().partition(|column| table.columns[*column].generation().is_some());
+    match generated.first().filter(|_| !names.is_empty()) {
+        Some(column) => {
+            let message = format!("column \"{}\" is a generated column", table.columns[*column].name);
+            Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message)
+                .with_detail("Generated columns cannot be used in COPY."))
+        }
+        None => Ok(others),
+    }
+}
+
+fn generated_always(column: &crate::catalog::Column, message: String) -> Error {
+    let kind =
+        if column.is_identity() { "an identity column defined as GENERATED ALWAYS" } else { "a generated column" };
+    Error::new(SqlState::GENERATED_ALWAYS, message).with_detail(format!("Column \"{}\" is {kind}.", column.name))
 }
 
 /// DEFAULT where a value may stand; the library reads the word as a name.

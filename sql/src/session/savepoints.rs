@@ -9,6 +9,7 @@ use super::Session;
 use super::transaction::{Block, Open};
 use crate::answer::CommandTag;
 use crate::error::{Error, SqlState};
+use crate::exec::deferred::DeferredMark;
 use crate::parse::TransactionModes;
 use crate::settings::Mark;
 
@@ -21,6 +22,7 @@ pub(super) struct Savepoint {
     /// Rises within a session.
     pub(super) number: u64,
     settings: Mark,
+    deferred: DeferredMark,
 }
 
 /// Whether nothing but the end of its transaction is left after an error.
@@ -106,7 +108,12 @@ impl Session {
         if let Some(open) = &mut self.open {
             open.transaction.savepoint(number);
         }
-        self.savepoints.push(Savepoint { name: name.to_owned(), number, settings: self.settings.mark() });
+        self.savepoints.push(Savepoint {
+            name: name.to_owned(),
+            number,
+            settings: self.settings.mark(),
+            deferred: self.remembered.deferred().mark(),
+        });
         Ok(CommandTag::plain("SAVEPOINT"))
     }
 
@@ -133,6 +140,7 @@ impl Session {
         }
         self.savepoints.truncate(at + 1);
         self.settings.restore(&self.savepoints[at].settings);
+        self.remembered.deferred().restore(&self.savepoints[at].deferred);
         self.block = Block::Open;
         self.portals_end = Some(self.portals_end.map_or(number, |end| end.min(number)));
         self.end_cursors_since(number);

@@ -13,10 +13,12 @@ use crate::answer::{CommandTag, Notice};
 use crate::cancel::{CancelHandle, Deadline, Interrupt, interruptible};
 use crate::catalog::Catalog;
 use crate::error::{Error, SqlState};
-use crate::exec::context::Identity;
+use crate::exec::context::{Identity, Remembered};
 use crate::exec::copy::{CopyInState, CopyOutState};
-use crate::exec::{Run, SelectStream, StatementContext, change, ddl, insert, memory};
+use crate::exec::deferred::set_constraints;
+use crate::exec::{Build, Run, SelectStream, StatementContext, change, ddl, insert, memory};
 use crate::parse::Statement;
+use crate::parse::ddl::Change;
 use crate::plan::{Body, Plan};
 use crate::settings::{View, Wishes};
 use crate::storage::{Database, ReadExtent, Transaction};
@@ -51,6 +53,11 @@ pub(super) struct Surroundings {
     pub(super) read_only: bool,
     /// Whether the transaction commits with the statement.
     pub(super) commits: bool,
+    /// And has done nothing before it.
+    pub(super) alone: bool,
+    /// The statement has lost a race before.
+    pub(super) repeated: bool,
+    pub(super) remembered: Arc<Remembered>,
 }
 
 impl Surroundings {
@@ -65,6 +72,8 @@ impl Surroundings {
             wishes: Wishes::default(),
             identity: self.identity.clone(),
             catalog: catalog.clone(),
+            read_only: self.read_only,
+            remembered: self.remembered.clone(),
             database: self.database.clone(),
         }
     }
@@ -77,6 +86,8 @@ enum Outcome {
     /// All rows of a row change, with its tag.
     Written(Vec<Row>, CommandTag),
     Done(CommandTag),
+    /// Complete but for an index, which is built after the commit.
+    Building(CommandTag, Build),
     CopyIn(CopyInState),
     CopyOut(CopyOutState),
 }
@@ -84,7 +95,7 @@ enum Outcome {
 impl Outcome {
     /// Whether nothing of the statement is left to do.
     fn is_complete(&self) -> bool {
-        matches!(self, Outcome::Rows(_, None) | Outcome::Written(..) | Outcome::Done(_))
+        matches!(self, Outcome::Rows(_, None) | Outcome::Written(..) | Outcome::Done(_) | Outcome::Building(..))
     }
 }
 
@@ -100,6 +111,9 @@ impl Session {
             engine: self.environment.engine.clone(),
             read_only: self.settings.read_only(),
             commits: false,
+            alone: false,
+            repeated: false,
+            remembered: self.remembered.clone(),
         }
     }
 
@@ -153,7 +167,30 @@ impl Session {
             }
             return Ok(execution);
         }
+        let end = self.end_after(&statement, end)?;
         self.run_planned(compiled, parameters, end).await
+    }
+
+    /// For statements that care whether they stand in a block.
+    fn end_after(&mut self, statement: &Statement, end: End) -> Result<End, Error> {
+        match statement {
+            Statement::Ddl(ddl) if ddl.concurrently => {
+                if self.block == Block::None
+                    && !self.several
+                    && self.open.as_ref().is_none_or(|open| open.answered == 0)
+                {
+                    return Ok(End::Commit);
+                }
+                let message = format!("{} CONCURRENTLY cannot run inside a transaction block", ddl.tag);
+                return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+            }
+            Statement::Ddl(ddl) if ddl.tag == "VACUUM" => self.refuse_in_block(ddl.tag)?,
+            Statement::SetConstraints { .. } if self.block == Block::None && !self.several => {
+                self.warn("25P01", "SET CONSTRAINTS can only be used in transaction blocks");
+            }
+            _ => {}
+        }
+        Ok(end)
     }
 
     /// Everything but the end of the block, and the way back to a savepoint, is refused in a failed one.
@@ -187,7 +224,8 @@ impl Session {
             Box::pin(self.settle_cursors(&compiled.parsed.statement)).await?;
         }
         let commits = end == End::Commit && self.block == Block::None;
-        let surroundings = Surroundings { commits, ..self.surroundings() };
+        let alone = commits && self.open.as_ref().is_none_or(|open| open.answered == 0);
+        let mut surroundings = Surroundings { commits, alone, ..self.surroundings() };
         let mut deadline = self.deadline();
         let hold = if commits { hold } else { 0 };
         let mut attempt = 1;
@@ -196,6 +234,9 @@ impl Session {
             match self.attempt(compiled, &parameters, &surroundings, &mut deadline, hold, commits).await {
                 Ok((run, outcome, notices)) => {
                     self.notices.extend(notices);
+                    if let Outcome::Building(_, build) = &outcome {
+                        Box::pin(self.build_index(build.clone(), deadline.as_mut())).await?;
+                    }
                     return Ok(self.execution(run, outcome, deadline, commits));
                 }
                 Err((error, repeat)) => {
@@ -203,6 +244,7 @@ impl Session {
                         return Err(error);
                     };
                     attempt += 1;
+                    surroundings.repeated = true;
                     self.open = Some(self.begin(Some(age), began)?);
                     if attempt > 2 {
                         let wait = BACKOFF_FIRST.saturating_mul(1 << (attempt - 3).min(16)).min(BACKOFF_LAST);
@@ -268,7 +310,7 @@ impl Session {
             Outcome::Written(rows, tag) if run.plan.columns.is_some() => {
                 Execution::Rows(RowStream::held(run.plan.columns.clone(), rows, tag))
             }
-            Outcome::Written(_, tag) | Outcome::Done(tag) => Execution::Done(tag),
+            Outcome::Written(_, tag) | Outcome::Done(tag) | Outcome::Building(tag, _) => Execution::Done(tag),
             Outcome::CopyIn(state) => Execution::CopyIn(CopyIn::new(run, state, live)),
             Outcome::CopyOut(state) => Execution::CopyOut(CopyOut::new(run, state, live)),
         }
@@ -286,7 +328,7 @@ async fn work(
 ) -> Result<(Run, Outcome, Vec<Notice>), Error> {
     let mut notices = Vec::new();
     let mut run = plan(compiled, parameters, surroundings, open).await?;
-    match perform(&mut run, compiled, database, &mut *open.transaction, hold, &mut notices).await {
+    match perform(&mut run, surroundings, database, &mut *open.transaction, hold, &mut notices).await {
         Ok(outcome) => {
             if !surroundings.commits && outcome.is_complete() {
                 open.transaction.confirm_tables().await?;
@@ -322,6 +364,12 @@ async fn plan(
         let catalog = open.transaction.catalog().await?;
         let context = surroundings.context(&catalog, open.began);
         let planned = compiled.plan(&catalog, &context);
+        if let Ok(plan) = &planned
+            && open.transaction.meets_ddl()
+            && open.transaction.await_tables(&plan.tables, !only_reads(&plan.body)).await?
+        {
+            continue;
+        }
         let holds = match &planned {
             // Its data come once, so it cannot be repeated with another catalog.
             Ok(plan) if matches!(plan.body, Body::CopyIn(_)) => open.transaction.catalog_is_newest().await?,
@@ -380,25 +428,50 @@ fn check(plan: &Plan, parameters: &[Value], surroundings: &Surroundings) -> Resu
         Body::CopyIn(_) => "COPY FROM",
         Body::Select(select) if select.locks() => "SELECT FOR UPDATE",
         Body::Utility(statement) => match &**statement {
-            Statement::CreateTable(_) => "CREATE TABLE",
-            Statement::DropTable { .. } => "DROP TABLE",
-            Statement::Truncate(_) => "TRUNCATE TABLE",
-            Statement::AlterTable(_) => "ALTER TABLE",
+            Statement::Ddl(ddl) if !matches!(ddl.change, Change::Analyze(_)) => ddl.tag,
             _ => return Ok(()),
         },
         Body::Select(_) | Body::CopyOut(..) | Body::Explain(_) => return Ok(()),
     };
-    Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, format!("cannot execute {command} in a read-only transaction")))
+    Err(Error::read_only(command))
+}
+
+/// Before a statement that may draw from sequences.
+async fn prepare_numbers(
+    plan: &Plan,
+    surroundings: &Surroundings,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let (numbers, database) = (&surroundings.remembered.numbers, &*surroundings.database);
+    let only_inserts = matches!(plan.body, Body::Insert(_)) && !plan.shows_catalog;
+    numbers.forget_epochs();
+    for sequence in &plan.sequences {
+        transaction.uses_sequence(sequence);
+        if only_inserts && surroundings.alone && !surroundings.repeated {
+            numbers.presume_epoch(database, sequence, transaction);
+        }
+        // That it has run out is for a row to say that needs a number.
+        if !surroundings.read_only
+            && let Err(error) = numbers.prepare(database, sequence).await
+            && error.code != SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED
+        {
+            return Err(error);
+        }
+    }
+    Ok(())
 }
 
 async fn perform(
     run: &mut Run,
-    compiled: &Compiled,
+    surroundings: &Surroundings,
     database: &dyn Database,
     transaction: &mut dyn Transaction,
     hold: usize,
     notices: &mut Vec<Notice>,
 ) -> Result<Outcome, Error> {
+    if !run.plan.sequences.is_empty() || run.plan.shows_catalog {
+        Box::pin(prepare_numbers(&run.plan, surroundings, transaction)).await?;
+    }
     if !run.plan.prerequisites.is_empty() {
         run.prepare(database, transaction).await?;
     }
@@ -441,7 +514,22 @@ async fn perform(
             let rows: Vec<Row> = lines.iter().map(|line| vec![Value::text(line.as_str())]).collect();
             Ok(Outcome::Written(rows, CommandTag::plain("EXPLAIN")))
         }
-        Body::Utility(_) => Ok(Outcome::Done(ddl::run(&compiled.parsed, &run.context, transaction, notices).await?)),
+        Body::Utility(statement) => match &**statement {
+            Statement::Ddl(statement) => {
+                let tag = CommandTag::plain(statement.tag);
+                Ok(
+                    match Box::pin(ddl::run(statement, surroundings.alone, &run.context, transaction, notices)).await? {
+                        Some(build) => Outcome::Building(tag, build),
+                        None => Outcome::Done(tag),
+                    },
+                )
+            }
+            Statement::SetConstraints { names, deferred } => {
+                Box::pin(set_constraints(names, *deferred, &run.context, transaction)).await?;
+                Ok(Outcome::Done(CommandTag::plain("SET CONSTRAINTS")))
+            }
+            _ => Err(Error::internal("a statement of the session was planned")),
+        },
     }
 }
 

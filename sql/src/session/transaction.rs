@@ -5,10 +5,12 @@ use std::sync::atomic::Ordering;
 
 use super::Session;
 use super::api::TransactionStatus;
+use super::statement::valid;
 use crate::answer::{CommandTag, Notice};
 use crate::cancel::Deadline;
 use crate::catalog::Catalog;
 use crate::error::{Error, SqlState};
+use crate::exec::deferred::clear_doubts;
 use crate::parse::{Statement, TransactionModes};
 use crate::settings::{Settings, Wishes};
 use crate::storage::{Transaction, TransactionOptions};
@@ -72,6 +74,7 @@ impl Session {
     /// A new transaction, perhaps in the place of one that has to be repeated.
     pub(super) fn begin(&mut self, age_of: Option<u64>, began: i64) -> Result<Open, Error> {
         self.serial += 1;
+        self.remembered.forget_transaction();
         self.transaction_id.store(0, Ordering::Relaxed);
         let id = Some(self.transaction_id.clone());
         let options = TransactionOptions { read_only: self.settings.read_only(), age_of, id };
@@ -103,6 +106,11 @@ impl Session {
             self.roll_back().await;
             return Err(error);
         }
+        let has_doubts = self.remembered.deferred().has_doubts();
+        if has_doubts && let Err(error) = Box::pin(self.check_deferred()).await {
+            self.roll_back().await;
+            return Err(error);
+        }
         let result = match self.open.take() {
             Some(open) => open.transaction.commit().await,
             None => Ok(()),
@@ -113,6 +121,17 @@ impl Session {
         self.leave_block();
         self.settings.end_transaction(result.is_ok());
         result
+    }
+
+    /// Whether the deferred constraints hold by now.
+    async fn check_deferred(&mut self) -> Result<(), Error> {
+        let surroundings = self.surroundings();
+        let Some(open) = &mut self.open else { return Ok(()) };
+        let context = surroundings.context(&open.transaction.catalog().await?, open.began);
+        match clear_doubts(true, &context, &mut *open.transaction).await {
+            Ok(()) => Ok(()),
+            Err(error) => Err(valid(error, &mut *open.transaction).await),
+        }
     }
 
     /// Rolls back what is open and leaves the block.
@@ -128,6 +147,7 @@ impl Session {
         self.block = Block::None;
         self.block_began = None;
         self.savepoints.clear();
+        self.remembered.forget_transaction();
         self.end_cursors();
         self.lost = None;
         self.transaction_id.store(0, Ordering::Relaxed);

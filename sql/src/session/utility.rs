@@ -56,9 +56,7 @@ impl Session {
             }
             Statement::CloseCursor(name) => done(self.close_cursor(name), "CLOSE CURSOR"),
             Statement::Discard(what) => Some(self.discard(what).map(Execution::Done)),
-            Statement::Maintenance { command, tables } => {
-                Some(self.maintenance(command, tables).await.map(Execution::Done))
-            }
+            Statement::Vacuum(tables) => Some(self.vacuum(tables).await.map(Execution::Done)),
             _ => None,
         }
     }
@@ -86,12 +84,8 @@ impl Session {
     fn discard(&mut self, what: &str) -> Result<CommandTag, Error> {
         Ok(match what {
             "ALL" => {
-                if self.status() != super::TransactionStatus::Idle {
-                    return Err(Error::new(
-                        SqlState::ACTIVE_SQL_TRANSACTION,
-                        "DISCARD ALL cannot run inside a transaction block",
-                    ));
-                }
+                self.refuse_in_block("DISCARD ALL")?;
+                self.remembered.numbers.discard();
                 self.settings.reset(None)?;
                 self.statements.clear();
                 self.cursors.clear();
@@ -102,7 +96,10 @@ impl Session {
                 self.cache.clear();
                 CommandTag::plain("DISCARD PLANS")
             }
-            "SEQUENCES" => CommandTag::plain("DISCARD SEQUENCES"),
+            "SEQUENCES" => {
+                self.remembered.numbers.discard();
+                CommandTag::plain("DISCARD SEQUENCES")
+            }
             "CURSORS" => {
                 self.cursors.clear();
                 CommandTag::plain("CLOSE CURSOR ALL")
@@ -112,28 +109,26 @@ impl Session {
         })
     }
 
-    /// VACUUM and ANALYZE: nothing to do, but a table that is named must exist.
-    async fn maintenance(
-        &mut self,
-        command: &'static str,
-        tables: &[crate::parse::TableName],
-    ) -> Result<CommandTag, Error> {
-        if command == "VACUUM" && self.status() != super::TransactionStatus::Idle {
-            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, "VACUUM cannot run inside a transaction block"));
+    /// 25001 in a block.
+    pub(super) fn refuse_in_block(&self, command: &str) -> Result<(), Error> {
+        if self.status() == super::TransactionStatus::Idle {
+            return Ok(());
         }
+        Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, format!("{command} cannot run inside a transaction block")))
+    }
+
+    /// Nothing to do, but a table that is named must exist.
+    async fn vacuum(&mut self, tables: &[crate::parse::TableName]) -> Result<CommandTag, Error> {
+        self.refuse_in_block("VACUUM")?;
         if !tables.is_empty() {
             let catalog = self.current_catalog().await?;
             for table in tables {
                 crate::plan::binder::find_table(&catalog, table)?;
             }
         }
-        let message = if command == "VACUUM" {
-            "VACUUM does nothing here: old row versions are removed in the background"
-        } else {
-            "ANALYZE does nothing here: no statistics are kept"
-        };
+        let message = "VACUUM does nothing here: old row versions are removed in the background";
         self.notices.push(Notice { severity: "NOTICE", code: "00000", message: message.into(), hint: None });
-        Ok(CommandTag::plain(command))
+        Ok(CommandTag::plain("VACUUM"))
     }
 
     /// The statement that EXECUTE names, and the values of its parameters.
@@ -158,6 +153,9 @@ impl Session {
             let expr = binder.coerce(typed, ty, CastContext::Assignment)?;
             if !binder.prerequisites.is_empty() || !binder.parameters.is_empty() {
                 return Err(Error::unsupported("a subquery or parameter in EXECUTE", "Give constants."));
+            }
+            if !binder.sequences.is_empty() {
+                return Err(Error::unsupported("nextval() in EXECUTE", "Put it into the prepared statement."));
             }
             values.push(expr.eval(&Scope { context: &context, parameters: &[], slots: &[] }, &[])?);
         }
@@ -228,11 +226,6 @@ impl Session {
                 &mut *own
             }
         };
-        loop {
-            let catalog = transaction.catalog().await?;
-            if transaction.catalog_is_current().await? {
-                return Ok(catalog);
-            }
-        }
+        crate::storage::current_catalog(transaction).await
     }
 }

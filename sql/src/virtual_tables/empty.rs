@@ -1,6 +1,6 @@
-//! Tables about what does not exist here: partitions, triggers, views, sequences and so on. They have columns and never a row.
+//! Tables about what does not exist here: partitions, triggers, views and so on. They have columns and never a row.
 //!
-//! So do those that count what tables and indexes were used for, which is not counted, and those of comments and dependencies.
+//! So do those that count what tables and indexes were used for, which is not counted, and those of comments.
 
 use super::Definition;
 
@@ -24,11 +24,6 @@ pub(super) static TABLES: &[Definition] = &[
         "pg_default_acl",
         826,
         "oid oid, defaclrole oid, defaclnamespace oid, defaclobjtype char, defaclacl text[]",
-    ),
-    catalog(
-        "pg_depend",
-        2608,
-        "classid oid, objid oid, objsubid int4, refclassid oid, refobjid oid, refobjsubid int4, deptype char",
     ),
     catalog("pg_description", 2609, "objoid oid, classoid oid, objsubid int4, description text"),
     catalog("pg_enum", 3501, "oid oid, enumtypid oid, enumsortorder float4, enumlabel name"),
@@ -124,18 +119,6 @@ pub(super) static TABLES: &[Definition] = &[
          label text",
     ),
     catalog(
-        "pg_sequence",
-        2224,
-        "seqrelid oid, seqtypid oid, seqstart int8, seqincrement int8, seqmax int8, seqmin int8, seqcache int8, \
-         seqcycle bool",
-    ),
-    catalog(
-        "pg_sequences",
-        12048,
-        "schemaname name, sequencename name, sequenceowner name, data_type oid, start_value int8, min_value int8, \
-         max_value int8, increment_by int8, cycle bool, cache_size int8, last_value int8",
-    ),
-    catalog(
         "pg_shdepend",
         1214,
         "dbid oid, classid oid, objid oid, objsubid int4, refclassid oid, refobjid oid, deptype char",
@@ -195,17 +178,6 @@ pub(super) static TABLES: &[Definition] = &[
     catalog("pg_user_mapping", 1418, "oid oid, umuser oid, umserver oid, umoptions text[]"),
     catalog("pg_views", 12028, "schemaname name, viewname name, viewowner name, definition text"),
     standard(
-        "check_constraints",
-        13010,
-        "constraint_catalog name, constraint_schema name, constraint_name name, check_clause varchar",
-    ),
-    standard(
-        "constraint_table_usage",
-        13011,
-        "table_catalog name, table_schema name, table_name name, constraint_catalog name, constraint_schema name, \
-         constraint_name name",
-    ),
-    standard(
         "domains",
         13012,
         "domain_catalog name, domain_schema name, domain_name name, data_type varchar, \
@@ -227,20 +199,6 @@ pub(super) static TABLES: &[Definition] = &[
          interval_type varchar, interval_precision int4, domain_default varchar, udt_catalog name, udt_schema name, \
          udt_name name, scope_catalog name, scope_schema name, scope_name name, maximum_cardinality int4, \
          dtd_identifier name",
-    ),
-    standard(
-        "referential_constraints",
-        13014,
-        "constraint_catalog name, constraint_schema name, constraint_name name, unique_constraint_catalog name, \
-         unique_constraint_schema name, unique_constraint_name name, match_option varchar, update_rule varchar, \
-         delete_rule varchar",
-    ),
-    standard(
-        "sequences",
-        13015,
-        "sequence_catalog name, sequence_schema name, sequence_name name, data_type varchar, numeric_precision int4, \
-         numeric_precision_radix int4, numeric_scale int4, start_value varchar, minimum_value varchar, \
-         maximum_value varchar, increment varchar, cycle_option varchar",
     ),
     standard(
         "triggers",

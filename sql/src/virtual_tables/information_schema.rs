@@ -1,16 +1,15 @@
-//! The standard's `information_schema`, as far as tables, columns and primary keys have something to say in it.
+//! The standard's `information_schema`, as far as tables and columns have something to say in it.
 
 use super::relations::kind_of;
 use super::{Definition, Sources, definitions, server, system_table};
-use crate::catalog::definition::key_columns;
-use crate::catalog::{Column, PUBLIC, PrimaryKey, Table};
+use crate::catalog::{PUBLIC, Sequence};
+use crate::parse::ddl::Generated;
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] =
-    &[&SCHEMATA, &TABLES_VIEW, &COLUMNS, &TABLE_CONSTRAINTS, &KEY_COLUMNS, &CONSTRAINT_COLUMNS, &CATALOG_NAME];
+pub(super) const TABLES: &[&Definition] = &[&SCHEMATA, &TABLES_VIEW, &COLUMNS, &CATALOG_NAME];
 
-fn yes(value: bool) -> &'static str {
+pub(super) fn yes(value: bool) -> &'static str {
     if value { "YES" } else { "NO" }
 }
 
@@ -65,7 +64,9 @@ struct Place<'a> {
     name: &'a str,
     ty: Type,
     not_null: bool,
-    default: Option<&'a str>,
+    default: Option<String>,
+    generated: Option<Generated>,
+    identity: Option<&'a Sequence>,
 }
 
 fn columns<'a>(sources: &'a Sources<'_>) -> Vec<Place<'a>> {
@@ -79,7 +80,10 @@ fn columns<'a>(sources: &'a Sources<'_>) -> Vec<Place<'a>> {
             name: &column.name,
             ty: column.ty.clone(),
             not_null: column.not_null,
-            default: column.default.as_deref(),
+            default: sources.default_of(table, column),
+            generated: column.generated,
+            identity:
+                sources.catalog.sequence_of(table, column).filter(|_| column.is_identity()).map(|sequence| &**sequence),
         }));
     }
     for table in definitions() {
@@ -92,13 +96,15 @@ fn columns<'a>(sources: &'a Sources<'_>) -> Vec<Place<'a>> {
             ty,
             not_null: false,
             default: None,
+            generated: None,
+            identity: None,
         }));
     }
     found
 }
 
 /// Precision, its radix, and scale of a number.
-fn precision(ty: &Type) -> (Option<i32>, Option<i32>, Option<i32>) {
+pub(super) fn precision(ty: &Type) -> (Option<i32>, Option<i32>, Option<i32>) {
     match ty {
         Type::Int16 => (Some(16), Some(2), Some(0)),
         Type::Int32 => (Some(32), Some(2), Some(0)),
@@ -139,7 +145,7 @@ system_table! {
         "table_name" "name" = column.table;
         "column_name" "name" = column.name;
         "ordinal_position" "int4" = column.number;
-        "column_default" "varchar" = column.default;
+        "column_default" "varchar" = column.default.as_deref().filter(|_| column.generated.is_none());
         "is_nullable" "varchar" = yes(!column.not_null);
         "data_type" "varchar" = if column.ty.element().is_some() { "ARRAY".to_owned() } else { column.ty.plain_name() };
         "character_maximum_length" "int4" = lengths(&column.ty).0;
@@ -168,70 +174,16 @@ system_table! {
         "maximum_cardinality" "int4" = Value::Null;
         "dtd_identifier" "name" = column.number.to_string();
         "is_self_referencing" "varchar" = "NO";
-        "is_identity" "varchar" = "NO";
-        "identity_generation" "varchar" = Value::Null;
-        "identity_start" "varchar" = Value::Null;
-        "identity_increment" "varchar" = Value::Null;
-        "identity_maximum" "varchar" = Value::Null;
-        "identity_minimum" "varchar" = Value::Null;
-        "identity_cycle" "varchar" = "NO";
-        "is_generated" "varchar" = "NEVER";
-        "generation_expression" "varchar" = Value::Null;
+        "is_identity" "varchar" = yes(column.identity.is_some());
+        "identity_generation" "varchar" = column.identity.map(|_| if column.generated == Some(Generated::IdentityAlways) { "ALWAYS" } else { "BY DEFAULT" });
+        "identity_start" "varchar" = column.identity.map(|sequence| sequence.start.to_string());
+        "identity_increment" "varchar" = column.identity.map(|sequence| sequence.steps.increment.to_string());
+        "identity_maximum" "varchar" = column.identity.map(|sequence| sequence.steps.max.to_string());
+        "identity_minimum" "varchar" = column.identity.map(|sequence| sequence.steps.min.to_string());
+        "identity_cycle" "varchar" = yes(column.identity.is_some_and(|sequence| sequence.steps.cycle));
+        "is_generated" "varchar" = if column.generated == Some(Generated::Stored) { "ALWAYS" } else { "NEVER" };
+        "generation_expression" "varchar" = column.default.as_deref().filter(|_| column.generated.is_some());
         "is_updatable" "varchar" = yes(column.schema == PUBLIC);
         "formatted_type" "text" = column.ty.to_string();
-    }
-}
-
-type Key<'a> = (&'a str, &'a Table, &'a PrimaryKey);
-
-fn keys<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = Key<'a>> {
-    sources.catalog.tables().filter_map(|table| Some((sources.database, &**table, table.primary_key.as_ref()?)))
-}
-
-fn keyed_columns<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Key<'a>, i32, &'a Column)> {
-    keys(sources).flat_map(|key| (1..).zip(key_columns(key.1)).map(move |(number, column)| (key, number, column)))
-}
-
-system_table! {
-    TABLE_CONSTRAINTS = "information_schema"."table_constraints"(13104), |sources| keys(sources), |(database, table, key)| {
-        "constraint_catalog" "name" = database;
-        "constraint_schema" "name" = PUBLIC;
-        "constraint_name" "name" = key.name.as_str();
-        "table_catalog" "name" = database;
-        "table_schema" "name" = PUBLIC;
-        "table_name" "name" = table.name.as_str();
-        "constraint_type" "varchar" = "PRIMARY KEY";
-        "is_deferrable" "varchar" = "NO";
-        "initially_deferred" "varchar" = "NO";
-        "enforced" "varchar" = "YES";
-        "nulls_distinct" "varchar" = Value::Null;
-    }
-}
-
-system_table! {
-    KEY_COLUMNS = "information_schema"."key_column_usage"(13105),
-    |sources| keyed_columns(sources), |((database, table, key), number, column)| {
-        "constraint_catalog" "name" = database;
-        "constraint_schema" "name" = PUBLIC;
-        "constraint_name" "name" = key.name.as_str();
-        "table_catalog" "name" = database;
-        "table_schema" "name" = PUBLIC;
-        "table_name" "name" = table.name.as_str();
-        "column_name" "name" = column.name.as_str();
-        "ordinal_position" "int4" = number;
-        "position_in_unique_constraint" "int4" = Value::Null;
-    }
-}
-
-system_table! {
-    CONSTRAINT_COLUMNS = "information_schema"."constraint_column_usage"(13106),
-    |sources| keyed_columns(sources), |((database, table, key), _, column)| {
-        "table_catalog" "name" = database;
-        "table_schema" "name" = PUBLIC;
-        "table_name" "name" = table.name.as_str();
-        "column_name" "name" = column.name.as_str();
-        "constraint_catalog" "name" = database;
-        "constraint_schema" "name" = PUBLIC;
-        "constraint_name" "name" = key.name.as_str();
     }
 }

@@ -1,23 +1,34 @@
-//! Tables, their columns, and primary keys with their indexes: `pg_class`, `pg_attribute`, `pg_index`, `pg_constraint` and their kin.
+//! Relations and their columns: `pg_class`, `pg_attribute` and their kin.
 
-use super::{Definition, Sources, array, definitions, server, system_table, types};
-use crate::catalog::definition::{index_definition, key_columns};
-use crate::catalog::{Distribution, PUBLIC, PrimaryKey, Table, oids};
+use super::{Definition, Sources, definitions, system_table, types};
+use crate::catalog::{Column, Distribution, PUBLIC, Table, oids};
+use crate::parse::ddl::Generated;
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] =
-    &[&CLASS, &ATTRIBUTE, &DEFAULTS, &INDEX, &CONSTRAINT, &PG_TABLES, &PG_INDEXES, &QUORATE_TABLES];
+pub(super) const TABLES: &[&Definition] = &[&CLASS, &ATTRIBUTE, &DEFAULTS, &PG_TABLES, &QUORATE_TABLES];
+
+const SEQUENCE_COLUMNS: [(&str, Type); 3] =
+    [("last_value", Type::Int64), ("log_cnt", Type::Int64), ("is_called", Type::Bool)];
 
 /// A row of `pg_class`.
 struct Relation<'a> {
     oid: u32,
-    name: &'a str,
+    name: String,
     schema: u32,
     kind: &'static str,
     columns: usize,
     storage: u32,
-    keyed: bool,
+    table: Option<&'a Table>,
+}
+
+fn has_indexes(table: &Table) -> bool {
+    table.visible_indexes().next().is_some()
+}
+
+/// Foreign keys are triggers in PostgreSQL, and psql looks for them only where there are any.
+fn has_triggers(table: &Table) -> bool {
+    !table.foreign_keys.is_empty() || !table.references.is_empty()
 }
 
 impl Relation<'_> {
@@ -44,37 +55,39 @@ pub(super) fn kind_of(schema: &str) -> &'static str {
 }
 
 fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
-    let mut found: Vec<Relation<'a>> = Vec::new();
+    let public = |oid, name: &str, kind, columns, storage| Relation {
+        oid,
+        name: name.to_owned(),
+        schema: oids::PUBLIC,
+        kind,
+        columns,
+        storage,
+        table: None,
+    };
+    let mut found = Vec::new();
     for table in sources.catalog.tables() {
         found.push(Relation {
-            oid: table.id,
-            name: &table.name,
-            schema: oids::PUBLIC,
-            kind: "r",
-            columns: table.columns.len(),
-            storage: table.storage_id,
-            keyed: table.primary_key.is_some(),
+            table: Some(table),
+            ..public(table.id, &table.name, "r", table.columns.len(), table.storage_id)
         });
-        if let Some(key) = &table.primary_key {
-            found.push(Relation {
-                oid: oids::index(table.id),
-                name: &key.name,
-                schema: oids::PUBLIC,
-                kind: "i",
-                columns: key.columns.len(),
-                storage: oids::index(table.storage_id),
-                keyed: false,
-            });
-        }
+        found.extend(table.visible_indexes().map(|index| {
+            public(index.id, &index.name, "i", index.keys.len() + index.include.len(), oids::index(index.storage_id))
+        }));
     }
+    found.extend(
+        sources
+            .catalog
+            .sequences()
+            .map(|sequence| public(sequence.id, &sequence.name, "S", SEQUENCE_COLUMNS.len(), sequence.id)),
+    );
     found.extend(definitions().map(|table| Relation {
         oid: oids::system_table(table.oid),
-        name: table.name,
+        name: table.name.to_owned(),
         schema: schema_oid(table.schema),
         kind: kind_of(table.schema),
         columns: table.columns().count(),
         storage: 0,
-        keyed: false,
+        table: None,
     }));
     found
 }
@@ -82,7 +95,7 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
 system_table! {
     CLASS = "pg_catalog"."pg_class"(1259), |sources| relations(sources), |relation| {
         "oid" "oid" = Value::Oid(relation.oid);
-        "relname" "name" = relation.name;
+        "relname" "name" = relation.name.as_str();
         "relnamespace" "oid" = Value::Oid(relation.schema);
         "reltype" "oid" = Value::Oid(0);
         "reloftype" "oid" = Value::Oid(0);
@@ -94,14 +107,14 @@ system_table! {
         "reltuples" "float4" = -1.0f32;
         "relallvisible" "int4" = 0;
         "reltoastrelid" "oid" = Value::Oid(0);
-        "relhasindex" "bool" = relation.keyed;
+        "relhasindex" "bool" = relation.table.is_some_and(has_indexes);
         "relisshared" "bool" = false;
         "relpersistence" "char" = "p";
         "relkind" "char" = relation.kind;
         "relnatts" "int2" = number(relation.columns);
-        "relchecks" "int2" = 0i16;
+        "relchecks" "int2" = number(relation.table.map_or(0, |table| table.checks.len()));
         "relhasrules" "bool" = relation.kind == "v";
-        "relhastriggers" "bool" = false;
+        "relhastriggers" "bool" = relation.table.is_some_and(has_triggers);
         "relhassubclass" "bool" = false;
         "relrowsecurity" "bool" = false;
         "relforcerowsecurity" "bool" = false;
@@ -120,47 +133,36 @@ system_table! {
 /// A row of `pg_attribute`.
 struct Attribute<'a> {
     relation: u32,
-    name: &'a str,
+    name: String,
     number: usize,
     ty: Type,
-    not_null: bool,
-    default: bool,
-    missing: Option<&'a str>,
+    /// Of a stored table.
+    column: Option<&'a Column>,
+}
+
+fn numbered<'a>(
+    relation: u32,
+    columns: impl IntoIterator<Item = (impl Into<String>, Type)>,
+) -> impl Iterator<Item = Attribute<'a>> {
+    (1..).zip(columns).map(move |(number, (name, ty))| Attribute {
+        relation,
+        name: name.into(),
+        number,
+        ty,
+        column: None,
+    })
 }
 
 fn attributes<'a>(sources: &'a Sources<'_>) -> Vec<Attribute<'a>> {
-    let mut found: Vec<Attribute<'a>> = Vec::new();
+    let mut found = Vec::new();
     for table in sources.catalog.tables() {
-        found.extend((1..).zip(&table.columns).map(|(number, column)| Attribute {
-            relation: table.id,
-            name: &column.name,
-            number,
-            ty: column.ty.clone(),
-            not_null: column.not_null,
-            default: column.default.is_some(),
-            missing: column.missing.as_deref(),
-        }));
-        found.extend((1..).zip(key_columns(table)).map(|(number, column)| Attribute {
-            relation: oids::index(table.id),
-            name: &column.name,
-            number,
-            ty: column.ty.clone(),
-            not_null: false,
-            default: false,
-            missing: None,
-        }));
+        let own = numbered(table.id, table.columns.iter().map(|column| (&column.name, column.ty.clone())));
+        found
+            .extend(own.zip(&table.columns).map(|(attribute, column)| Attribute { column: Some(column), ..attribute }));
+        found.extend(table.visible_indexes().flat_map(|index| numbered(index.id, index.attributes(table))));
     }
-    for table in definitions() {
-        found.extend((1..).zip(table.columns()).map(|(number, (name, ty))| Attribute {
-            relation: oids::system_table(table.oid),
-            name,
-            number,
-            ty,
-            not_null: false,
-            default: false,
-            missing: None,
-        }));
-    }
+    found.extend(sources.catalog.sequences().flat_map(|sequence| numbered(sequence.id, SEQUENCE_COLUMNS)));
+    found.extend(definitions().flat_map(|table| numbered(oids::system_table(table.oid), table.columns())));
     found
 }
 
@@ -179,11 +181,15 @@ system_table! {
         "attalign" "char" = types::alignment(&attribute.ty);
         "attstorage" "char" = types::storage(&attribute.ty);
         "attcompression" "char" = "";
-        "attnotnull" "bool" = attribute.not_null;
-        "atthasdef" "bool" = attribute.default;
-        "atthasmissing" "bool" = attribute.missing.is_some();
-        "attidentity" "char" = "";
-        "attgenerated" "char" = "";
+        "attnotnull" "bool" = attribute.column.is_some_and(|column| column.not_null);
+        "atthasdef" "bool" = attribute.column.is_some_and(|column| column.default.is_some() && !column.is_identity());
+        "atthasmissing" "bool" = attribute.column.and_then(|column| column.missing.as_deref()).is_some();
+        "attidentity" "char" = match attribute.column.and_then(|column| column.generated) {
+            Some(Generated::IdentityAlways) => "a",
+            Some(Generated::IdentityByDefault) => "d",
+            _ => "",
+        };
+        "attgenerated" "char" = attribute.column.and_then(Column::generation).map_or("", |_| "s");
         "attisdropped" "bool" = false;
         "attislocal" "bool" = true;
         "attinhcount" "int4" = 0;
@@ -191,14 +197,14 @@ system_table! {
         "attacl" "text[]" = Value::Null;
         "attoptions" "text[]" = Value::Null;
         "attfdwoptions" "text[]" = Value::Null;
-        "attmissingval" "text" = attribute.missing;
+        "attmissingval" "text" = attribute.column.and_then(|column| column.missing.as_deref());
     }
 }
 
-fn defaults<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (u32, usize, &'a str)> {
+fn defaults<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (u32, usize, String)> + 'a {
     sources.catalog.tables().flat_map(|table| {
         let numbered = (1..).zip(&table.columns);
-        numbered.filter_map(|(number, column)| Some((table.id, number, column.default.as_deref()?)))
+        numbered.filter_map(|(number, column)| Some((table.id, number, sources.default_of(table, column)?)))
     })
 }
 
@@ -211,68 +217,6 @@ system_table! {
     }
 }
 
-fn keys<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'a Table, &'a PrimaryKey)> {
-    sources.catalog.tables().filter_map(|table| Some((&**table, table.primary_key.as_ref()?)))
-}
-
-system_table! {
-    INDEX = "pg_catalog"."pg_index"(2610), |sources| keys(sources), |(table, key)| {
-        "indexrelid" "oid" = Value::Oid(oids::index(table.id));
-        "indrelid" "oid" = Value::Oid(table.id);
-        "indnatts" "int2" = number(key.columns.len());
-        "indnkeyatts" "int2" = number(key.columns.len());
-        "indisunique" "bool" = true;
-        "indnullsnotdistinct" "bool" = false;
-        "indisprimary" "bool" = true;
-        "indisexclusion" "bool" = false;
-        "indimmediate" "bool" = true;
-        "indisclustered" "bool" = false;
-        "indisvalid" "bool" = true;
-        "indcheckxmin" "bool" = false;
-        "indisready" "bool" = true;
-        "indislive" "bool" = true;
-        "indisreplident" "bool" = false;
-        "indkey" "int2[]" = column_numbers(key);
-        "indcollation" "oid[]" =
-            array(Type::Oid, key_columns(table).map(|column| Value::Oid(types::collation(&column.ty))));
-        "indclass" "oid[]" = array(Type::Oid, key_columns(table).map(|column| Value::Oid(server::operator_class(&column.ty))));
-        "indoption" "int2[]" = array(Type::Int16, key.columns.iter().map(|_| Value::Int16(0)));
-        "indexprs" "text" = Value::Null;
-        "indpred" "text" = Value::Null;
-    }
-}
-
-system_table! {
-    CONSTRAINT = "pg_catalog"."pg_constraint"(2606), |sources| keys(sources), |(table, key)| {
-        "oid" "oid" = Value::Oid(oids::constraint(table.id));
-        "conname" "name" = key.name.as_str();
-        "connamespace" "oid" = Value::Oid(oids::PUBLIC);
-        "contype" "char" = "p";
-        "condeferrable" "bool" = false;
-        "condeferred" "bool" = false;
-        "convalidated" "bool" = true;
-        "conrelid" "oid" = Value::Oid(table.id);
-        "contypid" "oid" = Value::Oid(0);
-        "conindid" "oid" = Value::Oid(oids::index(table.id));
-        "conparentid" "oid" = Value::Oid(0);
-        "confrelid" "oid" = Value::Oid(0);
-        "confupdtype" "char" = " ";
-        "confdeltype" "char" = " ";
-        "confmatchtype" "char" = " ";
-        "conislocal" "bool" = true;
-        "coninhcount" "int4" = 0;
-        "connoinherit" "bool" = true;
-        "conkey" "int2[]" = column_numbers(key);
-        "confkey" "int2[]" = Value::Null;
-        "conpfeqop" "oid[]" = Value::Null;
-        "conppeqop" "oid[]" = Value::Null;
-        "conffeqop" "oid[]" = Value::Null;
-        "confdelsetcols" "int2[]" = Value::Null;
-        "conexclop" "oid[]" = Value::Null;
-        "conbin" "text" = Value::Null;
-    }
-}
-
 system_table! {
     PG_TABLES = "pg_catalog"."pg_tables"(12033),
     |sources| sources.catalog.tables().map(|table| (table, sources.user)), |(table, user)| {
@@ -280,20 +224,10 @@ system_table! {
         "tablename" "name" = table.name.as_str();
         "tableowner" "name" = user;
         "tablespace" "name" = Value::Null;
-        "hasindexes" "bool" = table.primary_key.is_some();
+        "hasindexes" "bool" = has_indexes(table);
         "hasrules" "bool" = false;
-        "hastriggers" "bool" = false;
+        "hastriggers" "bool" = has_triggers(table);
         "rowsecurity" "bool" = false;
-    }
-}
-
-system_table! {
-    PG_INDEXES = "pg_catalog"."pg_indexes"(12043), |sources| keys(sources), |(table, key)| {
-        "schemaname" "name" = PUBLIC;
-        "tablename" "name" = table.name.as_str();
-        "indexname" "name" = key.name.as_str();
-        "tablespace" "name" = Value::Null;
-        "indexdef" "text" = index_definition(table, key);
     }
 }
 
@@ -303,7 +237,7 @@ system_table! {
         "tablename" "name" = table.name.as_str();
         "oid" "oid" = Value::Oid(table.id);
         "storage_id" "oid" = Value::Oid(table.storage_id);
-        "primary_key" "text" = table.primary_key.as_ref().map(|key| names(table, &key.columns));
+        "primary_key" "text" = table.primary_key.as_ref().map(|_| names(table, &table.declared_key()));
         "distribution" "text" = match &table.distribution {
             Distribution::Hash(columns) => format!("HASH ({})", names(table, columns)),
             Distribution::RowId => "ROW".to_owned(),
@@ -316,10 +250,6 @@ fn names(table: &Table, columns: &[usize]) -> String {
     columns.iter().map(|column| table.columns[*column].name.as_str()).collect::<Vec<_>>().join(", ")
 }
 
-fn number(count: usize) -> Value {
+pub(super) fn number(count: usize) -> Value {
     Value::Int16(i16::try_from(count).unwrap_or(i16::MAX))
-}
-
-fn column_numbers(key: &PrimaryKey) -> Value {
-    array(Type::Int16, key.columns.iter().map(|position| number(position + 1)))
 }

@@ -1,7 +1,8 @@
 //! What is not about single tables: schemas, the database, roles, access methods, tablespaces and settings.
 
 use super::{Definition, Sources, system_table};
-use crate::catalog::{PUBLIC, oids};
+use crate::catalog::{IndexKey, PUBLIC, oids};
+use crate::error::{Error, SqlState};
 use crate::types::Type;
 use crate::value::Value;
 
@@ -151,19 +152,44 @@ const KEY_CLASSES: [(u32, u32, &str, u32); 19] = [
     (2950, 10065, "uuid_ops", 2968),
 ];
 
-/// The operator class of a key column: 0 for a type that has none.
-pub(super) fn operator_class(ty: &Type) -> u32 {
-    let wanted = match ty {
-        Type::Varchar(_) => Type::Text.oid(),
-        other => other.oid(),
-    };
-    let found = KEY_CLASSES.iter().find(|(of, ..)| *of == wanted);
-    found.map_or(0, |(_, class, ..)| *class)
+/// Those that have to be asked for by name. With text ordered by its bytes, they are as the default.
+const TEXT_CLASSES: [(u32, u32, &str, u32); 4] = [
+    (25, 10044, "varchar_ops", 1994),
+    (25, 4217, "text_pattern_ops", 2095),
+    (25, 4218, "varchar_pattern_ops", 2095),
+    (1042, 4219, "bpchar_pattern_ops", 2097),
+];
+
+fn default_class(ty: &Type) -> Option<(u32, u32, &'static str, u32)> {
+    let wanted = if let Type::Varchar(_) = ty { Type::Text.oid() } else { ty.oid() };
+    KEY_CLASSES.into_iter().find(|(of, ..)| *of == wanted)
+}
+
+/// The OID of the operator class of a part of an index.
+pub(super) fn operator_class(part: &IndexKey) -> u32 {
+    let named = TEXT_CLASSES.into_iter().find(|(_, _, name, _)| part.class.as_deref() == Some(name));
+    named.or_else(|| default_class(&part.ty)).map_or(0, |(_, class, ..)| class)
+}
+
+/// The name to keep of a class that was written for this type: none for its default. Errors: 42704, 42804.
+pub(crate) fn operator_class_name(written: String, ty: &Type) -> Result<Option<String>, Error> {
+    match KEY_CLASSES.into_iter().chain(TEXT_CLASSES).find(|(_, _, name, _)| *name == written) {
+        None => Err(Error::new(
+            SqlState::UNDEFINED_OBJECT,
+            format!("operator class \"{written}\" does not exist for access method \"btree\""),
+        )),
+        class if class == default_class(ty) => Ok(None),
+        Some(class) if TEXT_CLASSES.contains(&class) && ty.is_string() => Ok(Some(written)),
+        Some(_) => Err(Error::new(
+            SqlState::DATATYPE_MISMATCH,
+            format!("operator class \"{written}\" does not accept data type {}", ty.plain_name()),
+        )),
+    }
 }
 
 system_table! {
     CLASSES = "pg_catalog"."pg_opclass"(2616),
-    |_sources| KEY_CLASSES,
+    |_sources| KEY_CLASSES.into_iter().chain(TEXT_CLASSES),
     |(of, oid, name, family)| {
         "oid" "oid" = Value::Oid(oid);
         "opcmethod" "oid" = Value::Oid(oids::BTREE);
@@ -172,7 +198,7 @@ system_table! {
         "opcowner" "oid" = Value::Oid(oids::USER);
         "opcfamily" "oid" = Value::Oid(family);
         "opcintype" "oid" = Value::Oid(of);
-        "opcdefault" "bool" = true;
+        "opcdefault" "bool" = KEY_CLASSES.contains(&(of, oid, name, family));
         "opckeytype" "oid" = Value::Oid(if name == "name_ops" { 2275 } else { 0 });
     }
 }

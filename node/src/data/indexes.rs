@@ -1,0 +1,60 @@
+//! What an instance does about indexes without a client: it goes on with builds whose sessions have gone, and compares indexes with their tables.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_gateway::TokioTimer;
+use quorate_sql::error::Error;
+use quorate_sql::exec::relational::NoEngine;
+use quorate_sql::exec::{Build, IndexReport};
+use quorate_sql::session::{Environment, Session};
+
+use super::database::{Database, Inner};
+
+/// A build that has not moved between two looks is gone on with. That does no harm if its session was only slow.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+fn own_session(database: &Arc<Inner>) -> Result<Session, Error> {
+    let environment = Environment {
+        timer: Arc::new(TokioTimer),
+        process_id: 0,
+        startup_parameters: Vec::new(),
+        work_memory: 0,
+        engine: Arc::new(NoEngine),
+    };
+    Session::new(Arc::new(Database::of(database.clone())), "quorate".to_owned(), database.name.clone(), environment)
+}
+
+pub(super) async fn verify(database: &Arc<Inner>) -> Result<Vec<IndexReport>, Error> {
+    own_session(database)?.verify_indexes().await
+}
+
+/// Never ends.
+pub(super) async fn keep_building(database: Arc<Inner>) {
+    let mut seen = Vec::new();
+    loop {
+        // Instances look at different times, so that mostly one goes on and the others see it move.
+        tokio::time::sleep(LOOK_EVERY.mul_f64(1.0 + rand::random::<f64>() / 2.0)).await;
+        if database.may_have_indexes()
+            && let Err(error) = look(&database, &mut seen).await
+        {
+            tracing::debug!(database = database.name, %error, "builds of indexes are looked at again later");
+        }
+    }
+}
+
+async fn look(database: &Arc<Inner>, seen: &mut Vec<Build>) -> Result<(), Error> {
+    // Statistics are compared by no transaction, so this is how a gateway comes by them.
+    database.refresh_catalog(database.set_of_slot(0)).await?;
+    let mut session = own_session(database)?;
+    let before = std::mem::replace(seen, session.index_builds().await?);
+    for build in before.into_iter().filter(|build| seen.contains(build)) {
+        match session.continue_build(build).await {
+            Ok(()) => tracing::info!(database = database.name, "an index whose build stood still is complete"),
+            Err(error) => {
+                tracing::info!(database = database.name, error = ?error.message, "an index whose build stood still was not completed")
+            }
+        }
+    }
+    Ok(())
+}

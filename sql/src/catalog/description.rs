@@ -1,0 +1,137 @@
+//! The stored rows of the catalog: a byte that names the form, then postcard.
+//!
+//! A table that has nothing of feature level 2 keeps the form of level 1, which the released program reads.
+
+use std::sync::Arc;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::{Catalog, Sequence, Statistics, Table, oids};
+use crate::error::Error;
+
+const TABLE: u8 = 1;
+/// As [`TABLE`], followed by what serde skips there.
+const CONSTRAINED_TABLE: u8 = 2;
+const SEQUENCE: u8 = 3;
+const STATISTICS: u8 = 4;
+
+/// What one row of the catalog describes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Description {
+    /// A table with its indexes and constraints.
+    Table(Table),
+    /// A sequence.
+    Sequence(Sequence),
+    /// Stored under an id behind those of all tables.
+    Statistics(TableStatistics),
+}
+
+/// What ANALYZE found of the indexes of a table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableStatistics {
+    pub(super) table: u32,
+    pub(super) by_index: Vec<(u32, Arc<Statistics>)>,
+}
+
+fn write(form: u8, value: &impl Serialize) -> Vec<u8> {
+    postcard::to_extend(value, vec![form]).expect("a description always serialises")
+}
+
+fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, Error> {
+    let (value, rest) = postcard::take_from_bytes(bytes)
+        .map_err(|error| Error::corrupted(format!("decode a row of the catalog: {error}")))?;
+    *bytes = rest;
+    Ok(value)
+}
+
+impl Description {
+    /// The id under which it is stored.
+    pub fn id(&self) -> u32 {
+        match self {
+            Description::Table(table) => table.id,
+            Description::Sequence(sequence) => sequence.id,
+            Description::Statistics(statistics) => oids::index(statistics.table),
+        }
+    }
+
+    /// What there is in it that needs feature level 2, for the refusal.
+    pub fn feature_of_level_2(&self) -> Option<&'static str> {
+        let table = match self {
+            Description::Table(table) => table,
+            Description::Sequence(_) => return Some("a sequence"),
+            Description::Statistics(_) => return Some("ANALYZE"),
+        };
+        let features = [
+            (!table.indexes.is_empty(), "an index, a unique constraint or a foreign key"),
+            (!table.foreign_keys.is_empty() || !table.references.is_empty(), "a foreign key"),
+            (!table.checks.is_empty(), "a check constraint"),
+            (table.successor.is_some(), "changing the type of a column online"),
+            (table.columns.iter().any(|column| column.generated.is_some()), "a generated column"),
+        ];
+        features.into_iter().find_map(|(there, name)| there.then_some(name))
+    }
+
+    /// The stored form.
+    pub fn encode(&self) -> Vec<u8> {
+        match self {
+            Description::Sequence(sequence) => write(SEQUENCE, sequence),
+            Description::Statistics(statistics) => write(STATISTICS, statistics),
+            Description::Table(table) if self.feature_of_level_2().is_none() => write(TABLE, table),
+            Description::Table(table) => {
+                let generated: Vec<_> = table.columns.iter().map(|column| column.generated).collect();
+                write(
+                    CONSTRAINED_TABLE,
+                    &(
+                        table,
+                        &table.indexes,
+                        &table.checks,
+                        &table.foreign_keys,
+                        &table.references,
+                        &table.successor,
+                        generated,
+                    ),
+                )
+            }
+        }
+    }
+
+    /// Reads the stored form.
+    ///
+    /// # Errors
+    /// XX001 if the bytes are none.
+    pub fn decode(mut bytes: &[u8]) -> Result<Description, Error> {
+        let form: u8 = take(&mut bytes)?;
+        let mut table: Table = match form {
+            SEQUENCE => return take(&mut bytes).map(Description::Sequence),
+            STATISTICS => return take(&mut bytes).map(Description::Statistics),
+            TABLE | CONSTRAINED_TABLE => take(&mut bytes)?,
+            _ => return Err(Error::corrupted("a row of the catalog has an unknown format")),
+        };
+        if form == CONSTRAINED_TABLE {
+            (table.indexes, table.checks, table.foreign_keys, table.references, table.successor) = take(&mut bytes)?;
+            for (column, generated) in table.columns.iter_mut().zip(take::<Vec<_>>(&mut bytes)?) {
+                column.generated = generated;
+            }
+        }
+        table.check()?;
+        Ok(Description::Table(table))
+    }
+}
+
+impl Catalog {
+    /// What is stored under an id.
+    pub fn description(&self, id: u32) -> Option<Description> {
+        if let Some(table) = oids::table_of_index(id) {
+            let by_index: Vec<_> = self
+                .table_by_id(table)?
+                .indexes
+                .iter()
+                .filter_map(|index| Some((index.id, index.statistics.clone()?)))
+                .collect();
+            return (!by_index.is_empty()).then_some(Description::Statistics(TableStatistics { table, by_index }));
+        }
+        let table = self.table_by_id(id).map(|table| Description::Table((**table).clone()));
+        table.or_else(|| self.sequence_by_id(id).map(|sequence| Description::Sequence((**sequence).clone())))
+    }
+}

@@ -1,0 +1,177 @@
+//! Adding and changing columns.
+
+use super::Editor;
+use crate::catalog::{Column, Table};
+use crate::error::{Error, SqlState};
+use crate::exec::old_rows::contains_nulls;
+use crate::format::{FormatSettings, encode_text};
+use crate::parse::ddl::{ColumnChange, ColumnDefinition, Filling, Generated, SequenceOptions};
+use crate::parse::stored;
+use crate::plan::expression::Scope;
+use crate::plan::name_scope::Clause;
+
+fn column_error(code: SqlState, table: &Table, column: &str, what: &str) -> Error {
+    Error::new(code, format!("column \"{column}\" of relation \"{}\" {what}", table.name))
+}
+
+impl Editor<'_> {
+    /// To be followed by [`Editor::check_fillings`].
+    pub(super) async fn set_filling(
+        &mut self,
+        table: &mut Table,
+        position: usize,
+        filling: Option<&Filling>,
+    ) -> Result<(), Error> {
+        let column = &mut table.columns[position];
+        match filling {
+            None => {}
+            Some(Filling::Default(text)) => column.default = Some(text.clone()),
+            Some(Filling::Stored(text)) => {
+                column.generated = Some(Generated::Stored);
+                table.columns[position].default =
+                    Some(self.context.binder().to_store(table, Clause::Generation, text)?);
+            }
+            Some(Filling::Serial) => self.give_sequence(table, position, &SequenceOptions::default()).await?,
+            Some(Filling::Identity(generated, options)) => {
+                column.generated = Some(*generated);
+                self.give_sequence(table, position, options).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether all defaults and generation expressions make sense.
+    pub(super) fn check_fillings(&self, table: &Table) -> Result<(), Error> {
+        for (position, column) in table.columns.iter().enumerate() {
+            self.context.binder().default_of(table, position)?;
+            let Some(text) = column.generation() else { continue };
+            let expr = self.context.binder().over(table, Clause::Generation).stored_value(text, column)?;
+            let message = match expr
+                .columns()
+                .into_iter()
+                .map(|used| &table.columns[used])
+                .find(|used| used.generation().is_some())
+            {
+                Some(used) => format!("cannot use generated column \"{}\" in column generation expression", used.name),
+                None if !expr.is_immutable() => "generation expression is not immutable".to_owned(),
+                None => continue,
+            };
+            return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
+        }
+        Ok(())
+    }
+
+    /// Whether it was added. Rows are rewritten only if they get different values.
+    pub(super) async fn add_column(
+        &mut self,
+        id: u32,
+        definition: &ColumnDefinition,
+        if_not_exists: bool,
+    ) -> Result<bool, Error> {
+        let mut table = self.table(id);
+        let position = table.columns.len();
+        match table.add_column(definition) {
+            Err(error) if if_not_exists && error.code == SqlState::DUPLICATE_COLUMN => {
+                self.notice("42701", format!("{}, skipping", error.message));
+                return Ok(false);
+            }
+            added => added?,
+        }
+        self.set_filling(&mut table, position, definition.filling.as_ref()).await?;
+        self.check_fillings(&table)?;
+        let default = self.context.binder().default_of(&table, position)?;
+        if default.is_volatile() || table.columns[position].generated.is_some() {
+            return self.rewrite(table, &[(position, default)]).await.map(|()| true);
+        }
+        let value = default.eval(&Scope::of(&self.context), &[])?;
+        if !value.is_null() {
+            let mut text = bytes::BytesMut::new();
+            encode_text(&value, &definition.ty, &FormatSettings::default(), &mut text);
+            table.columns[position].missing = Some(String::from_utf8_lossy(&text).into_owned());
+        } else if definition.not_null {
+            self.refuse_nulls(&table, position).await?;
+        }
+        self.save(table).map(|()| true)
+    }
+
+    async fn refuse_nulls(&mut self, table: &Table, position: usize) -> Result<(), Error> {
+        let mut rows = self.held_rows(table).await?;
+        while let Some(page) = rows.next(self.transaction).await? {
+            if page.iter().any(|found| found.row[position].is_null()) {
+                return Err(contains_nulls(table, &table.columns[position].name));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn alter_column(&mut self, id: u32, name: &str, change: &ColumnChange) -> Result<(), Error> {
+        let (old, mut table) = (self.table(id), self.table(id));
+        let position = table.find_column(name)?;
+        let (was, column) = (&old.columns[position], &mut table.columns[position]);
+        let unready = |what| column_error(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, &old, name, what);
+        let identity = self.identity_sequence(&old, was).ok_or_else(|| unready("is not an identity column"));
+        match change {
+            ColumnChange::Rename(to) if old.column(to).is_some() => {
+                return Err(column_error(SqlState::DUPLICATE_COLUMN, &old, to, "already exists"));
+            }
+            ColumnChange::Rename(to) => {
+                column.name.clone_from(to);
+                table.expressions_mut().for_each(|text| *text = stored::with_column_renamed(text, name, to));
+            }
+            ColumnChange::Default(_) | ColumnChange::NotNull(false) if was.is_identity() => {
+                return Err(column_error(SqlState::SYNTAX_ERROR, &old, name, "is an identity column"));
+            }
+            ColumnChange::Default(_) if was.generated.is_some() => {
+                return Err(column_error(SqlState::SYNTAX_ERROR, &old, name, "is a generated column"));
+            }
+            ColumnChange::Default(default) => column.default.clone_from(default),
+            ColumnChange::NotNull(false) if old.key_columns().contains(&position) => {
+                return Err(Error::new(
+                    SqlState::INVALID_TABLE_DEFINITION,
+                    format!("column \"{name}\" is in a primary key"),
+                ));
+            }
+            ColumnChange::NotNull(not_null) => {
+                column.not_null = *not_null;
+                if *not_null && !was.not_null {
+                    self.refuse_nulls(&old, position).await?;
+                }
+            }
+            ColumnChange::AddIdentity(..) if !was.not_null => {
+                return Err(unready("must be declared NOT NULL before identity can be added"));
+            }
+            ColumnChange::AddIdentity(..) if was.is_identity() => return Err(unready("is already an identity column")),
+            ColumnChange::AddIdentity(..) if was.default.is_some() => {
+                return Err(unready("already has a default value"));
+            }
+            ColumnChange::AddIdentity(generated, options) => {
+                column.generated = Some(*generated);
+                self.give_sequence(&mut table, position, options).await?;
+            }
+            ColumnChange::SetIdentity(generated, options) => {
+                self.alter_sequence(identity?, options).await?;
+                column.generated = generated.or(was.generated);
+            }
+            ColumnChange::DropIdentity { if_exists } => {
+                let Some(sequence) = self.if_exists(*if_exists, identity)? else { return Ok(()) };
+                (column.default, column.generated) = (None, None);
+                self.save(table)?;
+                return self.drop_sequence(sequence, false);
+            }
+            ColumnChange::DropExpression { if_exists } => {
+                if self
+                    .if_exists(*if_exists, was.generation().ok_or_else(|| unready("is not a stored generated column")))?
+                    .is_some()
+                {
+                    (column.default, column.generated) = (None, None);
+                }
+            }
+        }
+        self.check_fillings(&table)?;
+        self.save(table)
+    }
+
+    pub(super) fn identity_sequence(&self, table: &Table, column: &Column) -> Option<u32> {
+        self.context.catalog.sequence_of(table, column).filter(|_| column.is_identity()).map(|sequence| sequence.id)
+    }
+}

@@ -1,0 +1,307 @@
+//! Adding constraints, and looking whether the rows that are there keep them.
+
+use std::sync::Arc;
+
+use super::Editor;
+use super::names::admit_constraint;
+use crate::catalog::{Check, Constraint, ForeignKey, Index, Reference, Role, Table};
+use crate::error::{Error, SqlState};
+use crate::exec::StatementContext;
+use crate::exec::integrity::{needs_parent, orphan, without_parent};
+use crate::exec::old_rows::violated_by_some_row;
+use crate::exec::source::TableRows;
+use crate::parse::ddl::{Action, ConstraintDefinition, ForeignKeyDefinition, Names, Rule, Timing};
+use crate::parse::stored;
+use crate::plan::access::Access;
+use crate::plan::expression::Scope;
+use crate::plan::name_scope::Clause;
+use crate::storage::{Transaction, current_catalog};
+use crate::value::Value;
+
+fn column_ids(table: &Table, names: &Names) -> Result<Vec<usize>, Error> {
+    let id = |(name, _): &(String, _)| {
+        let message = format!("column \"{name}\" referenced in foreign key constraint does not exist");
+        table
+            .column(name)
+            .map(|position| table.columns[position].id)
+            .ok_or_else(|| Error::new(SqlState::UNDEFINED_COLUMN, message))
+    };
+    names.iter().map(id).collect()
+}
+
+fn is_not(what: &str, table: &Table, name: &str) -> Error {
+    Error::new(
+        SqlState::WRONG_OBJECT_TYPE,
+        format!("constraint \"{name}\" of relation \"{}\" is not a {what} constraint", table.name),
+    )
+}
+
+impl Editor<'_> {
+    pub(super) async fn add_constraint(&mut self, id: u32, definition: &ConstraintDefinition) -> Result<(), Error> {
+        let (mut table, name) = (self.table(id), definition.name.as_deref());
+        let valid = definition.valid || self.created == Some(id);
+        if let Some(name) = name {
+            // Primary keys may share their names, as they could before there were other indexes.
+            if let Rule::Unique(_) = definition.rule {
+                self.is_free(name, false)?;
+            }
+            admit_constraint(&table, name)?;
+        }
+        let named = |editor: &Self, table: &Table, columns: &[String], label| {
+            name.map_or_else(|| editor.made_up_name(table, columns, label), str::to_owned)
+        };
+        match &definition.rule {
+            Rule::PrimaryKey(columns) => {
+                table.set_primary_key(named(self, &table, &[], "pkey"), columns)?;
+                self.rewrite(table, &[]).await
+            }
+            Rule::Unique(unique) => {
+                let index =
+                    Index { timing: definition.timing, ..self.new_index(&table, name, Role::Unique, unique).await? };
+                let essence =
+                    |index: &Index| (index.keys.clone(), index.include.clone(), index.timing, index.nulls_not_distinct);
+                // CREATE TABLE makes one of what it says twice.
+                if self.created == Some(id)
+                    && name.is_none()
+                    && table.visible_indexes().any(|other| essence(&other) == essence(&index))
+                {
+                    return Ok(());
+                }
+                self.add_index(table, index).await
+            }
+            Rule::UniqueUsingIndex(index) => self.adopt_index(table, index, name),
+            Rule::Check(text) => {
+                self.context.binder().over(&table, Clause::Check).stored_condition(text)?;
+                let expression = self.context.binder().to_store(&table, Clause::Check, text)?;
+                let columns =
+                    Some(stored::columns(&expression)).filter(|columns| columns.len() == 1).unwrap_or_default();
+                let name = named(self, &table, &columns, "check");
+                let check = Check { id: self.transaction.new_storage_id().await?, name, expression, valid };
+                table.checks.push(check.clone());
+                // A row that fails several is refused in the name of the first.
+                table.checks.sort_by(|a, b| a.name.cmp(&b.name));
+                self.save(table.clone())?;
+                self.check_rows(&table, &Constraint::Check(&check)).await
+            }
+            Rule::ForeignKey(key) => {
+                let columns: Vec<String> = key.columns.iter().map(|(name, _)| name.clone()).collect();
+                let name = named(self, &table, &columns, "fkey");
+                self.add_foreign_key(&table, name, key, definition.timing, valid).await
+            }
+        }
+    }
+
+    /// UNIQUE USING INDEX.
+    fn adopt_index(&mut self, mut table: Table, name: &str, constraint: Option<&str>) -> Result<(), Error> {
+        let Some(index) =
+            table.indexes.iter_mut().find(|index| index.name == name && index.role == Role::Plain && !index.building)
+        else {
+            let message =
+                format!("table \"{}\" has no index \"{name}\" that is valid and free of a constraint", table.name);
+            return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
+        };
+        if !index.unique
+            || index.predicate.is_some()
+            || index.keys.iter().any(|part| part.column().is_none() || part.descending || part.nulls_first)
+        {
+            return Err(Error::new(
+                SqlState::WRONG_OBJECT_TYPE,
+                format!("\"{name}\" is not a unique index of plain columns and all rows"),
+            ));
+        }
+        index.role = Role::Unique;
+        let id = index.id;
+        admit_constraint(&self.table(table.id), constraint.unwrap_or(name))?;
+        self.save(table)?;
+        constraint
+            .filter(|constraint| *constraint != name)
+            .map_or(Ok(()), |constraint| self.rename_index(id, constraint))
+    }
+
+    async fn add_foreign_key(
+        &mut self,
+        child: &Table,
+        name: String,
+        definition: &ForeignKeyDefinition,
+        timing: Timing,
+        valid: bool,
+    ) -> Result<(), Error> {
+        let ForeignKeyDefinition { match_full, on_update, on_delete, .. } = *definition;
+        let parent = self.table(self.find_table(&definition.parent)?);
+        let (columns, set_on_delete) =
+            (column_ids(child, &definition.columns)?, column_ids(child, &definition.set_on_delete)?);
+        let mut referenced = column_ids(&parent, &definition.referenced)?;
+        if referenced.is_empty() {
+            referenced = parent.declared_key().iter().map(|column| parent.columns[*column].id).collect();
+        }
+        let index = self.referenced_index(&parent, &referenced).await?;
+        if columns.len() != referenced.len() {
+            return Err(Error::new(
+                SqlState::INVALID_FOREIGN_KEY,
+                "number of referencing and referenced columns for foreign key disagree",
+            ));
+        }
+        if let Some(other) = set_on_delete.iter().find(|id| !columns.contains(id)) {
+            let other = &child.column_by_id(*other).name;
+            let message = format!("column \"{other}\" referenced in ON DELETE SET action must be part of foreign key");
+            return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
+        }
+        let sets = on_update == Action::Cascade
+            || [on_update, on_delete].iter().any(|action| matches!(action, Action::SetNull | Action::SetDefault));
+        if sets && columns.iter().any(|id| child.column_by_id(*id).generation().is_some()) {
+            return Err(Error::syntax("invalid action for foreign key constraint containing generated column"));
+        }
+        let id = self.transaction.new_storage_id().await?;
+        self.edit(parent.id, |parent| {
+            parent.references.push(Reference { child: child.id, foreign_key: id, referenced: referenced.clone() })
+        })?;
+        let key = ForeignKey {
+            id,
+            name,
+            columns,
+            parent: parent.id,
+            referenced,
+            index,
+            match_full,
+            on_update,
+            on_delete,
+            set_on_delete,
+            timing,
+            valid,
+        };
+        self.edit(child.id, |child| child.foreign_keys.push(key))?;
+        self.check_foreign_key(child.id, id).await
+    }
+
+    /// The id of the index whose entries stand for the values of these columns. The key of the rows gets its anchor when it is first referred to.
+    async fn referenced_index(&mut self, parent: &Table, columns: &[usize]) -> Result<u32, Error> {
+        let fits = |index: &Index| {
+            let same = index.keys.len() == columns.len()
+                && index.keys.iter().all(|part| part.column().is_some_and(|id| columns.contains(&id)));
+            same && columns.iter().all(|id| index.part_of(*id).is_some())
+                && index.unique
+                && index.predicate.is_none()
+                && !index.building
+        };
+        let refusal = |code, what| Err(Error::new(code, format!("{what} for referenced table \"{}\"", parent.name)));
+        let found = parent
+            .visible_indexes()
+            .filter(|index| fits(index))
+            .min_by_key(|index| index.timing != Timing::NotDeferrable);
+        let of_rows = match found {
+            None if columns.is_empty() => return refusal(SqlState::UNDEFINED_OBJECT, "there is no primary key"),
+            None => return refusal(SqlState::INVALID_FOREIGN_KEY, "there is no unique constraint matching given keys"),
+            Some(index) if index.timing != Timing::NotDeferrable => {
+                return refusal(
+                    SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    "cannot use a deferrable unique constraint",
+                );
+            }
+            Some(index) if index.is_of_rows() => index.into_owned(),
+            Some(index) => return Ok(index.id),
+        };
+        if let Some(anchor) = parent.indexes.iter().find(|index| index.role == Role::Anchor) {
+            return Ok(anchor.id);
+        }
+        // The foreign key needs it at once.
+        self.alone = false;
+        let id = self.transaction.new_storage_id().await?;
+        self.add_index(parent.clone(), Index { id, storage_id: id, role: Role::Anchor, ..of_rows }).await.map(|()| id)
+    }
+
+    /// Whether the types of a foreign key go together, and the rows keep it.
+    pub(super) async fn check_foreign_key(&mut self, child: u32, id: u32) -> Result<(), Error> {
+        let catalog = self.catalog();
+        let link = catalog.link(child, id)?;
+        for (own, other) in link.key.columns.iter().zip(&link.key.referenced) {
+            let (own, other) = (link.child.column_by_id(*own), link.parent.column_by_id(*other));
+            let (a, b) = (&own.ty, &other.ty);
+            if !(a.same_base(b) || (a.is_integer() && b.is_integer()) || (a.is_string() && b.is_string())) {
+                let message = format!("foreign key constraint \"{}\" cannot be implemented", link.key.name);
+                let detail = format!(
+                    "Key columns \"{}\" and \"{}\" are of incompatible types: {a} and {b}.",
+                    own.name, other.name
+                );
+                return Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_detail(detail));
+            }
+        }
+        self.check_rows(link.child, &Constraint::Foreign(link.key)).await
+    }
+
+    /// Whether the rows keep a constraint that is said to be valid.
+    async fn check_rows(&mut self, table: &Table, constraint: &Constraint<'_>) -> Result<(), Error> {
+        if !constraint.is_valid() || self.created == Some(table.id) {
+            return Ok(());
+        }
+        if let Constraint::Foreign(key) = constraint {
+            let parent = self.table(key.parent);
+            self.transaction.hold_writers(&parent).await?;
+        }
+        let rows = self.held_rows(table).await?;
+        Box::pin(refuse_violations(table, constraint, rows, &self.context, self.transaction)).await
+    }
+
+    pub(super) async fn validate_constraint(&mut self, id: u32, name: &str) -> Result<(), Error> {
+        let mut table = self.table(id);
+        match table.find_constraint(name)? {
+            Constraint::Key(_) => return Err(is_not("foreign key or check", &table, name)),
+            constraint if constraint.is_valid() => return Ok(()),
+            _ => {}
+        }
+        table.checks.iter_mut().for_each(|check| check.valid |= check.name == name);
+        table.foreign_keys.iter_mut().for_each(|key| key.valid |= key.name == name);
+        let constraint = table.find_constraint(name)?;
+        // Writers keep it already, so what holds at any moment holds from then on.
+        if let Some(mut snapshot) = self.snapshot()? {
+            current_catalog(&mut *snapshot).await?;
+            let rows = TableRows::new(Access::whole_rows(Arc::new(table.clone())));
+            let found = Box::pin(refuse_violations(&table, &constraint, rows, &self.context, &mut *snapshot)).await;
+            snapshot.commit().await.and(found)?;
+        } else {
+            self.check_rows(&table, &constraint).await?;
+        }
+        self.save(table)
+    }
+
+    pub(super) fn set_timing(&mut self, id: u32, name: &str, timing: Timing) -> Result<(), Error> {
+        let mut table = self.table(id);
+        table.find_constraint(name)?;
+        let Some(key) = table.foreign_keys.iter_mut().find(|key| key.name == name) else {
+            return Err(is_not("foreign key", &table, name));
+        };
+        key.timing = timing;
+        self.save(table)
+    }
+}
+
+async fn refuse_violations(
+    table: &Table,
+    constraint: &Constraint<'_>,
+    mut rows: TableRows,
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    if let Constraint::Check(check) = constraint {
+        let condition = context.binder().over(table, Clause::Check).stored_condition(&check.expression)?;
+        while let Some(page) = rows.next(transaction).await? {
+            for found in page {
+                if condition.eval(&Scope::of(context), &found.row)? == Value::Bool(false) {
+                    return Err(violated_by_some_row(table, &check.name));
+                }
+            }
+        }
+        return Ok(());
+    }
+    let link = context.catalog.link(table.id, constraint.id())?;
+    while let Some(page) = rows.next(transaction).await? {
+        let mut referring = Vec::new();
+        for found in page {
+            let values = table.pick(&link.key.columns, &found.row);
+            referring.extend(needs_parent(table, link.key, &values)?.then_some(values));
+        }
+        if let Some(values) = without_parent(link, referring, transaction).await?.first() {
+            return Err(orphan(link, values));
+        }
+    }
+    Ok(())
+}

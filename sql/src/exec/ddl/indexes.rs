@@ -1,0 +1,161 @@
+//! Making indexes and filling them.
+
+use super::Editor;
+use crate::catalog::{Index, IndexKey, Role, Table, admit_key};
+use crate::error::{Error, SqlState};
+use crate::exec::old_rows::of_old_row;
+use crate::parse::TableName;
+use crate::parse::ddl::{IndexDefinition, IndexElement, Indexed, Timing};
+use crate::plan::expression::Scope;
+use crate::plan::name_scope::Clause;
+use crate::storage::Scan;
+use crate::types::Type;
+use crate::virtual_tables::operator_class_name;
+
+/// Up to so many rows are indexed within the statement: that holds writers for less time than a second change of the catalog.
+const SMALL_TABLE: usize = 500;
+
+impl Editor<'_> {
+    pub(super) async fn create_index(
+        &mut self,
+        table: &TableName,
+        name: Option<&str>,
+        if_not_exists: bool,
+        definition: &IndexDefinition,
+    ) -> Result<(), Error> {
+        let table = self.table(self.find_table(table)?);
+        let index = self.new_index(&table, name, Role::Plain, definition).await?;
+        if self.is_free(&index.name, if_not_exists)? { self.add_index(table, index).await } else { Ok(()) }
+    }
+
+    pub(super) async fn new_index(
+        &mut self,
+        table: &Table,
+        name: Option<&str>,
+        role: Role,
+        definition: &IndexDefinition,
+    ) -> Result<Index, Error> {
+        let id = self.transaction.new_storage_id().await?;
+        let column = |name: &str| table.find_column(name).map(|position| table.columns[position].id);
+        let to_store = |text: &str| self.context.binder().to_store(table, Clause::Index, text);
+        let part = |IndexElement { indexed, class, descending, nulls_first }: IndexElement| {
+            let indexed = match indexed {
+                Indexed::Column(name) => Indexed::Column(column(&name)?),
+                Indexed::Expression(text) => Indexed::Expression(to_store(&text)?),
+            };
+            Ok(IndexKey { indexed, ty: Type::Unknown, descending, nulls_first, class })
+        };
+        let index = Index {
+            id,
+            storage_id: id,
+            name: String::new(),
+            role,
+            unique: definition.unique,
+            nulls_not_distinct: definition.nulls_not_distinct,
+            timing: Timing::NotDeferrable,
+            global: definition.global,
+            keys: definition.keys.iter().cloned().map(part).collect::<Result<_, Error>>()?,
+            include: definition.include.iter().map(|(name, _)| column(name)).collect::<Result<_, _>>()?,
+            predicate: definition.predicate.as_deref().map(to_store).transpose()?,
+            building: false,
+            statistics: None,
+        };
+        let columns: Vec<String> = index.attributes(table).into_iter().map(|(name, _)| name).collect();
+        let made_up = || self.made_up_name(table, &columns, if role == Role::Unique { "key" } else { "idx" });
+        self.typed_index(table, Index { name: name.map_or_else(made_up, str::to_owned), ..index })
+    }
+
+    /// With the types that its parts have in `table`, if it makes sense there.
+    pub(super) fn typed_index(&self, table: &Table, mut index: Index) -> Result<Index, Error> {
+        let mut binder = self.context.binder().over(table, Clause::Index);
+        for part in &mut index.keys {
+            part.ty = match &part.indexed {
+                Indexed::Column(id) => table.layout[*id].clone(),
+                Indexed::Expression(text) => binder.stored(text).and_then(|typed| binder.settle(typed))?.ty,
+            };
+            part.class = part.class.take().map(|class| operator_class_name(class, &part.ty)).transpose()?.flatten();
+        }
+        admit_key("an index", index.keys.iter().map(|part| &part.ty))?;
+        let bound = binder.bound_index(table, &index)?;
+        for (what, expressions) in [("expression", &bound.keys[..]), ("predicate", bound.predicate.as_slice())] {
+            if !expressions.iter().all(|expr| expr.is_immutable()) {
+                let message = format!("functions in index {what} must be marked IMMUTABLE");
+                return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
+            }
+        }
+        Ok(index)
+    }
+
+    /// Saves a table with one more index, and sees to it that its rows get their entries.
+    pub(super) async fn add_index(&mut self, mut table: Table, mut index: Index) -> Result<(), Error> {
+        index.building = index.timing == Timing::NotDeferrable && self.goes_online(&table).await?;
+        table.indexes.push(index.clone());
+        self.save(table.clone())?;
+        if !index.building {
+            return Box::pin(self.fill(&table, &index)).await.map_err(|error| of_old_row(&table, error));
+        }
+        self.begin_build(table.id, index.id).await
+    }
+
+    /// Whether a table may be gone through after the commit, and has enough rows for that. They are counted apart, since nothing rests on it.
+    pub(super) async fn goes_online(&mut self, table: &Table) -> Result<bool, Error> {
+        let Some(mut apart) = self.snapshot()? else { return Ok(false) };
+        let mut pages = Scan { limit: Some(SMALL_TABLE as u64), ..Scan::of_all(table, table.storage_id) }.pages();
+        let mut rows = 0;
+        while rows < SMALL_TABLE {
+            match pages.next(&mut *apart).await {
+                Ok(Some(page)) => rows += page.len(),
+                Ok(None) => return Ok(false),
+                // A busy table is better treated as a large one.
+                Err(error) if error.is_retryable() => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(true)
+    }
+
+    /// Writes all entries of an index that has none.
+    async fn fill(&mut self, table: &Table, index: &Index) -> Result<(), Error> {
+        if self.created == Some(table.id) {
+            return Ok(());
+        }
+        let bound = self.context.binder().bound_index(table, index)?;
+        let mut rows = self.held_rows(table).await?;
+        while let Some(page) = rows.next(self.transaction).await? {
+            for found in page {
+                if let Some(entry) = bound.entry(table, &Scope::of(&self.context), &found.key, &found.row)? {
+                    self.transaction.put(entry.placement, entry.key, Some(entry.value), entry.exclusive).await?;
+                }
+            }
+        }
+        if index.timing == Timing::NotDeferrable {
+            return Ok(());
+        }
+        let (mut pages, mut before) =
+            (Scan { ordered: true, ..Scan::of_all(table, index.storage_id) }.pages(), Vec::new());
+        while let Some(page) = pages.next(self.transaction).await? {
+            for entry in page {
+                if std::mem::replace(&mut before, index.values(&entry.key)?) == before && index.is_whole(&before) {
+                    return Err(table.duplicate_key(&entry.key));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// REINDEX of one index, or of all of a table.
+    pub(super) async fn reindex(&mut self, name: &TableName) -> Result<(), Error> {
+        let catalog = self.catalog();
+        let one = catalog.index(self.find(name)?.1);
+        let id = one.as_ref().map_or_else(|| self.find_table(name), |(table, _)| Ok(table.id))?;
+        for (at, old) in self.table(id).indexes.into_iter().enumerate() {
+            if one.as_ref().is_none_or(|(_, one)| one.id == old.id || (one.is_of_rows() && old.role == Role::Anchor)) {
+                let index = Index { storage_id: self.transaction.new_storage_id().await?, building: false, ..old };
+                self.edit(id, |table| table.indexes[at] = index.clone())?;
+                let table = self.table(id);
+                Box::pin(self.fill(&table, &index)).await.map_err(|error| of_old_row(&table, error))?;
+            }
+        }
+        Ok(())
+    }
+}

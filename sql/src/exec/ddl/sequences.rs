@@ -1,0 +1,102 @@
+//! CREATE and ALTER SEQUENCE, and the sequences of serial and identity columns.
+
+use super::Editor;
+use super::names::of_kind;
+use crate::catalog::{Sequence, Table};
+use crate::error::{Error, SqlState};
+use crate::parse::ddl::{RelationKind, SequenceOptions};
+use crate::parse::{TableName, stored};
+use crate::sequences::position;
+
+impl Editor<'_> {
+    pub(super) async fn create_sequence(
+        &mut self,
+        name: &TableName,
+        if_not_exists: bool,
+        options: &SequenceOptions,
+    ) -> Result<(), Error> {
+        if !self.may_create(name, if_not_exists)? {
+            return Ok(());
+        }
+        let sequence = Sequence::new(self.transaction.new_storage_id().await?, name.name.clone(), options)?;
+        self.save_with_owner(sequence, options)
+    }
+
+    /// Makes a column draw from a new sequence of its own.
+    pub(super) async fn give_sequence(
+        &mut self,
+        table: &mut Table,
+        position: usize,
+        options: &SequenceOptions,
+    ) -> Result<(), Error> {
+        let column = &table.columns[position];
+        if !column.ty.is_integer() {
+            return Err(Error::new(
+                SqlState::INVALID_PARAMETER_VALUE,
+                "identity column type must be smallint, integer, or bigint",
+            ));
+        }
+        let name = match &options.name {
+            Some(name) if name.name == table.name => {
+                return Err(Error::new(
+                    SqlState::DUPLICATE_TABLE,
+                    format!("relation \"{}\" already exists", name.name),
+                ));
+            }
+            Some(name) => self.may_create(name, false).map(|_| name.name.clone())?,
+            None => self.made_up_name(table, std::slice::from_ref(&column.name), "seq"),
+        };
+        let options = SequenceOptions { ty: Some(column.ty.clone()), ..options.clone() };
+        let sequence = Sequence::new(self.transaction.new_storage_id().await?, name, &options)?;
+        let column = &mut table.columns[position];
+        (column.default, column.not_null) = (Some(stored::next_value_of(&sequence.name)), true);
+        self.save_sequence(Sequence { owner: Some((table.id, column.id)), ..sequence });
+        Ok(())
+    }
+
+    pub(super) async fn alter_named_sequence(
+        &mut self,
+        name: &TableName,
+        if_exists: bool,
+        options: &SequenceOptions,
+    ) -> Result<(), Error> {
+        let Some(found) = self.if_exists(if_exists, self.find(name))? else { return Ok(()) };
+        self.alter_sequence(of_kind(RelationKind::Sequence, name, found)?, options).await
+    }
+
+    pub(super) async fn alter_sequence(&mut self, id: u32, options: &SequenceOptions) -> Result<(), Error> {
+        let (old, mut sequence) = (self.sequence(id), self.sequence(id));
+        sequence.alter(options)?;
+        if options.restart.is_none() && sequence.steps != old.steps {
+            let position = position(&*self.context.database, &old).await?;
+            sequence.admit("RESTART", position.0)?;
+            // A counter goes one way only, whoever still has the old options.
+            if sequence.steps.increment.signum() != old.steps.increment.signum() {
+                (sequence.counter, sequence.first) = (rand::random(), position);
+            }
+        }
+        self.save_with_owner(sequence, options)
+    }
+
+    fn save_with_owner(&mut self, mut sequence: Sequence, options: &SequenceOptions) -> Result<(), Error> {
+        if options.name.is_some() {
+            return Err(Error::syntax("invalid sequence option SEQUENCE NAME"));
+        }
+        match &options.owned_by {
+            None => {}
+            Some(_) if self.context.catalog.identity_of(&sequence).is_some() => {
+                return Err(Error::new(
+                    SqlState::FEATURE_NOT_SUPPORTED,
+                    "cannot change ownership of identity sequence",
+                ));
+            }
+            Some(None) => sequence.owner = None,
+            Some(Some((table, column))) => {
+                let table = self.table(self.find_table(table)?);
+                sequence.owner = Some((table.id, table.columns[table.find_column(column)?].id));
+            }
+        }
+        self.save_sequence(sequence);
+        Ok(())
+    }
+}

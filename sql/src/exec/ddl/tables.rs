@@ -1,0 +1,207 @@
+//! CREATE TABLE, ALTER TABLE and TRUNCATE: in which order their parts are done.
+
+use super::Editor;
+use super::names::of_kind;
+use crate::catalog::{Distribution, Index, Table};
+use crate::error::{Error, SqlState};
+use crate::parse::TableName;
+use crate::parse::ddl::{
+    AlterOperation, ColumnChange, ConstraintDefinition, CreateTable, DistributeBy, RelationKind, Rule, SequenceOptions,
+};
+
+/// Keys come before what may refer to them.
+fn turn(constraint: &ConstraintDefinition) -> u8 {
+    match constraint.rule {
+        Rule::PrimaryKey(_) => 1,
+        Rule::Unique(_) | Rule::UniqueUsingIndex(_) | Rule::Check(_) => 2,
+        Rule::ForeignKey(_) => 3,
+    }
+}
+
+impl Editor<'_> {
+    pub(super) async fn create_table(&mut self, create: &CreateTable) -> Result<(), Error> {
+        if !self.may_create(&create.name, create.if_not_exists)? {
+            return Ok(());
+        }
+        let id = self.transaction.new_storage_id().await?;
+        (self.created, self.alone) = (Some(id), false);
+        let mut table = Table::new(id, &create.name.name);
+        create.columns.iter().try_for_each(|column| table.add_column(column))?;
+        for (position, column) in create.columns.iter().enumerate() {
+            self.set_filling(&mut table, position, column.filling.as_ref()).await?;
+        }
+        self.check_fillings(&table)?;
+        self.save(table)?;
+        self.add_constraints(id, &create.constraints).await?;
+        let mut table = self.table(id);
+        table.distribution = match &create.distribute_by {
+            None => return Ok(()),
+            Some(DistributeBy::Duplicate) => Distribution::Duplicate,
+            Some(DistributeBy::Hash(columns)) => Distribution::Hash(table.distribution_columns(columns)?),
+            Some(DistributeBy::Reference(name)) => {
+                Distribution::Hash(self.follow_parent(&mut table, name.as_deref()).await?)
+            }
+        };
+        self.save(table)
+    }
+
+    pub(super) async fn add_constraints(
+        &mut self,
+        table: u32,
+        constraints: &[ConstraintDefinition],
+    ) -> Result<(), Error> {
+        let mut constraints: Vec<_> = constraints.iter().collect();
+        constraints.sort_by_key(|constraint| turn(constraint));
+        for constraint in constraints {
+            Box::pin(self.add_constraint(table, constraint)).await?;
+        }
+        Ok(())
+    }
+
+    /// DISTRIBUTE BY REFERENCE: the columns whose hash is the parent's. They become part of the rows' key; a primary key that lacks them is a global
+    /// index from then on.
+    async fn follow_parent(&mut self, table: &mut Table, name: Option<&str>) -> Result<Vec<usize>, Error> {
+        let refusal = |needs: &str| {
+            Error::new(SqlState::INVALID_TABLE_DEFINITION, format!("DISTRIBUTE BY REFERENCE needs {needs}"))
+        };
+        let keys: Vec<_> = table
+            .foreign_keys
+            .iter()
+            .filter(|key| key.parent != table.id && name.is_none_or(|name| key.name == name))
+            .collect();
+        let [key] = keys[..] else {
+            return Err(
+                refusal("one foreign key to another table").with_hint("Name it: DISTRIBUTE BY REFERENCE (constraint).")
+            );
+        };
+        let parent = self.table(key.parent);
+        let own = |hashed: &usize| {
+            Some(table.position(key.columns[key.referenced.iter().position(|id| *id == parent.columns[*hashed].id)?]))
+        };
+        let hash: Option<Vec<usize>> = parent.hash_columns().iter().map(own).collect();
+        let hash = hash
+            .filter(|hash| !hash.is_empty())
+            .ok_or_else(|| refusal("a foreign key to all columns by whose hash the parent is distributed"))?;
+        if hash.iter().any(|column| !table.columns[*column].not_null) {
+            return Err(refusal("a foreign key whose columns are NOT NULL"));
+        }
+        let (Some(declared), Some(key)) = (table.row_index(), &mut table.primary_key) else {
+            return Err(refusal("a primary key"));
+        };
+        let lacking: Vec<usize> = hash.iter().copied().filter(|column| !key.columns.contains(column)).collect();
+        if !lacking.is_empty() {
+            key.columns.splice(0..0, lacking);
+            // An anchor that the table has for references to itself is that index already.
+            let id = match table.indexes.iter().position(|index| index.role == crate::catalog::Role::Anchor) {
+                Some(anchor) => table.indexes.remove(anchor).id,
+                None => self.transaction.new_storage_id().await?,
+            };
+            table.indexes.insert(0, Index { id, storage_id: id, ..declared });
+        }
+        Ok(hash)
+    }
+
+    pub(super) async fn alter_table(
+        &mut self,
+        name: &TableName,
+        if_exists: bool,
+        operations: &[AlterOperation],
+    ) -> Result<(), Error> {
+        let Some(found) = self.if_exists(if_exists, self.find(name))? else { return Ok(()) };
+        let id = of_kind(RelationKind::Table, name, found)?;
+        self.alone &= matches!(
+            operations,
+            [AlterOperation::AlterType(_) | AlterOperation::AddConstraint(_) | AlterOperation::ValidateConstraint(_)]
+        );
+        let retypes = operations.iter().any(|operation| matches!(operation, AlterOperation::AlterType(_)));
+        // As PostgreSQL orders them: what is dropped, all types together, columns, all new constraints, and what is done to constraints.
+        let pass_of = |operation: &AlterOperation| match operation {
+            AlterOperation::DropConstraint { .. } | AlterOperation::AlterType(_) => 0,
+            AlterOperation::AlterColumn(
+                _,
+                ColumnChange::Default(None)
+                | ColumnChange::NotNull(false)
+                | ColumnChange::DropIdentity { .. }
+                | ColumnChange::DropExpression { .. },
+            ) if retypes => 0,
+            AlterOperation::AlterConstraint(..) | AlterOperation::ValidateConstraint(_) => 2,
+            _ => 1,
+        };
+        for pass in 0..3 {
+            let operations = operations.iter().filter(|operation| pass_of(operation) == pass).collect();
+            self.alter_in_one_pass(id, operations).await?;
+        }
+        Ok(())
+    }
+
+    async fn alter_in_one_pass(&mut self, id: u32, operations: Vec<&AlterOperation>) -> Result<(), Error> {
+        let (mut types, mut added) = (Vec::new(), Vec::new());
+        for operation in operations {
+            match operation {
+                AlterOperation::AddColumn { column, constraints, if_not_exists } => {
+                    if self.add_column(id, column, *if_not_exists).await? {
+                        added.extend_from_slice(constraints);
+                    }
+                }
+                AlterOperation::DropColumn { name, if_exists, cascade } => {
+                    if self.if_exists(*if_exists, self.table(id).find_column(name))?.is_some() {
+                        self.drop_column(id, name, *cascade).await?;
+                    }
+                }
+                AlterOperation::AlterColumn(name, change) => self.alter_column(id, name, change).await?,
+                AlterOperation::AddConstraint(constraint) => added.push(constraint.clone()),
+                AlterOperation::AlterType(change) => types.push(change.clone()),
+                AlterOperation::DropConstraint { name, if_exists, cascade } => {
+                    self.drop_constraint(id, name, *if_exists, *cascade).await?
+                }
+                AlterOperation::RenameConstraint { from, to } => self.rename_constraint(id, from, to)?,
+                AlterOperation::AlterConstraint(name, timing) => self.set_timing(id, name, *timing)?,
+                AlterOperation::ValidateConstraint(name) => self.validate_constraint(id, name).await?,
+            }
+        }
+        if !types.is_empty() {
+            self.change_types(id, &types).await?;
+        }
+        self.add_constraints(id, &added).await
+    }
+
+    pub(super) async fn truncate(
+        &mut self,
+        names: &[TableName],
+        restart_identity: bool,
+        cascade: bool,
+    ) -> Result<(), Error> {
+        let catalog = self.catalog();
+        let mut ids = names.iter().map(|name| self.find_table(name)).collect::<Result<Vec<_>, _>>()?;
+        let mut done = 0;
+        while let Some(id) = ids.get(done) {
+            let mut table = self.table(*id);
+            for link in catalog.links_to(&table)? {
+                let child = &link.child.name;
+                if ids.contains(&link.child.id) {
+                    continue;
+                }
+                if !cascade {
+                    let message = "cannot truncate a table referenced in a foreign key constraint";
+                    return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+                        .with_detail(format!("Table \"{child}\" references \"{}\".", table.name))
+                        .with_hint(format!(
+                            "Truncate table \"{child}\" at the same time, or use TRUNCATE ... CASCADE."
+                        )));
+                }
+                self.notice("00000", format!("truncate cascades to table \"{child}\""));
+                ids.push(link.child.id);
+            }
+            self.renew_storage(&mut table).await?;
+            self.save(table)?;
+            done += 1;
+        }
+        for sequence in catalog.sequences() {
+            if restart_identity && sequence.owner.is_some_and(|(table, _)| ids.contains(&table)) {
+                self.alter_sequence(sequence.id, &SequenceOptions { restart: Some(None), ..Default::default() })
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,135 @@
+//! Changing the types of columns: all of one statement together, each new value from the old row.
+
+use super::Editor;
+use crate::catalog::{Column, Table, admit_key};
+use crate::error::{Error, SqlState};
+use crate::exec::deferred::clear_doubts;
+use crate::keywords::quote_ident;
+use crate::parse::ddl::{SequenceOptions, Timing, TypeChange};
+use crate::parse::stored;
+use crate::plan::expression::Expr;
+use crate::plan::name_scope::Clause;
+use crate::types::Type;
+
+/// Whether every value of one type is, as it is stored, a value of the other.
+fn widens(from: &Type, to: &Type) -> bool {
+    match (from, to) {
+        (Type::Text | Type::Varchar(_), Type::Text | Type::Varchar(None)) | (Type::Numeric(_), Type::Numeric(None)) => {
+            true
+        }
+        (Type::Varchar(Some(from)), Type::Varchar(Some(to))) => from <= to,
+        (Type::Numeric(Some(from)), Type::Numeric(Some(to))) => from.0 <= to.0 && from.1 == to.1,
+        _ => from == to,
+    }
+}
+
+/// Whether rows can be converted one by one: nothing that names other rows or counts changes with the column, unless its `keys_stay` as they are.
+fn may_have_twins(table: &Table, position: usize, keys_stay: bool) -> bool {
+    let column = &table.columns[position];
+    let mut linked =
+        table.foreign_keys.iter().map(|key| &key.columns).chain(table.references.iter().map(|key| &key.referenced));
+    let is_tied =
+        table.key_columns().contains(&position) || column.is_identity() || linked.any(|ids| ids.contains(&column.id));
+    (keys_stay || !is_tied)
+        && table.indexes.iter().all(|index| !index.building && index.timing == Timing::NotDeferrable)
+}
+
+/// Whether `value` is the column itself, converted at most.
+fn is_cast(value: &Expr, position: usize, ty: &Type) -> bool {
+    let bare = match value {
+        Expr::Cast(cast) if cast.0.to == *ty => &cast.1,
+        other => other,
+    };
+    matches!(bare, Expr::Column(used) if *used == position)
+}
+
+impl TypeChange {
+    fn value(&self) -> String {
+        self.using.clone().unwrap_or_else(|| quote_ident(&self.column))
+    }
+}
+
+impl Editor<'_> {
+    pub(super) async fn change_types(&mut self, id: u32, changes: &[TypeChange]) -> Result<(), Error> {
+        let (old, mut table) = (self.table(id), self.table(id));
+        let mut converted =
+            changes.iter().map(|change| self.retype(&old, &mut table, change)).collect::<Result<Vec<_>, _>>()?;
+        self.check_fillings(&table)?;
+        admit_key("a primary key", table.key_columns().iter().map(|column| &table.columns[*column].ty))?;
+        table.indexes =
+            old.indexes.iter().map(|index| self.typed_index(&table, index.clone())).collect::<Result<_, _>>()?;
+        converted.retain(|(at, value)| {
+            !(is_cast(value, *at, &table.columns[*at].ty) && widens(&old.columns[*at].ty, &table.columns[*at].ty))
+        });
+        if let ([change], [(position, value)]) = (changes, &converted[..]) {
+            let (from, to) = (&old.columns[*position].ty, &change.ty);
+            // All integers are alike in keys.
+            let keys_stay =
+                is_cast(value, *position, to) && from.is_integer() && to.is_integer() && from.length() < to.length();
+            if value.is_immutable() && may_have_twins(&old, *position, keys_stay) && self.goes_online(&old).await? {
+                return self.rewrite_online(table, *position, &change.value()).await;
+            }
+        }
+        if converted.is_empty() {
+            return self.save(table);
+        }
+        for (position, _) in &converted {
+            if let Some(sequence) = self.identity_sequence(&old, &old.columns[*position]) {
+                self.alter_sequence(
+                    sequence,
+                    &SequenceOptions { ty: Some(table.columns[*position].ty.clone()), ..Default::default() },
+                )
+                .await?;
+            }
+        }
+        // Doubts name values of the old types.
+        clear_doubts(true, &self.context, self.transaction).await?;
+        self.rewrite(table, &converted).await?;
+        let touched = |ids: &[usize]| converted.iter().any(|(position, _)| ids.contains(&old.columns[*position].id));
+        let as_child = old.foreign_keys.iter().filter(|key| touched(&key.columns)).map(|key| (old.id, key.id));
+        let as_parent =
+            old.references.iter().filter(|key| touched(&key.referenced)).map(|key| (key.child, key.foreign_key));
+        let keys: Vec<_> = as_child.chain(as_parent).collect();
+        for (child, key) in keys {
+            self.check_foreign_key(child, key).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives a column of `table` its new type. Its position, and its value over a row of `old`.
+    fn retype(&self, old: &Table, table: &mut Table, change: &TypeChange) -> Result<(usize, Expr), Error> {
+        let TypeChange { column: name, ty, using } = change;
+        let position = old.find_column(name)?;
+        if !ty.is_storable() {
+            return Err(Error::new(
+                SqlState::INVALID_TABLE_DEFINITION,
+                format!("column \"{name}\" has pseudo-type {ty}"),
+            ));
+        }
+        if table.columns[position] != old.columns[position] {
+            return Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                format!("cannot alter type of column \"{name}\" twice"),
+            ));
+        }
+        if old.columns.iter().filter_map(Column::generation).any(|text| stored::columns(text).contains(name)) {
+            return Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "cannot alter type of a column used by a generated column",
+            ));
+        }
+        (table.columns[position].ty, table.layout[old.columns[position].id]) = (ty.clone(), ty.clone());
+        match self
+            .context
+            .binder()
+            .over(old, Clause::Generation)
+            .stored_value(&change.value(), &table.columns[position])
+        {
+            Err(error) if using.is_none() => {
+                Err(Error::new(error.code, format!("column \"{name}\" cannot be cast automatically to type {ty}"))
+                    .with_hint(format!("You might need to specify \"USING {}::{ty}\".", change.value())))
+            }
+            value => Ok((position, value?)),
+        }
+    }
+}

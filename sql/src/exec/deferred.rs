@@ -1,0 +1,119 @@
+//! Deferred constraints: which ones a transaction lets wait, and the doubts that have to be cleared before it commits.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::StatementContext;
+use super::integrity::{Doubt, admit_kept};
+use crate::catalog::Catalog;
+use crate::error::{Error, SqlState};
+use crate::parse::ddl::Timing;
+use crate::storage::Transaction;
+
+/// What SET CONSTRAINTS has said; `true` is DEFERRED.
+#[derive(Clone, Debug, Default)]
+struct Modes {
+    all: Option<bool>,
+    by_id: BTreeMap<u32, bool>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Deferred {
+    modes: Modes,
+    /// Cleared ones stay, since going back to a savepoint may take back what cleared them.
+    doubts: Vec<Arc<Doubt>>,
+    /// Values in them.
+    kept: usize,
+    /// So many of the first are cleared.
+    cleared: usize,
+}
+
+/// What a savepoint brings back.
+pub(crate) struct DeferredMark {
+    modes: Modes,
+    doubts: usize,
+    kept: usize,
+    cleared: usize,
+}
+
+impl Deferred {
+    pub(super) fn defers(&self, doubt: &Doubt, catalog: &Catalog) -> bool {
+        let timing = doubt.constraint(catalog).map(|(_, constraint)| constraint.timing()).unwrap_or_default();
+        let said = self.modes.by_id.get(&doubt.constraint).copied().or(self.modes.all);
+        timing != Timing::NotDeferrable && said.unwrap_or(timing == Timing::InitiallyDeferred)
+    }
+
+    pub(super) fn keep(&mut self, doubt: Doubt) -> Result<(), Error> {
+        self.kept += doubt.values.len();
+        self.doubts.push(Arc::new(doubt));
+        admit_kept(self.kept)
+    }
+
+    pub(crate) fn has_doubts(&self) -> bool {
+        self.cleared < self.doubts.len()
+    }
+
+    pub(crate) fn mark(&self) -> DeferredMark {
+        DeferredMark { modes: self.modes.clone(), doubts: self.doubts.len(), kept: self.kept, cleared: self.cleared }
+    }
+
+    pub(crate) fn restore(&mut self, mark: &DeferredMark) {
+        self.doubts.truncate(mark.doubts);
+        (self.modes, self.kept, self.cleared) = (mark.modes.clone(), mark.kept, mark.cleared);
+    }
+}
+
+/// SET CONSTRAINTS; no names are ALL. Errors: 42704, 42809, and what does not hold of the constraints that may not wait any more.
+pub(crate) async fn set_constraints(
+    names: &[String],
+    deferred: bool,
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    if names.is_empty() {
+        context.deferred().modes = Modes { all: Some(deferred), by_id: BTreeMap::new() };
+    }
+    for name in names {
+        let named: Vec<_> = context.catalog.constraints().filter(|(_, constraint)| constraint.name() == name).collect();
+        if named.is_empty() {
+            return Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("constraint \"{name}\" does not exist")));
+        }
+        if deferred && named.iter().any(|(_, constraint)| constraint.timing() == Timing::NotDeferrable) {
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("constraint \"{name}\" is not deferrable")));
+        }
+        context.deferred().modes.by_id.extend(named.iter().map(|(_, constraint)| (constraint.id(), deferred)));
+    }
+    clear_doubts(false, context, transaction).await
+}
+
+/// Looks at `all` doubts, or at those that may not wait. Errors: 23503, 23505.
+pub(crate) async fn clear_doubts(
+    all: bool,
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    // Those about one constraint together, since looking for children may take a scan.
+    let mut due: BTreeMap<(u32, bool), Doubt> = BTreeMap::new();
+    let mut some_wait = false;
+    {
+        let deferred = context.deferred();
+        for doubt in &deferred.doubts[deferred.cleared..] {
+            if !all && deferred.defers(doubt, &context.catalog) {
+                some_wait = true;
+                continue;
+            }
+            let joined =
+                due.entry((doubt.constraint, doubt.of_parent)).or_insert(Doubt { values: Vec::new(), ..**doubt });
+            joined.values.extend_from_slice(&doubt.values);
+        }
+    }
+    for mut doubt in due.into_values() {
+        doubt.narrow(context, transaction).await?;
+        doubt.refuse(false, context, transaction).await?;
+    }
+    if !some_wait {
+        let mut deferred = context.deferred();
+        deferred.cleared = deferred.doubts.len();
+    }
+    Ok(())
+}

@@ -1,0 +1,183 @@
+//! The steps of building an index, or the twins of a [`crate::catalog::Successor`], while the table is written, each a transaction of its own.
+//!
+//! No two schemas live at once (rule 14), so from the commit that put the index into the catalog every writer maintains it. What is left are the rows
+//! from before: they are listed without validation, and then, a few at a time, locked, read as they are now, and given their entries. Every step can
+//! be repeated, also by several instances at once, so whoever finds that a [`Build`] stands still goes on with it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::StatementContext;
+use super::old_rows::of_old_row;
+use super::row_writer::twin;
+use super::source::fetch;
+use crate::catalog::{Catalog, Description, Table};
+use crate::error::Error;
+use crate::parse::ddl::SequenceOptions;
+use crate::plan::access::Access;
+use crate::plan::expression::Scope;
+use crate::storage::system_rows::{BUILDS, PLACE_OF_BUILDS, SystemRow, decode, encode};
+use crate::storage::{
+    Database, Placement, ReadExtent, ReadMode, Scan, ScanCursor, Transaction, TransactionOptions, current_catalog,
+};
+
+/// How far the build of an index has come. Stored as long as it lasts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Build {
+    pub(crate) table: u32,
+    /// The index's id, or the successor's storage id.
+    pub(crate) index: u32,
+    /// Of the session that began it.
+    pub(crate) process_id: i32,
+    pub(crate) rows_done: u64,
+    /// Where the scan of the table goes on.
+    pub(crate) from: Option<Bytes>,
+}
+
+pub(crate) struct Listing {
+    table: Arc<Table>,
+    transaction: Box<dyn Transaction>,
+}
+
+/// Keys of rows, and where the scan goes on behind them.
+pub(crate) type Listed = (Vec<(Placement, Bytes)>, Option<Bytes>);
+
+/// The youngest of all, so that it is the builder who gives way when locks are waited for.
+fn begin(database: &dyn Database) -> Result<Box<dyn Transaction>, Error> {
+    database.begin(&TransactionOptions { age_of: Some(u64::MAX), ..Default::default() })
+}
+
+impl Build {
+    /// All that are under way.
+    pub(crate) async fn all(database: &dyn Database) -> Result<Vec<Build>, Error> {
+        let (mut transaction, mut builds) = (begin(database)?, Vec::new());
+        let mut pages = Scan::of_prefix(PLACE_OF_BUILDS, crate::key::storage_prefix(BUILDS).to_vec()).pages();
+        while let Some(page) = pages.next(&mut *transaction).await? {
+            builds.extend(page.iter().map(|row| decode(&row.value)));
+        }
+        builds.into_iter().collect()
+    }
+
+    pub(super) async fn write(&self, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        SystemRow::build(self.index).write(Some(encode(self)), transaction).await
+    }
+
+    pub(crate) async fn report(&self, database: &dyn Database) -> Result<(), Error> {
+        let mut transaction = begin(database)?;
+        self.write(&mut *transaction).await?;
+        transaction.commit().await
+    }
+
+    fn is_under_way(&self, table: &Table) -> bool {
+        table.index(self.index).is_some_and(|index| index.building)
+            || table.successor.as_ref().is_some_and(|new| new.storage_id == self.index)
+    }
+
+    /// The table, unless what is built is complete or gone.
+    async fn unfinished(&self, transaction: &mut dyn Transaction) -> Result<Option<Arc<Table>>, Error> {
+        loop {
+            if let Some(table) = transaction.catalog().await?.table_by_id(self.table)
+                && self.is_under_way(table)
+            {
+                transaction.uses_table(table);
+                return Ok(Some(table.clone()));
+            }
+            if transaction.catalog_is_current().await? {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// A snapshot to list rows at, which no writer spoils; `None` if nothing is left to build. It shows what is built, and so every row from before.
+    pub(crate) async fn listing(&self, database: &dyn Database) -> Result<Option<Listing>, Error> {
+        let mut transaction = begin(database)?;
+        transaction.only_reads(ReadExtent::Block);
+        Ok(self.unfinished(&mut *transaction).await?.map(|table| Listing { table, transaction }))
+    }
+
+    /// The next rows.
+    pub(crate) async fn list(&self, Listing { table, transaction }: &mut Listing) -> Result<Listed, Error> {
+        let page = transaction.scan(&Scan::of_all(table, table.storage_id), self.from.clone().map(ScanCursor)).await?;
+        let keys = page.rows.into_iter().map(|row| Ok((Placement::of_key(table, &row.key)?, row.key)));
+        Ok((keys.collect::<Result<_, Error>>()?, page.next.map(|cursor| cursor.0)))
+    }
+
+    /// Gives rows their entries. Errors: 23505, and what the index's expressions report.
+    pub(crate) async fn add(&self, rows: &[(Placement, Bytes)], context: &StatementContext) -> Result<(), Error> {
+        let mut transaction = begin(&*context.database)?;
+        let Some(table) = self.unfinished(&mut *transaction).await? else { return Ok(()) };
+        match add_entries(&table, self.index, rows, context, &mut *transaction).await {
+            Ok(()) => transaction.commit().await,
+            Err(error) => transaction.validate().await.and(Err(of_old_row(&table, error))),
+        }
+    }
+
+    /// Puts what was built to use if it is `complete`, else takes it back. Whether it is there afterwards.
+    pub(crate) async fn end(&self, complete: bool, database: &dyn Database) -> Result<bool, Error> {
+        let mut transaction = database.begin(&TransactionOptions::default())?;
+        let mut catalog = current_catalog(&mut *transaction).await?;
+        if let Some(table) = catalog.table_by_id(self.table).filter(|table| self.is_under_way(table)) {
+            catalog = Arc::new(self.ended(&catalog, table, complete)?);
+            transaction.alter_catalog(catalog.clone()).await?;
+        }
+        let is_there = catalog
+            .table_by_id(self.table)
+            .is_some_and(|table| table.storage_id == self.index || table.index(self.index).is_some());
+        SystemRow::build(self.index).write(None, &mut *transaction).await?;
+        transaction.commit().await.map(|()| is_there)
+    }
+
+    fn ended(&self, catalog: &Catalog, old: &Table, complete: bool) -> Result<Catalog, Error> {
+        let mut table = Table { version: old.version + 1, ..old.clone() };
+        let Some(successor) = table.successor.take().filter(|_| complete) else {
+            table.indexes.retain(|index| complete || index.id != self.index);
+            table.indexes.iter_mut().for_each(|index| index.building &= index.id != self.index);
+            return Ok(catalog.with(Description::Table(table)));
+        };
+        table = successor.table(&table);
+        table.indexes.iter_mut().for_each(|index| index.building = false);
+        let (catalog, column) = (catalog.with(Description::Table(table)), &old.columns[successor.column]);
+        let Some(identity) = catalog.sequence_of(old, column).filter(|_| column.is_identity()) else {
+            return Ok(catalog);
+        };
+        let mut sequence = (**identity).clone();
+        sequence.alter(&SequenceOptions { ty: Some(successor.ty), ..Default::default() })?;
+        Ok(catalog.with(Description::Sequence(sequence)))
+    }
+}
+
+async fn add_entries(
+    table: &Arc<Table>,
+    index: u32,
+    rows: &[(Placement, Bytes)],
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let (target, scope) = (context.binder().target(table.clone())?, Scope::of(context));
+    let mut entries = Vec::with_capacity(rows.len());
+    for found in fetch(&Access::whole_rows(table.clone()), rows, ReadMode::Lock, transaction).await? {
+        for bound in target.indexes.iter().filter(|bound| bound.index.id == index) {
+            entries.extend(bound.entry(table, &scope, &found.key, &found.row)?);
+        }
+        if let Some(twins) = &target.twins {
+            let (record, row) = twin(twins, (&found.key, &found.row), context)?;
+            for bound in &twins.target.indexes {
+                entries.extend(bound.entry(&twins.target.table, &scope, &record.key, &row)?);
+            }
+            entries.push(record);
+        }
+    }
+    let exclusive: Vec<_> =
+        entries.iter().filter(|entry| entry.exclusive).map(|entry| (entry.placement, entry.key.clone())).collect();
+    let mut stored = transaction.get(&exclusive, ReadMode::Snapshot).await?.into_iter();
+    for entry in entries {
+        match entry.exclusive.then(|| stored.next()).flatten().flatten() {
+            None => transaction.put(entry.placement, entry.key, Some(entry.value), entry.exclusive).await?,
+            Some(there) if there == entry.value => {}
+            Some(_) => return Err(table.duplicate_key(&entry.key)),
+        }
+    }
+    Ok(())
+}

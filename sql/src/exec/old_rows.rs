@@ -1,0 +1,31 @@
+//! Errors about rows that were there before a change of their table, which PostgreSQL words otherwise than those about new ones.
+
+use crate::catalog::{PUBLIC, Table};
+use crate::error::{Error, SqlState};
+
+pub(super) fn contains_nulls(table: &Table, column: &str) -> Error {
+    let message = format!("column \"{column}\" of relation \"{}\" contains null values", table.name);
+    Error::new(SqlState::NOT_NULL_VIOLATION, message).with_table(PUBLIC, &table.name).with_column(column)
+}
+
+pub(super) fn violated_by_some_row(table: &Table, check: &str) -> Error {
+    let message = format!("check constraint \"{check}\" of relation \"{}\" is violated by some row", table.name);
+    table.violation(SqlState::CHECK_VIOLATION, check, message)
+}
+
+/// What writing a row has reported, in the words for an old one.
+pub(super) fn of_old_row(table: &Table, mut error: Error) -> Error {
+    match (&error.column, &error.constraint) {
+        (Some(column), _) if error.code == SqlState::NOT_NULL_VIOLATION => contains_nulls(table, column),
+        (_, Some(check)) if error.code == SqlState::CHECK_VIOLATION => violated_by_some_row(table, check),
+        (_, Some(index)) if error.code == SqlState::UNIQUE_VIOLATION => {
+            error.message = format!("could not create unique index \"{index}\"");
+            error.detail = error
+                .detail
+                .as_ref()
+                .map(|detail| format!("{}is duplicated.", detail.trim_end_matches("already exists.")));
+            error
+        }
+        _ => error,
+    }
+}

@@ -1,0 +1,116 @@
+//! INSERT … ON CONFLICT.
+//!
+//! The keys that decide are locked, whether or not they are there, and read as they are now. So those who race for a key take turns, and each sees
+//! what the one before has left.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::index_reader::rows_named;
+use super::row_writer::complete;
+use super::source::{Found, fetch};
+use super::write::{Changes, evaluate};
+use crate::catalog::Index;
+use crate::error::{Error, SqlState};
+use crate::plan::access::Access;
+use crate::plan::expression::Scope;
+use crate::plan::target::Target;
+use crate::plan::upsert::Upsert;
+use crate::storage::{Placement, ReadMode, StoredRow, Transaction};
+use crate::value::{Row, Value};
+
+/// A key that decides, and its index.
+type Arbiter<'a> = (&'a Index, Placement, Bytes);
+
+pub(super) struct Upserter<'a> {
+    plan: &'a Upsert,
+    target: &'a Target,
+    access: Access,
+    /// Hashes of the deciding keys of the rows that the statement has written.
+    written: HashSet<u128>,
+}
+
+impl<'a> Upserter<'a> {
+    pub(super) fn new(plan: &'a Upsert, target: &'a Target) -> Upserter<'a> {
+        Upserter { plan, target, access: Access::whole_rows(target.table.clone()), written: HashSet::new() }
+    }
+
+    fn arbiters(&self, scope: &Scope<'_>, row: &[Value]) -> Result<Vec<Arbiter<'a>>, Error> {
+        let mut keys = Vec::new();
+        for bound in &self.plan.arbiters {
+            if let Some(values) = bound.values(scope, row)?.filter(|values| bound.index.is_exclusive(values)) {
+                let placement = Placement::of_entries(&self.target.table, &bound.index, &values)?;
+                keys.push((&bound.index, placement, bound.index.prefix(&values)?.into()));
+            }
+        }
+        Ok(keys)
+    }
+
+    /// Inserts whole rows, or does with those in their way what the plan says. Errors: 21000, and those of changing rows.
+    pub(super) async fn rows(
+        &mut self,
+        mut rows: Vec<Row>,
+        changes: &mut Changes<'_>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let scope = changes.run.scope();
+        let mut arbiters = Vec::with_capacity(rows.len());
+        for row in &mut rows {
+            complete(self.target, &scope, row)?;
+            arbiters.push(self.arbiters(&scope, row)?);
+        }
+        let keys: Vec<_> = arbiters.iter().flatten().map(|(_, placement, key)| (*placement, key.clone())).collect();
+        let mut stored = transaction.get(&keys, ReadMode::Lock).await?.into_iter();
+        // Keys that were there just now, and whose rows have been updated since.
+        let mut outdated = Vec::new();
+        for (row, arbiters) in rows.into_iter().zip(arbiters) {
+            let stored: Vec<_> = stored.by_ref().take(arbiters.len()).collect();
+            let again = arbiters.iter().any(|(.., key)| self.written.contains(&xxh3_128(key)));
+            let in_the_way = arbiters.into_iter().zip(stored).find_map(|((index, _, key), value)| {
+                Some((index, StoredRow { value: value.filter(|_| !outdated.contains(&key))?, key }))
+            });
+            let (old, new) = match (&self.plan.new_row, again, in_the_way) {
+                (_, false, None) => (None, row),
+                (None, ..) => continue,
+                (Some(_), true, _) => return Err(second_time()),
+                (Some(new_row), false, Some((index, entry))) => {
+                    let old = self.locked_row(index, entry, transaction).await?;
+                    let both = [old.row.clone(), row].concat();
+                    if !self.plan.filter.as_ref().map_or(Ok(true), |filter| filter.holds(&scope, &both))? {
+                        continue;
+                    }
+                    outdated.extend(self.arbiters(&scope, &old.row)?.into_iter().map(|(.., key)| key));
+                    let mut new = evaluate(new_row, changes.run, &both)?;
+                    complete(self.target, &scope, &mut new)?;
+                    (Some(old), new)
+                }
+            };
+            self.written.extend(self.arbiters(&scope, &new)?.iter().map(|(.., key)| xxh3_128(key)));
+            changes.make(old, Some(new), Row::new(), transaction).await?;
+        }
+        Ok(())
+    }
+
+    async fn locked_row(
+        &self,
+        index: &Index,
+        entry: StoredRow,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Found, Error> {
+        if index.is_of_rows() {
+            return Found::new(&self.access, entry);
+        }
+        let keys = rows_named(&self.target.table, index, &[entry])?;
+        let row = fetch(&self.access, &keys, ReadMode::Lock, transaction).await?.pop();
+        row.ok_or_else(|| Error::retry("could not serialize access due to concurrent delete"))
+    }
+}
+
+fn second_time() -> Error {
+    Error::new(SqlState::CARDINALITY_VIOLATION, "ON CONFLICT DO UPDATE command cannot affect row a second time")
+        .with_hint(
+            "Ensure that no rows proposed for insertion within the same command have duplicate constrained values.",
+        )
+}

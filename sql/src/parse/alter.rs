@@ -1,0 +1,132 @@
+//! ALTER TABLE, ALTER INDEX and ALTER SEQUENCE.
+
+use sqlparser::tokenizer::Token;
+
+use super::data_type::data_type;
+use super::ddl::{AlterOperation, Change, ColumnChange, Generated, RelationKind, SequenceOptions, TypeChange};
+use super::{Reader, Stop};
+use crate::error::Error;
+
+/// First words of actions that PostgreSQL has and this does not.
+const REFUSED: &[&str] = &[
+    "ATTACH", "CLUSTER", "DEPENDS", "DETACH", "DISABLE", "ENABLE", "FORCE", "INHERIT", "NO", "NOT", "OF", "REPLICA",
+    "RESET", "SET",
+];
+
+impl Reader<'_> {
+    /// What follows ALTER and the kind.
+    pub(super) fn alter(&mut self, kind: RelationKind) -> Result<Change, Stop> {
+        let if_exists = self.words(&["IF", "EXISTS"]);
+        self.word("ONLY");
+        let name = self.table_name()?;
+        if self.words(&["RENAME", "TO"]) {
+            return Ok(Change::Rename { name, if_exists, to: self.table_name()?.name });
+        }
+        match kind {
+            RelationKind::Table => {
+                Ok(Change::AlterTable { name, if_exists, operations: self.list(Self::alter_operation)? })
+            }
+            RelationKind::Index => self.refuse_action("ALTER INDEX"),
+            RelationKind::Sequence if self.at_end() || self.sees("OWNER") || self.sees("SET") => {
+                self.refuse_action("ALTER SEQUENCE")
+            }
+            RelationKind::Sequence => Ok(Change::AlterSequence { name, if_exists, options: self.sequence_options()? }),
+        }
+    }
+
+    fn refuse_action<T>(&mut self, command: &str) -> Result<T, Stop> {
+        if self.sees("OWNER") {
+            let hint = "There are no owners yet. For a dump: pg_dump --no-owner.";
+            return Err(Error::unsupported(format_args!("{command} OWNER TO"), hint).into());
+        }
+        let Some(first) = REFUSED.iter().find(|word| self.word(word)) else { return self.unexpected() };
+        let feature = match &self.parser.peek_token_ref().token {
+            Token::Word(second) => format!("{command} {first} {}", second.value.to_uppercase()),
+            _ => format!("{command} {first}"),
+        };
+        Err(Error::unsupported(feature, "Leave it out.").into())
+    }
+
+    fn alter_operation(&mut self) -> Result<AlterOperation, Stop> {
+        Ok(if self.word("ADD") {
+            if let Some(constraint) = self.constraint()? {
+                return Ok(AlterOperation::AddConstraint(constraint));
+            }
+            self.word("COLUMN");
+            let (if_not_exists, mut constraints) = (self.words(&["IF", "NOT", "EXISTS"]), Vec::new());
+            AlterOperation::AddColumn { column: self.column(&mut constraints)?, constraints, if_not_exists }
+        } else if self.word("DROP") {
+            let of_constraint = !self.word("COLUMN") && self.word("CONSTRAINT");
+            let (if_exists, name, cascade) = (self.words(&["IF", "EXISTS"]), self.identifier()?, self.cascade());
+            match of_constraint {
+                true => AlterOperation::DropConstraint { name, if_exists, cascade },
+                false => AlterOperation::DropColumn { name, if_exists, cascade },
+            }
+        } else if self.word("RENAME") {
+            let of_constraint = !self.word("COLUMN") && self.word("CONSTRAINT");
+            let from = self.identifier()?;
+            self.expect_word("TO")?;
+            match of_constraint {
+                true => AlterOperation::RenameConstraint { from, to: self.identifier()? },
+                false => AlterOperation::AlterColumn(from, ColumnChange::Rename(self.identifier()?)),
+            }
+        } else if self.words(&["VALIDATE", "CONSTRAINT"]) {
+            AlterOperation::ValidateConstraint(self.identifier()?)
+        } else if self.words(&["ALTER", "CONSTRAINT"]) {
+            AlterOperation::AlterConstraint(self.identifier()?, self.timing()?)
+        } else if self.word("ALTER") {
+            self.word("COLUMN");
+            let column = self.identifier()?;
+            if !self.word("TYPE") && !self.words(&["SET", "DATA", "TYPE"]) {
+                return Ok(AlterOperation::AlterColumn(column, self.column_change()?));
+            }
+            let ty = data_type(&self.parser.parse_data_type()?)?;
+            self.collation()?;
+            AlterOperation::AlterType(TypeChange {
+                column,
+                ty,
+                using: self.word("USING").then(|| self.stored_expression()).transpose()?,
+            })
+        } else {
+            return self.refuse_action("ALTER TABLE");
+        })
+    }
+
+    fn column_change(&mut self) -> Result<ColumnChange, Stop> {
+        Ok(if self.words(&["SET", "DEFAULT"]) {
+            ColumnChange::Default(Some(self.stored_expression()?))
+        } else if self.words(&["DROP", "DEFAULT"]) {
+            ColumnChange::Default(None)
+        } else if self.words(&["SET", "NOT", "NULL"]) {
+            ColumnChange::NotNull(true)
+        } else if self.words(&["DROP", "NOT", "NULL"]) {
+            ColumnChange::NotNull(false)
+        } else if self.words(&["DROP", "IDENTITY"]) {
+            ColumnChange::DropIdentity { if_exists: self.words(&["IF", "EXISTS"]) }
+        } else if self.words(&["DROP", "EXPRESSION"]) {
+            ColumnChange::DropExpression { if_exists: self.words(&["IF", "EXISTS"]) }
+        } else if self.word("ADD") {
+            let Some((generated, options)) = self.identity()? else { return self.unexpected() };
+            ColumnChange::AddIdentity(generated, options)
+        } else if self.sees("SET") || self.sees("RESTART") {
+            self.identity_change()?
+        } else {
+            return self.refuse_action("ALTER COLUMN");
+        })
+    }
+
+    fn identity_change(&mut self) -> Result<ColumnChange, Stop> {
+        let (mut generated, mut options) = (None, SequenceOptions::default());
+        while self.sees("RESTART") || self.word("SET") {
+            if self.words(&["GENERATED", "ALWAYS"]) {
+                generated = Some(Generated::IdentityAlways);
+            } else if self.words(&["GENERATED", "BY", "DEFAULT"]) {
+                generated = Some(Generated::IdentityByDefault);
+            } else if !self.sequence_option(&mut options)? {
+                self.parser.prev_token();
+                return self.refuse_action("ALTER COLUMN");
+            }
+        }
+        Ok(ColumnChange::SetIdentity(generated, options))
+    }
+}

@@ -1,0 +1,156 @@
+//! The numbers of sequences, as one session draws them.
+//!
+//! Gateways take blocks from a stored [`counter`], so no number comes twice. `setval` and CYCLE begin a new *epoch*, and a session draws only from a
+//! block of an epoch that was the newest at some time in its statement. It learns that by asking a leader, or, for an INSERT that can be repeated
+//! unseen, by having the transaction compare the epoch together with the catalog, which costs no message.
+//!
+//! Expressions are evaluated without waiting. So what a statement is known to need is fetched before it ([`Numbers::prepare`]), and only what
+//! runs out in its middle holds a thread ([`blocking`]).
+
+mod counter;
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub(crate) use counter::position;
+
+use crate::catalog::{Catalog, Sequence};
+use crate::error::{Error, SqlState};
+use crate::storage::system_rows::{SystemRow, encode};
+use crate::storage::{Block, Database, Transaction, blocking};
+
+/// What a session knows of sequences.
+#[derive(Debug, Default)]
+pub(crate) struct Numbers(Mutex<Known>);
+
+#[derive(Debug, Default)]
+struct Known {
+    /// By counter: the least epoch from which may be drawn.
+    epochs: HashMap<u128, u64>,
+    /// By sequence: `currval`.
+    current: HashMap<u32, i64>,
+    /// The sequence of `lastval`.
+    last: Option<u32>,
+}
+
+fn serves(block: &Block, sequence: &Sequence, epoch: u64) -> bool {
+    block.given < block.size && block.epoch >= epoch && block.steps == sequence.steps
+}
+
+impl Numbers {
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What is drawn next has to make sure of its epoch again.
+    pub(crate) fn forget_epochs(&self) {
+        self.known().epochs.clear();
+    }
+
+    /// DISCARD SEQUENCES.
+    pub(crate) fn discard(&self) {
+        *self.known() = Known::default();
+    }
+
+    /// Takes the epoch of the gateway's block for the newest; `transaction` fails with 40001 if it is not.
+    pub(crate) fn presume_epoch(
+        &self,
+        database: &dyn Database,
+        sequence: &Sequence,
+        transaction: &mut dyn Transaction,
+    ) {
+        let block = *database.sequence_blocks().of(sequence.counter).block();
+        // One that cycles may end the epoch by this very statement.
+        if let Some(Block { epoch, .. }) = block.filter(|block| block.given < block.size && !sequence.steps.cycle) {
+            transaction.expects(SystemRow::epoch(sequence.counter).key, (epoch > 0).then(|| encode(&epoch)));
+            self.known().epochs.insert(sequence.counter, epoch);
+        }
+    }
+
+    /// Sees to it that the gateway has a number for this session, unless another is quicker. Errors: 2200H, and those of transactions.
+    pub(crate) async fn prepare(&self, database: &dyn Database, sequence: &Sequence) -> Result<(), Error> {
+        let known = self.known().epochs.get(&sequence.counter).copied();
+        let epoch = match known {
+            Some(epoch) => epoch,
+            None => Box::pin(counter::epoch(database, sequence)).await?,
+        };
+        self.known().epochs.insert(sequence.counter, epoch);
+        let stock = database.sequence_blocks().of(sequence.counter);
+        let has_one = || stock.block().is_some_and(|block| serves(&block, sequence, epoch));
+        if !has_one() {
+            let _turn = stock.turn.lock().await;
+            if !has_one() {
+                let old = stock.block().take();
+                let new = Box::pin(counter::take_block(database, sequence, old)).await?;
+                *stock.block() = Some(new);
+            }
+        }
+        Ok(())
+    }
+
+    /// `nextval`.
+    pub(crate) fn next(&self, database: &dyn Database, sequence: &Sequence) -> Result<i64, Error> {
+        loop {
+            match self.draw(database, sequence) {
+                Some(number) => return Ok(number),
+                None => blocking(database, self.prepare(database, sequence))?,
+            }
+        }
+    }
+
+    fn draw(&self, database: &dyn Database, sequence: &Sequence) -> Option<i64> {
+        let mut known = self.known();
+        let epoch = *known.epochs.get(&sequence.counter)?;
+        let stock = database.sequence_blocks().of(sequence.counter);
+        let mut block = stock.block();
+        let block = block.as_mut().filter(|block| serves(block, sequence, epoch))?;
+        let number = block.number(block.given);
+        block.given += 1;
+        known.current.insert(sequence.id, number);
+        known.last = Some(sequence.id);
+        Some(number)
+    }
+
+    /// `setval`. Errors: 22003, and those of transactions.
+    pub(crate) fn set(
+        &self,
+        database: &dyn Database,
+        sequence: &Sequence,
+        value: i64,
+        called: bool,
+    ) -> Result<(), Error> {
+        let (min, max) = (sequence.steps.min, sequence.steps.max);
+        if !(min..=max).contains(&value) {
+            let message =
+                format!("setval: value {value} is out of bounds for sequence \"{}\" ({min}..{max})", sequence.name);
+            return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message));
+        }
+        let epoch = blocking(database, counter::set(database, sequence, value, called))?;
+        database.sequence_blocks().of(sequence.counter).block().take_if(|block| block.epoch < epoch);
+        let mut known = self.known();
+        known.epochs.insert(sequence.counter, epoch);
+        if called {
+            known.current.insert(sequence.id, value);
+        }
+        Ok(())
+    }
+
+    /// `currval`. Errors: 55000.
+    pub(crate) fn current(&self, sequence: &Sequence) -> Result<i64, Error> {
+        self.known()
+            .current
+            .get(&sequence.id)
+            .copied()
+            .ok_or_else(|| undefined(&format!("currval of sequence \"{}\"", sequence.name)))
+    }
+
+    /// `lastval`. Errors: 55000.
+    pub(crate) fn last(&self, catalog: &Catalog) -> Result<i64, Error> {
+        let last = self.known().last.and_then(|id| catalog.sequence_by_id(id));
+        self.current(last.ok_or_else(|| undefined("lastval"))?)
+    }
+}
+
+fn undefined(what: &str) -> Error {
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("{what} is not yet defined in this session"))
+}

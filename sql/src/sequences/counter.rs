@@ -1,0 +1,154 @@
+//! The stored counter of a sequence, changed by small transactions of its own.
+//!
+//! A block is used only after its commit was acknowledged; one whose outcome is unknown is a gap.
+
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::{Sequence, Steps};
+use crate::error::{Error, SqlState};
+use crate::storage::system_rows::{SystemRow, encode};
+use crate::storage::{Block, Database, ReadMode, Transaction, TransactionOptions, current_catalog, repeated};
+
+/// A block that is used up within this time is followed by one twice as large, any other by a single number: at a person's pace numbers come in
+/// order from all gateways.
+const BRISK: Duration = Duration::from_millis(500);
+const BLOCK_MAX: i64 = 1 << 14;
+/// No gateway takes more than one in so many of the numbers that are left, so that others do not run out while it has plenty.
+const SHARE: i128 = 256;
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Counter {
+    last: i64,
+    /// `last` is taken; else it comes next.
+    called: bool,
+    epoch: u64,
+    /// Counts the writes.
+    serial: u64,
+}
+
+impl Counter {
+    /// If nobody came after the gateway's `own` block, what is left of that counts as not taken.
+    async fn read(
+        sequence: &Sequence,
+        own: Option<Block>,
+        mode: ReadMode,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Counter, Error> {
+        let stored = SystemRow::counter(sequence.counter).read(mode, transaction).await?;
+        let counter =
+            stored.unwrap_or(Counter { last: sequence.first.0, called: sequence.first.1, epoch: 0, serial: 0 });
+        Ok(match own.filter(|own| own.serial == counter.serial) {
+            Some(own) => Counter { last: own.number((own.given - 1).max(0)), called: own.given > 0, ..counter },
+            None => counter,
+        })
+    }
+
+    /// Ends the blocks of all gateways.
+    async fn next_epoch(&mut self, sequence: &Sequence, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        self.epoch += 1;
+        let row = SystemRow::epoch(sequence.counter);
+        // The lock keeps back those who rely on the old one, who would else always be in the way.
+        row.read::<u64>(ReadMode::Lock, transaction).await?;
+        row.write(Some(encode(&self.epoch)), transaction).await
+    }
+
+    async fn commit(self, sequence: &Sequence, mut transaction: Box<dyn Transaction>) -> Result<(), Error> {
+        let value = encode(&Counter { serial: self.serial + 1, ..self });
+        SystemRow::counter(sequence.counter).write(Some(value), &mut *transaction).await?;
+        transaction.commit().await
+    }
+}
+
+/// The newest epoch.
+pub(super) async fn epoch(database: &dyn Database, sequence: &Sequence) -> Result<u64, Error> {
+    repeated(|| async {
+        let mut transaction = database.begin(&TransactionOptions::default())?;
+        let epoch = SystemRow::epoch(sequence.counter).read(ReadMode::Snapshot, &mut *transaction).await?;
+        transaction.commit().await.map(|()| epoch.unwrap_or(0))
+    })
+    .await
+}
+
+/// `last_value` and `is_called`.
+pub(crate) async fn position(database: &dyn Database, sequence: &Sequence) -> Result<(i64, bool), Error> {
+    repeated(|| async {
+        let own = *database.sequence_blocks().of(sequence.counter).block();
+        let mut transaction = database.begin(&TransactionOptions::default())?;
+        let counter = Counter::read(sequence, own, ReadMode::Snapshot, &mut *transaction).await?;
+        transaction.commit().await.map(|()| (counter.last, counter.called))
+    })
+    .await
+}
+
+/// Takes the next block in the place of `old`, from which nothing may be given any more.
+pub(super) async fn take_block(
+    database: &dyn Database,
+    sequence: &Sequence,
+    old: Option<Block>,
+) -> Result<Block, Error> {
+    let steps @ Steps { increment, min, max, cycle, cache } = sequence.steps;
+    let (beginning, end, word) = if increment > 0 { (min, max, "maximum") } else { (max, min, "minimum") };
+    let brisk = old.filter(|old| old.given == old.size && old.taken_at.elapsed() < BRISK);
+    let wanted = brisk.map_or(1, |old| old.size.saturating_mul(2).min(BLOCK_MAX)).max(cache);
+    repeated(|| async {
+        let mut transaction = database.begin(&TransactionOptions::default())?;
+        let mut counter = Counter::read(sequence, old, ReadMode::Lock, &mut *transaction).await?;
+        let next = counter.last.checked_add(if counter.called { increment } else { 0 });
+        let first = match next.filter(|next| (min..=max).contains(next)) {
+            Some(next) => next,
+            None if cycle => {
+                if let Some(refusal) = refusal_to_cycle(sequence, &mut *transaction).await? {
+                    return Ok(Err(refusal));
+                }
+                counter.next_epoch(sequence, &mut *transaction).await.map(|()| beginning)?
+            }
+            None => {
+                transaction.validate().await?;
+                let message = format!("nextval: reached {word} value of sequence \"{}\" ({end})", sequence.name);
+                return Err(Error::new(SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED, message));
+            }
+        };
+        let share = (i128::from(end) - i128::from(first)) / i128::from(increment) / SHARE;
+        let size = i64::try_from(share).unwrap_or(i64::MAX).clamp(1, wanted);
+        let (epoch, serial) = (counter.epoch, counter.serial + 1);
+        let block = Block { steps, epoch, serial, first, size, given: 0, taken_at: Instant::now() };
+        (counter.last, counter.called) = (block.number(size - 1), true);
+        match counter.commit(sequence, transaction).await {
+            Err(error) if error.code == SqlState::STATEMENT_COMPLETION_UNKNOWN => {
+                Err(Error::retry(format!("could not take numbers of sequence \"{}\"", sequence.name)))
+            }
+            committed => committed.map(|()| Ok(block)),
+        }
+    })
+    .await?
+}
+
+/// Going on by outdated or uncommitted options leaves a gap at worst, but going back by them would give numbers twice.
+async fn refusal_to_cycle(sequence: &Sequence, transaction: &mut dyn Transaction) -> Result<Option<Error>, Error> {
+    let catalog = current_catalog(transaction).await?;
+    let other = catalog
+        .sequence_by_id(sequence.id)
+        .filter(|committed| committed.counter == sequence.counter && committed.steps != sequence.steps);
+    Ok(other.map(|committed| {
+        if committed.version >= sequence.version {
+            return Error::retry(format!("sequence \"{}\" was changed by a concurrent transaction", sequence.name));
+        }
+        let message = format!("sequence \"{}\" cannot cycle before its change is committed", sequence.name);
+        Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint("Commit first, or add RESTART to the change.")
+    }))
+}
+
+/// Sets the counter; the new epoch.
+pub(super) async fn set(database: &dyn Database, sequence: &Sequence, last: i64, called: bool) -> Result<u64, Error> {
+    repeated(|| async {
+        let mut transaction = database.begin(&TransactionOptions::default())?;
+        let mut counter =
+            Counter { last, called, ..Counter::read(sequence, None, ReadMode::Lock, &mut *transaction).await? };
+        counter.next_epoch(sequence, &mut *transaction).await?;
+        counter.commit(sequence, transaction).await.map(|()| counter.epoch)
+    })
+    .await
+}

@@ -1,0 +1,65 @@
+//! Rows that SQL keeps beside the catalog, under storage ids of the system. Their values are postcard.
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Placement, ReadMode, Transaction};
+use crate::error::Error;
+use crate::key;
+
+const COUNTERS: u32 = 16;
+const EPOCHS: u32 = 17;
+/// The storage id of [`SystemRow::build`].
+pub(crate) const BUILDS: u32 = 18;
+/// All builds are in one slot, so that one read finds them.
+pub(crate) const PLACE_OF_BUILDS: Placement = Placement::Slot(0);
+
+pub(crate) struct SystemRow {
+    placement: Placement,
+    pub key: Bytes,
+}
+
+impl SystemRow {
+    fn new(placement: Placement, storage_id: u32, name: &[u8]) -> SystemRow {
+        SystemRow { placement, key: [&key::storage_prefix(storage_id), name].concat().into() }
+    }
+
+    /// How far a sequence has counted.
+    pub(crate) fn counter(counter: u128) -> SystemRow {
+        let name = counter.to_be_bytes();
+        SystemRow::new(Placement::Slot(key::slot_of_bytes(&name)), COUNTERS, &name)
+    }
+
+    /// How often a counter was set; absent for never. In every replica set, like the catalog.
+    pub(crate) fn epoch(counter: u128) -> SystemRow {
+        SystemRow::new(Placement::Duplicate, EPOCHS, &counter.to_be_bytes())
+    }
+
+    /// How far the build of an index has come.
+    pub(crate) fn build(index: u32) -> SystemRow {
+        SystemRow::new(PLACE_OF_BUILDS, BUILDS, &index.to_be_bytes())
+    }
+
+    pub(crate) async fn read<T: DeserializeOwned>(
+        &self,
+        mode: ReadMode,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Option<T>, Error> {
+        let value = transaction.get(&[(self.placement, self.key.clone())], mode).await?.pop().flatten();
+        value.map(|value| decode(&value)).transpose()
+    }
+
+    /// `None` deletes it.
+    pub(crate) async fn write(&self, value: Option<Bytes>, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        transaction.put(self.placement, self.key.clone(), value, false).await
+    }
+}
+
+pub(crate) fn encode(value: &impl Serialize) -> Bytes {
+    postcard::to_stdvec(value).expect("numbers and bytes always serialise").into()
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, Error> {
+    postcard::from_bytes(value).map_err(|error| Error::corrupted(format!("decode a row of the system: {error}")))
+}

@@ -1,0 +1,178 @@
+//! Constraints: `pg_constraint`, and what `information_schema` says of them.
+
+use super::information_schema::yes;
+use super::relations::number;
+use super::{Definition, Sources, array, system_table};
+use crate::catalog::{Catalog, Check, Constraint, Link, PUBLIC, Role, Table, oids};
+use crate::parse::ddl::{Action, Timing};
+use crate::types::Type;
+use crate::value::Value;
+
+pub(super) const TABLES: &[&Definition] =
+    &[&CONSTRAINT, &TABLE_CONSTRAINTS, &KEY_COLUMNS, &CONSTRAINT_COLUMNS, &CONSTRAINT_TABLES, &REFERENTIAL, &CHECKS];
+
+pub(super) fn link_of<'c>(catalog: &'c Catalog, table: &Table, constraint: &Constraint<'_>) -> Option<Link<'c>> {
+    if let Constraint::Foreign(key) = constraint { catalog.link(table.id, key.id).ok() } else { None }
+}
+
+fn check_of<'c>(constraint: &Constraint<'c>) -> Option<&'c Check> {
+    if let Constraint::Check(check) = constraint { Some(check) } else { None }
+}
+
+fn all<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {
+    sources
+        .catalog
+        .constraints()
+        .map(|(table, constraint)| (link_of(sources.catalog, table, &constraint), table, constraint))
+}
+
+fn keys<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {
+    all(sources).filter(|(.., constraint)| check_of(constraint).is_none())
+}
+
+/// NULL for none.
+fn column_numbers(table: &Table, ids: &[usize]) -> Value {
+    (!ids.is_empty()).then(|| array(Type::Int16, ids.iter().map(|id| number(table.position(*id) + 1)))).into()
+}
+
+fn letter(action: Action) -> &'static str {
+    match action {
+        Action::Refuse => "a",
+        Action::Restrict => "r",
+        Action::Cascade => "c",
+        Action::SetNull => "n",
+        Action::SetDefault => "d",
+    }
+}
+
+system_table! {
+    CONSTRAINT = "pg_catalog"."pg_constraint"(2606),
+    |sources| all(sources),
+    |(link, table, constraint)| {
+        "oid" "oid" = Value::Oid(oids::constraint(constraint.id()));
+        "conname" "name" = constraint.name();
+        "connamespace" "oid" = Value::Oid(oids::PUBLIC);
+        "contype" "char" = constraint.kind()[..1].to_lowercase();
+        "condeferrable" "bool" = constraint.timing() != Timing::NotDeferrable;
+        "condeferred" "bool" = constraint.timing() == Timing::InitiallyDeferred;
+        "convalidated" "bool" = constraint.is_valid();
+        "conrelid" "oid" = Value::Oid(table.id);
+        "contypid" "oid" = Value::Oid(0);
+        "conindid" "oid" = Value::Oid(match &constraint {
+            Constraint::Key(index) => index.id,
+            _ => link.map_or(0, |link| link.visible_index().0),
+        });
+        "conparentid" "oid" = Value::Oid(0);
+        "confrelid" "oid" = Value::Oid(link.map_or(0, |link| link.parent.id));
+        "confupdtype" "char" = link.map_or(" ", |link| letter(link.key.on_update));
+        "confdeltype" "char" = link.map_or(" ", |link| letter(link.key.on_delete));
+        "confmatchtype" "char" = link.map_or(" ", |link| if link.key.match_full { "f" } else { "s" });
+        "conislocal" "bool" = true;
+        "coninhcount" "int4" = 0;
+        "connoinherit" "bool" = check_of(&constraint).is_none();
+        "conkey" "int2[]" = column_numbers(table, &constraint.columns(table));
+        "confkey" "int2[]" = link.map(|link| column_numbers(link.parent, &link.key.referenced));
+        "conpfeqop" "oid[]" = Value::Null;
+        "conppeqop" "oid[]" = Value::Null;
+        "conffeqop" "oid[]" = Value::Null;
+        "confdelsetcols" "int2[]" = link.map(|link| column_numbers(table, &link.key.set_on_delete));
+        "conexclop" "oid[]" = Value::Null;
+        "conbin" "text" = check_of(&constraint).map(|check| sources.show(table, &check.expression));
+    }
+}
+
+system_table! {
+    TABLE_CONSTRAINTS = "information_schema"."table_constraints"(13104),
+    |sources| sources.catalog.constraints(),
+    |(table, constraint)| {
+        "constraint_catalog" "name" = sources.database;
+        "constraint_schema" "name" = PUBLIC;
+        "constraint_name" "name" = constraint.name();
+        "table_catalog" "name" = sources.database;
+        "table_schema" "name" = PUBLIC;
+        "table_name" "name" = table.name.as_str();
+        "constraint_type" "varchar" = constraint.kind();
+        "is_deferrable" "varchar" = yes(constraint.timing() != Timing::NotDeferrable);
+        "initially_deferred" "varchar" = yes(constraint.timing() == Timing::InitiallyDeferred);
+        "enforced" "varchar" = "YES";
+        "nulls_distinct" "varchar" = match &constraint {
+            Constraint::Key(index) if index.role == Role::Unique => Some(yes(!index.nulls_not_distinct)),
+            _ => None,
+        };
+    }
+}
+
+system_table! {
+    KEY_COLUMNS = "information_schema"."key_column_usage"(13105),
+    |sources| keys(sources).flat_map(|(link, table, key)| {
+        key.columns(table).into_iter().enumerate().map(move |column| (link, table, key.name().to_owned(), column))
+    }),
+    |(link, table, name, (at, id))| {
+        "constraint_catalog" "name" = sources.database;
+        "constraint_schema" "name" = PUBLIC;
+        "constraint_name" "name" = name;
+        "table_catalog" "name" = sources.database;
+        "table_schema" "name" = PUBLIC;
+        "table_name" "name" = table.name.as_str();
+        "column_name" "name" = table.column_by_id(id).name.as_str();
+        "ordinal_position" "int4" = at as i32 + 1;
+        "position_in_unique_constraint" "int4" = link.and_then(|link| Some(link.index.part_of(link.key.referenced[at])? as i32 + 1));
+    }
+}
+
+system_table! {
+    CONSTRAINT_COLUMNS = "information_schema"."constraint_column_usage"(13106),
+    |sources| all(sources).flat_map(|(link, table, constraint)| {
+        let (table, ids) = link.map_or((table, constraint.columns(table)), |link| (link.parent, link.key.referenced.clone()));
+        ids.into_iter().map(move |id| (table, id, constraint.name().to_owned()))
+    }),
+    |(table, id, name)| {
+        "table_catalog" "name" = sources.database;
+        "table_schema" "name" = PUBLIC;
+        "table_name" "name" = table.name.as_str();
+        "column_name" "name" = table.column_by_id(id).name.as_str();
+        "constraint_catalog" "name" = sources.database;
+        "constraint_schema" "name" = PUBLIC;
+        "constraint_name" "name" = name;
+    }
+}
+
+system_table! {
+    CONSTRAINT_TABLES = "information_schema"."constraint_table_usage"(13011),
+    |sources| keys(sources),
+    |(link, table, key)| {
+        "table_catalog" "name" = sources.database;
+        "table_schema" "name" = PUBLIC;
+        "table_name" "name" = link.map_or(table, |link| link.parent).name.as_str();
+        "constraint_catalog" "name" = sources.database;
+        "constraint_schema" "name" = PUBLIC;
+        "constraint_name" "name" = key.name();
+    }
+}
+
+system_table! {
+    REFERENTIAL = "information_schema"."referential_constraints"(13014),
+    |sources| all(sources).filter_map(|(link, ..)| link).map(|link| (link, link.index.role != Role::Plain)),
+    |(link, to_constraint)| {
+        "constraint_catalog" "name" = sources.database;
+        "constraint_schema" "name" = PUBLIC;
+        "constraint_name" "name" = link.key.name.as_str();
+        "unique_constraint_catalog" "name" = to_constraint.then_some(sources.database);
+        "unique_constraint_schema" "name" = to_constraint.then_some(PUBLIC);
+        "unique_constraint_name" "name" = to_constraint.then_some(link.visible_index().1);
+        "match_option" "varchar" = if link.key.match_full { "FULL" } else { "NONE" };
+        "update_rule" "varchar" = link.key.on_update.words();
+        "delete_rule" "varchar" = link.key.on_delete.words();
+    }
+}
+
+system_table! {
+    CHECKS = "information_schema"."check_constraints"(13010),
+    |sources| all(sources).filter_map(|(_, table, constraint)| Some((table, check_of(&constraint)?))),
+    |(table, check)| {
+        "constraint_catalog" "name" = sources.database;
+        "constraint_schema" "name" = PUBLIC;
+        "constraint_name" "name" = check.name.as_str();
+        "check_clause" "varchar" = format!("({})", sources.show(table, &check.expression));
+    }
+}

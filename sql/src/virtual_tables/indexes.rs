@@ -1,0 +1,90 @@
+//! Indexes: `pg_index`, `pg_indexes`, and how far their builds have come.
+
+use super::relations::number;
+use super::{Definition, Sources, array, server, system_table, types};
+use crate::catalog::definition::index_definition;
+use crate::catalog::{Index, IndexKey, PUBLIC, Role, Table, oids};
+use crate::parse::ddl::Timing;
+use crate::types::Type;
+use crate::value::Value;
+
+pub(super) const TABLES: &[&Definition] = &[&INDEX, &PG_INDEXES, &PROGRESS];
+
+/// 0 for an expression.
+fn column_numbers(table: &Table, index: &Index) -> Value {
+    let ids = index.keys.iter().map(IndexKey::column).chain(index.include.iter().copied().map(Some));
+    array(Type::Int16, ids.map(|id| number(id.map_or(0, |id| table.position(id) + 1))))
+}
+
+fn expressions(sources: &Sources<'_>, table: &Table, index: &Index) -> Option<String> {
+    let all: Vec<_> =
+        index.keys.iter().filter_map(IndexKey::expression).map(|text| sources.show(table, text)).collect();
+    (!all.is_empty()).then(|| all.join(", "))
+}
+
+fn options(part: &IndexKey) -> Value {
+    Value::Int16(i16::from(part.descending) | i16::from(part.nulls_first) << 1)
+}
+
+system_table! {
+    INDEX = "pg_catalog"."pg_index"(2610),
+    |sources| sources.catalog.indexes(),
+    |(table, index)| {
+        "indexrelid" "oid" = Value::Oid(index.id);
+        "indrelid" "oid" = Value::Oid(table.id);
+        "indnatts" "int2" = number(index.keys.len() + index.include.len());
+        "indnkeyatts" "int2" = number(index.keys.len());
+        "indisunique" "bool" = index.unique;
+        "indnullsnotdistinct" "bool" = index.nulls_not_distinct;
+        "indisprimary" "bool" = index.role == Role::Primary;
+        "indisexclusion" "bool" = false;
+        "indimmediate" "bool" = index.timing == Timing::NotDeferrable;
+        "indisclustered" "bool" = false;
+        "indisvalid" "bool" = !index.building;
+        "indcheckxmin" "bool" = false;
+        "indisready" "bool" = true;
+        "indislive" "bool" = true;
+        "indisreplident" "bool" = false;
+        "indkey" "int2[]" = column_numbers(table, &index);
+        "indcollation" "oid[]" = array(Type::Oid, index.keys.iter().map(|part| Value::Oid(types::collation(&part.ty))));
+        "indclass" "oid[]" = array(Type::Oid, index.keys.iter().map(|part| Value::Oid(server::operator_class(part))));
+        "indoption" "int2[]" = array(Type::Int16, index.keys.iter().map(options));
+        "indexprs" "text" = expressions(sources, table, &index);
+        "indpred" "text" = index.predicate.as_ref().map(|text| sources.show(table, text));
+    }
+}
+
+system_table! {
+    PG_INDEXES = "pg_catalog"."pg_indexes"(12043),
+    |sources| sources.catalog.indexes(),
+    |(table, index)| {
+        "schemaname" "name" = PUBLIC;
+        "tablename" "name" = table.name.as_str();
+        "indexname" "name" = index.name.as_str();
+        "tablespace" "name" = Value::Null;
+        "indexdef" "text" = index_definition(table, &index, false, &|text| sources.show(table, text));
+    }
+}
+
+system_table! {
+    PROGRESS = "pg_catalog"."pg_stat_progress_create_index"(12309),
+    |sources| (sources.builds)()?,
+    |build| {
+        "pid" "int4" = build.process_id;
+        "datid" "oid" = Value::Oid(sources.databases.iter().find(|(_, name)| name == sources.database).map_or(oids::DATABASE, |own| own.0));
+        "datname" "name" = sources.database;
+        "relid" "oid" = Value::Oid(build.table);
+        "index_relid" "oid" = Value::Oid(build.index);
+        "command" "text" = sources.catalog.index(build.index).map_or("ALTER TABLE", |_| "CREATE INDEX CONCURRENTLY");
+        "phase" "text" = "building index";
+        "lockers_total" "int8" = 0i64;
+        "lockers_done" "int8" = 0i64;
+        "current_locker_pid" "int8" = 0i64;
+        "blocks_total" "int8" = 0i64;
+        "blocks_done" "int8" = 0i64;
+        "tuples_total" "int8" = 0i64;
+        "tuples_done" "int8" = i64::try_from(build.rows_done).ok();
+        "partitions_total" "int8" = 0i64;
+        "partitions_done" "int8" = 0i64;
+    }
+}

@@ -1,0 +1,61 @@
+//! Sequences: `pg_sequence` and the views of it.
+
+use super::information_schema::{precision, yes};
+use super::{Definition, system_table};
+use crate::catalog::PUBLIC;
+use crate::context::SequenceCall;
+use crate::value::Value;
+
+pub(super) const TABLES: &[&Definition] = &[&SEQUENCE, &PG_SEQUENCES, &SEQUENCES];
+
+system_table! {
+    SEQUENCE = "pg_catalog"."pg_sequence"(2224),
+    |sources| sources.catalog.sequences(),
+    |sequence| {
+        "seqrelid" "oid" = Value::Oid(sequence.id);
+        "seqtypid" "oid" = Value::Oid(sequence.ty.oid());
+        "seqstart" "int8" = sequence.start;
+        "seqincrement" "int8" = sequence.steps.increment;
+        "seqmax" "int8" = sequence.steps.max;
+        "seqmin" "int8" = sequence.steps.min;
+        "seqcache" "int8" = sequence.steps.cache;
+        "seqcycle" "bool" = sequence.steps.cycle;
+    }
+}
+
+system_table! {
+    PG_SEQUENCES = "pg_catalog"."pg_sequences"(12048),
+    |sources| sources.catalog.sequences(),
+    |sequence| {
+        "schemaname" "name" = PUBLIC;
+        "sequencename" "name" = sequence.name.as_str();
+        "sequenceowner" "name" = sources.user;
+        "data_type" "regtype" = Value::Oid(sequence.ty.oid());
+        "start_value" "int8" = sequence.start;
+        "min_value" "int8" = sequence.steps.min;
+        "max_value" "int8" = sequence.steps.max;
+        "increment_by" "int8" = sequence.steps.increment;
+        "cycle" "bool" = sequence.steps.cycle;
+        "cache_size" "int8" = sequence.steps.cache;
+        "last_value" "int8" = sources.context.sequence(SequenceCall::Position(sequence.id, false))?;
+    }
+}
+
+system_table! {
+    SEQUENCES = "information_schema"."sequences"(13015),
+    |sources| sources.catalog.sequences().filter(|sequence| sources.catalog.identity_of(sequence).is_none()),
+    |sequence| {
+        "sequence_catalog" "name" = sources.database;
+        "sequence_schema" "name" = PUBLIC;
+        "sequence_name" "name" = sequence.name.as_str();
+        "data_type" "varchar" = sequence.ty.plain_name();
+        "numeric_precision" "int4" = precision(&sequence.ty).0;
+        "numeric_precision_radix" "int4" = 2;
+        "numeric_scale" "int4" = 0;
+        "start_value" "varchar" = sequence.start.to_string();
+        "minimum_value" "varchar" = sequence.steps.min.to_string();
+        "maximum_value" "varchar" = sequence.steps.max.to_string();
+        "increment" "varchar" = sequence.steps.increment.to_string();
+        "cycle_option" "varchar" = yes(sequence.steps.cycle);
+    }
+}
