@@ -1,4 +1,4 @@
-//! What `docs/sql.md` shows is what a grid answers.
+//! What `docs/sql.md` and `docs/schema.md` show is what a grid answers.
 //!
 //! Every block that begins with ```` ```sql ```` is run, statement by statement, in one session on a grid, and all blocks one after the other. A statement ends with
 //! a line that ends with a semicolon. Its answer stands behind it, in lines that begin with a blank, a `-` or a `(`: the rows as psql prints them, or `-- error SQLSTATE: message`.
@@ -99,8 +99,17 @@ fn aligned(columns: &[(String, bool)], rows: &[Vec<String>]) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_examples_of_the_sql_document_are_true() {
-    let examples = examples(&std::fs::read_to_string("../docs/sql.md").unwrap());
-    assert!(examples.len() > 20, "there are {} examples", examples.len());
+    run_examples("docs/sql.md", 20).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_examples_of_the_schema_document_are_true() {
+    run_examples("docs/schema.md", 5).await;
+}
+
+async fn run_examples(document: &str, more_than: usize) {
+    let examples = examples(&std::fs::read_to_string(format!("../{document}")).unwrap());
+    assert!(examples.len() > more_than, "there are {} examples", examples.len());
     let grid = Grid::start().await;
     let mut session = grid.session(1);
     let mut report = String::new();
@@ -109,7 +118,7 @@ async fn the_examples_of_the_sql_document_are_true() {
         let agrees =
             if shown.is_empty() { !given.iter().any(|line| line.starts_with("-- error")) } else { given == shown };
         if !agrees {
-            report += &format!("docs/sql.md:{line}: {statement}{}\n", given.join("\n"));
+            report += &format!("{document}:{line}: {statement}{}\n", given.join("\n"));
         }
     }
     assert!(report.is_empty(), "{report}");
