@@ -1,0 +1,54 @@
+//! Indexes, constraints and sequences against seeded chance. `QUORATE_RUNS` sets the number of seeds, `QUORATE_SEED` repeats one.
+
+#![allow(clippy::unwrap_used, reason = "in a test a panic is the report")]
+
+mod races;
+mod shaky;
+mod ways;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use quorate_sql::error::Error;
+use quorate_sql::exec::relational::Engine;
+use quorate_sql::session::{Environment, Execution, Row, Session, Timer};
+use quorate_sql::storage::Database;
+
+fn seeds(usually: u64) -> std::ops::Range<u64> {
+    let number = |variable| std::env::var(variable).ok().map(|text| text.parse::<u64>().unwrap());
+    number("QUORATE_SEED").map_or(0..number("QUORATE_RUNS").unwrap_or(usually), |seed| seed..seed + 1)
+}
+
+/// A pause is a turn for the others.
+struct Turns;
+
+impl Timer for Turns {
+    fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(shaky::turn())
+    }
+}
+
+fn session(database: impl Database + 'static, engine: impl Engine + 'static) -> Session {
+    let environment = Environment {
+        timer: Arc::new(Turns),
+        process_id: 1,
+        startup_parameters: Vec::new(),
+        work_memory: 64 << 20,
+        engine: Arc::new(engine),
+    };
+    Session::new(Arc::new(database), "ann".to_owned(), "test".to_owned(), environment).unwrap()
+}
+
+/// Runs statements to their ends; the rows of all.
+async fn run(session: &mut Session, sql: &str) -> Result<Vec<Row>, Error> {
+    let (mut script, mut rows) = (session.script(sql)?, Vec::new());
+    while let Some(mut execution) = script.next(session).await? {
+        while let Execution::Rows(stream) = &mut execution
+            && let Some(batch) = stream.next(session, usize::MAX).await?
+        {
+            rows.extend(batch);
+        }
+    }
+    Ok(rows)
+}

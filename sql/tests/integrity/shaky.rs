@@ -1,0 +1,190 @@
+//! A gateway that gives the others a turn before every step, loses answers to commits, and can have a fault planted in it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use quorate_sql::catalog::{Catalog, Sequence, Table};
+use quorate_sql::error::{Error, SqlState};
+use quorate_sql::memory::MemoryDatabase;
+use quorate_sql::storage::{
+    Database, Placement, ReadMode, Scan, ScanCursor, ScanPage, SequenceBlocks, Transaction, TransactionOptions,
+};
+
+/// One of the things that constraints rest on, left out.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Fault {
+    TakenKeysAreOverwritten,
+    ParentsAreNotValidated,
+    ChildrenAreNotValidated,
+    TablesAreNotCompared,
+    BuilderDoesNotLock,
+    CountersAreNotLocked,
+    EpochsAreNotCompared,
+}
+
+pub async fn turn() {
+    let mut given = false;
+    std::future::poll_fn(|context| {
+        context.waker().wake_by_ref();
+        if std::mem::replace(&mut given, true) { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+}
+
+#[derive(Clone)]
+pub struct Shaky {
+    pub memory: MemoryDatabase,
+    pub fault: Option<Fault>,
+    pub commits: Arc<AtomicU64>,
+}
+
+#[async_trait]
+impl Database for Shaky {
+    fn begin(&self, options: &TransactionOptions) -> Result<Box<dyn Transaction>, Error> {
+        Ok(Box::new(Shaken { inner: self.memory.begin(options)?, gateway: self.clone() }))
+    }
+
+    fn cached_catalog(&self) -> Arc<Catalog> {
+        self.memory.cached_catalog()
+    }
+
+    async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error> {
+        self.memory.txid_status(txid).await
+    }
+
+    fn sequence_blocks(&self) -> &SequenceBlocks {
+        self.memory.sequence_blocks()
+    }
+
+    /// There is one thread, so what waits for another session is given up.
+    fn block_on(&self, mut work: BoxFuture<'_, ()>) {
+        (0..100).find_map(|_| work.as_mut().now_or_never());
+    }
+}
+
+struct Shaken {
+    inner: Box<dyn Transaction>,
+    gateway: Shaky,
+}
+
+impl Shaken {
+    fn has(&self, fault: Fault) -> bool {
+        self.gateway.fault == Some(fault)
+    }
+
+    /// What is read in it is neither locked nor validated.
+    fn aside(&self) -> Result<Box<dyn Transaction>, Error> {
+        self.gateway.memory.begin(&TransactionOptions::default())
+    }
+}
+
+#[async_trait]
+impl Transaction for Shaken {
+    async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
+        turn().await;
+        let of_system = keys.iter().any(|(_, key)| key.starts_with(&[0; 3]));
+        let faulty = match mode {
+            ReadMode::Snapshot => self.has(Fault::ParentsAreNotValidated),
+            ReadMode::Lock if of_system => self.has(Fault::CountersAreNotLocked),
+            ReadMode::Lock => self.has(Fault::BuilderDoesNotLock) && self.age() == u64::MAX,
+        };
+        if faulty { self.aside()?.get(keys, ReadMode::Snapshot).await } else { self.inner.get(keys, mode).await }
+    }
+
+    async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
+        turn().await;
+        if self.has(Fault::ChildrenAreNotValidated) {
+            self.aside()?.scan(scan, from).await
+        } else {
+            self.inner.scan(scan, from).await
+        }
+    }
+
+    async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
+        let insert = insert && !self.has(Fault::TakenKeysAreOverwritten);
+        self.inner.put(placement, key, value, insert).await
+    }
+
+    fn uses_table(&mut self, table: &Table) {
+        if !self.has(Fault::TablesAreNotCompared) {
+            self.inner.uses_table(table);
+        }
+    }
+
+    fn expects(&mut self, key: Bytes, value: Option<Bytes>) {
+        if !self.has(Fault::EpochsAreNotCompared) {
+            self.inner.expects(key, value);
+        }
+    }
+
+    async fn commit(self: Box<Self>) -> Result<(), Error> {
+        turn().await;
+        let luck = self.gateway.commits.fetch_add(1, Ordering::Relaxed) % 61;
+        if luck != 30 {
+            self.inner.commit().await?;
+        }
+        turn().await;
+        if matches!(luck, 30 | 60) {
+            Err(Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, "the answer was lost"))
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn catalog(&mut self) -> Result<Arc<Catalog>, Error> {
+        self.inner.catalog().await
+    }
+
+    async fn catalog_is_current(&mut self) -> Result<bool, Error> {
+        self.inner.catalog_is_current().await
+    }
+
+    async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
+        self.inner.alter_catalog(new).await
+    }
+
+    async fn new_storage_id(&mut self) -> Result<u32, Error> {
+        self.inner.new_storage_id().await
+    }
+
+    fn uses_sequence(&mut self, sequence: &Sequence) {
+        self.inner.uses_sequence(sequence);
+    }
+
+    fn new_row_id(&mut self) -> [u8; 16] {
+        self.inner.new_row_id()
+    }
+
+    async fn txid_current(&mut self) -> Result<i64, Error> {
+        self.inner.txid_current().await
+    }
+
+    fn savepoint(&mut self, number: u64) {
+        self.inner.savepoint(number);
+    }
+
+    fn release(&mut self, savepoint: u64) {
+        self.inner.release(savepoint);
+    }
+
+    async fn rollback_to(&mut self, savepoint: u64) -> Result<(), Error> {
+        self.inner.rollback_to(savepoint).await
+    }
+
+    async fn validate(&mut self) -> Result<(), Error> {
+        self.inner.validate().await
+    }
+
+    async fn rollback(self: Box<Self>) {
+        self.inner.rollback().await;
+    }
+
+    fn age(&self) -> u64 {
+        self.inner.age()
+    }
+}
