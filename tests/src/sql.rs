@@ -34,7 +34,9 @@ impl Failure {
                 let named = db.detail().is_some_and(|detail| detail.starts_with("TT005"));
                 let retry = *db.code() == SqlState::T_R_SERIALIZATION_FAILURE;
                 assert!(named || !retry, "40001 comes with the operators' number of it: {db:?}");
-                format!("{} {}", db.code().code(), db.message())
+                let of_constraint =
+                    db.constraint().map(|name| format!(" [{name}] {}", db.detail().unwrap_or_default()));
+                format!("{} {}{}", db.code().code(), db.message(), of_constraint.unwrap_or_default())
             }
             None => format!("{error:?}"),
         };

@@ -12,26 +12,26 @@
 
 use std::fmt::Write as _;
 
-use quorate_tests::grid::Grid;
+use quorate_tests::grid::{Grid, Options};
 use quorate_tests::postgres::Postgres;
 use quorate_tests::random_query::{Queries, SCHEMA};
-use quorate_tests::sql::Session;
+use quorate_tests::sql::{Failure, Session};
 
 /// What a server says to a statement.
 #[derive(Debug, PartialEq, Eq)]
 enum Answer {
     /// Names and type OIDs of the columns, and the rows as text.
     Rows(Vec<(String, u32)>, Vec<Vec<Option<String>>>),
-    /// The SQLSTATE.
+    /// The SQLSTATE; for a constraint that is violated, the message, its name and the detail besides.
     Refused(String),
 }
 
 impl Answer {
-    /// Names of the columns and the number of rows.
+    /// Names of the columns and the number of rows, or the error without its detail.
     fn shape(&self) -> Result<(Vec<&str>, usize), &str> {
         match self {
             Answer::Rows(columns, rows) => Ok((columns.iter().map(|(name, _)| &**name).collect(), rows.len())),
-            Answer::Refused(code) => Err(code),
+            Answer::Refused(text) => Err(text.split(']').next().unwrap_or_default()),
         }
     }
 }
@@ -52,6 +52,7 @@ async fn ask(session: &mut Session, statement: &str) -> Answer {
             }
             Answer::Rows(described, rows)
         }
+        Err(Failure::Refused(_, text)) if text.starts_with("23") => Answer::Refused(text),
         Err(failure) => Answer::Refused(failure.code().unwrap_or_default().to_owned()),
     }
 }
@@ -88,10 +89,30 @@ fn by_the_engine(statement: &str) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_are_those_of_postgresql() {
-    let mut scripts: Vec<_> = std::fs::read_dir("differential").unwrap().map(|entry| entry.unwrap().path()).collect();
+    let twice = compare_scripts("differential", Options::default()).await;
+    assert!(twice > 150, "{twice} queries were asked in both ways");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn schemas_work_as_in_postgresql_over_several_replica_sets() {
+    compare_scripts("differential/schemas", Options::default()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn schemas_work_as_in_postgresql_in_one_replica_set() {
+    compare_scripts("differential/schemas", Options { replica_sets: 1, ..Options::default() }).await;
+}
+
+/// Runs the scripts of a directory on both. How many queries were asked of the engine too.
+async fn compare_scripts(directory: &str, options: Options) -> usize {
+    let mut scripts: Vec<_> = std::fs::read_dir(directory)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .filter(|path| path.is_file())
+        .collect();
     scripts.sort();
     assert!(!scripts.is_empty());
-    let grid = Grid::start().await;
+    let grid = Grid::start_with(options).await;
     let postgres = Postgres::start().await;
     let (mut ours, mut theirs) = (grid.session(1), postgres.gateways().session(0));
     let (mut report, mut compared, mut twice) = (String::new(), 0, 0);
@@ -130,8 +151,8 @@ async fn answers_are_those_of_postgresql() {
         }
     }
     assert!(report.is_empty(), "of {compared} statements:\n{report}");
-    assert!(twice > 150, "{twice} queries were asked in both ways");
     grid.finish().await;
+    twice
 }
 
 /// Which seeds of random queries to ask, a hundred queries each.

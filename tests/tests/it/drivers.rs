@@ -26,6 +26,8 @@ const PROGRAMS: &[&[&str]] = &[
     &["sqlalchemy_.py", "psycopg2"],
     &["sqlalchemy_.py", "asyncpg"],
     &["django_.py"],
+    &["django_migrations.py"],
+    &["alembic_.py"],
     &["psycopg3.py"],
     &["psycopg2_.py"],
     &["asyncpg_.py"],

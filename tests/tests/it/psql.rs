@@ -14,11 +14,32 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 const TABLES: &str = "CREATE TABLE t (id bigint PRIMARY KEY, label varchar(40) NOT NULL DEFAULT 'none', price numeric(12,2) NOT NULL DEFAULT 0, \
      made timestamptz DEFAULT now(), good boolean DEFAULT true, note text); \
-     CREATE TABLE u (shop integer, number smallint, code char(3), tags text[], CONSTRAINT u_key PRIMARY KEY (number, shop))";
+     CREATE TABLE u (shop integer, number smallint, code char(3), tags text[], CONSTRAINT u_key PRIMARY KEY (number, shop)); \
+CREATE TABLE v (id serial PRIMARY KEY, n int GENERATED ALWAYS AS IDENTITY, t bigint REFERENCES t ON DELETE CASCADE INITIALLY DEFERRED, \
+up int DEFAULT -1 REFERENCES v, name varchar(9) UNIQUE CHECK (name IN ('a', 'b') OR n > 1.5), twice int GENERATED ALWAYS AS (up * 2) STORED); \
+CREATE UNIQUE INDEX v_odd ON v (lower(name) DESC, t) INCLUDE (n) WHERE up % 2 = 1; CREATE INDEX ON v (name varchar_pattern_ops)";
 
 /// Those that both servers answer with the same text.
-const ALIKE: &[&str] =
-    &[r"\d", r"\dt", r"\di", r"\d t", r"\d+ t", r"\d u", r"\d+ u", r"\d u_key", r"\dv", r"\ds", r"\df", r"\dT", r"\du"];
+const ALIKE: &[&str] = &[
+    r"\d",
+    r"\dt",
+    r"\di",
+    r"\d t",
+    r"\d+ t",
+    r"\d u",
+    r"\d+ u",
+    r"\d u_key",
+    r"\d v",
+    r"\d+ v",
+    r"\d v_odd",
+    r"\d v_id_seq",
+    r"\d v_n_seq",
+    r"\dv",
+    r"\ds",
+    r"\df",
+    r"\dT",
+    r"\du",
+];
 
 /// Those about what each server has of its own, with what has to be in the answer: other databases, extensions, and the owners of schemas are not
 /// there to be listed, and the ports differ.
@@ -56,8 +77,7 @@ async fn backslash_commands_of_psql_show_what_they_show_of_postgresql() {
     theirs.session(0).batch(TABLES).await.unwrap();
     let mut report = String::new();
     for command in ALIKE {
-        // A default is shown here as it was written, without the cast to its column's type.
-        let there = psql(&theirs, command).await.unwrap().replace("'none'::character varying", "'none'");
+        let there = psql(&theirs, command).await.unwrap();
         let here = psql(&ours, command).await;
         if here.as_ref() != Ok(&there) {
             let here = here.unwrap_or_else(|failure| failure);

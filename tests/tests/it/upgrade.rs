@@ -61,6 +61,11 @@ async fn a_grid_is_upgraded_under_load_and_back() {
     })
     .await;
 
+    for new in ["CREATE INDEX ON kinds1 (w)", "CREATE SEQUENCE s", "ALTER TABLE kinds1 ADD CHECK (w > 0)"] {
+        let refusal = grid.session(1).batch(new).await.unwrap_err();
+        assert!(refusal.to_string().contains("needs feature level 2"), "{new}: {refusal}");
+    }
+
     // The way back, which leads over the same data.
     for number in [2, 3] {
         change_program(&mut grid, number, Some(&old)).await;
@@ -106,6 +111,12 @@ async fn a_grid_is_upgraded_under_load_and_back() {
     grid.settled().await;
     grid.leaders_spread().await;
     write_all_kinds(&grid, 3, "after").await;
+    // The released program wrote this table.
+    let mut session = grid.session(3);
+    session.batch("CREATE UNIQUE INDEX ON kinds1 (right(v, 5), w)").await.unwrap();
+    session.batch("ALTER TABLE back ADD FOREIGN KEY (id) REFERENCES kinds1").await.unwrap();
+    assert_eq!(session.refused("INSERT INTO kinds1 VALUES (0, 'x1000')").await, "23505");
+    assert_eq!(session.refused("DELETE FROM kinds1 WHERE right(v, 5) = 'x1000'").await, "23503");
     bank.finish().await.unwrap();
     grid.finish().await;
 }

@@ -1,0 +1,240 @@
+//! Keys, indexes and sequences on real instances: under races, kills, and changes of the schema. Every test ends with `dbVerify`, which compares all
+//! indexes with their tables.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use quorate_tests::grid::{Grid, SETTLE};
+use quorate_tests::sql::{Failure, Session};
+use quorate_tests::wait::eventually;
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use tokio::task::JoinSet;
+
+/// Clients at all gateways that run statements without a pause.
+struct Load {
+    clients: JoinSet<(Vec<String>, Vec<Failure>)>,
+    succeeded: Arc<AtomicU64>,
+    stop: Arc<AtomicBool>,
+}
+
+impl Load {
+    fn start(grid: &Grid, clients: usize, statement: fn(&mut StdRng) -> String) -> Load {
+        let mut load = Load { clients: JoinSet::new(), succeeded: Arc::default(), stop: Arc::default() };
+        for number in 0..clients {
+            let (mut session, succeeded, stop) =
+                (grid.gateways().session(number % grid.size()), load.succeeded.clone(), load.stop.clone());
+            load.clients.spawn(async move {
+                let (mut rng, mut values, mut failures) =
+                    (StdRng::seed_from_u64(number as u64), Vec::new(), Vec::new());
+                while !stop.load(Ordering::Relaxed) {
+                    match session.rows(&statement(&mut rng)).await {
+                        Ok(rows) => {
+                            values.extend(rows.into_iter().flatten().flatten());
+                            succeeded.fetch_add(1, Ordering::Relaxed);
+                        }
+                        Err(failure) => failures.push(failure),
+                    }
+                }
+                (values, failures)
+            });
+        }
+        load
+    }
+
+    async fn progress(&self, statements: u64) {
+        let goal = self.succeeded.load(Ordering::Relaxed) + statements;
+        eventually("the clients get on", SETTLE, async || {
+            anyhow::ensure!(self.succeeded.load(Ordering::Relaxed) >= goal, "not yet");
+            Ok(())
+        })
+        .await;
+    }
+
+    /// The values that were answered, none of which may have come twice, and the failures.
+    async fn finish(self) -> (HashSet<String>, Vec<Failure>) {
+        self.stop.store(true, Ordering::Relaxed);
+        let (mut seen, mut all) = (HashSet::new(), Vec::new());
+        for (values, failures) in self.clients.join_all().await {
+            values.into_iter().for_each(|value| assert!(seen.insert(value.clone()), "{value} came twice"));
+            all.extend(failures);
+        }
+        (seen, all)
+    }
+}
+
+async fn becomes_true(grid: &Grid, gateway: usize, limit: Duration, query: &str) {
+    eventually(query, limit, async || {
+        anyhow::ensure!(grid.session(gateway).value(query).await? == "t", "not yet");
+        Ok(())
+    })
+    .await;
+}
+
+async fn sessions_with(grid: &Grid, schema: &str) -> [Session; 3] {
+    let mut sessions = [1, 2, 3].map(|number| grid.session(number));
+    sessions[0].batch(schema).await.unwrap();
+    sessions
+}
+
+const FAMILY: &str = "CREATE TABLE parent (id int PRIMARY KEY, visits int DEFAULT 0); INSERT INTO parent SELECT generate_series(0, 9);
+    CREATE TABLE child (id bigserial PRIMARY KEY, seat int UNIQUE, parent int REFERENCES parent ON DELETE CASCADE); CREATE INDEX ON child (parent)";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn races_and_kills_leave_no_duplicate_no_orphan_and_no_number_twice() {
+    let mut grid = Grid::start().await;
+    sessions_with(&grid, FAMILY).await;
+    let load = Load::start(&grid, 9, |rng| {
+        let (parent, seat) = (rng.random_range(0..10), rng.random_range(0..40));
+        let child = format!("INSERT INTO child (seat, parent) VALUES ({seat}, {parent})");
+        match rng.random_range(0..8) {
+            0 => format!("DELETE FROM parent WHERE id = {parent}"),
+            1 | 2 => format!("INSERT INTO parent VALUES ({parent}) ON CONFLICT DO NOTHING"),
+            3 => format!("{child} ON CONFLICT (seat) DO UPDATE SET parent = excluded.parent"),
+            4 => "SELECT nextval('child_id_seq') FROM generate_series(1, 20)".to_owned(),
+            _ => format!("{child} RETURNING id"),
+        }
+    });
+    for number in 1..=3 {
+        load.progress(300).await;
+        grid.kill(number);
+        load.progress(100).await;
+        grid.restart(number);
+        grid.settled().await;
+        let wrong = "SELECT count(*) - count(DISTINCT seat) + count(*) FILTER (WHERE p.id IS NULL) FROM child LEFT JOIN parent p ON p.id = parent";
+        assert_eq!(grid.session(number % 3 + 1).number(wrong).await.unwrap(), 0);
+    }
+    let (_, failures) = load.finish().await;
+    let codes: HashSet<&str> = failures.iter().filter_map(Failure::code).collect();
+    assert!(
+        codes.contains("23505") && codes.contains("23503") && !codes.iter().any(|code| code.starts_with("XX")),
+        "{codes:?}"
+    );
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn upserts_children_and_updates_of_their_parent_do_not_fail_each_other() {
+    let grid = Grid::start().await;
+    let [mut a, mut b, mut c] = sessions_with(&grid, FAMILY).await;
+    for session in [&mut a, &mut b] {
+        session.batch("BEGIN; INSERT INTO child (parent) VALUES (1)").await.unwrap();
+    }
+    c.batch("UPDATE parent SET visits = 1 WHERE id = 1").await.unwrap();
+    a.batch("COMMIT").await.unwrap();
+    c.batch("DELETE FROM parent WHERE id = 1").await.unwrap();
+    assert_eq!(b.refused("COMMIT").await, "40001", "it would be an orphan");
+
+    a.batch("CREATE TABLE tally (id serial PRIMARY KEY, word int UNIQUE, n int DEFAULT 1)").await.unwrap();
+    let load = Load::start(&grid, 12, |rng| {
+        let word = rng.random_range(0..3);
+        format!(
+            "INSERT INTO tally (word) VALUES ({word}) ON CONFLICT (word) DO UPDATE SET n = tally.n + 1 RETURNING n * 3 + word"
+        )
+    });
+    load.progress(500).await;
+    let (counted, failures) = load.finish().await;
+    assert!(failures.is_empty(), "{failures:?}");
+    assert_eq!(a.number("SELECT sum(n) FROM tally").await.unwrap(), counted.len() as i64);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_set_of_a_sequence_holds_at_every_gateway_at_once() {
+    let grid = Grid::start().await;
+    let [mut a, mut b, _] =
+        sessions_with(&grid, "CREATE TABLE t (id bigint GENERATED ALWAYS AS IDENTITY (CACHE 1000))").await;
+    let load = Load::start(&grid, 6, |_| "INSERT INTO t DEFAULT VALUES RETURNING id".to_owned());
+    let mut floor = 0;
+    for set in ["SELECT setval('t_id_seq', N)", "ALTER TABLE t ALTER id RESTART N"] {
+        for draw in ["INSERT INTO t DEFAULT VALUES RETURNING id", "SELECT nextval('t_id_seq')"] {
+            load.progress(50).await;
+            floor += 1 << 32;
+            a.batch(&set.replace('N', &floor.to_string())).await.unwrap();
+            assert!(b.number(draw).await.unwrap() >= floor, "{draw} after {set}");
+        }
+    }
+    let (_, failures) = load.finish().await;
+    assert!(failures.is_empty(), "{failures:?}");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_of_a_busy_table_get_through_and_its_writers_wait() {
+    let grid = Grid::start().await;
+    let [mut admin, ..] = sessions_with(
+        &grid,
+        "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT generate_series(0, 1999), 0",
+    )
+    .await;
+    let load = Load::start(&grid, 32, |rng| {
+        let id = rng.random_range(0..1000) * 2;
+        format!("UPDATE t SET n = n + 1 WHERE id IN ({id}, {id} + 1) RETURNING n * 2000 + id")
+    });
+    for change in [
+        "ALTER TABLE t ADD note text",
+        "BEGIN; ALTER TABLE t ADD filled int; UPDATE t SET filled = 1; COMMIT",
+        "ALTER TABLE t ADD CHECK (n >= 0), ALTER n SET NOT NULL",
+        "BEGIN; CREATE INDEX ON t (n); ALTER TABLE t RENAME note TO remark; COMMIT",
+        "CREATE TABLE u (t int REFERENCES t)",
+        "ALTER TABLE t ALTER n TYPE bigint",
+        "CREATE UNIQUE INDEX ON t ((id + 1))",
+    ] {
+        load.progress(100).await;
+
+        tokio::time::timeout(2 * SETTLE, admin.batch(change)).await.expect(change).expect(change);
+    }
+    let (updated, failures) = load.finish().await;
+    assert!(failures.is_empty(), "{failures:?}");
+    assert_eq!(admin.number("SELECT sum(n) FROM t").await.unwrap(), updated.len() as i64);
+
+    admin.batch("UPDATE t SET n = 0 WHERE id > 0").await.unwrap();
+    admin.batch("BEGIN; UPDATE t SET n = 0 WHERE id = 0").await.unwrap();
+    grid.session(2).batch("ANALYZE").await.unwrap();
+    admin.batch("COMMIT").await.expect("new statistics fail nobody");
+    eventually("the statistics reach another gateway", SETTLE, async || {
+        let plan = grid.session(3).rows("EXPLAIN SELECT * FROM t WHERE n = 0").await?;
+        anyhow::ensure!(plan[0][0].as_deref() == Some("Scan on t"), "{plan:?}");
+        Ok(())
+    })
+    .await;
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_index_over_a_million_rows_is_built_under_load_though_its_instance_is_killed() {
+    let mut grid = Grid::start().await;
+    let [mut doomed, mut other, _] = sessions_with(&grid, "CREATE TABLE t (id int PRIMARY KEY, n int)").await;
+    for tenth in 0..10 {
+        other
+            .batch(&format!("INSERT INTO t SELECT i, i FROM generate_series({tenth}00000, {tenth}99999) i"))
+            .await
+            .unwrap();
+    }
+    other.batch("SET statement_timeout = 1000").await.unwrap();
+    assert_eq!(other.refused("CREATE INDEX by_n ON t (n)").await, "57014");
+    other.batch("RESET statement_timeout").await.unwrap();
+    assert_eq!(
+        other.refused("CREATE UNIQUE INDEX by_n ON t ((n % 5000))").await,
+        "23505",
+        "and the first was taken back"
+    );
+
+    let load =
+        Load::start(&grid, 2, |rng| format!("UPDATE t SET n = -n WHERE id = {}", rng.random_range(0..1_000_000)));
+    let killing = async {
+        becomes_true(&grid, 2, SETTLE, "SELECT count(*) = 1 FROM pg_stat_progress_create_index WHERE tuples_done > 0")
+            .await;
+        grid.kill(1);
+    };
+    let (cut_off, ()) = tokio::join!(doomed.batch("CREATE INDEX by_n ON t (n)"), killing);
+    assert!(matches!(cut_off, Err(Failure::Unknown(_))), "{cut_off:?}");
+    grid.restart(1);
+    becomes_true(&grid, 2, 10 * SETTLE, "SELECT indisvalid FROM pg_index WHERE indexrelid = 'by_n'::regclass").await;
+    load.finish().await;
+    let plan = format!("{:?}", other.rows("EXPLAIN SELECT id FROM t WHERE n IN (7, -7)").await);
+    assert!(plan.contains("Index only scan on t using by_n"), "{plan}");
+    grid.finish().await;
+}

@@ -1,0 +1,42 @@
+//! sysbench's OLTP scripts with their own schema: a serial key and a secondary index.
+
+use quorate_tests::grid::{DATABASE, Grid, SETTLE};
+use tokio::process::Command;
+
+async fn sysbench(port: u16, script: &str, command: &str) {
+    let mut sysbench = Command::new("sysbench");
+    sysbench.args([
+        "--db-driver=pgsql",
+        "--pgsql-host=127.0.0.1",
+        "--pgsql-user=quorate",
+        "--threads=2",
+        "--events=60",
+        "--time=0",
+    ]);
+    sysbench
+        .args([format!("--pgsql-port={port}"), format!("--pgsql-db={DATABASE}"), format!("oltp_{script}")])
+        .arg(command);
+    let output = tokio::time::timeout(SETTLE, sysbench.kill_on_drop(true).output())
+        .await
+        .expect(script)
+        .expect("sysbench is installed");
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && !said.contains("FATAL"), "{script} {command}: {said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_oltp_scripts_of_sysbench_run() {
+    let grid = Grid::start().await;
+    let ports = grid.gateways().ports;
+    sysbench(ports[0], "read_write", "prepare").await;
+    for (script, port) in
+        ["point_select", "read_only", "read_write", "write_only", "update_index", "update_non_index", "insert"]
+            .iter()
+            .zip(ports.iter().cycle())
+    {
+        sysbench(*port, script, "run").await;
+    }
+    assert_eq!(grid.session(1).number("SELECT count(*) FROM sbtest1").await.unwrap(), 10_060);
+    sysbench(ports[0], "delete", "run").await;
+    grid.finish().await;
+}
