@@ -6,6 +6,7 @@
 #   make fix      writes what `make check` would ask for and a tool can do
 #   make bench    pgbench against a grid and against PostgreSQL with synchronous standbys   (ARGS="--short …")
 #   make compare  pgbench and TPC-H against this program and another one, in turn           (ARGS="--baseline PROGRAM …")
+#   make bench-indexes  changes of the schema and the build of an index under pgbench       (ARGS="--scale 10 …")
 #   make build    the two programs, quorate and quorate-admin
 
 SHELL := /bin/bash
@@ -66,6 +67,11 @@ bench:
 	@scripts/install-prerequisites build bench
 	cargo build $(CARGO_SCOPE) --bins
 	@exec bench/run --quorate "$(BIN)/quorate" $(ARGS)
+
+.PHONY: bench-indexes
+bench-indexes: build
+	@scripts/install-prerequisites bench
+	@exec bench/indexes --quorate "$(BIN)/quorate" $(ARGS)
 
 .PHONY: compare
 compare:

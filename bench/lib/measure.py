@@ -9,6 +9,9 @@ import tempfile
 import time
 
 WORKLOADS = {"select-only": "-S", "simple-update": "-N", "tpcb-like": "TPC-B"}
+# One row is updated, and with it its entries in so many indexes.
+INDEXED = {"update-0": 0, "update-1": 1, "update-3": 3}
+INDEXED_ROWS = 100_000
 TICK = os.sysconf("SC_CLK_TCK")
 # Latencies of this share of the transactions are logged: all would cost a fast client more than its work.
 SAMPLING = {"select-only": 0.1}
@@ -54,6 +57,21 @@ def fdatasyncs(folder, seconds=1.5):
     return count / seconds
 
 
+def load_indexed(server, workload):
+    """Makes the table of one of INDEXED."""
+    table = f"indexed{INDEXED[workload]}"
+    server.sql(f"CREATE TABLE {table} (id int PRIMARY KEY, a int, b int, c int)")
+    server.sql(f"INSERT INTO {table} SELECT i, i, i, i FROM generate_series(1, {INDEXED_ROWS}) i")
+    for column in "abc"[:INDEXED[workload]]:
+        server.sql(f"CREATE INDEX ON {table} ({column})")
+
+
+def script(workload):
+    if workload in WORKLOADS:
+        return ["-b", workload]
+    return ["-f", os.path.join(os.path.dirname(__file__), "indexed.pgbench"), "-D", f"indexes={INDEXED[workload]}", "-D", f"rows={INDEXED_ROWS}"]
+
+
 def pgbench(server, case, seconds, protocol, quiet):
     """Runs one case and gives its row. A run that fails gives a row with the reason under `failed`."""
     server.before_run()
@@ -67,7 +85,7 @@ def pgbench(server, case, seconds, protocol, quiet):
             clients = case["clients"] // len(ports) + (index < case["clients"] % len(ports))
             if clients:
                 commands.append(["pgbench", *server.pgbench_address(port), "-n", "-M", protocol, "-c", str(clients), "-j", str(min(clients, 2)),
-                                 "-T", str(max(1, round(seconds))), "-b", case["workload"], "--max-tries", "1000", "-l",
+                                 "-T", str(max(1, round(seconds))), *script(case["workload"]), "--max-tries", "1000", "-l",
                                  "--log-prefix", f"{logs}/{index}", f"--sampling-rate={SAMPLING.get(case['workload'], 1)}", server.database])
         server_before, machine_before = server.cpu(), machine_busy()
         client_before, start = resource.getrusage(resource.RUSAGE_CHILDREN), time.time()
