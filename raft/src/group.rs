@@ -47,7 +47,7 @@ const _: () = assert!(COMMAND_BYTES_MAX + 4 * BATCH_BYTES < crate::peers::MESSAG
 const ENTRIES_UNDER_WAY: usize = 3;
 
 /// How many entries an element may be behind, and how long ago it may have answered, to be asked to lead.
-const UP_TO_DATE: u64 = 64;
+pub(crate) const UP_TO_DATE: u64 = 64;
 const HEARD_LATELY: Duration = Duration::from_secs(1);
 
 /// How long each voter that is left gives the one before it to succeed a leader that has ended: a few times what an election takes.

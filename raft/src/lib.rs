@@ -17,6 +17,7 @@ mod host;
 mod leadership;
 pub mod log;
 mod machine;
+mod members;
 mod network;
 pub mod peers;
 mod proof;

@@ -26,7 +26,7 @@ pub struct GroupId {
 }
 
 impl GroupId {
-    /// The management group.
+    /// The management group with which a grid begins; later ones have another `set`.
     pub const MANAGEMENT: GroupId = GroupId { database: 0, set: 0 };
 
     /// The group as one number, in key order.
@@ -38,7 +38,7 @@ impl GroupId {
 impl fmt::Display for GroupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Self::MANAGEMENT => f.write_str("management"),
+            Self { database: 0, .. } => f.write_str("management"),
             Self { database, set } => write!(f, "database {database} replica set {set}"),
         }
     }

@@ -1,0 +1,57 @@
+//! Bringing a group to the members that are wanted, one step at a time.
+//!
+//! Each step is chosen from the membership as it is, so whoever leads next goes on where another stopped, and what is wanted may change between
+//! two steps. A newcomer votes only once it has caught up: one that never comes costs no majority.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use futures::future::BoxFuture;
+use openraft::ChangeMembers;
+use openraft::async_runtime::WatchReceiver;
+
+use crate::group::{Group, UP_TO_DATE};
+use crate::types::{ElementId, InstanceId, Member};
+
+impl Group {
+    /// Takes a step towards these voters and no other members; `true` if they are committed and none is needed. Only on the leader, which has to be
+    /// among them. Without a majority it waits; it may be given up at any moment.
+    pub fn approach<'a>(&'a self, wanted: &'a BTreeMap<ElementId, Member>) -> BoxFuture<'a, Result<bool, io::Error>> {
+        Box::pin(async move {
+            let metrics = self.inner.raft.metrics().borrow_watched().clone();
+            let members = metrics.membership_config.membership();
+            let changed_at = metrics.membership_config.log_id().as_ref().map_or(0, |id| id.index);
+            if changed_at > *self.watch_applied().borrow() {
+                return Ok(false);
+            }
+            let needed = changed_at.max(self.last_index().saturating_sub(UP_TO_DATE));
+            let has = |id: &ElementId| Some(metrics.replication.as_ref()?.get(id)?.as_ref()?.index);
+            let may_vote = |id: &ElementId| members.voter_ids().any(|voter| voter == *id) || has(id) >= Some(needed);
+            let voters: BTreeSet<ElementId> = wanted.keys().copied().filter(may_vote).collect();
+            let unwanted: BTreeSet<ElementId> = members.learner_ids().filter(|id| !wanted.contains_key(id)).collect();
+            let mut missing = wanted.clone();
+            missing.retain(|id, _| members.get_node(id).is_none());
+            let change = if members.get_joint_config().iter().ne([&voters]) {
+                ChangeMembers::ReplaceAllVoters(voters)
+            } else if !unwanted.is_empty() {
+                ChangeMembers::RemoveNodes(unwanted)
+            } else if !missing.is_empty() {
+                ChangeMembers::AddNodes(missing)
+            } else {
+                return Ok(voters.len() == wanted.len());
+            };
+            let changed = self.inner.raft.change_membership(change, false).await;
+            changed
+                .map(|_| false)
+                .map_err(|error| io::Error::other(format!("change members of {}: {error}", self.id())))
+        })
+    }
+
+    /// The instances of the voters as this element knows them: one set, or two during a change. A leader needs a majority of each.
+    pub fn electorates(&self) -> Vec<BTreeSet<InstanceId>> {
+        let voters = self.voters();
+        let instances =
+            |ids: &BTreeSet<ElementId>| ids.iter().filter_map(|id| voters.instances.get(id)).copied().collect();
+        voters.configs.iter().map(instances).collect()
+    }
+}
