@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use quorate_proto::admin::{DatabaseStatus, DbStatusReply, DbVerifyReply};
+use quorate_proto::admin::{DatabaseStatus, DbStatusReply, DbVerifyReply, GridDisplayReply};
 use tokio::io::AsyncReadExt as _;
 
 use crate::instance::program;
@@ -97,6 +97,20 @@ impl Admin {
         let shown = tokio::time::timeout(LIMIT, shown).await;
         assert!(shown.is_ok(), "quorate-admin {arguments:?} did not show what was wanted within {LIMIT:?}: {output}");
         output
+    }
+
+    /// Runs a line that must succeed, and gives its output.
+    ///
+    /// # Panics
+    /// When it does not.
+    pub async fn must(&self, line: &str) -> String {
+        let ended = self.run(&line.split(' ').collect::<Vec<_>>()).await;
+        ended.done().unwrap_or_else(|error| panic!("quorate-admin {line}: {error}"))
+    }
+
+    /// The grid and its instances.
+    pub async fn display(&self) -> anyhow::Result<GridDisplayReply> {
+        Ok(serde_json::from_str(&self.run(&["--json", "gridDisplay"]).await.done()?)?)
     }
 
     /// The status of one database.

@@ -4,6 +4,7 @@
 //! place and the end of every log are printed then. [`Grid::finish`] ends a test: it heals what was broken, compares all replicas, and
 //! looks for errors in the logs. A grid that is dropped without it only ends its processes.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -30,10 +31,12 @@ const LOG_LINES: usize = 60;
 /// What a test wants of its grid.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Number of instances, all with the data role.
+    /// Number of instances.
     pub instances: usize,
     /// How many of them, from the first on, manage too; `None`: all.
     pub managers: Option<usize>,
+    /// Whether those that manage hold no data.
+    pub dedicated: bool,
     /// Copies of every row.
     pub k: u32,
     /// Replica sets of the database.
@@ -54,6 +57,7 @@ impl Default for Options {
         Options {
             instances: 3,
             managers: None,
+            dedicated: false,
             k: 3,
             replica_sets: 3,
             proxied: false,
@@ -73,7 +77,12 @@ pub struct Grid {
     /// Texts that make an error in a log an expected one.
     expected_errors: Vec<String>,
     folder: Option<TempDir>,
-    _ports: Ports,
+    ports: Ports,
+    options: Options,
+    /// Where the others reach each instance.
+    addresses: Vec<String>,
+    /// Instances that never run again.
+    lost: Vec<usize>,
 }
 
 impl Grid {
@@ -94,6 +103,8 @@ impl Grid {
             Ok(())
         })
         .await;
+        // A database lies on the instances that there are when it is made.
+        grid.all_joined().await;
         eventually("dbCreate", SETTLE, async || {
             let sets = options.replica_sets.to_string();
             let created = grid.admin.run(&["dbCreate", DATABASE, "--replica-sets", &sets]).await;
@@ -127,41 +138,99 @@ impl Grid {
     pub async fn start_processes(options: Options) -> Grid {
         let folder =
             tempfile::Builder::new().prefix("quorate-test-").tempdir().expect("a temporary directory can be made");
-        let mut ports = Ports::reserve();
-        let mut network = Network::new();
-        let extra: toml::Table = options.config.parse().expect("the test's configuration is TOML");
-        let places: Vec<[u16; 3]> =
-            (0..options.instances).map(|_| [ports.take(), ports.take(), ports.take()]).collect();
-        let address = |[_, peer, proxy]: [u16; 3]| format!("127.0.0.1:{}", if options.proxied { proxy } else { peer });
-        let managers = options.managers.unwrap_or(options.instances);
-        let mut instances = Vec::new();
-        for (index, place) in places.iter().enumerate() {
-            let (number, [sql_port, peer_port, proxy_port]) = (index + 1, *place);
-            let own = folder.path().join(format!("instance{number}"));
-            let config = InstanceConfig {
-                instance: format!("instance{number}"),
-                data: own.join("data"),
-                sql_listen: format!("127.0.0.1:{sql_port}"),
-                peer_listen: format!("127.0.0.1:{peer_port}"),
-                peer_address: address(*place),
-                management: index < managers,
-                management_peers: places.iter().take(managers).map(|place| address(*place)).collect(),
-                extra: extra.clone(),
-            };
-            if options.proxied {
-                let (listen, target) =
-                    (SocketAddr::from(([127, 0, 0, 1], proxy_port)), SocketAddr::from(([127, 0, 0, 1], peer_port)));
-                network.add(number, listen, target).await.expect("a reserved port can be bound");
-            }
-            let mut instance = Instance::new(number, sql_port, peer_port, own, &config.to_toml());
-            instance.set_program(options.program.as_deref());
-            let armed =
-                options.failpoints.iter().filter(|(of, _)| *of == number).map(|(_, failpoint)| failpoint.clone());
-            network.set_pid(number, instance.start(&armed.collect::<Vec<_>>()));
-            instances.push(instance);
+        let (count, managers) = (options.instances, options.managers.unwrap_or(options.instances));
+        let mut grid = Grid {
+            instances: Vec::new(),
+            network: Network::new(),
+            admin: Admin::new([]),
+            expected_errors: Vec::new(),
+            folder: Some(folder),
+            ports: Ports::reserve(),
+            options,
+            addresses: Vec::new(),
+            lost: Vec::new(),
+        };
+        let places: Vec<[u16; 3]> = (0..count).map(|_| grid.take_place()).collect();
+        for place in places {
+            grid.launch(place, &(1..=managers).collect::<Vec<_>>()).await;
         }
-        let admin = Admin::new(instances.iter().map(|instance| instance.peer_port));
-        Grid { instances, network, admin, expected_errors: Vec::new(), folder: Some(folder), _ports: ports }
+        grid
+    }
+
+    /// Starts one more instance with these `management_peers`, and gives its number. It has the management role if that is among them.
+    pub async fn add(&mut self, managers: &[usize]) -> usize {
+        let place = self.take_place();
+        self.launch(place, managers).await;
+        self.size()
+    }
+
+    /// Ports for SQL, for peers, and for the proxy of the next instance.
+    fn take_place(&mut self) -> [u16; 3] {
+        let place @ [_, peer, proxy] = [(); 3].map(|()| self.ports.take());
+        self.addresses.push(format!("127.0.0.1:{}", if self.options.proxied { proxy } else { peer }));
+        place
+    }
+
+    async fn launch(&mut self, [sql_port, peer_port, proxy_port]: [u16; 3], managers: &[usize]) {
+        let (number, options) = (self.size() + 1, &self.options);
+        let own = self
+            .folder
+            .as_ref()
+            .expect("it is taken when the grid is dropped")
+            .path()
+            .join(format!("instance{number}"));
+        let mut extra: toml::Table = options.config.parse().expect("the test's configuration is TOML");
+        if options.dedicated && managers.contains(&number) {
+            extra.insert("roles".to_owned(), vec!["management"].into());
+        }
+        let config = InstanceConfig {
+            instance: format!("instance{number}"),
+            data: own.join("data"),
+            sql_listen: format!("127.0.0.1:{sql_port}"),
+            peer_listen: format!("127.0.0.1:{peer_port}"),
+            peer_address: self.addresses[number - 1].clone(),
+            management: managers.contains(&number),
+            management_peers: managers.iter().map(|manager| self.addresses[manager - 1].clone()).collect(),
+            extra,
+        };
+        if options.proxied {
+            let (listen, target) =
+                (SocketAddr::from(([127, 0, 0, 1], proxy_port)), SocketAddr::from(([127, 0, 0, 1], peer_port)));
+            self.network.add(number, listen, target).await.expect("a reserved port can be bound");
+        }
+        let mut instance = Instance::new(number, sql_port, peer_port, own, &config.to_toml());
+        instance.set_program(options.program.as_deref());
+        let armed = options.failpoints.iter().filter(|(of, _)| *of == number).map(|(_, failpoint)| failpoint.clone());
+        self.network.set_pid(number, instance.start(&armed.collect::<Vec<_>>()));
+        self.instances.push(instance);
+        self.admin = Admin::new(self.instances.iter().map(|instance| instance.peer_port));
+    }
+
+    /// Waits until the grid knows every instance that is not lost.
+    pub async fn all_joined(&self) {
+        eventually("all instances have joined", SETTLE, async || {
+            let known = self.admin.display().await?.instances;
+            for address in self.living().map(|number| &self.addresses[number - 1]) {
+                ensure!(known.iter().any(|instance| instance.peer_address == *address), "not the one at {address}");
+            }
+            Ok(())
+        })
+        .await;
+    }
+
+    fn living(&self) -> impl Iterator<Item = usize> {
+        (1..=self.size()).filter(|number| !self.lost.contains(number))
+    }
+
+    /// Kills an instance for good: nothing waits for it any more.
+    pub fn lose(&mut self, number: usize) {
+        self.kill(number);
+        self.lost.push(number);
+    }
+
+    /// An operator who knows this instance alone.
+    pub fn admin_at(&self, number: usize) -> Admin {
+        Admin::new([self.instances[number - 1].peer_port])
     }
 
     /// One instance.
@@ -241,7 +310,7 @@ impl Grid {
 
     /// Waits until everything works: the status says so, and every gateway answers SQL.
     pub async fn settled(&self) {
-        for number in 1..=self.size() {
+        for number in self.living() {
             eventually(&format!("instance{number} answers SQL"), SETTLE, async || {
                 ensure!(self.session(number).number("SELECT 1").await? == 1, "it says something else than 1");
                 Ok(())
@@ -275,10 +344,11 @@ impl Grid {
         eventually("leaders are spread", SETTLE, async || {
             let status = self.status().await?;
             let sets = status.replica_sets.len();
+            let holders: BTreeSet<&str> = status.elements.iter().map(|element| element.instance.as_str()).collect();
             for number in 1..=self.size() {
                 let name = format!("instance{number}");
                 let led = status.elements.iter().filter(|element| element.leader && element.instance == name).count();
-                ensure!(led <= sets.div_ceil(self.size()), "{name} leads {led} of {sets}");
+                ensure!(led <= sets.div_ceil(holders.len()), "{name} leads {led} of {sets}");
             }
             for set in &status.replica_sets {
                 ensure!(set.leader == set.preferred_leader, "set {}: {} leads", set.number, set.leader);
@@ -318,17 +388,18 @@ impl Grid {
     /// When anything of this fails.
     pub async fn finish(mut self) {
         self.network.heal();
-        for number in 1..=self.size() {
+        let living: Vec<usize> = self.living().collect();
+        for &number in &living {
             if !self.instance(number).is_running() {
                 self.restart(number);
             }
         }
         self.settled().await;
         self.verify().await;
-        for instance in &mut self.instances {
+        for instance in self.instances.iter_mut().filter(|instance| living.contains(&instance.number)) {
             instance.signal("TERM");
         }
-        for instance in &mut self.instances {
+        for instance in self.instances.iter_mut().filter(|instance| living.contains(&instance.number)) {
             let status = instance.ended(Duration::from_secs(20)).await;
             assert!(status.success(), "{} was asked to stop and ended with {status}", instance.name());
         }

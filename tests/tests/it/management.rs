@@ -11,10 +11,6 @@ use quorate_tests::proxy::Link;
 use quorate_tests::sql::Session;
 use quorate_tests::wait::{Stalls, eventually};
 
-async fn display(admin: &Admin) -> anyhow::Result<GridDisplayReply> {
-    Ok(serde_json::from_str(&admin.run(&["--json", "gridDisplay"]).await.done()?)?)
-}
-
 /// Waits until all elements of a database but those on the stopped instance have this status, and the advice is to start that one.
 async fn others_are(grid: &Grid, database: &str, stopped: usize, wanted: &str) {
     let name = format!("instance{stopped}");
@@ -35,7 +31,7 @@ async fn others_are(grid: &Grid, database: &str, stopped: usize, wanted: &str) {
 async fn t115_t117_what_one_recorded_the_next_one_knows() {
     let mut grid = Grid::start().await;
     for round in 0..2 {
-        let before = display(grid.admin()).await.unwrap();
+        let before = grid.admin().display().await.unwrap();
         let actives: Vec<_> = before.instances.iter().filter(|instance| instance.active).collect();
         assert_eq!(actives.len(), 1, "{:?}", before.instances);
         let active = actives[0].number as usize;
@@ -43,7 +39,7 @@ async fn t115_t117_what_one_recorded_the_next_one_knows() {
         grid.admin().run(&["dbCreate", &name, "--replica-sets", "1"]).await.done().unwrap();
         grid.kill(active);
         let after = eventually("another instance manages", SETTLE, async || {
-            let after = display(grid.admin()).await?;
+            let after = grid.admin().display().await?;
             anyhow::ensure!(after.instances.iter().any(|instance| instance.active), "nobody yet");
             Ok(after)
         })
@@ -75,7 +71,7 @@ async fn t115_t117_what_one_recorded_the_next_one_knows() {
         .await;
     }
     // A database is made although a standby is stopped: all of it but what is to be there.
-    let shown = display(grid.admin()).await.unwrap();
+    let shown = grid.admin().display().await.unwrap();
     let standby = shown.instances.iter().find(|instance| instance.management && !instance.active).unwrap();
     let standby = standby.number as usize;
     grid.kill(standby);
@@ -112,7 +108,7 @@ async fn t115_t117_what_one_recorded_the_next_one_knows() {
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_majority_of_the_management_instances_nothing_is_changed_and_that_is_said() {
     let mut grid = Grid::start().await;
-    let shown = display(grid.admin()).await.unwrap();
+    let shown = grid.admin().display().await.unwrap();
     let standbys = shown.instances.iter().filter(|instance| instance.management && !instance.active);
     let standbys: Vec<usize> = standbys.map(|instance| instance.number as usize).collect();
     standbys.iter().for_each(|standby| grid.kill(*standby));
@@ -170,11 +166,11 @@ async fn the_first_instance_that_is_back_shows_what_was_recorded_last() {
 #[tokio::test(flavor = "multi_thread")]
 async fn t115_a_standby_has_what_was_recorded_within_a_second() {
     let mut grid = Grid::start_with(Options { proxied: true, ..Options::default() }).await;
-    let shown = display(grid.admin()).await.unwrap();
+    let shown = grid.admin().display().await.unwrap();
     let standby = shown.instances.iter().find(|instance| instance.management && !instance.active).unwrap();
     let standby = standby.number as usize;
     grid.admin().run(&["dbClose", DATABASE]).await.done().unwrap();
-    let recorded = display(grid.admin()).await.unwrap().sequence;
+    let recorded = grid.admin().display().await.unwrap().sequence;
     a_second().await;
     // Cut off from the others it can tell only what it has itself.
     grid.link_all(standby, Link::Silent);
@@ -190,7 +186,7 @@ async fn t115_a_standby_has_what_was_recorded_within_a_second() {
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_waits_for_a_manager_that_hangs() {
     let mut grid = Grid::start().await;
-    let shown = display(grid.admin()).await.unwrap();
+    let shown = grid.admin().display().await.unwrap();
     let active = shown.instances.iter().find(|instance| instance.active).unwrap().number as usize;
     grid.instance(active).signal("STOP");
     // A standby would pass the question on to it; it itself takes connections and answers nothing.
@@ -210,7 +206,7 @@ async fn nobody_waits_for_a_manager_that_hangs() {
 async fn copies_are_compared_while_a_new_leader_is_elected() {
     let mut grid = Grid::start().await;
     grid.leaders_spread().await;
-    let shown = display(grid.admin()).await.unwrap();
+    let shown = grid.admin().display().await.unwrap();
     let active = shown.instances.iter().find(|instance| instance.active).unwrap().number as usize;
     let frozen = active % 3 + 1;
     grid.instance(frozen).signal("STOP");
@@ -239,7 +235,7 @@ async fn one_management_instance_is_enough_and_databases_work_without_it() {
     assert_eq!(status.code, 3, "{status:?}");
     grid.restart(1);
     grid.settled().await;
-    let shown = display(grid.admin()).await.unwrap();
+    let shown = grid.admin().display().await.unwrap();
     assert_eq!(shown.databases, [DATABASE, "other"], "what was recorded is still known");
     assert_eq!(grid.session(1).number("SELECT count(*) FROM t").await.unwrap(), 100);
     grid.finish().await;
@@ -251,28 +247,7 @@ const MANAGERS: usize = 3;
 
 /// Instances of which the first ones manage, with an open database.
 async fn managed_by(managers: usize, instances: usize, replica_sets: u32) -> Grid {
-    let options = Options { instances, managers: Some(managers), replica_sets, ..Options::default() };
-    let grid = Grid::start_processes(options).await;
-    eventually("the grid is made", SETTLE, async || {
-        // An attempt whose answer was lost counts when the grid is there.
-        if grid.admin().run(&["gridCreate", "test", "-k", "3"]).await.code != 0 {
-            display(grid.admin()).await?;
-        }
-        Ok(())
-    })
-    .await;
-    // Those that do not manage join by themselves, and a database lies on the instances that there are when it is made.
-    eventually("all instances have joined", SETTLE, async || {
-        let up = display(grid.admin()).await?.instances.iter().filter(|instance| instance.up).count();
-        anyhow::ensure!(up == grid.size(), "{up} are up");
-        Ok(())
-    })
-    .await;
-    let sets = replica_sets.to_string();
-    grid.admin().run(&["dbCreate", DATABASE, "--replica-sets", &sets, "--wait=25"]).await.done().unwrap();
-    grid.admin().run(&["dbOpen", DATABASE, "--wait=25"]).await.done().unwrap();
-    grid.settled().await;
-    grid
+    Grid::start_with(Options { instances, managers: Some(managers), replica_sets, ..Options::default() }).await
 }
 
 /// The replica sets that have elements on the management instances, or on the others.
@@ -297,7 +272,7 @@ async fn t118_t119_databases_work_without_any_management_instance() {
     const ROUNDS: i64 = 30;
     // Of the two sets one lies on the management instances, and the other one on the others.
     let mut grid = managed_by(MANAGERS, 6, 2).await;
-    let shown = display(grid.admin()).await.unwrap();
+    let shown = grid.admin().display().await.unwrap();
     assert_eq!(shown.instances.iter().filter(|instance| instance.management).count(), MANAGERS);
     let (lost, kept) = (sets_of(&grid, true).await, sets_of(&grid, false).await);
     assert!(lost.len() == 1 && kept.len() == 1 && lost != kept, "{lost:?}, {kept:?}");
