@@ -83,6 +83,31 @@ pub enum Command {
         #[arg(long)]
         finalize: bool,
     },
+    /// Show what each management instance says of itself: role, term, position, lag. Needs no majority.
+    MgmtStatus,
+    /// Say how the management instances are, and which commands repair them. Needs no majority.
+    MgmtExamine,
+    /// Make a standby the active management instance.
+    MgmtActiveSwitch {
+        /// HOST[.INSTANCE]. Default: the instance at the first address of --at.
+        instance: Option<String>,
+    },
+    /// Make a running instance a standby management instance.
+    MgmtStandbyStart {
+        /// HOST[.INSTANCE]. Default: the instance at the first address of --at.
+        instance: Option<String>,
+    },
+    /// Take a standby, running or lost, out of the management instances. Its process and its elements go on.
+    MgmtStandbyStop {
+        /// HOST[.INSTANCE]. Default: the instance at the first address of --at; if that is the active one, its only standby.
+        instance: Option<String>,
+    },
+    /// When the majority of the management instances is lost for good: make the instance at the first address of --at the only one.
+    MgmtActiveStart {
+        /// Do it, although what only the lost instances knew is undone. Without it the command says what is at stake.
+        #[arg(long)]
+        force: bool,
+    },
     /// Create a database on all data instances, and load it.
     DbCreate {
         /// Name of the database.

@@ -114,6 +114,12 @@ impl Grid {
         Self { addresses: addresses.to_vec(), exact }
     }
 
+    /// The first instance alone, for commands that are about the instance that is asked.
+    #[must_use]
+    pub fn first(&self) -> Self {
+        Self::new(self.addresses.get(..1).unwrap_or_default(), self.exact)
+    }
+
     /// Sends a request to the first instance that answers.
     ///
     /// # Errors

@@ -1,11 +1,14 @@
 //! What each command does: ask, print, and say by the exit code what happened.
 
+mod managers;
+
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use quorate_proto::{ANSWER_BYTES_MAX, admin as pb};
 use serde::Serialize;
 
+use self::managers::Change;
 use crate::Exit;
 use crate::cli::{Cli, Command, SectionArgs, WaitArgs};
 use crate::client::{Failure, Grid, Kind};
@@ -60,6 +63,12 @@ impl Session {
             Command::GridDisplay => self.grid_display().await,
             Command::GridEvents { last } => self.grid_events(*last).await,
             Command::GridUpgrade { finalize } => self.grid_upgrade(*finalize).await,
+            Command::MgmtStatus => self.mgmt_status(false).await,
+            Command::MgmtExamine => self.mgmt_status(true).await,
+            Command::MgmtActiveSwitch { instance } => self.mgmt_change(Change::Switch, instance.as_deref()).await,
+            Command::MgmtStandbyStart { instance } => self.mgmt_change(Change::Start, instance.as_deref()).await,
+            Command::MgmtStandbyStop { instance } => self.mgmt_change(Change::Stop, instance.as_deref()).await,
+            Command::MgmtActiveStart { force } => self.mgmt_change(Change::Era { force: *force }, None).await,
             Command::DbCreate { database, replica_sets, instance, wait } => {
                 let request = pb::DbCreateRequest {
                     database: database.clone(),

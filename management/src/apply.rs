@@ -4,6 +4,7 @@
 //! instance. A refused command changes nothing, not even the sequence. What an instance reports is in `report`.
 
 use crate::command::{Command, Refused, Reply};
+use crate::era::ERAS_LEVEL;
 use crate::layout::default_layout;
 use crate::lifecycle::{Status, Target, allowed};
 use crate::model::{
@@ -25,14 +26,14 @@ impl Model {
     /// When the command is refused; the model is unchanged then.
     pub fn apply(&mut self, command: &Command) -> Result<Reply, Refused> {
         let at = command.at_ms();
-        if self.grid.is_none() && !matches!(command, Command::CreateGrid { .. }) {
+        if self.grid.is_none() && !matches!(command, Command::CreateGrid { .. } | Command::BeginEra { .. }) {
             return Err(Refused::NoGrid);
         }
         let reply = match command {
             Command::CreateGrid { uuid, name, k, instances, level, .. } => {
                 self.create_grid(Grid { uuid: *uuid, name: name.clone(), k: *k, created_ms: at }, instances, *level)
             }
-            Command::RegisterInstance { spec, .. } => self.register(spec, at),
+            Command::RegisterInstance { spec, .. } => self.admit(spec, at),
             Command::InstanceUp { instance, incarnation, start, .. } => {
                 self.instance_up(*instance, *incarnation, *start, at)
             }
@@ -57,6 +58,10 @@ impl Model {
             Command::ReplaceElement { element, message, .. } => self.replace(*element, message, at),
             Command::PreferLeader { element, .. } => self.prefer_leader(*element, at),
             Command::FinalizeUpgrade { level, .. } => Ok(self.finalize_upgrade(*level, at)),
+            Command::AddManager { instance, .. } => self.add_manager(*instance, at),
+            Command::RemoveManager { instance, .. } => self.remove_manager(*instance, at),
+            Command::SeatsTaken { seats, .. } => Ok(self.seats_taken(seats, at)),
+            Command::BeginEra { model, .. } => Ok(self.begin_era(model)),
         }?;
         if cfg!(test) {
             self.check();
@@ -102,6 +107,16 @@ impl Model {
         }
         *self = next;
         Ok(Reply::Changed { sequence: self.sequence })
+    }
+
+    /// Lets an instance into a grid that exists. Whatever its roles, only an operator makes it a manager.
+    fn admit(&mut self, spec: &InstanceSpec, at: Millis) -> Result<Reply, Refused> {
+        let seats = self.seats();
+        let reply = self.register(spec, at)?;
+        if self.level >= ERAS_LEVEL && self.seats() != seats {
+            self.seats = Some(seats);
+        }
+        Ok(reply)
     }
 
     fn register(&mut self, spec: &InstanceSpec, at: Millis) -> Result<Reply, Refused> {
@@ -493,7 +508,7 @@ impl Model {
         Ok(database)
     }
 
-    fn named_instance(&self, name: &str) -> Result<&Instance, Refused> {
+    pub(crate) fn named_instance(&self, name: &str) -> Result<&Instance, Refused> {
         match self.instances_named(name)[..] {
             [] => Err(Refused::NoInstance(name.to_owned())),
             [instance] => Ok(instance),

@@ -8,8 +8,10 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use crate::disconnect::DisconnectMode;
+use crate::era::ERAS_LEVEL;
 use crate::lifecycle::Status;
-use crate::model::{DatabaseNumber, ElementNumber, InstanceNumber, InstanceSpec, Millis};
+use crate::managers::{Objection, Seats};
+use crate::model::{DatabaseNumber, ElementNumber, InstanceNumber, InstanceSpec, Millis, Model};
 use crate::upgrade::{FIRST_LEVEL, FeatureLevel, first_level, is_first_level};
 
 /// A change of the model.
@@ -186,6 +188,34 @@ pub enum Command {
         /// Proposer's time.
         at_ms: Millis,
     },
+    /// Wants an instance in the management group.
+    AddManager {
+        /// Which.
+        instance: InstanceNumber,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
+    /// Wants an instance out of the management group.
+    RemoveManager {
+        /// Which.
+        instance: InstanceNumber,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
+    /// The voters of the management group are those that were wanted.
+    SeatsTaken {
+        /// What was wanted. If that has changed since, nothing happens.
+        seats: Seats,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
+    /// The first command in the log of a new era.
+    BeginEra {
+        /// What it begins with: see [`Model::succession`].
+        model: Box<Model>,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
 }
 
 impl Command {
@@ -210,6 +240,10 @@ impl Command {
             | Self::ReportElements { at_ms, .. }
             | Self::ReplaceElement { at_ms, .. }
             | Self::PreferLeader { at_ms, .. }
+            | Self::AddManager { at_ms, .. }
+            | Self::RemoveManager { at_ms, .. }
+            | Self::SeatsTaken { at_ms, .. }
+            | Self::BeginEra { at_ms, .. }
             | Self::FinalizeUpgrade { at_ms, .. } => *at_ms,
         }
     }
@@ -220,6 +254,8 @@ impl Command {
         match self {
             Self::FinalizeUpgrade { level, .. } | Self::CreateGrid { level, .. } => *level,
             Self::InstanceUp { start: Some(_), .. } => 2,
+            Self::AddManager { .. } | Self::RemoveManager { .. } | Self::SeatsTaken { .. } => ERAS_LEVEL,
+            Self::BeginEra { model, .. } => model.level,
             _ => FIRST_LEVEL,
         }
     }
@@ -451,6 +487,19 @@ pub enum Refused {
         /// How many.
         elements: usize,
     },
+    /// Older programs, which may still take over, would not understand it.
+    #[error("{what} needs feature level {needed}, and this grid works at level {level} until its upgrade is finalised")]
+    NeedsLevel {
+        /// The command.
+        what: String,
+        /// The level that has it.
+        needed: FeatureLevel,
+        /// The grid's.
+        level: FeatureLevel,
+    },
+    /// The management group cannot be changed so.
+    #[error(transparent)]
+    Managers(#[from] Objection),
 }
 
 /// Why nothing is taken from this start of an instance.
@@ -498,6 +547,8 @@ impl Refused {
             Self::StillUnloading { .. } => 29,
             Self::NotUpgraded { .. } => 30,
             Self::CopiedDirectory(_) => 31,
+            Self::NeedsLevel { .. } => 32,
+            Self::Managers(objection) => objection.number(),
         }
     }
 
@@ -513,6 +564,8 @@ impl Refused {
                 "Two copies need a witness, which this version does not have; with three instances use -k 3".to_owned()
             }
             Self::NoPlace { hint, .. } => hint.clone(),
+            Self::NeedsLevel { .. } => "quorate-admin gridUpgrade".to_owned(),
+            Self::Managers(objection) => objection.hint(),
             Self::NoInstance(_) | Self::AmbiguousInstance { .. } => {
                 "The names are shown by: quorate-admin gridDisplay".to_owned()
             }

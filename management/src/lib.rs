@@ -12,6 +12,8 @@
 //! - [`orders`]: what each data instance is told
 //! - [`repair`]: what the active management instance does by itself
 //! - [`upgrade`]: how programs of neighbouring versions work in one grid
+//! - [`managers`]: who is in the management group; [`era`]: how it begins anew when its majority is lost
+//! - [`survey`], [`examine`]: what the instances say of management, and what to do about it
 //! - [`status`]: what operators are told
 //! - [`inquiry`]: what only the instances themselves can tell operators
 //! - [`snapshot`]: the state as bytes
@@ -25,9 +27,12 @@
 mod apply;
 pub mod command;
 pub mod disconnect;
+pub mod era;
+pub mod examine;
 pub mod inquiry;
 pub mod layout;
 pub mod lifecycle;
+pub mod managers;
 pub mod model;
 pub mod orders;
 pub mod repair;
@@ -35,6 +40,7 @@ mod report;
 pub mod service;
 pub mod snapshot;
 pub mod status;
+pub mod survey;
 #[cfg(test)]
 mod testing;
 pub mod upgrade;

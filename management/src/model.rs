@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::disconnect::Disconnect;
+use crate::era::Era;
 use crate::lifecycle::{Status, Target};
+use crate::managers::Seats;
 use crate::upgrade::{FIRST_LEVEL, FeatureLevel, first_level, is_first_level};
 
 /// Number of an instance in its grid, from 1. Never reused.
@@ -58,7 +60,7 @@ pub struct InstanceSpec {
     pub data_space_group: Option<u32>,
     /// Holds elements.
     pub data: bool,
-    /// Is a member of the management group.
+    /// Is meant to manage. Founders of a grid do from the start; [`Model::seats`] says who does now.
     pub management: bool,
     /// Counts as a machine of its own although others share its host.
     pub single_host: bool,
@@ -206,7 +208,13 @@ pub struct Model {
     /// The feature level at which the grid works; never falls.
     #[serde(default = "first_level", skip_serializing_if = "is_first_level")]
     pub level: FeatureLevel,
-    /// Number of accepted changes; never falls.
+    /// Which management group this is the state of.
+    #[serde(default, skip_serializing_if = "Era::is_first")]
+    pub era: Era,
+    /// Who manages; `None` as long as the roles of the instances tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) seats: Option<Seats>,
+    /// Rises with every accepted change, and leaps with a new era.
     pub sequence: u64,
     /// Rises when instances, databases, sets or elements come, go or change their places.
     pub version: u64,
@@ -229,6 +237,8 @@ impl Default for Model {
         Self {
             grid: None,
             level: FIRST_LEVEL,
+            era: Era::default(),
+            seats: None,
             sequence: 0,
             version: 0,
             changed_ms: 0,
@@ -260,9 +270,15 @@ impl Model {
         database.sets.iter().find(|set| set.id == element.set && set.members.contains(&element.number))
     }
 
-    /// The members of the management group: their Raft node ids there are their instance numbers.
+    /// The members of the management group, with those that are joining or leaving.
     pub fn management(&self) -> impl Iterator<Item = &Instance> {
-        self.instances.values().filter(|instance| instance.spec.management)
+        self.instances.values().filter(|instance| self.manages(instance))
+    }
+
+    /// Whether no instance that joins from now on gets this number.
+    #[must_use]
+    pub fn has_given_out(&self, instance: InstanceNumber) -> bool {
+        instance < self.next.instance
     }
 
     /// Instances that `host[.instance]` may mean.
@@ -316,6 +332,7 @@ impl Model {
             );
         }
         assert!(self.grid.is_some() || self.instances.is_empty(), "nothing exists before the grid");
+        assert!(self.seats().keys().all(|number| self.instances.contains_key(number)), "managers are instances");
         assert!(self.events.len() <= EVENTS_MAX, "events are bounded");
     }
 

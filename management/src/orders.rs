@@ -4,10 +4,13 @@
 //! the next step, and reports. So orders may be lost, repeated or come late without harm, and an instance that keeps the
 //! newest [`Orders`] on its disk can start and serve while no management instance answers.
 
+use std::collections::VecDeque;
+
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::disconnect::DisconnectMode;
+use crate::era::{ERAS_LEVEL, Era, Position};
 use crate::lifecycle::{Status, Target};
 use crate::model::{DatabaseNumber, DistributionMap, ElementNumber, Instance, InstanceNumber, Model, SetId};
 use crate::upgrade::{FeatureLevel, first_level};
@@ -17,7 +20,7 @@ use crate::upgrade::{FeatureLevel, first_level};
 pub struct Orders {
     /// The grid they come from.
     pub grid: Uuid,
-    /// Sequence of the model they were made from. Orders with a lower one than those at hand are late: ignore them.
+    /// Sequence of the model they were made from. See [`Orders::position`].
     pub sequence: u64,
     /// Version of the model's shape.
     pub version: u64,
@@ -30,6 +33,17 @@ pub struct Orders {
     pub databases: Vec<DatabaseDirectory>,
     /// The elements of the instance that is told.
     pub elements: Vec<ElementOrder>,
+    /// From feature level 2 on the model itself, without its events: so any instance can pass orders on, and begin a new era.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model: Option<Box<Model>>,
+}
+
+impl Orders {
+    /// Orders with a lower one than those at hand are late, or come from managers whose time is over: ignore them.
+    #[must_use]
+    pub fn position(&self) -> Position {
+        Position { era: self.model.as_ref().map_or_else(Era::default, |model| model.era), sequence: self.sequence }
+    }
 }
 
 /// An instance, as the others know it.
@@ -187,20 +201,21 @@ pub fn orders(model: &Model, instance: InstanceNumber) -> Option<Orders> {
         sequence: model.sequence,
         version: model.version,
         level: model.level,
-        instances: model.instances.values().map(peer).collect(),
+        instances: model.instances.values().map(|instance| peer(model, instance)).collect(),
         databases: directory(model, instance),
         elements: reconcile(model, instance),
+        model: (model.level >= ERAS_LEVEL).then(|| Box::new(Model { events: VecDeque::new(), ..model.clone() })),
     })
 }
 
-fn peer(instance: &Instance) -> PeerInstance {
+fn peer(model: &Model, instance: &Instance) -> PeerInstance {
     PeerInstance {
         number: instance.number,
         name: instance.full_name(),
         sql_address: instance.spec.sql_address.clone(),
         peer_address: instance.spec.peer_address.clone(),
         data: instance.spec.data,
-        management: instance.spec.management,
+        management: model.manages(instance),
         incarnation: instance.incarnation,
         start: instance.start,
     }

@@ -7,6 +7,7 @@
 //! What a failed request means is exact, since tools act on it: UNAVAILABLE: nothing was decided, ask again; ABORTED: the outcome
 //! is unknown, look at the status first; every other code is a refusal.
 
+mod managers;
 mod refusal;
 
 use std::collections::BTreeMap;
@@ -26,10 +27,13 @@ use refusal::refusal;
 
 use crate::command::{Command, Refused, Reply};
 use crate::disconnect::DisconnectMode;
+use crate::era::Position;
+use crate::examine::examine;
 use crate::inquiry::{self, Question};
 use crate::lifecycle::Target;
 use crate::model::{Database, ElementNumber, InstanceNumber, Millis, Model, SetId};
 use crate::status::{self, LiveView};
+use crate::survey::Survey;
 use crate::upgrade;
 
 /// How long a request waits for an active management instance to appear: an ordinary failover takes less.
@@ -67,7 +71,7 @@ pub enum PortError {
     Unknown(String),
     /// A refusal that was found before anything was proposed.
     #[error("{0}")]
-    Refused(Refused),
+    Refused(#[from] Refused),
     /// Failed for a reason of its own; nothing was decided.
     #[error("{0}")]
     Failed(String),
@@ -106,6 +110,18 @@ pub trait Port: Send + Sync + 'static {
     /// Makes the grid: gathers the instances that wait to be in one, founds the management group and proposes
     /// [`Command::CreateGrid`]. Refuses when this instance is in a grid.
     fn create_grid(&self, name: String, k: u32) -> impl Future<Output = Result<Arc<Model>, PortError>> + Send;
+
+    /// The number of this instance; 0 before it is in a grid.
+    fn instance(&self) -> InstanceNumber;
+
+    /// Asks all instances about management, and takes over the newest state that any has.
+    fn survey(&self) -> impl Future<Output = Result<Survey, PortError>> + Send;
+
+    /// Hands the active role to this member of the management group, and waits until it has it.
+    fn hand_over(&self, member: u64) -> impl Future<Output = Result<(), PortError>> + Send;
+
+    /// Begins the era after that of `newest`, from a state that is no older, and waits until this instance is active in it.
+    fn begin_era(&self, newest: Position) -> impl Future<Output = Result<(), PortError>> + Send;
 
     /// Asks an instance for what only it knows.
     fn ask_instance(
@@ -417,6 +433,45 @@ impl<P: Port> pb::Admin for AdminService<P> {
             Ok(Answer::There(answer)) => answer,
             Err(error) => Err(refusal(error)),
         }
+    }
+
+    async fn mgmt_status(
+        &self,
+        _request: Request<pb::MgmtStatusRequest>,
+    ) -> Result<Response<pb::MgmtStatusReply>, GrpcStatus> {
+        let survey = self.steady_survey().await.map_err(refusal)?;
+        Ok(Response::new(examine(&survey, self.port.now_ms())))
+    }
+
+    async fn mgmt_active_switch(
+        &self,
+        request: Request<pb::MgmtChangeRequest>,
+    ) -> Result<Response<pb::MgmtChangeReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.mgmt_active_switch(request).await };
+        self.change_managers(request, |wish| self.active_switch(wish), there).await
+    }
+
+    async fn mgmt_standby_start(
+        &self,
+        request: Request<pb::MgmtChangeRequest>,
+    ) -> Result<Response<pb::MgmtChangeReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.mgmt_standby_start(request).await };
+        self.change_managers(request, |wish| self.standby_start(wish), there).await
+    }
+
+    async fn mgmt_standby_stop(
+        &self,
+        request: Request<pb::MgmtChangeRequest>,
+    ) -> Result<Response<pb::MgmtChangeReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.mgmt_standby_stop(request).await };
+        self.change_managers(request, |wish| self.standby_stop(wish), there).await
+    }
+
+    async fn mgmt_active_start(
+        &self,
+        request: Request<pb::MgmtActiveStartRequest>,
+    ) -> Result<Response<pb::MgmtChangeReply>, GrpcStatus> {
+        self.active_start(request.get_ref().force).await.map(Response::new).map_err(refusal)
     }
 
     async fn db_create(

@@ -93,7 +93,7 @@ pub fn grid_display(model: &Model, live: &LiveView) -> Result<pb::GridDisplayRep
         as_of_ms: live.now_ms,
         version: model.version,
         sequence: model.sequence,
-        instances: model.instances.values().map(|instance| instance_row(instance, live)).collect(),
+        instances: model.instances.values().map(|instance| instance_row(model, instance, live)).collect(),
         stale: None,
         databases,
         verdict,
@@ -120,7 +120,7 @@ pub fn grid_events(model: &Model, live: &LiveView, last: u32) -> Result<pb::Grid
 
 /// One instance, for operators.
 #[must_use]
-pub fn instance_row(instance: &Instance, live: &LiveView) -> pb::Instance {
+pub fn instance_row(model: &Model, instance: &Instance, live: &LiveView) -> pb::Instance {
     let unreachable = live.unreachable.get(&instance.number);
     pb::Instance {
         number: instance.number,
@@ -128,7 +128,7 @@ pub fn instance_row(instance: &Instance, live: &LiveView) -> pb::Instance {
         name: instance.spec.name.clone(),
         data_space_group: instance.group,
         data: instance.spec.data,
-        management: instance.spec.management,
+        management: model.manages(instance),
         active: live.active == Some(instance.number),
         up: instance.up && unreachable.is_none(),
         since_ms: match unreachable {

@@ -27,6 +27,11 @@ pub(crate) fn is_first_level(level: &FeatureLevel) -> bool {
     *level == FIRST_LEVEL
 }
 
+/// Refuses what a grid cannot do at its `level`.
+pub(crate) fn require(what: &str, needed: FeatureLevel, level: FeatureLevel) -> Result<(), Refused> {
+    if level < needed { Err(Refused::NeedsLevel { what: what.to_owned(), needed, level }) } else { Ok(()) }
+}
+
 impl Model {
     pub(crate) fn finalize_upgrade(&mut self, level: FeatureLevel, at: Millis) -> Reply {
         if level <= self.level {

@@ -184,7 +184,7 @@ fn without_a_majority_the_last_state_is_marked_stale() {
         grid.run("dbList").out.starts_with("STALE: no majority of the management instances answers\n  What follows")
     );
     let list = grid.run("xactList database1");
-    assert!(list.err.ends_with(": no majority of the management instances answers\n  Start instances that are down, and repeat the command; SQL needs a majority of each replica set, and no management\n"), "{list:?}");
+    assert!(list.err.ends_with(": no majority of the management instances answers\n  Start instances that are down, and repeat the command; SQL needs a majority of each replica set, and no management. If they are lost: quorate-admin mgmtExamine\n"), "{list:?}");
 }
 
 #[test]

@@ -6,11 +6,13 @@ use std::process::{Command as Process, Output, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_management::command::{Command, ElementReport, Refused, Reply};
+use quorate_management::era::Position;
 use quorate_management::inquiry::{Answer, Holding, Question};
 use quorate_management::lifecycle::Status;
 use quorate_management::model::{Database, InstanceSpec, Millis, Model};
 use quorate_management::service::{AdminService, Port, PortError, SetHashes};
 use quorate_management::status::{LiveView, Unreachable};
+use quorate_management::survey::Survey;
 use quorate_proto::admin as pb;
 use quorate_proto::admin::AdminServer;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -87,6 +89,11 @@ impl Group {
     }
 }
 
+/// What takes other processes is tested with them.
+fn alone() -> PortError {
+    PortError::Failed("there are no other processes".to_owned())
+}
+
 impl Port for Group {
     async fn read(&self) -> Result<Arc<Model>, PortError> {
         self.trouble()?;
@@ -133,6 +140,22 @@ impl Port for Group {
             self.apply(&up).map_err(PortError::Refused)?;
         }
         Ok(Arc::new(lock(&self.model).clone()))
+    }
+
+    fn instance(&self) -> u32 {
+        1
+    }
+
+    async fn survey(&self) -> Result<Survey, PortError> {
+        Err(alone())
+    }
+
+    async fn hand_over(&self, _member: u64) -> Result<(), PortError> {
+        Err(alone())
+    }
+
+    async fn begin_era(&self, _newest: Position) -> Result<(), PortError> {
+        Err(alone())
     }
 
     /// Instance 1 has three sessions, 2 does not answer, 3 has none; each says the same of its elements as is recorded.

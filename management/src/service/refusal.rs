@@ -24,7 +24,7 @@ pub(super) fn refusal(error: PortError) -> GrpcStatus {
                 Code::Unavailable,
                 plain(
                     &text,
-                    "Start instances that are down, and repeat the command; SQL needs a majority of each replica set, and no management",
+                    "Start instances that are down, and repeat the command; SQL needs a majority of each replica set, and no management. If they are lost: quorate-admin mgmtExamine",
                 ),
             )
         }
@@ -73,6 +73,8 @@ fn code(refused: &Refused) -> Code {
         | Refused::CopiedDirectory(_)
         | Refused::NotUpgraded { .. }
         | Refused::HasSessions { .. }
+        | Refused::NeedsLevel { .. }
+        | Refused::Managers(_)
         | Refused::InMap { .. }
         | Refused::Forbidden { .. } => Code::FailedPrecondition,
     }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
@@ -76,6 +77,8 @@ struct Entry {
     order: Mutex<ElementOrder>,
     state: Mutex<State>,
     news: Notify,
+    /// The newest orders do not know it: it is of an era that is over. Changed and acted on under the lock of the entries.
+    forgotten: AtomicBool,
 }
 
 #[derive(Clone)]
@@ -134,7 +137,11 @@ impl Elements {
             return;
         }
         for order in orders {
-            if let Some(entry) = entries.get(&order.element) {
+            // A new era may not know that an element was destroyed: it is told that the files are lost.
+            let goes_on =
+                |entry: &&Arc<Entry>| order.goal == Goal::Destroyed || entry.state.lock().status != Status::Destroyed;
+            if let Some(entry) = entries.get(&order.element).filter(goes_on) {
+                entry.forgotten.store(false, Ordering::Relaxed);
                 *entry.order.lock() = order.clone();
                 entry.news.notify_one();
                 continue;
@@ -143,8 +150,12 @@ impl Elements {
             let status = if made || order.created { Status::Unloaded } else { Status::Uncreated };
             let state =
                 State { status, message: String::new(), failed_at: None, element: None, started: None, made: false };
-            let entry =
-                Arc::new(Entry { order: Mutex::new(order.clone()), state: Mutex::new(state), news: Notify::new() });
+            let entry = Arc::new(Entry {
+                order: Mutex::new(order.clone()),
+                state: Mutex::new(state),
+                news: Notify::new(),
+                forgotten: AtomicBool::new(false),
+            });
             entries.insert(order.element, entry.clone());
             self.tasks.spawn(quorate_raft::vital("the work of an element panicked", work(self.clone(), entry)));
         }
@@ -152,6 +163,26 @@ impl Elements {
         // An element that management does not know any more was destroyed long ago.
         let known: BTreeSet<_> = orders.iter().map(|order| order.element).collect();
         entries.retain(|number, entry| known.contains(number) || entry.state.lock().status != Status::Destroyed);
+        for (_, entry) in entries.iter().filter(|(number, _)| !known.contains(number)) {
+            let mut order = entry.order.lock();
+            if order.goal != Goal::Destroyed {
+                order.goal = Goal::Unloaded;
+                entry.forgotten.store(true, Ordering::Relaxed);
+                entry.news.notify_one();
+            }
+        }
+    }
+
+    /// Lets go of an unloaded element if management has forgotten it. Nobody has decided to destroy it, so its files stay.
+    fn let_go(&self, entry: &Entry, order: &ElementOrder) -> bool {
+        let mut entries = self.entries.lock();
+        let forgotten = entry.forgotten.load(Ordering::Relaxed);
+        if forgotten {
+            entries.remove(&order.element);
+            let files = self.surroundings.directory.element(order.element);
+            tracing::warn!(database = order.database_name, files = %files.display(), "the new era does not know this element; its files stay");
+        }
+        forgotten
     }
 
     /// What every element is at this moment.
@@ -290,7 +321,7 @@ async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
         let order = entry.order.lock().clone();
         let progressed = step(&elements, &entry, &order).await;
         let state = entry.state.lock().clone();
-        if state.status == Status::Destroyed {
+        if state.status == Status::Destroyed || (state.element.is_none() && elements.let_go(&entry, &order)) {
             return;
         }
         if progressed {

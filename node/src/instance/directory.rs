@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::Context as _;
 use fs2::FileExt as _;
 use parking_lot::Mutex;
+use quorate_management::era::{Era, Position};
 use quorate_management::upgrade::FIRST_LEVEL;
 use quorate_management::{FeatureLevel, InstanceSpec};
 use quorate_raft::peers::{FEATURE_LEVEL, draw_start};
@@ -51,6 +52,21 @@ pub struct Identity {
     /// Another copy of the directory has been in use since: this one is never started again.
     #[serde(default)]
     pub superseded: bool,
+    /// Whose votes and entries of management are here, once that is no longer as the grid was founded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seat: Option<SeatRecord>,
+}
+
+/// The member of a management group that an instance holds. Not left to the file `orders`, which may be lost: a member that was removed with its votes
+/// must never run again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeatRecord {
+    /// The orders that made it so; older ones change nothing.
+    pub since: Position,
+    /// The group.
+    pub era: Era,
+    /// Its id there; `None`: whatever is left of that group is to be removed.
+    pub member: Option<u64>,
 }
 
 impl Identity {
@@ -81,6 +97,22 @@ pub struct Membership {
     /// The feature level with which the grid began.
     #[serde(default = "first_level")]
     pub level: FeatureLevel,
+    /// The managers that were no founders when this instance joined, with their addresses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub later_managers: Vec<(u32, String)>,
+}
+
+impl Membership {
+    /// Who may manage, with addresses, for an instance that has no orders.
+    pub fn contacts(&self) -> impl Iterator<Item = (u32, &str)> {
+        self.later_managers.iter().map(|(number, address)| (*number, address.as_str())).chain(self.first_managers())
+    }
+
+    /// Those who founded the first management group, with addresses.
+    pub fn first_managers(&self) -> impl Iterator<Item = (u32, &str)> {
+        let managers = (1..).zip(&self.founders).filter(|(_, founder)| founder.management);
+        managers.map(|(number, founder)| (number, founder.peer_address.as_str()))
+    }
 }
 
 fn first_level() -> FeatureLevel {
@@ -231,6 +263,7 @@ impl DataDirectory {
                     logs: false,
                     starts: BTreeMap::new(),
                     superseded: false,
+                    seat: None,
                 })
             }
             Err(error) => Err(about("read", &path)(error)),
@@ -400,6 +433,7 @@ mod tests {
             instance: 1,
             founders: Vec::new(),
             level: 1,
+            later_managers: Vec::new(),
         };
         start(folder.path(), Some(grid));
         let told = folder.path().join("told");

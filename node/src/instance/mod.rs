@@ -17,7 +17,6 @@ mod watchdog;
 
 pub use watchdog::SERVING_THREADS;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -28,7 +27,7 @@ use quorate_gateway::Gateway;
 use quorate_management::InstanceSpec;
 use quorate_raft::log::{LogOptions, LogStore};
 use quorate_raft::peers::{FEATURE_LEVEL, Identity as PeerIdentity, Peers};
-use quorate_raft::{Group, GroupId, GroupOptions, Member, RaftHost, RaftTimes};
+use quorate_raft::{RaftHost, RaftTimes};
 use quorate_txn::clock::{Clock, SystemTimeSource};
 use quorate_txn::failpoint;
 use quorate_txn::protocol::GatewayId;
@@ -43,8 +42,9 @@ use crate::data::elements::{self, Elements};
 use crate::data::router;
 use crate::management::agent::{self, Agent};
 use crate::management::founding::{self, Founding, Greeting};
-use crate::management::group::ManagementGroup;
-use crate::management::machine::ManagementMachine;
+use crate::management::kept::{KeptOrders, OnOrders};
+use crate::management::seat::{self, Seat};
+use crate::management::survey;
 use databases::KnownDatabases;
 use descriptors::Descriptors;
 use directory::{DataDirectory, Identity, Membership};
@@ -55,9 +55,6 @@ const _: () = assert!(
     FEATURE_LEVEL == quorate_management::snapshot::NEWEST && FEATURE_LEVEL == quorate_txn::STORE_VERSION,
     "replicas, managers and stores know the same feature levels"
 );
-
-/// How long each management instance leaves it to the one before to found their group.
-const FOUNDING_TURN: Duration = Duration::from_secs(2);
 
 /// How long operators' requests may take to end when the instance stops.
 const OPERATORS_MAX: Duration = Duration::from_secs(5);
@@ -89,7 +86,7 @@ pub(crate) struct Running {
     pub membership: Membership,
     pub peers: Peers,
     pub elements: Arc<Elements>,
-    pub group: Option<Arc<ManagementGroup>>,
+    pub seat: Arc<Seat>,
 }
 
 /// Runs an instance until `stop`. Boxed, so that the program that calls it need not compile all of it again.
@@ -144,6 +141,7 @@ async fn run_in(
         running: watch::channel(None).0,
         stop,
         tasks: TaskTracker::new(),
+        managing: TaskTracker::new(),
     };
     let serving = tokio::runtime::Handle::current();
     if failpoint::holds("instance.serving") {
@@ -229,6 +227,8 @@ struct Instance {
     running: watch::Sender<Option<Arc<Running>>>,
     stop: CancellationToken,
     tasks: TaskTracker,
+    /// The work of the seat, which ends before the peers do.
+    managing: TaskTracker,
 }
 
 impl Instance {
@@ -286,11 +286,9 @@ impl Instance {
         self.databases.shut_down().await;
         if let Ok(Some(running)) = &entered {
             running.elements.shut_down().await;
-            if let Some(group) = &running.group {
-                group.group().shut_down().await;
-                group.flush();
-            }
         }
+        self.managing.close();
+        self.managing.wait().await;
         self.peers.shut_down().await;
         let abandoned = serving.abort_handle();
         if tokio::time::timeout(OPERATORS_MAX, serving).await.is_err() {
@@ -330,10 +328,11 @@ impl Instance {
     }
 
     /// A data instance asks the management peers to let it in, until one does. A management instance waits to be gathered;
-    /// if its peers are in a grid already, it was, and what it knew of that is gone.
+    /// if its peers are in a grid already, it joins as a new instance, unless it has lost what it knew of that grid.
     async fn join(&self) -> anyhow::Result<Membership> {
         let (mut missed, mut told) = (0, false);
         loop {
+            let mut counted = false;
             for address in self.config.management_peers.iter().map(ToString::to_string) {
                 if !self.spec.management {
                     // Before the grid knows an instance that will not run in it.
@@ -361,7 +360,8 @@ impl Instance {
                     if let Ok(Ok(membership)) = founding::join(&self.peers, &address, &self.spec).await {
                         return Ok(membership);
                     }
-                    missed += 1;
+                    // Once a round: none of the peers can let it in while they elect.
+                    missed += usize::from(!std::mem::replace(&mut counted, true));
                     // It may be one of those that were gathered, and have a place there.
                     self.directory.keep();
                     anyhow::ensure!(
@@ -407,8 +407,8 @@ impl Instance {
                 membership.name
             );
         }
-        for (number, founder) in (1..).zip(&membership.founders) {
-            self.peers.set_address(number, &founder.peer_address);
+        for (number, address) in membership.contacts() {
+            self.peers.set_address(number, address);
         }
         let member = PeerIdentity { grid: membership.uuid, instance: membership.instance, incarnation };
         agent::enter(&self.peers, &self.directory, identity, member)
@@ -423,40 +423,42 @@ impl Instance {
         let superseded = agent::end_if_superseded(self.peers.clone(), self.directory.clone());
         let stop = self.stop.clone();
         self.tasks.spawn(async move { stop.run_until_cancelled(superseded).await });
-        let group = if self.spec.management { Some(self.start_management(&raft, &membership).await?) } else { None };
+        let orders = KeptOrders::recall(membership.instance, self.directory.clone())?;
+        let seat = self.start_management(&raft, &membership, &orders, identity).await?;
         let elements = self.start_elements(&raft, &membership, incarnation)?;
-        founding.joined(membership.clone(), group.clone());
-        let managers =
-            (1..).zip(&membership.founders).filter(|(_, f)| f.management).map(|(number, _)| number).collect();
-        let (known, peers, element_orders) = (self.databases.clone(), self.peers.clone(), elements.clone());
-        let (directory, level) = (self.directory.clone(), AtomicU32::new(identity.level()));
+        founding.joined(membership.clone(), &seat);
+        orders.act(self.on_orders(elements.clone(), identity));
         let agent = Agent {
             instance: membership.instance,
             incarnation,
-            directory: self.directory.clone(),
             peers: self.peers.clone(),
-            group: group.clone(),
+            seat: seat.clone(),
             elements: elements.clone(),
             databases: self.databases.clone(),
-            managers,
-            on_orders: Box::new(move |orders| {
-                // Before anything is written that an older program would not understand.
-                if orders.level > level.fetch_max(orders.level, Ordering::Relaxed) {
-                    let reach = || directory.change_identity(|identity| identity.reach_level(orders.level));
-                    if let Err(error) = tokio::task::block_in_place(reach) {
-                        quorate_raft::fatal(&format!("cannot note the feature level of the grid: {error:#}"));
-                    }
-                }
-                agent::introduce(orders, &peers);
-                known.take_orders(orders);
-                element_orders.take_orders(&orders.elements);
-            }),
         };
         self.tasks.spawn(quorate_raft::vital("the management agent panicked", agent.run(self.stop.clone())));
         tracing::info!(grid = membership.name, instance = membership.instance, incarnation, "running");
-        let running = Arc::new(Running { membership, peers: self.peers.clone(), elements, group });
+        let running = Arc::new(Running { membership, peers: self.peers.clone(), elements, seat });
         self.running.send_replace(Some(running.clone()));
         Ok(running)
+    }
+
+    /// What orders lead to.
+    fn on_orders(&self, elements: Arc<Elements>, identity: &Identity) -> OnOrders {
+        let (known, peers, directory) = (self.databases.clone(), self.peers.clone(), self.directory.clone());
+        let (own, level) = (identity.identity, AtomicU32::new(identity.level()));
+        Box::new(move |orders| {
+            agent::end_if_unwanted(orders, peers.identity(), own);
+            // Before anything is written that an older program would not understand.
+            if orders.level > level.fetch_max(orders.level, Ordering::Relaxed)
+                && let Err(error) = directory.change_identity(|identity| identity.reach_level(orders.level))
+            {
+                quorate_raft::fatal(&format!("cannot note the feature level of the grid: {error:#}"));
+            }
+            agent::introduce(orders, &peers);
+            known.take_orders(orders);
+            elements.take_orders(&orders.elements);
+        })
     }
 
     async fn start_raft(&self) -> anyhow::Result<RaftHost> {
@@ -471,53 +473,33 @@ impl Instance {
         Ok(self.consensus.spawn(async move { RaftHost::new(log, peers, &times) }).await??)
     }
 
-    async fn start_management(&self, raft: &RaftHost, membership: &Membership) -> anyhow::Result<Arc<ManagementGroup>> {
-        let machine = ManagementMachine::open(&self.directory.management())?;
-        let machine = Arc::new(machine);
-        let members: BTreeMap<u64, Member> = (1..)
-            .zip(&membership.founders)
-            .filter(|(_, founder)| founder.management)
-            .map(|(number, _)| (u64::from(number), Member { instance: number }))
-            .collect();
-        let options = GroupOptions {
-            id: GroupId::MANAGEMENT,
-            element: u64::from(membership.instance),
-            scratch: self.directory.scratch(0),
-            machine: machine.clone(),
+    async fn start_management(
+        &self,
+        raft: &RaftHost,
+        membership: &Membership,
+        orders: &Arc<KeptOrders>,
+        identity: &Identity,
+    ) -> anyhow::Result<Arc<Seat>> {
+        let surroundings = seat::Surroundings {
+            membership: membership.clone(),
+            directory: self.directory.clone(),
+            raft: raft.clone(),
+            consensus: self.consensus.clone(),
+            orders: orders.clone(),
         };
-        let place = members.keys().position(|member| *member == u64::from(membership.instance)).unwrap_or(0);
-        let raft = raft.clone();
-        let group = self.consensus.spawn(async move { raft.start_group(options).await }).await??;
-        self.found_management(group.clone(), members, FOUNDING_TURN * u32::try_from(place).unwrap_or(u32::MAX));
-        let group = ManagementGroup::new(group, machine, self.peers.clone(), membership.clone());
-        let receiver = agent::Receiver { group: Arc::downgrade(&group), runtime: tokio::runtime::Handle::current() };
-        self.peers.register(agent::SERVICE, Arc::new(receiver));
-        let (running, stop) = (group.clone(), self.stop.clone());
-        self.tasks.spawn(async move {
-            tokio::select! {
-                () = quorate_raft::vital("management panicked", running.run()) => {}
-                () = stop.cancelled() => {}
-            }
-        });
-        Ok(group)
-    }
-
-    /// Makes the first membership of the management group, which is nothing to do once there is one. Each member does it in its turn, since those
-    /// before it may not have heard of the grid.
-    fn found_management(&self, group: Group, members: BTreeMap<u64, Member>, turn: Duration) {
-        let (stop, consensus) = (self.stop.clone(), self.consensus.clone());
-        self.tasks.spawn(async move {
-            tokio::select! {
-                () = tokio::time::sleep(turn) => {}
-                () = stop.cancelled() => return,
-            }
-            // openraft's work belongs to the runtime of consensus.
-            match consensus.spawn(async move { group.initialize(members).await }).await {
-                Ok(Ok(_)) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "cannot found the management group"),
-                Err(error) => tracing::warn!(%error, "founding the management group was cut off"),
-            }
-        });
+        let seat = Seat::new(surroundings, identity.seat);
+        seat.look_for_new_era().await;
+        seat.follow_orders().await?;
+        let runtime = tokio::runtime::Handle::current();
+        self.peers.register(
+            agent::SERVICE,
+            Arc::new(agent::Receiver { seat: Arc::downgrade(&seat), runtime: runtime.clone() }),
+        );
+        self.peers.register(survey::SERVICE, Arc::new(survey::Receiver { seat: Arc::downgrade(&seat), runtime }));
+        self.managing.spawn(quorate_raft::vital("management panicked", seat.clone().run(self.stop.clone())));
+        let looking = self.stop.clone().run_until_cancelled_owned(seat.clone().look_out());
+        self.managing.spawn(quorate_raft::vital("the search for newer orders panicked", looking));
+        Ok(seat)
     }
 
     fn start_elements(
@@ -594,6 +576,7 @@ mod tests {
             instance: 4,
             founders,
             level: 1,
+            later_managers: Vec::new(),
         });
         identity.spec = Some(known);
         unchanged(&first, &identity).expect("nothing has changed");

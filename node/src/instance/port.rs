@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_management::era::Position;
 use quorate_management::inquiry::{Answer, Question};
 use quorate_management::model::Database;
 use quorate_management::service::{Port, PortError, SetHashes};
 use quorate_management::status::LiveView;
+use quorate_management::survey::Survey;
 use quorate_management::{Command, InstanceNumber, Millis, Model, Refused, Reply};
 use quorate_proto::admin as pb;
 use quorate_raft::peers::Peers;
@@ -19,7 +21,7 @@ use super::databases::KnownDatabases;
 use super::directory::Membership;
 use super::{inquiry, verify};
 use crate::management::founding::{self, Founding};
-use crate::management::group::now_ms;
+use crate::management::group::{ManagementGroup, now_ms};
 
 /// How long the first election of a new grid may take.
 const FOUNDING_MAX: Duration = Duration::from_secs(20);
@@ -49,11 +51,13 @@ impl OperatorPort {
         self.running.borrow().clone()
     }
 
-    /// The management member, or where to look for one: data instances forward to the management instances in turn.
-    fn not_managing(&self, running: &Running) -> PortError {
-        let managers = (1..).zip(&running.membership.founders).filter(|(_, founder)| founder.management);
-        let reachable = managers.filter(|(number, _)| self.peers.unreachable(*number) != Some(true));
-        PortError::NotActive { active: reachable.map(|(_, founder)| founder.peer_address.clone()).next() }
+    fn member(&self) -> Option<Arc<ManagementGroup>> {
+        self.running()?.seat.member()
+    }
+
+    /// What runs, or why nothing does.
+    fn in_grid(&self) -> Result<Arc<Running>, PortError> {
+        self.running().ok_or_else(|| if self.is_member() { not_running() } else { Refused::NoGrid.into() })
     }
 
     /// Whether the instance is in a grid, which it may have joined since it was started.
@@ -66,13 +70,18 @@ impl OperatorPort {
         let group = {
             let running = running.wait_for(Option::is_some).await;
             let running = running.map_err(|_| PortError::Failed("the instance is stopping".into()))?;
-            running.as_ref().and_then(|running| running.group.clone())
+            running.as_ref().and_then(|running| running.seat.member())
         };
         let Some(group) = group else { return Err(PortError::Failed("this instance has no management role".into())) };
         let mut model = group.watch();
         let model = model.wait_for(|model| model.grid.is_some()).await;
         model.map(|model| model.clone()).map_err(|_| PortError::Failed("the instance is stopping".into()))
     }
+}
+
+/// The management member, or where to look for one.
+fn managing(running: &Running) -> Result<Arc<ManagementGroup>, PortError> {
+    running.seat.member().ok_or_else(|| PortError::NotActive { active: running.seat.manager_address() })
 }
 
 /// Nothing was decided, and asking again soon helps.
@@ -85,29 +94,22 @@ impl Port for OperatorPort {
         let Some(running) = self.running() else {
             return if self.is_member() { Err(not_running()) } else { Ok(Arc::new(Model::default())) };
         };
-        match &running.group {
-            Some(group) => group.read().await,
-            None => Err(self.not_managing(&running)),
-        }
+        managing(&running)?.read().await
     }
 
     async fn propose(&self, command: Command) -> Result<Result<Reply, Refused>, PortError> {
         let Some(running) = self.running() else {
             return if self.is_member() { Err(not_running()) } else { Ok(Err(Refused::NoGrid)) };
         };
-        match &running.group {
-            Some(group) => group.decide(command).await,
-            None => Err(self.not_managing(&running)),
-        }
+        managing(&running)?.decide(command).await
     }
 
     fn last_known(&self) -> Option<Arc<Model>> {
-        let running = self.running()?;
-        running.group.as_ref().map(|group| group.last_known()).filter(|model| model.grid.is_some())
+        self.member().map(|group| group.last_known()).filter(|model| model.grid.is_some())
     }
 
     fn live(&self) -> LiveView {
-        match self.running().and_then(|running| running.group.clone()) {
+        match self.member() {
             Some(group) => group.live(),
             None => LiveView { now_ms: now_ms(), ..LiveView::default() },
         }
@@ -128,7 +130,8 @@ impl Port for OperatorPort {
         }
         // Numbered from 1 in this order.
         let (founders, level) = self.founding.gather(&self.peers, &name).await.map_err(PortError::Failed)?;
-        let membership = Membership { uuid: Uuid::new_v4(), name, k, instance: 0, founders, level };
+        let membership =
+            Membership { uuid: Uuid::new_v4(), name, k, instance: 0, founders, level, later_managers: Vec::new() };
         // The model decides whether such a grid can be; asked before anybody is bound to it.
         let trial = Command::CreateGrid {
             uuid: membership.uuid,
@@ -160,6 +163,22 @@ impl Port for OperatorPort {
             .map_err(|_| PortError::Unknown("the management group has not elected an active instance in time".into()))?
     }
 
+    fn instance(&self) -> InstanceNumber {
+        self.peers.identity().instance
+    }
+
+    async fn survey(&self) -> Result<Survey, PortError> {
+        self.in_grid()?.seat.survey().await
+    }
+
+    async fn hand_over(&self, member: u64) -> Result<(), PortError> {
+        managing(&*self.in_grid()?)?.hand_over(member).await
+    }
+
+    async fn begin_era(&self, newest: Position) -> Result<(), PortError> {
+        self.in_grid()?.seat.begin_era(newest).await
+    }
+
     async fn ask_instance(&self, instance: InstanceNumber, question: Question) -> Result<Answer, String> {
         let running = self.running().ok_or("the instance is starting")?;
         if instance == running.membership.instance {
@@ -169,7 +188,7 @@ impl Port for OperatorPort {
     }
 
     async fn sessions(&self, database: &str) -> Result<u32, PortError> {
-        match self.running().and_then(|running| running.group.clone()) {
+        match self.member() {
             Some(group) => group.sessions(database).await,
             None => Err(PortError::NotActive { active: None }),
         }

@@ -1,13 +1,13 @@
 //! The conversation of an instance with the active management instance: reports out, orders in.
 //!
-//! Every instance reports a few times a second and whenever an element changes; the answer brings newer orders, if there are any. The newest orders are kept in a file,
-//! so that an instance which starts while no management instance answers goes on with what it had.
+//! Every instance reports a few times a second and whenever an element changes; the answer brings newer orders, if there are any.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use quorate_management::era::Era;
 use quorate_management::orders::Orders;
 use quorate_management::{DatabaseNumber, ElementNumber, InstanceNumber, InstanceReport, SetId};
 use quorate_raft::FIRST_FREE_SERVICE;
@@ -15,11 +15,11 @@ use quorate_raft::peers::{Class, Identity, Peers, Service};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
-use super::group::ManagementGroup;
+use super::kept;
+use super::seat::Seat;
 use crate::data::elements::Elements;
-use crate::files::about;
 use crate::instance::databases::KnownDatabases;
-use crate::instance::directory::{DataDirectory, Identity as DirectoryIdentity, replace_file};
+use crate::instance::directory::{DataDirectory, Identity as DirectoryIdentity};
 
 /// Reports to the active management instance.
 pub const SERVICE: u8 = FIRST_FREE_SERVICE + 1;
@@ -31,16 +31,6 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 /// in time when the old one hangs.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
-/// The orders kept from before, if there are any; what was cut off or is of another version counts as none.
-fn kept(directory: &DataDirectory) -> anyhow::Result<Option<Orders>> {
-    let path = directory.orders();
-    match std::fs::read(&path) {
-        Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok()),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(about("read", &path)(error)),
-    }
-}
-
 /// Whether an instance may not be started any more. Each start has a higher number than all that management knew of the ones before, unless
 /// there is a copy of the directory.
 ///
@@ -51,12 +41,33 @@ pub fn is_superseded(directory: &DataDirectory, identity: &DirectoryIdentity) ->
         return Ok(true);
     }
     let Some(grid) = &identity.grid else { return Ok(false) };
-    Ok(kept(directory)?.is_some_and(|orders| newest_start(&orders, grid.instance) >= u64::from(identity.incarnation)))
+    Ok(kept::read(directory)?
+        .is_some_and(|orders| newest_start(&orders, grid.instance) >= u64::from(identity.incarnation)))
 }
 
 /// Why an instance ends that management knows a newer start of.
 pub const SUPERSEDED: &str = "this instance has been started on another copy of its data directory since: what the grid counts on is there and \
      missing here, so this copy is not used any more. Start the instance on the newest copy of the directory, and remove this one";
+
+/// Why an instance ends that its grid does not know.
+const FORGOTTEN: &str = "management was begun anew (mgmtActiveStart) from a state in which this instance had not joined yet, so the grid \
+     knows neither it nor its databases. Start it with an empty data directory, and it joins as a new instance";
+
+fn is_forgotten(orders: &Orders, instance: InstanceNumber, identity: uuid::Uuid) -> bool {
+    // Orders that another instance passed on may be from before this one joined.
+    let numbered = orders.model.as_ref().filter(|model| model.has_given_out(instance));
+    numbered.is_some_and(|model| model.instances.get(&instance).is_none_or(|known| known.spec.identity != identity))
+}
+
+/// Ends the process if these orders are not for it: their grid has forgotten this data directory, or knows a newer start.
+pub fn end_if_unwanted(orders: &Orders, own: Identity, directory: uuid::Uuid) {
+    if is_forgotten(orders, own.instance, directory) {
+        quorate_raft::fatal(FORGOTTEN);
+    }
+    if newest_start(orders, own.instance) > u64::from(own.incarnation) {
+        quorate_raft::fatal(SUPERSEDED);
+    }
+}
 
 /// Tells the connections at which feature level the grid works, where each instance is, and which of its starts is the newest that management knows.
 pub fn introduce(orders: &Orders, peers: &Peers) {
@@ -78,7 +89,8 @@ pub async fn enter(
     member: Identity,
 ) -> anyhow::Result<()> {
     peers.require_level(identity.level());
-    if let Some(orders) = kept(directory)? {
+    if let Some(orders) = kept::read(directory)? {
+        anyhow::ensure!(!is_forgotten(&orders, member.instance, identity.identity), FORGOTTEN);
         introduce(&orders, peers);
     }
     if !peers.enter(member).await {
@@ -116,6 +128,9 @@ pub struct Report {
     pub disconnected: Vec<(DatabaseNumber, u64, u32)>,
     /// Sequence of the newest orders it has.
     pub known_sequence: u64,
+    /// Their era.
+    #[serde(default, skip_serializing_if = "Era::is_first")]
+    pub era: Era,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -128,15 +143,15 @@ enum Answer {
 
 /// Receives reports at a management instance.
 pub struct Receiver {
-    /// The member.
-    pub group: Weak<ManagementGroup>,
+    /// Where the member is, if there is one.
+    pub seat: Weak<Seat>,
     /// Where reports are handled: not beside consensus.
     pub runtime: tokio::runtime::Handle,
 }
 
 impl Service for Receiver {
     fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let Some(group) = self.group.upgrade() else {
+        let Some(group) = self.seat.upgrade().and_then(|seat| seat.member()) else {
             return Box::pin(futures::future::ready(Err("this instance manages nothing".into())));
         };
         let answer = self.runtime.spawn(async move {
@@ -151,52 +166,38 @@ impl Service for Receiver {
     }
 }
 
-/// Called with orders whenever newer ones arrive.
-pub type OnOrders = Box<dyn Fn(&Orders) + Send + Sync>;
-
 /// One instance's side of the conversation.
 pub struct Agent {
     /// This instance.
     pub instance: InstanceNumber,
     /// Its start.
     pub incarnation: u32,
-    /// Where orders are kept.
-    pub directory: Arc<DataDirectory>,
     /// The way to others.
     pub peers: Peers,
-    /// The management member of this instance, if it has one.
-    pub group: Option<Arc<ManagementGroup>>,
+    /// Its orders, and its member if it has one.
+    pub seat: Arc<Seat>,
     /// What is reported.
     pub elements: Arc<Elements>,
     /// Whose sessions are reported.
     pub databases: Arc<KnownDatabases>,
-    /// Who may be active.
-    pub managers: Vec<InstanceNumber>,
-    /// What orders lead to.
-    pub on_orders: OnOrders,
 }
 
 impl Agent {
     /// Reports until `stop`.
     pub async fn run(self, stop: CancellationToken) {
-        let mut sequence = self.recall();
         let mut changed = self.elements.watch();
-        let mut managers = self.managers.clone();
         let mut active: Option<InstanceNumber> = None;
         let mut round = 0;
         loop {
+            let managers = self.seat.managers();
             let to = active.unwrap_or_else(|| managers[round % managers.len()]);
-            match self.report(to, sequence).await {
+            let answer = self.report(to).await;
+            *self.seat.reports_to.lock() = matches!(answer, Some(Answer::Taken(_))).then_some(to);
+            match answer {
                 Some(Answer::Taken(orders)) => {
                     active = Some(to);
-                    if let Some(orders) = orders.filter(|orders| orders.sequence > sequence) {
-                        sequence = orders.sequence;
-                        managers = orders.instances.iter().filter(|i| i.management).map(|i| i.number).collect();
-                        self.keep(&orders);
-                        if newest_start(&orders, self.instance) > u64::from(self.incarnation) {
-                            quorate_raft::fatal(SUPERSEDED);
-                        }
-                        (self.on_orders)(&orders);
+                    if let Some(orders) = orders {
+                        self.seat.surroundings.orders.take(orders);
                     }
                 }
                 Some(Answer::NotActive(Some(hint))) if hint != to => active = Some(hint),
@@ -217,7 +218,8 @@ impl Agent {
         }
     }
 
-    async fn report(&self, to: InstanceNumber, known_sequence: u64) -> Option<Answer> {
+    async fn report(&self, to: InstanceNumber) -> Option<Answer> {
+        let known = self.seat.surroundings.orders.position();
         let elements = InstanceReport {
             instance: self.instance,
             incarnation: u64::from(self.incarnation),
@@ -229,9 +231,11 @@ impl Agent {
             leading: self.elements.leading(),
             sessions: self.databases.sessions(),
             disconnected: self.databases.disconnected(),
-            known_sequence,
+            known_sequence: known.sequence,
+            era: known.era,
         };
-        if let Some(group) = self.group.as_ref().filter(|_| to == self.instance) {
+        if to == self.instance {
+            let group = self.seat.member()?;
             return Some(match group.take_report(report).await {
                 Ok(orders) => Answer::Taken(orders),
                 Err(active) => Answer::NotActive(active),
@@ -242,35 +246,12 @@ impl Agent {
         let bytes = tokio::time::timeout(ANSWER_MAX, answer).await.ok()?.ok()?;
         serde_json::from_slice(&bytes).ok()
     }
-
-    /// The orders kept from before, if they are readable; the active management instance sends them again otherwise.
-    fn recall(&self) -> u64 {
-        match kept(&self.directory) {
-            Ok(Some(orders)) => {
-                (self.on_orders)(&orders);
-                orders.sequence
-            }
-            Ok(None) => 0,
-            Err(error) => {
-                tracing::warn!(error = format!("{error:#}"), "cannot use the orders kept from before");
-                0
-            }
-        }
-    }
-
-    fn keep(&self, orders: &Orders) {
-        let bytes = serde_json::to_vec(orders).expect("orders have no unserialisable parts");
-        // A slow disk must not hold up what else this thread serves.
-        if let Err(error) = tokio::task::block_in_place(|| replace_file(&self.directory.orders(), &bytes)) {
-            tracing::warn!(error = format!("{error:#}"), "cannot keep the newest orders");
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::instance::directory::Membership;
+    use crate::instance::directory::{Membership, replace_file};
 
     #[test]
     fn a_directory_whose_copy_has_run_since_is_not_started_again() {
@@ -286,6 +267,7 @@ mod tests {
                 instance,
                 founders,
                 level: 1,
+                later_managers: Vec::new(),
             });
             identity.incarnation = incarnation;
             is_superseded(&directory, &identity).expect("readable")

@@ -3,13 +3,14 @@
 //! Until then an instance waits, says so, and answers only these messages, to anybody who reaches it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
+use quorate_management::era::ERAS_LEVEL;
 use quorate_management::upgrade::FIRST_LEVEL;
 use quorate_management::{Command, FeatureLevel, InstanceSpec, Refused, Reply};
 use quorate_raft::FIRST_FREE_SERVICE;
@@ -21,6 +22,7 @@ use uuid::Uuid;
 
 use super::gathering;
 use super::group::{ManagementGroup, now_ms};
+use super::seat::Seat;
 use crate::instance::directory::Membership;
 
 /// Gathering and joining.
@@ -79,6 +81,8 @@ enum Answer {
     },
     Done,
     Joined(Membership),
+    /// The active manager, who lets instances in, has this address. Not said to programs of feature level 1.
+    Elsewhere(String),
     /// The grid does not take this instance as it is.
     Refused(Refused),
 }
@@ -112,7 +116,7 @@ enum State {
     /// In no grid; whoever waits for one is told through the sender.
     Waiting(Option<oneshot::Sender<Membership>>),
     /// In a grid, perhaps with a management member.
-    Member(Membership, Option<Arc<ManagementGroup>>),
+    Member(Membership, Weak<Seat>),
 }
 
 impl Founding {
@@ -127,9 +131,9 @@ impl Founding {
         (Arc::new(Self { spec, wants, management_peers, state, waiting }), founded)
     }
 
-    /// The instance is a member now, with its management member if it has one.
-    pub fn joined(&self, membership: Membership, group: Option<Arc<ManagementGroup>>) {
-        *self.state.lock() = State::Member(membership, group);
+    /// The instance is a member now.
+    pub fn joined(&self, membership: Membership, seat: &Arc<Seat>) {
+        *self.state.lock() = State::Member(membership, Arc::downgrade(seat));
     }
 
     /// What this instance says of itself.
@@ -214,11 +218,21 @@ impl Founding {
             }
             Ask::Found(membership) => self.found(membership).map(|()| Answer::Done),
             Ask::Join(Newcomer { spec, level }) => {
-                let (membership, group) = match &*self.state.lock() {
-                    State::Member(membership, Some(group)) => (membership.clone(), group.clone()),
-                    _ => return Err("this instance manages no grid yet".into()),
+                let (mut membership, seat) = match &*self.state.lock() {
+                    State::Member(membership, seat) => (membership.clone(), seat.upgrade()),
+                    State::Waiting(_) => return Err("this instance manages no grid yet".into()),
                 };
-                let required = group.last_known().level;
+                let seat = seat.ok_or("this instance is stopping")?;
+                // Managers change, and configurations that name them do not.
+                if let Some(active) = seat.active_elsewhere().filter(|_| level >= ERAS_LEVEL) {
+                    return Ok(Answer::Elsewhere(active));
+                }
+                let group = seat.member().ok_or("this instance is no management instance")?;
+                let model = group.last_known();
+                let later = model.management().filter(|manager| manager.number as usize > membership.founders.len());
+                membership.later_managers =
+                    later.map(|manager| (manager.number, manager.spec.peer_address.clone())).collect();
+                let required = model.level;
                 if level < required {
                     let why = format!(
                         "it runs a program of feature level {level}, and the grid was upgraded to level {required}: start the newer program"
@@ -228,7 +242,11 @@ impl Founding {
                         why,
                     }));
                 }
-                if spec.management {
+                let is_founder = membership
+                    .founders
+                    .iter()
+                    .any(|founder| founder.identity == spec.identity || founder.peer_address == spec.peer_address);
+                if spec.management && (is_founder || required < ERAS_LEVEL) {
                     return place_of_founder(membership, &spec, &group).map(Answer::Joined);
                 }
                 let outcome = group.propose(Command::RegisterInstance { spec, at_ms: now_ms() }).await;
@@ -238,7 +256,7 @@ impl Founding {
     }
 }
 
-/// The place of a management instance that was gathered and never heard of it. Others do not join: the members of the management group are fixed.
+/// The place of a management instance that was gathered and never heard of it.
 fn place_of_founder(
     membership: Membership,
     spec: &InstanceSpec,
@@ -322,9 +340,14 @@ pub async fn found(peers: &Peers, address: &str, membership: Membership) -> anyh
     }
 }
 
-/// Asks the management instance at an address to be let into its grid; the inner error is the grid's final word.
+/// Asks the instance at an address to be let into its grid; the inner error is the grid's final word.
 pub async fn join(peers: &Peers, address: &str, spec: &InstanceSpec) -> anyhow::Result<Result<Membership, Refused>> {
-    match ask(peers, address, &Ask::Join(Newcomer { spec: spec.clone(), level: FEATURE_LEVEL })).await? {
+    let wish = Ask::Join(Newcomer { spec: spec.clone(), level: FEATURE_LEVEL });
+    let answer = match ask(peers, address, &wish).await? {
+        Answer::Elsewhere(active) => ask(peers, &active, &wish).await?,
+        answer => answer,
+    };
+    match answer {
         Answer::Joined(membership) => Ok(Ok(membership)),
         Answer::Refused(refused) => Ok(Err(refused)),
         answer => anyhow::bail!("unexpected answer of the instance at {address}: {answer:?}"),
@@ -349,8 +372,15 @@ mod tests {
 
     #[test]
     fn whoever_asks_before_the_grid_is_recorded_asks_again() {
-        let membership =
-            || Membership { uuid: Uuid::nil(), name: "g".into(), k: 3, instance: 1, founders: Vec::new(), level: 1 };
+        let membership = || Membership {
+            uuid: Uuid::nil(),
+            name: "g".into(),
+            k: 3,
+            instance: 1,
+            founders: Vec::new(),
+            level: 1,
+            later_managers: Vec::new(),
+        };
         let early = verdict(Err(Refused::NoGrid), membership());
         assert_eq!(early.unwrap_err(), "the grid is being made");
         let refused = verdict(Err(Refused::NoInstance("a.b".into())), membership());

@@ -1,11 +1,14 @@
 //! A member of the management group: proposals, proven reads, and while it is the active one what the group does by itself.
 
+mod seating;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_management::era::Era;
 use quorate_management::orders::{Orders, orders};
 use quorate_management::service::PortError;
 use quorate_management::status::{LiveView, SILENT, Unreachable};
@@ -18,6 +21,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::agent::Report;
+use super::kept::KeptOrders;
 use super::machine::{ManagementMachine, decode_reply};
 use crate::instance::directory::Membership;
 
@@ -39,6 +43,10 @@ pub struct ManagementGroup {
     machine: Arc<ManagementMachine>,
     peers: Peers,
     membership: Membership,
+    era: Era,
+    orders: Arc<KeptOrders>,
+    /// Whether it leads, and since when that is so.
+    role: Mutex<(bool, Millis)>,
     heard: Mutex<HashMap<InstanceNumber, Heard>>,
     /// Since when instances do not answer, as it was noticed here.
     missed: Mutex<BTreeMap<InstanceNumber, Millis>>,
@@ -53,16 +61,41 @@ struct Heard {
 
 impl ManagementGroup {
     /// A member over its running group.
-    pub fn new(group: Group, machine: Arc<ManagementMachine>, peers: Peers, membership: Membership) -> Arc<Self> {
+    pub fn new(
+        group: Group,
+        machine: Arc<ManagementMachine>,
+        peers: Peers,
+        membership: Membership,
+        era: Era,
+        orders: Arc<KeptOrders>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             group,
             machine,
             peers,
             membership,
+            era,
+            orders,
+            role: Mutex::new((false, now_ms())),
             heard: Mutex::default(),
             missed: Mutex::default(),
             active_since: Mutex::default(),
         })
+    }
+
+    /// The era of its group.
+    pub fn era(&self) -> Era {
+        self.era
+    }
+
+    /// Whether an instance has reported here lately.
+    pub fn hears(&self, instance: InstanceNumber) -> bool {
+        self.heard.lock().get(&instance).is_some_and(|heard| heard.at.elapsed() < SILENCE_MAX)
+    }
+
+    /// The term in which this member is active. A new era is not before its first command: it would say that there is no grid.
+    fn active_term(&self) -> Option<u64> {
+        self.group.term().filter(|_| self.last_known().era == self.era)
     }
 
     /// The running group.
@@ -107,7 +140,7 @@ impl ManagementGroup {
 
     /// The newest state, after proof that this member is the active one.
     pub async fn read(&self) -> Result<Arc<Model>, PortError> {
-        let term = self.group.term().ok_or_else(|| self.not_active())?;
+        let term = self.active_term().ok_or_else(|| self.not_active())?;
         if !self.group.prove(term).await {
             return Err(self.no_majority());
         }
@@ -117,7 +150,7 @@ impl ManagementGroup {
     /// Proposes an operator's command after proof that this member is the active one, so that without a majority nothing is proposed and
     /// the outcome is known.
     pub async fn decide(&self, command: Command) -> Result<Result<Reply, Refused>, PortError> {
-        let term = self.group.term().ok_or_else(|| self.not_active())?;
+        let term = self.active_term().ok_or_else(|| self.not_active())?;
         if !self.group.prove(term).await {
             return Err(self.no_majority());
         }
@@ -140,11 +173,15 @@ impl ManagementGroup {
 
     /// Takes an instance's report; answers what it should do, if it does not know that already, or who is active.
     pub async fn take_report(&self, report: Report) -> Result<Option<Orders>, Option<InstanceNumber>> {
-        let Some(term) = self.group.term() else {
+        let Some(term) = self.active_term() else {
             return Err(self.active().filter(|active| *active != self.membership.instance));
         };
         let (known, instance) = (report.known_sequence, report.elements.instance);
         let model = self.last_known();
+        if report.era != self.era {
+            // What it did on other orders says nothing about these.
+            return if report.era < self.era { Ok(orders(&model, instance)) } else { Err(None) };
+        }
         let mut news = model.news(&report.elements, now_ms());
         news.extend(report.disconnected.iter().filter_map(|(database, wish, sessions)| {
             let pending = model.databases.get(database)?.disconnect.as_ref()?;
@@ -314,8 +351,17 @@ impl ManagementGroup {
         model.instances.keys().filter_map(|instance| Some((*instance, reason(*instance)?))).collect()
     }
 
+    /// Stops the member, with its state in its file.
+    pub async fn shut_down(&self) {
+        self.group.shut_down().await;
+        tokio::task::block_in_place(|| {
+            self.flush();
+            self.machine.close();
+        });
+    }
+
     /// Writes the state to its file.
-    pub fn flush(&self) {
+    fn flush(&self) {
         if let Err(error) = quorate_raft::StateMachine::flush(self.machine.as_ref()) {
             tracing::warn!(%error, "cannot flush the management state");
         }
@@ -375,6 +421,11 @@ impl ManagementGroup {
     }
 
     fn due(&self, model: &Model, unreachable: BTreeMap<InstanceNumber, Unreachable>) -> Vec<Command> {
+        if model.era != self.era {
+            let first =
+                self.orders.newest().and_then(|orders| orders.model.clone()).filter(|first| first.era == self.era);
+            return first.map(|model| Command::BeginEra { model, at_ms: now_ms() }).into_iter().collect();
+        }
         if model.grid.is_none() {
             let Membership { uuid, name, k, founders, level, .. } = self.membership.clone();
             return vec![Command::CreateGrid { uuid, name, k, instances: founders, level, at_ms: now_ms() }];

@@ -27,8 +27,8 @@ struct Stored {
 /// The machine; others see the model through [`ManagementMachine::watch`].
 pub struct ManagementMachine {
     directory: PathBuf,
-    /// Held while the file is replaced, and taken before `state`: who applies must not wait for a disk.
-    writing: Mutex<()>,
+    /// Held while the file is replaced, and taken before `state`: who applies must not wait for a disk. False once the directory is another's.
+    writing: Mutex<bool>,
     state: Mutex<State>,
     model: watch::Sender<Arc<Model>>,
 }
@@ -44,7 +44,12 @@ impl ManagementMachine {
         std::fs::create_dir_all(directory).map_err(|e| failed(directory, &e))?;
         let state = read(directory)?;
         let model = watch::channel(Arc::new(state.model.clone())).0;
-        Ok(Self { directory: directory.to_owned(), writing: Mutex::new(()), state: Mutex::new(state), model })
+        Ok(Self { directory: directory.to_owned(), writing: Mutex::new(true), state: Mutex::new(state), model })
+    }
+
+    /// No flush writes anything once this returns, not even one that was begun before.
+    pub fn close(&self) {
+        *self.writing.lock() = false;
     }
 
     /// The model as applied here, with changes.
@@ -115,12 +120,12 @@ impl StateMachine for ManagementMachine {
     }
 
     fn flush(&self) -> Result<Option<Bytes>, MachineFailed> {
-        let _writing = self.writing.lock();
+        let writing = self.writing.lock();
         let (raft_state, stored) = {
             let state = self.state.lock();
             (state.raft_state.clone(), state.stored())
         };
-        if raft_state.is_some() {
+        if *writing && raft_state.is_some() {
             write(&self.directory, &stored)?;
         }
         Ok(raft_state)

@@ -1,10 +1,14 @@
 //! The management group of this instance, and what ties the instance to the active member wherever that is.
 //!
 //! `machine` is the replicated state, `group` its running member and what it hears of the instances, `agent` the conversation of every instance with the active
-//! one, `founding` how instances that belong to no grid yet come to one, `gathering` who may found one together.
+//! one, `founding` how instances that belong to no grid yet come to one, `gathering` who may found one together. `kept` holds the newest orders,
+//! `seat` runs a member while they say so, `survey` finds newer ones where no manager brings them.
 
 pub mod agent;
 pub mod founding;
 mod gathering;
 pub mod group;
+pub mod kept;
 pub mod machine;
+pub mod seat;
+pub mod survey;

@@ -135,6 +135,20 @@ async fn operators_tools_of_both_versions_understand_both_grids() {
             .await;
         }
         change_program(&mut grid, number, None).await;
+        // Managers of both kinds are looked at, and none is given a command that would end an older one.
+        eventually("mgmtExamine finds all well", SETTLE, async || {
+            let shown = grid.admin().run(&["mgmtExamine"]).await.done()?;
+            anyhow::ensure!(
+                shown.contains("No action required") && shown.matches("older program").count() == 3 - number,
+                "{shown}"
+            );
+            Ok(())
+        })
+        .await;
+        assert_eq!(grid.admin().run(&["mgmtStandbyStop", "localhost.instance1"]).await.code, 1);
     }
+    grid.admin().must("mgmtActiveSwitch localhost.instance2").await;
+    let refused = grid.admin().run(&["mgmtStandbyStop", "localhost.instance1"]).await;
+    assert!(refused.err.starts_with("Error 32: mgmtStandbyStop needs feature level 2"), "{refused:?}");
     grid.finish().await;
 }

@@ -1,0 +1,196 @@
+//! This instance's seat in the management group: runs a member for as long as the orders give it one.
+//!
+//! When seat or era change, the old member is stopped, struck from the identity file, and removed with its log and state; only then is the new one
+//! recorded. So after a crash at any step a member either has all its votes or never runs again. A disk that fails meanwhile ends the process.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_management::InstanceNumber;
+use quorate_management::era::Era;
+use quorate_raft::{Group, GroupId, GroupOptions, Member, RaftHost};
+use tokio_util::sync::CancellationToken;
+
+use super::group::ManagementGroup;
+use super::kept::KeptOrders;
+use super::machine::ManagementMachine;
+use crate::files::about;
+use crate::instance::directory::{DataDirectory, Membership, SeatRecord};
+
+/// How long each management instance leaves it to the one before to found their group.
+const FOUNDING_TURN: Duration = Duration::from_secs(2);
+
+/// What a member needs of its instance.
+pub struct Surroundings {
+    /// The instance's place in the grid.
+    pub membership: Membership,
+    /// Where the state lives.
+    pub directory: Arc<DataDirectory>,
+    /// Groups run here.
+    pub raft: RaftHost,
+    /// The runtime on which they are started.
+    pub consensus: tokio::runtime::Handle,
+    /// What says who manages.
+    pub orders: Arc<KeptOrders>,
+}
+
+/// What one instance has to do with management; most have no member.
+pub struct Seat {
+    pub(super) surroundings: Surroundings,
+    record: Mutex<SeatRecord>,
+    member: Mutex<Option<Arc<ManagementGroup>>>,
+    /// The manager that took this instance's last report.
+    pub(super) reports_to: Mutex<Option<InstanceNumber>>,
+}
+
+fn group_of(era: Era) -> GroupId {
+    GroupId { set: era.group(), ..GroupId::MANAGEMENT }
+}
+
+impl Seat {
+    /// The seat that the identity file records, or else that of the grid's founding. Nothing runs before [`Seat::follow_orders`].
+    pub fn new(surroundings: Surroundings, recorded: Option<SeatRecord>) -> Arc<Self> {
+        let own = surroundings.membership.instance;
+        let founded = surroundings.membership.first_managers().any(|(number, _)| number == own);
+        let record = recorded.unwrap_or(SeatRecord { member: founded.then_some(own.into()), ..SeatRecord::default() });
+        Arc::new(Self {
+            surroundings,
+            record: Mutex::new(record),
+            member: Mutex::default(),
+            reports_to: Mutex::default(),
+        })
+    }
+
+    /// The member that runs here. One whose era is over is asked nothing any more, even before it has stopped.
+    pub fn member(&self) -> Option<Arc<ManagementGroup>> {
+        let era = self.surroundings.orders.position().era;
+        self.member.lock().clone().filter(|member| member.era() >= era)
+    }
+
+    /// Who may be active.
+    pub(super) fn managers(&self) -> Vec<InstanceNumber> {
+        match self.surroundings.orders.newest() {
+            Some(orders) => {
+                orders.instances.iter().filter(|known| known.management).map(|known| known.number).collect()
+            }
+            None => self.surroundings.membership.contacts().map(|(number, _)| number).collect(),
+        }
+    }
+
+    /// The address of the active manager, if that is known and another instance.
+    pub(super) fn active_elsewhere(&self) -> Option<String> {
+        let active = self.reports_to.lock().filter(|active| *active != self.surroundings.membership.instance)?;
+        self.surroundings.raft.peers().addresses().remove(&active)
+    }
+
+    /// Where an instance without a member sends operators' requests.
+    pub fn manager_address(&self) -> Option<String> {
+        let (peers, own) = (self.surroundings.raft.peers(), self.surroundings.membership.instance);
+        let active = *self.reports_to.lock();
+        let reachable =
+            self.managers().into_iter().filter(|other| *other != own && peers.unreachable(*other) != Some(true));
+        peers.addresses().remove(&reachable.min_by_key(|other| Some(*other) != active)?)
+    }
+
+    /// What the orders want, if that is not what is.
+    fn wanted(&self) -> Option<SeatRecord> {
+        let (orders, record) = (self.surroundings.orders.newest()?, *self.record.lock());
+        let model = orders.model.as_ref().filter(|model| model.position() >= record.since)?;
+        let member = model.seats().get(&self.surroundings.membership.instance).map(|seat| seat.member);
+        ((model.era, member) != (record.era, record.member)).then(|| SeatRecord {
+            since: model.position(),
+            era: model.era,
+            member,
+        })
+    }
+
+    /// Starts the member that the orders want, in place of any other. Called once before [`Seat::run`].
+    pub async fn follow_orders(&self) -> anyhow::Result<()> {
+        self.shut_down().await;
+        if let Some(wanted) = self.wanted() {
+            tokio::task::block_in_place(|| self.change_to(wanted))?;
+        }
+        let SeatRecord { era, member: Some(element), .. } = *self.record.lock() else { return Ok(()) };
+        let Surroundings { membership, directory, raft, consensus, orders } = &self.surroundings;
+        let machine = Arc::new(ManagementMachine::open(&directory.management())?);
+        let options =
+            GroupOptions { id: group_of(era), element, scratch: directory.scratch(0), machine: machine.clone() };
+        let host = raft.clone();
+        let group = consensus.spawn(async move { host.start_group(options).await }).await??;
+        *self.member.lock() =
+            Some(ManagementGroup::new(group, machine, raft.peers().clone(), membership.clone(), era, orders.clone()));
+        Ok(())
+    }
+
+    fn change_to(&self, wanted: SeatRecord) -> anyhow::Result<()> {
+        let Surroundings { directory, raft, .. } = &self.surroundings;
+        let old = *self.record.lock();
+        directory.change_identity(|identity| {
+            identity.reach_level(quorate_management::era::ERAS_LEVEL);
+            identity.seat = Some(SeatRecord { since: wanted.since, era: old.era, member: None });
+        })?;
+        raft.log().remove_group(group_of(old.era))?;
+        let state = directory.management();
+        match std::fs::remove_dir_all(&state) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(about("remove", &state)(error)),
+            _ => {}
+        }
+        directory.change_identity(|identity| identity.seat = Some(wanted))?;
+        *self.record.lock() = wanted;
+        match (old.member, wanted.member) {
+            (_, Some(member)) => {
+                tracing::info!(era = %wanted.era, member, "this instance is a management instance now")
+            }
+            (Some(_), None) => tracing::info!(era = %wanted.era, "this instance is no management instance any more"),
+            (None, None) => {}
+        }
+        Ok(())
+    }
+
+    /// Does the member's work, and follows the orders, until `stop`; then stops the member.
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let mut orders = self.surroundings.orders.watch();
+        loop {
+            let member = self.member.lock().clone();
+            let work = async {
+                let Some(member) = &member else { return std::future::pending().await };
+                tokio::join!(self.found(member.group(), member.era()), member.clone().run(), member.fill_seats());
+            };
+            let change = async { while self.wanted().is_none() && orders.changed().await.is_ok() {} };
+            tokio::select! {
+                () = work => {}
+                () = change => {}
+                () = stop.cancelled() => break,
+            }
+            if let Err(error) = self.follow_orders().await {
+                quorate_raft::fatal(&format!("cannot change this instance's part in management: {error:#}"));
+            }
+        }
+        self.shut_down().await;
+    }
+
+    /// Makes the first membership of an era's group, which is nothing to do once there is one. Each founder does it in its turn, since those before it
+    /// may not have heard of the grid.
+    async fn found(&self, group: &Group, era: Era) {
+        let founders = match era.is_first() {
+            true => self.surroundings.membership.first_managers().map(|(number, _)| number).collect(),
+            false => vec![era.founder],
+        };
+        let members: BTreeMap<u64, Member> =
+            founders.into_iter().map(|instance| (instance.into(), Member { instance })).collect();
+        let Some((turn, _)) = (0..).zip(members.keys()).find(|(_, member)| **member == group.element()) else { return };
+        tokio::time::sleep(FOUNDING_TURN * turn).await;
+        if let Err(error) = group.initialize(members).await {
+            tracing::warn!(%error, "cannot found the management group");
+        }
+    }
+
+    async fn shut_down(&self) {
+        let member = self.member.lock().take();
+        if let Some(member) = member {
+            member.shut_down().await;
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Management that changes hands: a new era keeps what any instance knows, old managers change nothing, and changes of seats survive kills.
+
+use anyhow::ensure;
+use quorate_proto::admin::MgmtStatusReply;
+use quorate_tests::grid::{DATABASE, Grid, Options, SETTLE};
+use quorate_tests::proxy::Link;
+use quorate_tests::wait::eventually;
+
+/// Waits until an instance sees these managers, all of them well, in this era.
+async fn managed(grid: &Grid, at: usize, era: &str, by: &[usize]) {
+    eventually(&format!("instance{at} is managed by {by:?} in era {era}"), SETTLE, async || {
+        let shown: MgmtStatusReply =
+            serde_json::from_str(&grid.admin_at(at).run(&["--json", "mgmtStatus"]).await.done()?)?;
+        let is_well = |number| {
+            let row = shown.managers.iter().find(|row| row.instance == format!("instance{number}"));
+            row.is_some_and(|row| row.message.is_empty() && row.role == row.replication_role && row.lag == 0)
+        };
+        ensure!(shown.era == era && shown.managers.len() == by.len() && by.iter().all(is_well), "{shown:?}");
+        Ok(())
+    })
+    .await;
+}
+
+async fn logged(grid: &Grid, number: usize, text: &str) {
+    eventually(&format!("instance{number} logs: {text}"), SETTLE, async || {
+        ensure!(grid.log_text(number).contains(text), "not yet");
+        Ok(())
+    })
+    .await;
+}
+
+/// Repeats a command until it succeeds, as an operator does while instances start.
+async fn insist(grid: &Grid, at: usize, command: &[&str]) {
+    eventually(command[0], SETTLE, async || grid.admin_at(at).run(command).await.done()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t135_a_stale_standby_undoes_nothing_and_the_old_majority_changes_nothing() {
+    let mut grid =
+        Grid::start_with(Options { instances: 6, managers: Some(3), dedicated: true, ..Options::default() }).await;
+    let admin = grid.admin_at(4);
+    admin.must("dbCreate destroyed --wait=25").await;
+    admin.must("mgmtStandbyStart").await;
+    admin.must("mgmtActiveSwitch localhost.instance1").await;
+    managed(&grid, 3, "0", &[1, 2, 3, 4]).await;
+    grid.kill(3);
+    admin.must("mgmtStandbyStop").await;
+    let added = grid.add(&[1, 2, 7]).await;
+    grid.all_joined().await;
+    for line in ["dbUnload destroyed", "dbDestroy destroyed", "dbCreate created", "dbOpen created"] {
+        admin.must(&format!("{line} --wait=25")).await;
+    }
+    let before = admin.display().await.unwrap();
+    [1, 2].into_iter().for_each(|number| grid.kill(number));
+
+    grid.restart(3);
+    eventually("it is refused with what each knows", SETTLE, async || {
+        let said = grid.admin_at(3).run(&["mgmtActiveStart"]).await.err;
+        ensure!(
+            said.starts_with("Error 40") && said.contains("instance1 unknown") && said.contains("instance7 "),
+            "{said}"
+        );
+        Ok(())
+    })
+    .await;
+    grid.admin_at(3).must("mgmtActiveStart -force").await;
+    let after = admin.display().await.unwrap();
+    assert_eq!(after.databases, ["created", DATABASE]);
+    assert!(after.instances.len() == added && after.sequence > before.sequence, "{after:?}");
+    managed(&grid, added, "1.3", &[3]).await;
+
+    // The old majority is back while the new manager is not there.
+    grid.kill(3);
+    [1, 2].into_iter().for_each(|number| grid.restart(number));
+    for old in [1, 2] {
+        logged(&grid, old, "no management instance any more").await;
+    }
+    assert_eq!(grid.admin_at(1).run(&["dbClose", DATABASE]).await.code, 3);
+    grid.restart(3);
+    for old in [1, 2] {
+        insist(&grid, old, &["mgmtStandbyStart"]).await;
+    }
+    managed(&grid, 1, "1.3", &[1, 2, 3]).await;
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_eras_on_both_sides_of_a_cut_the_higher_one_wins() {
+    let mut grid = Grid::start_with(Options { proxied: true, ..Options::default() }).await;
+    grid.session(1).batch("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2), (3)").await.unwrap();
+    (1..=3).for_each(|number| grid.link_all(number, Link::Refused));
+    for (side, database) in [(1, "lower"), (2, "higher")] {
+        insist(&grid, side, &["mgmtActiveStart", "-force"]).await;
+        grid.admin_at(side).must(&format!("dbCreate {database}")).await;
+        logged(&grid, side, database).await;
+    }
+    grid.network().heal();
+    logged(&grid, 1, "the new era does not know this element").await;
+    assert!(grid.instance(1).data().join("elements/10001000001").exists(), "nobody has decided to destroy it");
+    grid.admin_at(2).must("dbOpen higher --wait=25").await;
+    managed(&grid, 1, "1.2", &[2]).await;
+    assert_eq!(grid.admin_at(1).display().await.unwrap().databases, [DATABASE, "higher"]);
+    grid.settled().await;
+    assert_eq!(grid.session(3).number("SELECT count(*) FROM t").await.unwrap(), 3);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_majority_that_was_only_cut_off_gives_way_and_whom_it_let_in_is_told() {
+    let mut grid = Grid::start_with(Options { proxied: true, ..Options::default() }).await;
+    grid.admin_at(1).must("mgmtActiveSwitch").await;
+    grid.network().set_between(3, [1, 2, 4], Link::Refused);
+    insist(&grid, 3, &["mgmtActiveStart", "-force"]).await;
+    let unseen = grid.add(&[1, 2]).await;
+    grid.all_joined().await;
+    grid.admin_at(1).must("dbClose demo").await;
+    grid.network().heal();
+    assert!(!grid.instance(unseen).ended(SETTLE).await.success());
+    logged(&grid, unseen, "Start it with an empty data directory").await;
+    grid.expect_error("Start it with an empty data directory");
+    std::fs::remove_dir_all(grid.instance(unseen).data()).unwrap();
+    grid.restart(unseen);
+    managed(&grid, unseen, "1.3", &[3]).await;
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_of_managers_go_on_whoever_is_killed() {
+    let mut grid =
+        Grid::start_with(Options { instances: 4, managers: Some(3), k: 1, replica_sets: 4, ..Options::default() })
+            .await;
+    let rounds: [(&str, &[usize]); 5] =
+        [("Start", &[1]), ("Stop", &[1]), ("Start", &[4]), ("Stop", &[4]), ("Start", &[1, 2, 3, 4])];
+    for (change, victims) in rounds {
+        insist(&grid, 1, &["mgmtActiveSwitch"]).await;
+        let (admin, command) = (grid.admin_at(1), format!("mgmtStandby{change}"));
+        let wishes = async || admin.must("gridEvents --last 1000").await.matches("instance4 is to ").count();
+        let before = wishes().await;
+        let recorded = eventually("the wish is recorded", SETTLE, async || {
+            ensure!(wishes().await > before, "not yet");
+            Ok(())
+        });
+        let line = format!("{command} localhost.instance4");
+        // The operator's tool is ended too.
+        tokio::select! {
+            _ = admin.must(&line) => {}
+            () = recorded => {}
+        }
+        victims.iter().for_each(|victim| grid.kill(*victim));
+        victims.iter().for_each(|victim| grid.restart(*victim));
+        managed(&grid, 4, "0", if change == "Start" { &[1, 2, 3, 4] } else { &[1, 2, 3] }).await;
+    }
+    // One that was away finds a manager that it has never known as one, also without its orders.
+    insist(&grid, 4, &["mgmtActiveSwitch"]).await;
+    grid.kill(1);
+    std::fs::remove_file(grid.instance(1).data().join("orders")).unwrap();
+    for founder in 1..=3 {
+        grid.admin_at(4).must(&format!("mgmtStandbyStop localhost.instance{founder}")).await;
+    }
+    grid.restart(1);
+    logged(&grid, 1, "no management instance any more").await;
+    grid.finish().await;
+}

@@ -1,0 +1,138 @@
+//! What operators type when management instances fail, and what they see: the scripts in `tests/screens`, while a client writes and must notice nothing.
+//!
+//! | Line | Meaning |
+//! |---|---|
+//! | `// …` | a comment |
+//! | `N$ COMMAND` | `quorate-admin` at instance N. What follows is its screen, and `[exit C]` unless that is 0. `mgmtExamine` is repeated until it shows that |
+//! | `! paste` | gives the commands that were recommended last to a shell |
+//! | `! kill N…`, `! lose N…`, `! start N…` | ends processes, ends them for good, starts them again |
+//! | `! add N…` | starts one more instance, with these `management_peers` |
+//!
+//! Screens are compared word by word, without the rules of tables; `*` stands for a word, `…` for the rest of a line, `@N` for the address of instance N.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use quorate_tests::grid::{Grid, Options, SETTLE};
+use quorate_tests::instance::program;
+use quorate_tests::wait::eventually;
+
+fn agrees(wanted: &[String], screen: &str) -> bool {
+    let shown: Vec<&str> = screen.lines().filter(|line| !line.is_empty() && !line.starts_with("---")).collect();
+    shown.len() == wanted.len()
+        && wanted.iter().zip(shown).all(|(wanted, shown)| {
+            let mut words = shown.split_whitespace();
+            let mut fixed = wanted.trim_end_matches('…').split_whitespace();
+            fixed.all(|word| words.next().is_some_and(|is| word == "*" || word == is))
+                && (wanted.ends_with('…') || words.next().is_none())
+        })
+}
+
+async fn paste(screen: &str) {
+    let (_, commands) = screen.split_once("Recommended commands:\n").unwrap();
+    let path = format!("{}:/usr/bin:/bin", program("quorate-admin").parent().unwrap().display());
+    let ended = tokio::process::Command::new("sh").args(["-ec", commands]).env("PATH", path).output().await.unwrap();
+    assert!(ended.status.success(), "{commands}{ended:?}");
+}
+
+async fn act(grid: &mut Grid, action: &str, screen: &str) {
+    let mut words = action.split(' ');
+    let (verb, numbers) = (words.next().unwrap(), words.map(|number| number.parse::<usize>().unwrap()));
+    match verb {
+        "paste" => paste(screen).await,
+        "kill" => numbers.for_each(|number| grid.kill(number)),
+        "lose" => numbers.for_each(|number| grid.lose(number)),
+        "start" => {
+            for number in numbers {
+                grid.restart(number);
+                eventually("it runs", SETTLE, async || Ok(grid.session(number).batch("").await?)).await;
+            }
+        }
+        "add" => {
+            grid.add(&numbers.collect::<Vec<_>>()).await;
+            grid.all_joined().await;
+        }
+        _ => panic!("no such action: {action}"),
+    }
+}
+
+async fn follow(grid: &mut Grid, script: &str) {
+    let mut lines = script.lines().filter(|line| !line.is_empty() && !line.starts_with("//")).peekable();
+    let (mut screen, mut sequence) = (String::new(), 0);
+    while let Some(line) = lines.next() {
+        if let Some(action) = line.strip_prefix("! ") {
+            act(grid, action, &screen).await;
+            continue;
+        }
+        let (mut wanted, size) = (Vec::new(), grid.size());
+        while let Some(shown) = lines.next_if(|line| !line.starts_with("! ") && !line.contains("$ ")) {
+            let placed =
+                |text: String, n| text.replace(&format!("@{n}"), &format!("127.0.0.1:{}", grid.instance(n).peer_port));
+            wanted.push((1..=size).fold(shown.to_owned(), placed));
+        }
+        let (at, command) = line.split_once("$ ").unwrap();
+        let admin = grid.admin_at(at.parse().unwrap());
+        let attempt = async || {
+            let ended = admin.run(&command.split(' ').collect::<Vec<_>>()).await;
+            let shown = ended.err + &ended.out;
+            let exit = if ended.code == 0 { String::new() } else { format!("[exit {}]", ended.code) };
+            anyhow::ensure!(
+                agrees(&wanted, &format!("{shown}{exit}")),
+                "{line}\n{shown}{exit}\nwanted:\n{}",
+                wanted.join("\n")
+            );
+            Ok(shown)
+        };
+        screen =
+            if command == "mgmtExamine" { eventually(line, SETTLE, attempt).await } else { attempt().await.unwrap() };
+        if screen.contains("No action required") {
+            let before = std::mem::replace(&mut sequence, admin.display().await.unwrap().sequence);
+            assert!(sequence >= before, "the sequence fell from {before} to {sequence}");
+        }
+    }
+}
+
+/// Runs a script on so many instances that only manage, of which the first is active, and three that hold the data.
+async fn run(managers: usize, script: &str) {
+    let options = Options { instances: managers + 3, managers: Some(managers), dedicated: true, ..Options::default() };
+    let mut grid = Grid::start_with(options).await;
+    grid.admin_at(1).must("mgmtActiveSwitch").await;
+    let (mut session, ended) = (grid.session(managers + 1), AtomicBool::new(false));
+    session.batch("CREATE TABLE t (id bigint PRIMARY KEY)").await.unwrap();
+    let client = async {
+        let (mut rows, mut pace) = (0, tokio::time::interval(Duration::from_millis(20)));
+        while !ended.load(Ordering::Relaxed) {
+            rows += 1;
+            session.batch(&format!("INSERT INTO t VALUES ({rows})")).await.unwrap();
+            pace.tick().await;
+        }
+        assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), rows);
+    };
+    let operator = async {
+        follow(&mut grid, script).await;
+        grid.admin().must("dbCreate later --wait=25").await;
+        ended.store(true, Ordering::Relaxed);
+    };
+    tokio::join!(client, operator);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t127_a_single_manager_comes_back() {
+    run(1, include_str!("../../screens/one_manager")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t120_t122_t125_t126_t131_t133_t134_two_managers_fail_in_every_way() {
+    run(2, include_str!("../../screens/two_managers")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t121_t128_t129_t130_t132_lost_managers_are_replaced_while_a_majority_lives() {
+    run(3, include_str!("../../screens/three_managers")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t123_t136_what_was_recommended_repairs_the_loss_of_most_managers_and_of_all() {
+    run(3, include_str!("../../screens/lost_managers")).await;
+}
