@@ -20,6 +20,9 @@ use crate::service::{Port, PortError};
 /// How long an instance may take for its answer.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
+/// How long it may take to end a session: that waits for a commit under way, and then 2 s for a client that does not take its last message.
+const ENDING_MAX: Duration = Duration::from_secs(10);
+
 /// What an instance is asked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -102,9 +105,10 @@ async fn ask<P: Port>(port: &P, instance: &Instance, question: Question) -> Resu
     if !instance.up {
         return Err(format!("down: {}", instance.message));
     }
-    match tokio::time::timeout(ANSWER_MAX, port.ask_instance(instance.number, question)).await {
+    let limit = if matches!(question, Question::EndTransaction { .. }) { ENDING_MAX } else { ANSWER_MAX };
+    match tokio::time::timeout(limit, port.ask_instance(instance.number, question)).await {
         Ok(answer) => answer,
-        Err(_) => Err(format!("no answer within {} s", ANSWER_MAX.as_secs())),
+        Err(_) => Err(format!("no answer within {} s", limit.as_secs())),
     }
 }
 

@@ -242,3 +242,11 @@ Date/Time of Event  Seq Event
     let json: serde_json::Value = serde_json::from_str(&grid.run("--json gridEvents --last 1").out).expect("JSON");
     assert_eq!(json["events"].as_array().map(Vec::len), Some(1));
 }
+
+#[test]
+fn a_rollback_is_waited_for_longer_than_a_client_that_reads_nothing() {
+    let grid = Grid::open();
+    *lock(&grid.group.farewell) = std::time::Duration::from_millis(2200);
+    let ended = grid.run("xactRollback database1 700");
+    assert_eq!(ended.code, 0, "{ended:?}");
+}

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::process::{Command as Process, Output, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use quorate_management::command::{Command, ElementReport, Refused, Reply};
 use quorate_management::era::Position;
@@ -39,6 +40,8 @@ pub struct Group {
     pub indexes: Mutex<Vec<pb::IndexVerification>>,
     /// Statuses that the data instances report with the next question.
     pub script: Mutex<Vec<Status>>,
+    /// How long a session takes to end.
+    pub farewell: Mutex<Duration>,
     /// Sessions of instance 3, each in a transaction that waits for the one before it.
     pub crowd: Mutex<Vec<pb::Connection>>,
 }
@@ -222,6 +225,8 @@ impl Port for Group {
             }
             (_, Question::Sessions { .. }) => Ok(Answer::Sessions(lock(&self.crowd).clone())),
             (_, Question::EndTransaction { incarnation, process_id, transaction, .. }) => {
+                let farewell = *lock(&self.farewell);
+                tokio::time::sleep(farewell).await;
                 Ok(Answer::Ended((instance, incarnation, process_id, transaction) == (1, 4, 17, 5)))
             }
             (_, Question::Elements { .. }) => {
