@@ -12,7 +12,7 @@ use crate::model::{
     InstanceNumber, InstanceSpec, Millis, Model, ReplicaSet, SetId,
 };
 
-use crate::upgrade::FeatureLevel;
+use crate::upgrade::{FIRST_LEVEL, FeatureLevel};
 
 /// Longest name of a grid, database, host or instance, in bytes. PostgreSQL's limit for names.
 pub const NAME_BYTES_MAX: usize = 63;
@@ -199,7 +199,7 @@ impl Model {
 
     fn create_database(&mut self, name: &str, replica_sets: Option<u32>, at: Millis) -> Result<Reply, Refused> {
         check_name("Database", name)?;
-        if let Some(known) = self.database(name) {
+        if let Some(known) = self.database(name).filter(|known| !self.gives_up_name(known)) {
             return Err(match known.target {
                 Target::Destroyed => Refused::BeingDestroyed(name.to_owned()),
                 _ => Refused::DatabaseExists(name.to_owned()),
@@ -211,6 +211,10 @@ impl Model {
             why: missing.why,
             hint: missing.hint,
         })?;
+        if let Some(old) = self.databases.values_mut().find(|old| old.name == name) {
+            // No operator can give such a name.
+            old.name = format!("{name}~{}", old.number);
+        }
         let number = self.next.database;
         self.next.database += 1;
         let mut sets = Vec::with_capacity(layout.len());
@@ -238,6 +242,14 @@ impl Model {
         );
         self.version += 1;
         Ok(self.changed(at, text))
+    }
+
+    /// Whether all that is left of a destroyed database waits for instances that are down. Programs of the first level keep its name taken.
+    fn gives_up_name(&self, database: &Database) -> bool {
+        let mut left = self.elements_of(database.number).filter(|element| element.status != Status::Destroyed);
+        self.level > FIRST_LEVEL
+            && database.target == Target::Destroyed
+            && left.all(|element| !self.instances[&element.instance].up)
     }
 
     fn new_element(

@@ -404,3 +404,24 @@ fn an_element_is_not_loaded_without_its_database() {
     let alone = Command::LoadDatabase { name: "demo".to_owned(), instance: Some("host2".to_owned()), at_ms: THEN };
     assert_eq!(refused(&mut model, alone), Refused::NotLoaded("demo".to_owned()));
 }
+
+#[test]
+fn the_name_of_a_destroyed_database_does_not_wait_for_an_instance_that_is_gone() {
+    let mut model = Model { level: 2, ..loaded(3, 3, None) };
+    accept(&mut model, Command::UnloadDatabase { name: "demo".into(), force: false, at_ms: THEN });
+    all_report(&mut model, Status::Unloaded);
+    instance_down(&mut model, 3);
+    accept(&mut model, Command::DestroyDatabase { name: "demo".into(), at_ms: THEN });
+    let again = Command::CreateDatabase { name: "demo".into(), replica_sets: None, at_ms: THEN };
+    for instance in [1, 2] {
+        assert_eq!(model.apply(&again), Err(Refused::BeingDestroyed("demo".into())));
+        report(&mut model, instance, &[(instance.into(), Status::Destroyed, "")]);
+    }
+    assert!(Model { level: 1, ..model.clone() }.apply(&again).is_err(), "as older programs apply it");
+    accept(&mut model, again);
+    let names = |model: &Model| model.databases.values().map(|database| database.name.clone()).collect::<Vec<_>>();
+    assert_eq!(names(&model), ["demo~1", "demo"]);
+    accept(&mut model, Command::InstanceUp { instance: 3, incarnation: 2, start: None, at_ms: THEN });
+    report(&mut model, 3, &[(3, Status::Destroyed, "")]);
+    assert_eq!(names(&model), ["demo"]);
+}

@@ -180,6 +180,10 @@ impl KnownDatabases {
             return;
         }
         state.informed = true;
+        // The name may be another database's by now.
+        let stays = |name: &str, number| orders.databases.iter().any(|is| is.name == name && is.number == number);
+        let gone: Vec<String> =
+            state.by_name.extract_if(|name, known| !stays(name, known.number)).map(|(name, _)| name).collect();
         for directory in &orders.databases {
             let router = state.router(directory.number);
             router.set_directory(&directory.sets);
@@ -197,9 +201,6 @@ impl KnownDatabases {
             let known = Known { number: directory.number, open, loaded, database };
             state.by_name.insert(directory.name.clone(), known);
         }
-        let names: Vec<&str> = orders.databases.iter().map(|directory| directory.name.as_str()).collect();
-        let gone: Vec<String> = state.by_name.keys().filter(|name| !names.contains(&name.as_str())).cloned().collect();
-        state.by_name.retain(|name, _| names.contains(&name.as_str()));
         let mut all: Vec<(u32, String)> =
             orders.databases.iter().map(|directory| (directory.number, directory.name.clone())).collect();
         all.sort_unstable_by(|one, other| one.1.cmp(&other.1));
