@@ -4,7 +4,7 @@
 //! an element on an instance that does not answer is shown as `down` at once. The view only ever makes a status worse.
 //! The structures are those of the wire; rendering is the tool's affair.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::admin as pb;
 
@@ -37,6 +37,8 @@ pub struct LiveView {
     pub heard_sequence: u64,
     /// The newest feature level that each instance's program knows, as far as it has said.
     pub levels: BTreeMap<InstanceNumber, FeatureLevel>,
+    /// Instances that answer, and say that their disk does not.
+    pub hanging_disks: BTreeSet<InstanceNumber>,
 }
 
 /// Why an instance counts as gone although its process is there.

@@ -315,3 +315,12 @@ fn every_database_is_listed_by_name() {
     assert_eq!(database_status(&model, "beta", &live(&model)), Err(Refused::NoDatabase("beta".to_owned())));
     assert_eq!(all_statuses(&Model::default(), &LiveView::default()), Err(Refused::NoGrid));
 }
+
+#[test]
+fn a_database_is_not_healthy_while_a_disk_hangs() {
+    let live = LiveView { hanging_disks: [2].into(), ..LiveView::default() };
+    let status = database_status(&a1_open(), "demo", &live).unwrap();
+    assert_eq!(status.health, "DatabaseImpeded");
+    assert_eq!(status.verdict, "the disk of instance host2.instance1 hangs: its elements take no changes");
+    assert_eq!(status.next_steps, ["repair the disk of instance host2.instance1, or end its process"]);
+}

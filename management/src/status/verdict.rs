@@ -76,6 +76,12 @@ impl View<'_> {
             };
             return Some((health, text));
         }
+        if let Some(instance) = self.hanging_disks(seen).next() {
+            return Some((
+                "DatabaseImpeded",
+                format!("the disk of instance {instance} hangs: its elements take no changes"),
+            ));
+        }
         if sets.iter().any(|set| set.leader == 0) {
             let without = numbers(&mut sets.iter().filter(|set| set.leader == 0));
             return Some(("DatabaseImpeded", format!("no leader is known of replica set {without}")));
@@ -95,6 +101,13 @@ impl View<'_> {
         Some(("DatabaseImpeded", format!("{data}{idle} of {mapped} elements {verb} not loaded{rebuilt}")))
     }
 
+    /// Instances with elements of the database whose disks hang.
+    fn hanging_disks(&self, seen: &[Seen]) -> impl Iterator<Item = String> {
+        let hosting =
+            self.live.hanging_disks.iter().filter(|number| seen.iter().any(|seen| seen.element.instance == **number));
+        hosting.filter_map(|number| self.model.instances.get(number)).map(Instance::full_name)
+    }
+
     /// Whether an element goes no further until somebody acts.
     fn waits(&self, seen: &Seen) -> bool {
         seen.status == Status::Down || seen.status.is_failed() || self.needs_instance(seen.status, seen.element)
@@ -111,7 +124,10 @@ impl View<'_> {
     /// For each element that waits for an operator, what to do; each advice once.
     fn next_steps(&self, seen: &[Seen], sets: &[pb::ReplicaSet]) -> Vec<String> {
         let name = &self.database.name;
-        let mut steps: Vec<String> = Vec::new();
+        let mut steps: Vec<String> = self
+            .hanging_disks(seen)
+            .map(|instance| format!("repair the disk of instance {instance}, or end its process"))
+            .collect();
         for seen in seen {
             let number = seen.element.number;
             let instance =

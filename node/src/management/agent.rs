@@ -31,6 +31,9 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 /// in time when the old one hangs.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
+/// A disk that takes longer for one write hangs: its elements acknowledge nothing, though the instance answers.
+const DISK_MAX: Duration = Duration::from_secs(3);
+
 /// Whether an instance may not be started any more. Each start has a higher number than all that management knew of the ones before, unless
 /// there is a copy of the directory.
 ///
@@ -131,6 +134,9 @@ pub struct Report {
     /// Their era.
     #[serde(default, skip_serializing_if = "Era::is_first")]
     pub era: Era,
+    /// A write of its log has been waiting for [`DISK_MAX`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disk_hangs: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -233,6 +239,7 @@ impl Agent {
             disconnected: self.databases.disconnected(),
             known_sequence: known.sequence,
             era: known.era,
+            disk_hangs: self.seat.surroundings.raft.log().writing_for() >= Some(DISK_MAX),
         };
         if to == self.instance {
             let group = self.seat.member()?;

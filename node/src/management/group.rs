@@ -306,6 +306,11 @@ impl ManagementGroup {
             sessions,
             heard_sequence: heard_sequence.unwrap_or(0),
             levels: self.levels(),
+            hanging_disks: heard
+                .iter()
+                .filter(|(_, heard)| heard.report.disk_hangs && heard.at.elapsed() < SILENCE_MAX)
+                .map(|(instance, _)| *instance)
+                .collect(),
         }
     }
 

@@ -167,6 +167,11 @@ impl LogStore {
         self.writer.syncs()
     }
 
+    /// For how long the write that is under way has waited for the disk.
+    pub fn writing_for(&self) -> Option<std::time::Duration> {
+        self.writer.writing_for()
+    }
+
     /// Bytes appended to the log of all groups since it was opened.
     pub fn appended_bytes(&self) -> u64 {
         self.appended_bytes.load(Ordering::Relaxed)

@@ -545,3 +545,17 @@ async fn the_tail_keeps_no_more_memory_than_its_entries_have() {
     append(&mut log, vec![RaftEntry { log_id: log_id(1, 0), payload: EntryPayload::Normal(small) }]).await;
     assert!(buffer.is_unique(), "the network's buffer is free again");
 }
+
+#[tokio::test]
+async fn a_write_that_waits_for_the_disk_is_seen() {
+    static DISK: std::sync::Barrier = std::sync::Barrier::new(2);
+    let hang = || (0..2).for_each(|_| _ = DISK.wait());
+    let folder = TempDir::new().unwrap();
+    let store = LogStore::open(folder.path(), LogOptions { before_sync: Some(hang), ..LogOptions::default() }).unwrap();
+    let flushed = submit(&mut store.group(ONE).unwrap(), entries(1, 0..1)).await;
+    DISK.wait();
+    let meanwhile = store.writing_for();
+    DISK.wait();
+    flushed.await.unwrap().unwrap();
+    assert!(meanwhile.is_some() && store.writing_for().is_none());
+}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -36,23 +37,34 @@ impl Operation {
 pub(super) struct Writer {
     queue: Mutex<Option<Sender<Operation>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
-    syncs: Arc<AtomicU64>,
+    progress: Arc<Progress>,
+}
+
+#[derive(Default)]
+struct Progress {
+    syncs: AtomicU64,
+    /// When the write began that is under way.
+    writing_since: Mutex<Option<Instant>>,
 }
 
 impl Writer {
     pub(super) fn start(db: Arc<DB>, before_sync: Option<fn()>) -> Result<Self, io::Error> {
         let (queue, operations) = channel();
-        let syncs = Arc::new(AtomicU64::new(0));
-        let counter = syncs.clone();
+        let progress = Arc::<Progress>::default();
+        let shared = progress.clone();
         let thread = std::thread::Builder::new().name("log-writer".into()).spawn(move || {
             let _watch = EndOnPanic("the log writer panicked");
-            run(&db, &operations, before_sync, &counter);
+            run(&db, &operations, before_sync, &shared);
         })?;
-        Ok(Self { queue: Mutex::new(Some(queue)), thread: Mutex::new(Some(thread)), syncs })
+        Ok(Self { queue: Mutex::new(Some(queue)), thread: Mutex::new(Some(thread)), progress })
     }
 
     pub(super) fn syncs(&self) -> u64 {
-        self.syncs.load(Ordering::Relaxed)
+        self.progress.syncs.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn writing_for(&self) -> Option<Duration> {
+        self.progress.writing_since.lock().map(|since| since.elapsed())
     }
 
     /// Queues an operation. After the store was closed the operation is refused through its callback.
@@ -78,7 +90,7 @@ impl Drop for Writer {
     }
 }
 
-fn run(db: &DB, operations: &Receiver<Operation>, before_sync: Option<fn()>, syncs: &AtomicU64) {
+fn run(db: &DB, operations: &Receiver<Operation>, before_sync: Option<fn()>, progress: &Progress) {
     let options = synced();
     while let Ok(first) = operations.recv() {
         let mut size = first.size();
@@ -101,13 +113,15 @@ fn run(db: &DB, operations: &Receiver<Operation>, before_sync: Option<fn()>, syn
                 batch.put(key, value);
             }
         }
+        *progress.writing_since.lock() = Some(Instant::now());
         if let Some(hook) = before_sync {
             hook();
         }
         if let Err(error) = db.write_opt(batch, &options) {
             crate::fatal(&format!("write the log: {error}"));
         }
-        syncs.fetch_add(1, Ordering::Relaxed);
+        *progress.writing_since.lock() = None;
+        progress.syncs.fetch_add(1, Ordering::Relaxed);
         for operation in waiting {
             (operation.done)(Ok(()));
         }
