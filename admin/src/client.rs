@@ -4,6 +4,7 @@
 //! never sent a second time. A request that could not be sent, or was answered by "nothing was decided", goes to the next instance. So does one that was
 //! sent to a port for SQL, where nobody can have taken it.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate_proto::admin::AdminClient;
@@ -22,6 +23,9 @@ use crate::{Exit, plain};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often an instance that owes an answer is asked for a sign of life, and how long it may take to give one. A process that hangs gives none.
 const LIFE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(5));
+
+/// An instance that does not react within this time is asked last.
+const PROMPT: Duration = Duration::from_millis(400);
 
 /// Why a command did not succeed.
 #[derive(Debug, Error)]
@@ -134,7 +138,13 @@ impl Grid {
         let mut advice = None;
         // The advice of somebody who answered counts more.
         let mut elsewhere = None;
-        for address in &self.addresses {
+        let mut queue: VecDeque<_> = self.addresses.iter().map(|address| (address, false)).collect();
+        while let Some((address, put_off)) = queue.pop_front() {
+            // Before anything is sent, so that a change can still go elsewhere.
+            if !put_off && !queue.is_empty() && tokio::time::timeout(PROMPT, greet(address)).await.is_err() {
+                queue.push_back((address, true));
+                continue;
+            }
             let client = match connect(address).await {
                 Ok(client) => client,
                 Err(reason) => {
@@ -191,6 +201,13 @@ fn unknown(address: &str, why: &str) -> Refused {
         text: format!("The connection to {address} broke; whether the command was taken is unknown: {why}"),
         hint: "See whether it was done, before repeating it: quorate-admin dbStatus -all".to_owned(),
     }
+}
+
+/// Waits for the first byte that a server of HTTP/2 says. The machine of a process that hangs still takes connections.
+async fn greet(address: &str) -> std::io::Result<u8> {
+    let mut stream = TcpStream::connect(address).await?;
+    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await?;
+    stream.read_u8().await
 }
 
 async fn connect(address: &str) -> Result<AdminClient<Channel>, String> {

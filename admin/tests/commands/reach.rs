@@ -25,6 +25,14 @@ fn other_addresses_are_tried() {
 }
 
 #[test]
+fn an_address_that_hangs_is_passed_over_before_anything_is_sent() {
+    let grid = Grid::open();
+    let hanging = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let ended = run(&format!("--at {},{} dbClose database1", hanging.local_addr().expect("bound"), grid.at));
+    assert_eq!((ended.code, ended.out.as_str()), (0, "Database database1 close started\n"), "{ended:?}");
+}
+
+#[test]
 fn requests_reach_the_active_instance() {
     let grid = Grid::open();
     let standby = Arc::new(Group::default());
@@ -124,6 +132,8 @@ async fn point_to_sql(stream: &mut TcpStream) -> std::io::Result<()> {
 async fn take_request(stream: &mut TcpStream) -> std::io::Result<()> {
     let mut preface = [0; 24];
     stream.read_exact(&mut preface).await?;
+    // Empty SETTINGS.
+    stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await?;
     loop {
         let mut head = [0; 9];
         stream.read_exact(&mut head).await?;
