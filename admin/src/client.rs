@@ -74,6 +74,16 @@ impl Failure {
         }
     }
 
+    /// What `--json` prints.
+    #[must_use]
+    pub fn document(&self) -> serde_json::Value {
+        let (number, text) = match self {
+            Self::Refused(refused) => (refused.number, refused.text.clone()),
+            other => (0, other.to_string().trim_start_matches("Error : ").to_owned()),
+        };
+        serde_json::json!({ "error": { "number": number, "text": text, "hint": self.hint(), "exit_code": self.exit() as u8 } })
+    }
+
     /// What to do next; empty when there is nothing to advise.
     #[must_use]
     pub fn hint(&self) -> &str {

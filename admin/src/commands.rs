@@ -2,6 +2,7 @@
 
 mod managers;
 
+use std::cell::Cell;
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
@@ -27,7 +28,12 @@ const VERIFY_NOTICE: Duration = Duration::from_secs(2);
 
 /// Runs a command and prints what comes of it.
 pub async fn run(cli: &Cli) -> Exit {
-    let session = Session { grid: Grid::new(&cli.at, cli.json), json: cli.json, zone: Zone::of_operator() };
+    let session = Session {
+        grid: Grid::new(&cli.at, cli.json),
+        json: cli.json,
+        zone: Zone::of_operator(),
+        printed: Cell::new(false),
+    };
     match session.run(&cli.command).await {
         Ok(exit) => exit,
         Err(failure) => {
@@ -54,6 +60,8 @@ struct Session {
     grid: Grid,
     json: bool,
     zone: Zone,
+    /// Standard output has its one JSON document.
+    printed: Cell<bool>,
 }
 
 impl Session {
@@ -257,6 +265,7 @@ impl Session {
     async fn watch(&self, database: Option<&str>, sections: SectionArgs, every: Duration) -> Result<Exit, Failure> {
         let terminal = std::io::stdout().is_terminal() && !self.json;
         loop {
+            self.printed.set(false);
             if terminal {
                 // To the upper left corner, and everything below it away.
                 show("\x1b[H\x1b[2J")?;
@@ -364,6 +373,7 @@ impl Session {
 
     fn print<T: Serialize>(&self, reply: &T, text: impl FnOnce() -> String) -> Result<(), Failure> {
         if self.json {
+            self.printed.set(true);
             let json = serde_json::to_string_pretty(reply).map_err(|error| Failure::Other(error.to_string()))?;
             show(&format!("{}\n", plain::json(&json)))
         } else {
@@ -380,6 +390,10 @@ impl Session {
     }
 
     fn complain(&self, failure: &Failure) {
+        if self.json && !self.printed.get() {
+            // Standard error and the exit code tell it too.
+            let _ = self.print(&failure.document(), String::new);
+        }
         note(&failure.to_string());
         let hint = failure.hint();
         if !hint.is_empty() {

@@ -257,3 +257,16 @@ fn an_element_in_the_map_is_not_destroyed_alone() {
     let started = grid.run("dbDestroy database1 -instance host2.instance1");
     assert_eq!(started.out, "Database database1 instance host2.instance1 destroy started\n", "{}", started.err);
 }
+
+#[test]
+fn a_failure_is_a_json_document_unless_there_is_one_already() {
+    let grid = Grid::open();
+    let document = |out: &str| serde_json::from_str::<serde_json::Value>(out).expect("one document");
+    let refused = grid.run("--json dbOpen database1");
+    let error =
+        serde_json::json!({ "number": 12, "text": "Database database1 is already open", "hint": "", "exit_code": 1 });
+    assert_eq!(document(&refused.out)["error"], error);
+    assert_eq!(refused.err, "Error 12: Database database1 is already open\n");
+    let late = grid.run("--json dbClose database1 -wait 1");
+    assert_eq!((late.code, document(&late.out)["database"].as_str()), (4, Some("database1")));
+}

@@ -152,7 +152,7 @@ async fn the_first_instance_that_is_back_shows_what_was_recorded_last() {
     let admin = Admin::new([grid.instance(1).peer_port]);
     let alone = eventually("it answers", SETTLE, async || {
         let alone = admin.run(&["--json", "dbStatus", DATABASE]).await;
-        anyhow::ensure!(alone.code == 3 && !alone.out.is_empty(), "{alone:?}");
+        anyhow::ensure!(alone.code == 3 && alone.out.contains("\"databases\""), "{alone:?}");
         Ok(serde_json::from_str::<DbStatusReply>(&alone.out)?)
     })
     .await;
