@@ -1,11 +1,11 @@
 //! What a running element does regularly: its transactions' timers, changes of its replica set's membership, handing leadership to the preferred
 //! leader, flushing, and letting go of old log entries.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use quorate_management::orders::ElementOrder;
+use quorate_management::upgrade::FIRST_LEVEL;
 use quorate_raft::Group;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -13,6 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::element::Element;
 use super::elements::Surroundings;
 use super::membership::Membership;
+use super::retention::Retention;
 
 /// How often what lasts is complained of.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
@@ -32,21 +33,14 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
 /// What a running element does regularly.
 #[derive(Default)]
 pub(super) struct Duties {
-    /// How long the log was at each flush within the retention, oldest first.
-    marks: VecDeque<Mark>,
+    /// From the first flush on.
+    retention: Option<Retention>,
     membership: Membership,
     leading_since: Option<Instant>,
     leadership_at: Option<Instant>,
     flushed_at: Option<Instant>,
     flushing: Option<AbortOnDropHandle<()>>,
     warned_at: Option<Instant>,
-}
-
-/// The log at one moment: the element's last entry, and what the instance had appended to all its logs.
-struct Mark {
-    at: Instant,
-    index: u64,
-    appended: u64,
 }
 
 fn due(at: &mut Option<Instant>, interval: Duration) -> bool {
@@ -84,9 +78,21 @@ impl Duties {
         }
         let flushing = self.flushing.as_ref().is_some_and(|flushing| !flushing.is_finished());
         if !flushing && due(&mut self.flushed_at, FLUSH_INTERVAL.min(surroundings.log_retention_time)) {
-            let (keep, element) = (self.retained(&group, surroundings), order.element);
+            let (element, directory) = (order.element, surroundings.directory.element(order.element));
+            let retention = self.retention.get_or_insert_with(|| Retention::recall(&directory));
+            let limits = (surroundings.log_retention, surroundings.log_retention_time);
+            let keep = retention.entries(
+                SystemTime::now(),
+                group.last_index(),
+                surroundings.raft.log().appended_bytes(),
+                limits,
+            );
+            let marks = (order.level > FIRST_LEVEL).then(|| retention.clone());
             // Beside the rest: a disk may take its time, and the timers of transactions must not.
             let flushing = async move {
+                if let Some(Err(error)) = marks.map(|marks| tokio::task::block_in_place(|| marks.keep(&directory))) {
+                    tracing::warn!(element, %error, "cannot note how old the log is");
+                }
                 if let Err(error) = group.flush_and_purge(keep).await {
                     tracing::warn!(element, %error, "cannot flush");
                 }
@@ -94,24 +100,6 @@ impl Duties {
             let flushing = tokio::spawn(quorate_raft::vital("the flush of an element panicked", flushing));
             self.flushing = Some(AbortOnDropHandle::new(flushing));
         }
-    }
-
-    /// How many entries are kept for members that are behind: those within the retention, by bytes of the instance's whole log and by time.
-    fn retained(&mut self, group: &Group, surroundings: &Surroundings) -> u64 {
-        let now =
-            Mark { at: Instant::now(), index: group.last_index(), appended: surroundings.raft.log().appended_bytes() };
-        let outdated = |mark: &Mark| {
-            now.appended - mark.appended > surroundings.log_retention
-                || now.at.duration_since(mark.at) > surroundings.log_retention_time
-        };
-        // The newest outdated mark is where the retention begins; without one everything since the start is kept.
-        let mut begin = None;
-        while self.marks.front().is_some_and(outdated) {
-            begin = self.marks.pop_front().map(|mark| mark.index);
-        }
-        let index = now.index;
-        self.marks.push_back(now);
-        begin.map_or(u64::MAX, |begin| index.saturating_sub(begin))
     }
 
     /// Hands leadership to the preferred leader once that one is back and reachable.

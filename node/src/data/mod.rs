@@ -10,5 +10,6 @@ mod held_tables;
 mod indexes;
 mod membership;
 mod program;
+mod retention;
 pub mod router;
 pub mod transaction;
