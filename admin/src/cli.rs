@@ -108,6 +108,20 @@ pub enum Command {
         #[arg(long)]
         force: bool,
     },
+    /// End the process of an instance, unless a replica set or management would lose its majority.
+    InstanceStop {
+        /// HOST[.INSTANCE].
+        instance: String,
+        /// First hand over what it leads and let its sessions finish their transactions, as SIGTERM does.
+        #[arg(long)]
+        drain: bool,
+        /// Although a majority is lost.
+        #[arg(long)]
+        force: bool,
+        /// Whether to wait.
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
     /// Create a database on all data instances, and load it.
     DbCreate {
         /// Name of the database.
@@ -223,7 +237,7 @@ pub enum Command {
 /// Whether a command waits for what it started.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct WaitArgs {
-    /// Return when every element has reached the wanted state, or after so many seconds; 0: no limit.
+    /// Return when the wanted state is reached, or after so many seconds; 0: no limit.
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "0")]
     pub wait: Option<u64>,
     /// Return at once. This is the default.

@@ -134,6 +134,13 @@ impl Grid {
         Self::new(self.addresses.get(..1).unwrap_or_default(), self.exact)
     }
 
+    /// With more instances, which are asked last.
+    #[must_use]
+    pub fn with(&self, others: &[String]) -> Self {
+        let others = others.iter().filter(|other| !self.addresses.contains(other));
+        Self { addresses: self.addresses.iter().chain(others).cloned().collect(), exact: self.exact }
+    }
+
     /// Sends a request to the first instance that answers.
     ///
     /// # Errors

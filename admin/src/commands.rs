@@ -1,5 +1,6 @@
 //! What each command does: ask, print, and say by the exit code what happened.
 
+mod instances;
 mod managers;
 
 use std::cell::Cell;
@@ -77,6 +78,13 @@ impl Session {
             Command::MgmtStandbyStart { instance } => self.mgmt_change(Change::Start, instance.as_deref()).await,
             Command::MgmtStandbyStop { instance } => self.mgmt_change(Change::Stop, instance.as_deref()).await,
             Command::MgmtActiveStart { force } => self.mgmt_change(Change::Era { force: *force }, None).await,
+            Command::InstanceStop { instance, drain, force, wait } => {
+                self.instance_stop(
+                    pb::InstanceStopRequest { instance: instance.clone(), drain: *drain, force: *force },
+                    *wait,
+                )
+                .await
+            }
             Command::DbCreate { database, replica_sets, instance, wait } => {
                 let request = pb::DbCreateRequest {
                     database: database.clone(),

@@ -13,7 +13,7 @@ use crate::client::{Failure, Grid, Kind};
 use crate::plain;
 
 /// Between two looks.
-const INTERVAL: Duration = Duration::from_millis(150);
+pub(crate) const INTERVAL: Duration = Duration::from_millis(150);
 /// How long one look may take.
 const LOOK_LIMIT: Duration = Duration::from_secs(10);
 /// How long nobody may answer before waiting without a limit gives up.

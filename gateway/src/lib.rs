@@ -57,6 +57,9 @@ const CANCEL_AGAIN: Duration = Duration::from_millis(200);
 /// How long the last message to a client may take.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A session is not drained before it is so old: who connects for one piece of work gets it done, and leaves by itself.
+const YOUNG: Duration = Duration::from_secs(1);
+
 /// Limits of a gateway.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -168,6 +171,12 @@ impl Gateway {
             tracing::warn!(sessions = sessions.len(), "sessions did not end in time and are dropped");
             sessions.shutdown().await;
         }
+    }
+
+    /// Sends new clients away with 57P03, and has sessions end with 57P01 once they are in no transaction. To be repeated until it says that none
+    /// is left.
+    pub fn drain(&self) -> bool {
+        self.registry.drain(YOUNG) == 0
     }
 
     /// The sessions there are, by number.

@@ -117,6 +117,8 @@ pub struct Member {
     began: AtomicU64,
     /// End it once it is in no transaction.
     leaving: AtomicBool,
+    /// The instance drains: it ends wherever it finds itself in no transaction. Only the session looks, so nothing is cut off that it has begun.
+    draining: AtomicBool,
 }
 
 impl Member {
@@ -132,6 +134,7 @@ impl Member {
             transactions: AtomicU64::new(0),
             began: AtomicU64::new(0),
             leaving: AtomicBool::new(false),
+            draining: AtomicBool::new(false),
         }
     }
 
@@ -182,6 +185,9 @@ impl Member {
 
     fn ending(&self) -> Option<Ending> {
         match self.ending.load(Ordering::Acquire) {
+            0 if self.draining.load(Ordering::Acquire) && self.stand.load(Ordering::Relaxed) == Stand::Idle as u8 => {
+                Some(Ending::Shutdown)
+            }
             0 => None,
             1 => Some(Ending::Shutdown),
             2 => Some(Ending::Disconnected),
@@ -334,7 +340,8 @@ impl Registry {
     ) -> Result<Option<Ticket>, Error> {
         let mut table = self.table.lock();
         if table.closed {
-            return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the instance is shutting down"));
+            return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the instance is shutting down")
+                .with_hint("Connect to another instance."));
         }
         if table.entries.len() >= connections_max {
             return Ok(None);
@@ -419,6 +426,17 @@ impl Registry {
             .collect();
         members.iter().for_each(|member| member.end(ending));
         members.len()
+    }
+
+    /// Refuses sessions from now on, and ends those older than `spared` between two transactions. Returns how many there still are.
+    pub fn drain(&self, spared: Duration) -> usize {
+        let mut table = self.table.lock();
+        table.closed = true;
+        for entry in table.entries.values().filter(|entry| !entry.info.since.elapsed().is_ok_and(|age| age < spared)) {
+            entry.member.draining.store(true, Ordering::Release);
+            entry.member.waker.wake();
+        }
+        table.entries.len()
     }
 
     /// Refuses sessions from now on and ends those there are.

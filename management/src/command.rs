@@ -497,6 +497,14 @@ pub enum Refused {
         /// The grid's.
         level: FeatureLevel,
     },
+    /// Stopping an instance that cannot be done without.
+    #[error("Without instance {instance}, {group} would have no majority")]
+    Indispensable {
+        /// `host.instance`.
+        instance: String,
+        /// A replica set, or management.
+        group: String,
+    },
     /// The management group cannot be changed so.
     #[error(transparent)]
     Managers(#[from] Objection),
@@ -548,6 +556,7 @@ impl Refused {
             Self::NotUpgraded { .. } => 30,
             Self::CopiedDirectory(_) => 31,
             Self::NeedsLevel { .. } => 32,
+            Self::Indispensable { .. } => 42,
             Self::Managers(objection) => objection.number(),
         }
     }
@@ -566,6 +575,7 @@ impl Refused {
             Self::NoPlace { hint, .. } => hint.clone(),
             Self::NeedsLevel { .. } => "quorate-admin gridUpgrade".to_owned(),
             Self::Managers(objection) => objection.hint(),
+Self::Indispensable { .. } => "Wait until the other instances are up and loaded, or stop it all the same with -force".to_owned(),
             Self::NoInstance(_) | Self::AmbiguousInstance { .. } => {
                 "The names are shown by: quorate-admin gridDisplay".to_owned()
             }

@@ -42,6 +42,11 @@ pub enum Question {
         /// Number of the database.
         database: DatabaseNumber,
     },
+    /// To end its process.
+    Stop {
+        /// After its leaderships and sessions have gone.
+        drain: bool,
+    },
     /// To end a session if it is in this transaction.
     EndTransaction {
         /// Name of the database.
@@ -67,6 +72,8 @@ pub enum Answer {
     Holdings(Vec<Holding>),
     /// Whether there was such a transaction.
     Ended(bool),
+    /// It is about to end.
+    Stopping,
 }
 
 /// A transaction that is prepared for so long, and has no session, is shown as in doubt. Outcomes usually arrive within a few milliseconds.
@@ -101,7 +108,7 @@ fn silence(instance: &Instance, reason: String) -> pb::Silence {
 }
 
 /// Asks an instance, unless it is down.
-async fn ask<P: Port>(port: &P, instance: &Instance, question: Question) -> Result<Answer, String> {
+pub(crate) async fn ask<P: Port>(port: &P, instance: &Instance, question: Question) -> Result<Answer, String> {
     if !instance.up {
         return Err(format!("down: {}", instance.message));
     }

@@ -9,6 +9,7 @@
 
 mod managers;
 mod refusal;
+mod stop;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -151,12 +152,14 @@ pub trait Port: Send + Sync + 'static {
 #[derive(Debug)]
 pub struct AdminService<P> {
     port: Arc<P>,
+    /// Held from the look whether an instance can be spared until it is stopping.
+    stopping: tokio::sync::Mutex<()>,
 }
 
 impl<P: Port> AdminService<P> {
     /// The service of one instance.
     pub fn new(port: Arc<P>) -> Self {
-        Self { port }
+        Self { port, stopping: tokio::sync::Mutex::default() }
     }
 
     /// Asks the group, here or where it decides, until somebody answers or the time is up.
@@ -357,6 +360,17 @@ fn hops<Q>(request: &Request<Q>) -> u32 {
     count.map_or(0, |count| count.parse().unwrap_or(FORWARDED_MAX))
 }
 
+/// What it means when a change fails that was perhaps forwarded, and that older programs do not know.
+fn forwarded_change(status: GrpcStatus) -> GrpcStatus {
+    match status.code() {
+        Code::Unimplemented => refusal(PortError::Failed(
+            "the active management instance runs an older program: start the newer one there, too".to_owned(),
+        )),
+        _ if status.details().is_empty() => refusal(PortError::Unknown(status.message().to_owned())),
+        _ => status,
+    }
+}
+
 fn is_not_active(status: &GrpcStatus) -> bool {
     status.code() == Code::Unavailable && !status.details().is_empty()
 }
@@ -472,6 +486,14 @@ impl<P: Port> pb::Admin for AdminService<P> {
         request: Request<pb::MgmtActiveStartRequest>,
     ) -> Result<Response<pb::MgmtChangeReply>, GrpcStatus> {
         self.active_start(request.get_ref().force).await.map(Response::new).map_err(refusal)
+    }
+
+    async fn instance_stop(
+        &self,
+        request: Request<pb::InstanceStopRequest>,
+    ) -> Result<Response<pb::InstanceStopReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.instance_stop(request).await };
+        self.inquire(&request, || self.stop(request.get_ref()), there).await.map_err(forwarded_change)
     }
 
     async fn db_create(

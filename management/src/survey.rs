@@ -19,6 +19,8 @@ pub struct Standing {
     pub position: Position,
     /// Its orders make it a manager.
     pub seated: bool,
+    /// It is about to end.
+    pub stopping: bool,
     /// The manager that took its last report.
     pub reports_to: Option<InstanceNumber>,
     /// Its member of the management group, if one runs.

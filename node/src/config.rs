@@ -92,6 +92,8 @@ pub struct Config {
     pub deadlock_timeout: Duration,
     /// How long a prepared transaction waits for its outcome before the other participants are asked.
     pub in_doubt_patience: Duration,
+    /// How long transactions may take to end when the instance drains.
+    pub drain_timeout: Duration,
     /// Between two signs of life of a leader.
     pub heartbeat: Duration,
     /// A follower that has heard nothing for `election_max` calls an election after a further random time of at least this.
@@ -348,6 +350,7 @@ pub struct Draft {
     replica_set_timeout: Duration,
     deadlock_timeout: Duration,
     in_doubt_patience: Duration,
+    drain_timeout: Duration,
     heartbeat: Duration,
     election_min: Duration,
     election_max: Duration,
@@ -399,6 +402,7 @@ impl Draft {
             replica_set_timeout: self.replica_set_timeout,
             deadlock_timeout: self.deadlock_timeout,
             in_doubt_patience: self.in_doubt_patience,
+            drain_timeout: self.drain_timeout,
             heartbeat: self.heartbeat,
             election_min: self.election_min,
             election_max: self.election_max,

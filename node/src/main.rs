@@ -12,7 +12,6 @@ use quorate_node::logging::Log;
 use quorate_node::{demo, instance};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
-use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
 
 /// Messages and rows are many small pieces that one thread makes and another drops, which the C library's allocator is slow at.
@@ -126,14 +125,9 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
             quorate_txn::failpoint::arm(&failpoint).map_err(anyhow::Error::msg)?;
             let config = Config::load(&config)?;
             let result = runtime.block_on(async {
-                let stop = CancellationToken::new();
+                let stop = instance::Stop::default();
                 // Before there is anything that has to end in order.
-                let end = end_wanted(exit_with_parent)?;
-                let ending = stop.clone();
-                tokio::spawn(async move {
-                    end.await;
-                    ending.cancel();
-                });
+                tokio::spawn(end_when_wanted(exit_with_parent, stop.clone())?);
                 instance::run(config, stop).await
             });
             // Not in the background: what still used a store while the process ends would crash it.
@@ -153,8 +147,8 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Watches from now on for what ends an instance: SIGTERM, SIGINT, or the end of its parent.
-fn end_wanted(exit_with_parent: bool) -> anyhow::Result<impl Future<Output = ()>> {
+/// Watches from now on for what ends an instance: SIGTERM, which drains it first; a second one, SIGINT, or the end of its parent.
+fn end_when_wanted(exit_with_parent: bool, stop: instance::Stop) -> anyhow::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate()).context("watch for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("watch for SIGINT")?;
     let (lifeline, parent_gone) = oneshot::channel::<()>();
@@ -167,11 +161,17 @@ fn end_wanted(exit_with_parent: bool) -> anyhow::Result<impl Future<Output = ()>
         std::thread::Builder::new().name("lifeline".into()).spawn(read).context("watch the parent")?;
     }
     Ok(async move {
+        let terminated_twice = async {
+            terminate.recv().await;
+            stop.drained.cancel();
+            terminate.recv().await;
+        };
         tokio::select! {
-            _ = terminate.recv() => {}
+            () = terminated_twice => {}
             // A demo's children get the terminal's Ctrl-C as well as its parent; the parent decides when they end.
             _ = interrupt.recv(), if !exit_with_parent => {}
             _ = parent_gone, if exit_with_parent => {}
         }
+        stop.now.cancel();
     })
 }

@@ -29,6 +29,7 @@ use crate::log::GroupLog;
 use crate::machine::{self, Adapter, Durable, StateMachine};
 use crate::network::Network;
 use crate::proof::Voters;
+use crate::retirement::is_retiring;
 use crate::snapshot::{Copies, Incoming, Outgoing};
 use crate::types::{Batch, ElementId, GroupId, InstanceId, LeaderId, Member, StoredMembership, Types};
 
@@ -294,7 +295,8 @@ impl Group {
     }
 
     /// Asks another voter to lead. From then on this element takes no proposals in this term, whether the other one comes forward or an
-    /// election has to decide; so it is refused unless this element leads and the other one was heard of lately and is up to date.
+    /// election has to decide; so it is refused unless this element leads and the other one was heard of lately, is not retiring
+    /// and is up to date (else [`std::io::ErrorKind::WouldBlock`]).
     pub async fn transfer_leader(&self, to: ElementId) -> Result<(), std::io::Error> {
         let Inner { id, element, raft, .. } = &*self.inner;
         let refuse = |why: &str| Err(std::io::Error::other(format!("element {to} cannot take over {id}: {why}")));
@@ -315,9 +317,15 @@ impl Group {
         if unreachable || heard.is_none_or(|heard| heard > HEARD_LATELY) {
             return refuse("it does not answer");
         }
+        if let Some(instance) = instance
+            && is_retiring(self.inner.host.peers(), instance).await
+        {
+            return refuse("its instance is stopping");
+        }
         let has = replication.get(&to).and_then(|id| id.as_ref().map(|id| id.index + 1)).unwrap_or(0);
         if has + UP_TO_DATE < metrics.last_log_index.map_or(0, |index| index + 1) {
-            return refuse("it is not up to date");
+            return refuse("it is not up to date")
+                .map_err(|error| std::io::Error::new(std::io::ErrorKind::WouldBlock, error));
         }
         raft.trigger().transfer_leader(to).await.map_err(|e| std::io::Error::other(e.to_string()))
     }

@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
@@ -18,6 +19,7 @@ use crate::log::LogStore;
 use crate::network::{TransferAsk, service};
 use crate::peers::{Identity, Peers, Service};
 use crate::proof::Prover;
+use crate::retirement::{self, Retiring};
 use crate::snapshot;
 use crate::succession;
 use crate::types::{GroupId, Types};
@@ -55,6 +57,7 @@ struct Shared {
     prover: Prover,
     config: Arc<Config>,
     groups: Arc<Groups>,
+    retiring: Arc<Retiring>,
     starting: tokio::sync::Mutex<()>,
 }
 
@@ -86,9 +89,13 @@ impl RaftHost {
         for kind in [service::APPEND, service::VOTE, service::PRE_VOTE, service::TRANSFER, service::SNAPSHOT] {
             peers.register(kind, Arc::new(Receiver { kind, groups: groups.clone() }));
         }
+        let retiring = Arc::<Retiring>::default();
+        peers.register(retirement::SERVICE, retiring.clone());
         peers.run(succession::succeed(peers.clone(), groups.clone()));
         peers.run(succession::make_way(peers.clone(), groups.clone()));
-        Ok(Self { shared: Arc::new(Shared { log, peers, prover, config, groups, starting: Default::default() }) })
+        Ok(Self {
+            shared: Arc::new(Shared { log, peers, prover, config, groups, retiring, starting: Default::default() }),
+        })
     }
 
     /// Starts an element. Fails if the group runs here already.
@@ -110,6 +117,21 @@ impl RaftHost {
     /// The running element of a group, if there is one here.
     pub fn group(&self, id: GroupId) -> Option<Group> {
         self.shared.groups.read().get(&id).cloned()
+    }
+
+    /// From now on no leader hands over to this instance.
+    pub fn retire(&self) {
+        self.shared.retiring.0.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether it has been told to.
+    pub fn is_retiring(&self) -> bool {
+        self.shared.retiring.0.load(Ordering::Relaxed)
+    }
+
+    /// The groups that are led here.
+    pub fn led(&self) -> Vec<Group> {
+        self.shared.groups.read().values().filter(|group| group.term().is_some()).cloned().collect()
     }
 
     /// The shared log.

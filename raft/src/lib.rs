@@ -21,6 +21,7 @@ mod members;
 mod network;
 pub mod peers;
 mod proof;
+mod retirement;
 mod snapshot;
 mod succession;
 #[cfg(test)]

@@ -397,7 +397,8 @@ impl Grid {
         self.settled().await;
         self.verify().await;
         for instance in self.instances.iter_mut().filter(|instance| living.contains(&instance.number)) {
-            instance.signal("TERM");
+            // Without draining: the sessions of the test may still be there.
+            instance.abandon();
         }
         for instance in self.instances.iter_mut().filter(|instance| living.contains(&instance.number)) {
             let status = instance.ended(Duration::from_secs(20)).await;

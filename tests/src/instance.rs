@@ -132,6 +132,11 @@ impl Instance {
         }
     }
 
+    /// Closes its standard input, as the end of its parent would: it stops cleanly and at once.
+    pub fn abandon(&mut self) {
+        drop(self.child.as_mut().and_then(|child| child.stdin.take()));
+    }
+
     /// Sends a signal by name, such as `TERM`, `STOP` or `CONT`.
     pub fn signal(&self, name: &str) {
         let pid = self.child.as_ref().expect("only a started instance gets signals").id();

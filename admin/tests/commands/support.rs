@@ -229,6 +229,7 @@ impl Port for Group {
                 tokio::time::sleep(farewell).await;
                 Ok(Answer::Ended((instance, incarnation, process_id, transaction) == (1, 4, 17, 5)))
             }
+            (_, Question::Stop { .. }) => Err(alone().to_string()),
             (_, Question::Elements { .. }) => {
                 let model = lock(&self.model);
                 let hosted = model.elements.values().filter(|element| element.instance == instance);

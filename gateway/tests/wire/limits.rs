@@ -221,3 +221,27 @@ async fn a_cancel_request_with_a_wrong_key_does_nothing() {
     raw.send(&query("SELECT 1")).await;
     assert_eq!(raw.until_ready().await.len(), 4);
 }
+
+#[tokio::test]
+async fn draining_ends_sessions_between_their_transactions_and_takes_no_new_ones() {
+    let server = Server::start().await;
+    let (mut working, mut idle) = (server.raw().await, server.raw().await);
+    working.send(&query("BEGIN")).await;
+    working.until_ready().await;
+    let draining = async {
+        let mut pace = tokio::time::interval(Duration::from_millis(10));
+        while !server.gateway.drain() {
+            pace.tick().await;
+        }
+    };
+    let clients = async {
+        assert_eq!(idle.until_ready().await[0].field('C').as_deref(), Some("57P01"));
+        let mut late = Raw::connect(server.address).await;
+        late.start(&[("user", "u"), ("database", "demo")]).await;
+        assert_eq!(late.until_ready().await[0].field('C').as_deref(), Some("57P03"));
+        working.send(&[query("COMMIT"), query("SELECT 1")].concat()).await;
+        assert_eq!(working.until_ready().await[0].kind, 'C');
+        assert_eq!(working.until_ready().await[0].field('C').as_deref(), Some("57P01"), "nothing more is begun");
+    };
+    tokio::time::timeout(PATIENCE, async { tokio::join!(draining, clients) }).await.expect("all leave");
+}

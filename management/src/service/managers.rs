@@ -7,9 +7,9 @@ use std::time::Duration;
 use quorate_proto::admin::{self as pb, AdminClient};
 use tokio::time::Instant;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status as GrpcStatus};
+use tonic::{Request, Response, Status as GrpcStatus};
 
-use super::{ACTIVE_TIMEOUT, AdminService, LOOK_AGAIN, Port, PortError, refusal};
+use super::{ACTIVE_TIMEOUT, AdminService, LOOK_AGAIN, Port, PortError, forwarded_change};
 use crate::command::{Command, Refused, Reply};
 use crate::era::ERAS_LEVEL;
 use crate::managers::{Objection, Stage, weakness};
@@ -52,14 +52,7 @@ impl<P: Port> AdminService<P> {
         if request.get_ref().asked == 0 {
             request.get_mut().asked = self.port.instance();
         }
-        let answer = self.inquire(&request, || here(request.get_ref().clone()), there).await;
-        answer.map_err(|status| match status.code() {
-            Code::Unimplemented => refusal(PortError::Failed(
-                "the active management instance runs an older program: start the newer one there, too".to_owned(),
-            )),
-            _ if status.details().is_empty() => refusal(PortError::Unknown(status.message().to_owned())),
-            _ => status,
-        })
+        self.inquire(&request, || here(request.get_ref().clone()), there).await.map_err(forwarded_change)
     }
 
     /// A survey that does not show the middle of an ordinary failover.

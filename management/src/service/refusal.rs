@@ -75,6 +75,7 @@ fn code(refused: &Refused) -> Code {
         | Refused::HasSessions { .. }
         | Refused::NeedsLevel { .. }
         | Refused::Managers(_)
+        | Refused::Indispensable { .. }
         | Refused::InMap { .. }
         | Refused::Forbidden { .. } => Code::FailedPrecondition,
     }

@@ -207,6 +207,14 @@ pub const KEYS: &[Key] = &[
         set: |draft, value| value.time().map(|time| draft.in_doubt_patience = time),
     },
     Key {
+        name: "drain_timeout",
+        flag: "drain-timeout",
+        value: "TIME",
+        default: Some("10s"),
+        help: "How long open transactions may take to end after SIGTERM or instanceStop -drain",
+        set: |draft, value| value.time().map(|time| draft.drain_timeout = time),
+    },
+    Key {
         name: "heartbeat",
         flag: "heartbeat",
         value: "TIME",

@@ -11,16 +11,17 @@ use quorate_management::inquiry::{Answer, Question};
 use quorate_proto::admin as pb;
 use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::{Class, Identity, Peers, Service};
+use tokio::sync::watch;
 
+use super::Running;
 use super::databases::KnownDatabases;
-use crate::data::elements::Elements;
 
 /// Asks an instance.
 pub(crate) const SERVICE: u8 = FIRST_FREE_SERVICE + 4;
 
 /// Answers other instances.
 pub(crate) struct Receiver {
-    pub elements: Weak<Elements>,
+    pub running: watch::Receiver<Option<Arc<Running>>>,
     pub databases: Weak<KnownDatabases>,
     /// Where questions are answered: not beside consensus.
     pub runtime: tokio::runtime::Handle,
@@ -28,12 +29,12 @@ pub(crate) struct Receiver {
 
 impl Service for Receiver {
     fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let (Some(elements), Some(databases)) = (self.elements.upgrade(), self.databases.upgrade()) else {
-            return Box::pin(futures::future::ready(Err("the instance is stopping".into())));
+        let (Some(running), Some(databases)) = (self.running.borrow().clone(), self.databases.upgrade()) else {
+            return Box::pin(futures::future::ready(Err("the instance is starting or stopping".into())));
         };
         let answer = self.runtime.spawn(async move {
             let question = serde_json::from_slice(&message).map_err(|error| format!("decode a question: {error}"))?;
-            let answer = answer(&elements, &databases, &question).await?;
+            let answer = answer(&running, &databases, &question).await?;
             serde_json::to_vec(&answer).map(Bytes::from).map_err(|error| error.to_string())
         });
         Box::pin(async move { answer.await.unwrap_or_else(|error| Err(format!("the answer failed: {error}"))) })
@@ -49,11 +50,19 @@ pub(crate) async fn ask(peers: &Peers, instance: InstanceNumber, question: &Ques
 
 /// This instance's answer.
 pub(crate) async fn answer(
-    elements: &Arc<Elements>,
+    running: &Running,
     databases: &KnownDatabases,
     question: &Question,
 ) -> Result<Answer, String> {
+    let elements = &running.elements;
     Ok(match question {
+        Question::Stop { drain } => {
+            tracing::info!(drain, "an operator stops this instance");
+            // Before the answer: whoever wants to stop the next instance has to see it.
+            running.raft.retire();
+            if *drain { &running.stop.drained } else { &running.stop.now }.cancel();
+            Answer::Stopping
+        }
         Question::Sessions { database } => {
             let incarnation = databases.incarnation();
             Answer::Sessions(databases.connections(database).iter().map(|info| session(info, incarnation)).collect())

@@ -9,12 +9,14 @@
 pub mod databases;
 mod descriptors;
 pub mod directory;
+mod drain;
 mod inquiry;
 mod listener;
 mod port;
 mod verify;
 mod watchdog;
 
+pub use drain::Stop;
 pub use watchdog::SERVING_THREADS;
 
 use std::sync::Arc;
@@ -33,7 +35,6 @@ use quorate_txn::failpoint;
 use quorate_txn::protocol::GatewayId;
 use quorate_txn::store::StoreMemory;
 use tokio::sync::{oneshot, watch};
-use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::config::{Config, Role};
@@ -87,14 +88,16 @@ pub(crate) struct Running {
     pub peers: Peers,
     pub elements: Arc<Elements>,
     pub seat: Arc<Seat>,
+    pub raft: RaftHost,
+    pub stop: Stop,
 }
 
 /// Runs an instance until `stop`. Boxed, so that the program that calls it need not compile all of it again.
-pub fn run(config: Config, stop: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+pub fn run(config: Config, stop: Stop) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(run_instance(config, stop))
 }
 
-async fn run_instance(config: Config, stop: CancellationToken) -> anyhow::Result<()> {
+async fn run_instance(config: Config, stop: Stop) -> anyhow::Result<()> {
     // A start that fails leaves nothing behind: the directory is written to last.
     DataDirectory::check(&config.data)?;
     let sql_listener = bind(&config.sql_listen.to_string(), "sql_listen")?;
@@ -112,7 +115,7 @@ async fn run_in(
     config: Config,
     sql_listener: std::net::TcpListener,
     peer_listener: std::net::TcpListener,
-    stop: CancellationToken,
+    stop: Stop,
 ) -> anyhow::Result<()> {
     unchanged(&config, &identity)?;
     anyhow::ensure!(!agent::is_superseded(&directory, &identity)?, "{}: {}", config.data.display(), agent::SUPERSEDED);
@@ -225,7 +228,7 @@ struct Instance {
     peers: Peers,
     databases: Arc<KnownDatabases>,
     running: watch::Sender<Option<Arc<Running>>>,
-    stop: CancellationToken,
+    stop: Stop,
     tasks: TaskTracker,
     /// The work of the seat, which ends before the peers do.
     managing: TaskTracker,
@@ -262,7 +265,7 @@ impl Instance {
         let gateway = Arc::new(Gateway::new(gateway_config, self.databases.clone(), Arc::new(engine)));
         self.databases.serve(&gateway);
         let sql_listener = tokio::net::TcpListener::from_std(sql_listener).context("listen for SQL")?;
-        let doors = self.stop.child_token();
+        let doors = self.stop.now.child_token();
         self.tasks.spawn(gateway.clone().serve(sql_listener, doors.clone()));
         let serving = listener::serve(
             peer_listener,
@@ -271,17 +274,21 @@ impl Instance {
             port,
             self.spec.sql_address.as_str().into(),
             self.descriptors.strangers,
-            self.stop.clone(),
+            self.stop.now.clone(),
         );
         let serving = self.tasks.spawn(serving);
 
         let entered = self.enter(&mut identity, &founding, founded).await;
-        if entered.is_ok() {
-            self.stop.cancelled().await;
+        if let Ok(Some(running)) = &entered {
+            let drained = async {
+                self.stop.drained.cancelled().await;
+                drain::drain(running, &gateway, self.config.drain_timeout).await;
+            };
+            self.stop.now.run_until_cancelled(drained).await;
         }
         tracing::info!("stopping");
         // What is refused ends in the same order: its doors are open.
-        self.stop.cancel();
+        self.stop.now.cancel();
         self.running.send_replace(None);
         self.databases.shut_down().await;
         if let Ok(Some(running)) = &entered {
@@ -314,7 +321,8 @@ impl Instance {
                 let founded = tokio::select! {
                     membership = founded => membership.ok(),
                     membership = self.join() => Some(membership?),
-                    () = self.stop.cancelled() => None,
+                    () = self.stop.now.cancelled() => None,
+                    () = self.stop.drained.cancelled() => None,
                 };
                 let Some(membership) = founded else { return Ok(None) };
                 self.directory.keep();
@@ -421,7 +429,7 @@ impl Instance {
             self.directory.write_identity(identity)?;
         }
         let superseded = agent::end_if_superseded(self.peers.clone(), self.directory.clone());
-        let stop = self.stop.clone();
+        let stop = self.stop.now.clone();
         self.tasks.spawn(async move { stop.run_until_cancelled(superseded).await });
         let orders = KeptOrders::recall(membership.instance, self.directory.clone())?;
         let seat = self.start_management(&raft, &membership, &orders, identity).await?;
@@ -436,9 +444,10 @@ impl Instance {
             elements: elements.clone(),
             databases: self.databases.clone(),
         };
-        self.tasks.spawn(quorate_raft::vital("the management agent panicked", agent.run(self.stop.clone())));
+        self.tasks.spawn(quorate_raft::vital("the management agent panicked", agent.run(self.stop.now.clone())));
         tracing::info!(grid = membership.name, instance = membership.instance, incarnation, "running");
-        let running = Arc::new(Running { membership, peers: self.peers.clone(), elements, seat });
+        let running =
+            Arc::new(Running { membership, peers: self.peers.clone(), elements, seat, raft, stop: self.stop.clone() });
         self.running.send_replace(Some(running.clone()));
         Ok(running)
     }
@@ -496,8 +505,8 @@ impl Instance {
             Arc::new(agent::Receiver { seat: Arc::downgrade(&seat), runtime: runtime.clone() }),
         );
         self.peers.register(survey::SERVICE, Arc::new(survey::Receiver { seat: Arc::downgrade(&seat), runtime }));
-        self.managing.spawn(quorate_raft::vital("management panicked", seat.clone().run(self.stop.clone())));
-        let looking = self.stop.clone().run_until_cancelled_owned(seat.clone().look_out());
+        self.managing.spawn(quorate_raft::vital("management panicked", seat.clone().run(self.stop.now.clone())));
+        let looking = self.stop.now.clone().run_until_cancelled_owned(seat.clone().look_out());
         self.managing.spawn(quorate_raft::vital("the search for newer orders panicked", looking));
         Ok(seat)
     }
@@ -543,7 +552,7 @@ impl Instance {
         let receiver = router::Receiver { elements: Arc::downgrade(&elements), runtime: runtime.clone() };
         self.peers.register(router::SERVICE, Arc::new(receiver));
         let receiver = inquiry::Receiver {
-            elements: Arc::downgrade(&elements),
+            running: self.running.subscribe(),
             databases: Arc::downgrade(&self.databases),
             runtime: runtime.clone(),
         };

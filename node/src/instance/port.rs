@@ -182,7 +182,7 @@ impl Port for OperatorPort {
     async fn ask_instance(&self, instance: InstanceNumber, question: Question) -> Result<Answer, String> {
         let running = self.running().ok_or("the instance is starting")?;
         if instance == running.membership.instance {
-            return inquiry::answer(&running.elements, &self.databases, &question).await;
+            return inquiry::answer(&running, &self.databases, &question).await;
         }
         inquiry::ask(&running.peers, instance, &question).await
     }

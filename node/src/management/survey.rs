@@ -87,7 +87,13 @@ impl Seat {
             position = position.max(running.last_known().position());
         }
         let seated = self.managers().contains(&self.surroundings.membership.instance);
-        Standing { position, seated, reports_to: *self.reports_to.lock(), member }
+        Standing {
+            position,
+            seated,
+            stopping: self.surroundings.raft.is_retiring(),
+            reports_to: *self.reports_to.lock(),
+            member,
+        }
     }
 
     /// The newest model here, if it is newer than `known`.

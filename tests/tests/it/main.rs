@@ -9,6 +9,7 @@ mod demo;
 mod differential;
 mod directories;
 mod documentation;
+mod draining;
 mod drivers;
 mod duplicates;
 mod eras;

@@ -1,0 +1,52 @@
+//! The commands for whole instances.
+
+use std::time::Duration;
+
+use quorate_proto::admin as pb;
+use tokio::time::Instant;
+
+use super::{LIMIT, Session, show};
+use crate::Exit;
+use crate::cli::WaitArgs;
+use crate::client::{Failure, Kind};
+use crate::wait::INTERVAL;
+
+impl Session {
+    pub(super) async fn instance_stop(
+        &self,
+        request: pb::InstanceStopRequest,
+        wait: WaitArgs,
+    ) -> Result<Exit, Failure> {
+        let send = async |mut client: pb::AdminClient<_>| client.instance_stop(request.clone()).await;
+        let reply = self.grid.call(Kind::Change, LIMIT, send).await?;
+        let before = reply.instance.clone().unwrap_or_default();
+        let name = format!("{}.{}", before.host, before.name);
+        self.began(&reply, wait, || {
+            format!("Instance {name} {}\n", if before.up { "stop started" } else { "is down already" })
+        })?;
+        let Some(seconds) = wait.wait.filter(|_| before.up) else { return Ok(Exit::Done) };
+        // The operator may know no other instance than the one that stops.
+        let (grid, start) = (self.grid.with(&reply.others), Instant::now());
+        let look = async |mut client: pb::AdminClient<_>| client.grid_display(pb::GridDisplayRequest {}).await;
+        // Whoever supervises it may have started it again between two looks.
+        let still_runs = |now: &pb::Instance| now.up && (now.number, now.since_ms) == (before.number, before.since_ms);
+        loop {
+            match grid.call(Kind::Question, LIMIT, look).await {
+                Ok(shown) if shown.instances.iter().any(still_runs) => {}
+                // It was the last one that knew the grid.
+                Ok(_) | Err(Failure::Unreachable { .. }) => break,
+                Err(failure) => return Err(failure),
+            }
+            if seconds != 0 && start.elapsed() >= Duration::from_secs(seconds) {
+                let hint =
+                    format!("It stops after its drain_timeout, or at once with: quorate-admin instanceStop {name}");
+                return Err(Failure::TimedOut { seconds, state: format!("instance {name} still runs"), hint });
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+        if !self.json {
+            show(&format!("Instance {name} is stopped\n"))?;
+        }
+        Ok(Exit::Done)
+    }
+}

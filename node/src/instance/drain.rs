@@ -1,0 +1,52 @@
+//! Stopping without being felt: leaderships go to others, sessions finish their transactions, new clients are sent elsewhere.
+//!
+//! The instance works as ever meanwhile, and needs no management for it. Nothing rests on draining: whatever cuts it short is an ordinary stop, or a crash.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_gateway::Gateway;
+use quorate_raft::Group;
+use tokio_util::sync::CancellationToken;
+
+use super::Running;
+
+/// Between two looks at what is left.
+const LOOK: Duration = Duration::from_millis(20);
+
+/// The two ways to end an instance. Clones share them.
+#[derive(Clone, Default)]
+pub struct Stop {
+    /// After draining.
+    pub drained: CancellationToken,
+    /// At once, also while it drains.
+    pub now: CancellationToken,
+}
+
+/// Returns when no session is left and nothing is led that another could lead, or after `limit`.
+pub(super) async fn drain(running: &Running, gateway: &Gateway, limit: Duration) {
+    tracing::info!(sessions = gateway.connection_count(), "draining");
+    running.raft.retire();
+    let hand_over = async |group: Group| {
+        // A large transaction would have to begin anew under another leader.
+        let element = running.elements.serving(group.id().database, group.id().set);
+        element.is_none_or(|element| element.replica().status().staged == 0) && group.abdicate().await
+    };
+    let drained = async {
+        loop {
+            let empty = gateway.drain();
+            let handed = join_all(running.raft.led().into_iter().map(hand_over)).await;
+            if empty && !handed.contains(&false) {
+                return;
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+    };
+    if tokio::time::timeout(limit, drained).await.is_err() {
+        tracing::warn!(
+            sessions = gateway.connection_count(),
+            "drain_timeout is over: what is still open is rolled back"
+        );
+        join_all(running.raft.led().iter().map(Group::abdicate)).await;
+    }
+}

@@ -1,0 +1,63 @@
+//! An instance that is about to stop hands over what it leads, and is handed nothing more.
+//!
+//! A handover cannot be taken back, and one that is not taken up costs an election. So the leader asks first. A retiring instance still votes, and still
+//! stands for election when nobody leads: a group never lacks a leader for its sake.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+use crate::group::Group;
+use crate::peers::{Class, Identity, Peers, Service};
+use crate::types::InstanceId;
+
+/// Asks whether an instance is retiring; the answer is one byte.
+pub(crate) const SERVICE: u8 = 49;
+
+/// How long that answer is waited for, and how long a successor.
+const ANSWER_MAX: Duration = Duration::from_millis(250);
+const SUCCESSOR_MAX: Duration = Duration::from_secs(1);
+
+/// Whether this instance is retiring.
+#[derive(Default)]
+pub(crate) struct Retiring(pub(crate) AtomicBool);
+
+impl Service for Retiring {
+    fn call(&self, _from: Identity, _message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        Box::pin(std::future::ready(Ok(vec![u8::from(self.0.load(Ordering::Relaxed))].into())))
+    }
+}
+
+/// Whether an instance says so; older programs do not know the question.
+pub(crate) async fn is_retiring(peers: &Peers, instance: InstanceId) -> bool {
+    let answer = tokio::time::timeout(ANSWER_MAX, peers.call(instance, Class::Consensus, SERVICE, Bytes::new())).await;
+    matches!(answer, Ok(Ok(said)) if said[..] == [1])
+}
+
+impl Group {
+    /// Hands leadership to any voter that takes it, and waits a moment for that. `false` if it is worth trying again, because one is only behind.
+    pub async fn abdicate(&self) -> bool {
+        let own = self.element();
+        let mut others: Vec<_> =
+            self.voters().electorate().map(|(voter, _)| voter).filter(|voter| *voter != own).collect();
+        // So that not all groups go to the same instance.
+        let first = self.id().set as usize % others.len().max(1);
+        others.rotate_left(first);
+        let (mut leader, mut behind) = (self.watch_leader(), false);
+        for successor in others {
+            match self.transfer_leader(successor).await {
+                Ok(()) => {
+                    tracing::info!(group = %self.id(), to = successor, "handing over leadership");
+                    let succeeded = leader.wait_for(|leader| leader.is_some_and(|leader| leader != own));
+                    drop(tokio::time::timeout(SUCCESSOR_MAX, succeeded).await);
+                    return true;
+                }
+                Err(error) => behind |= error.kind() == io::ErrorKind::WouldBlock,
+            }
+        }
+        !behind
+    }
+}
