@@ -58,6 +58,7 @@ impl Model {
             Command::ReplaceElement { element, message, .. } => self.replace(*element, message, at),
             Command::PreferLeader { element, .. } => self.prefer_leader(*element, at),
             Command::FinalizeUpgrade { level, .. } => Ok(self.finalize_upgrade(*level, at)),
+            Command::Relocate { instance, to, .. } => self.relocate(*instance, to, at),
             Command::AddManager { instance, .. } => self.add_manager(*instance, at),
             Command::RemoveManager { instance, .. } => self.remove_manager(*instance, at),
             Command::SeatsTaken { seats, .. } => Ok(self.seats_taken(seats, at)),
@@ -556,7 +557,7 @@ pub(crate) fn check_grid(name: &str, k: u32) -> Result<(), Refused> {
 }
 
 /// Names appear in commands, messages, directories and connection strings, unquoted.
-fn check_name(what: &str, name: &str) -> Result<(), Refused> {
+pub(crate) fn check_name(what: &str, name: &str) -> Result<(), Refused> {
     let wrong =
         |why: &str| Err(Refused::WrongName { what: what.to_owned(), name: name.to_owned(), why: why.to_owned() });
     let dotted = what == "Host";

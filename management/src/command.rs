@@ -12,6 +12,7 @@ use crate::era::ERAS_LEVEL;
 use crate::lifecycle::Status;
 use crate::managers::{Objection, Seats};
 use crate::model::{DatabaseNumber, ElementNumber, InstanceNumber, InstanceSpec, Millis, Model};
+use crate::relocation::Location;
 use crate::upgrade::{FIRST_LEVEL, FeatureLevel, first_level, is_first_level};
 
 /// A change of the model.
@@ -188,6 +189,15 @@ pub enum Command {
         /// Proposer's time.
         at_ms: Millis,
     },
+    /// An instance runs elsewhere now.
+    Relocate {
+        /// Which.
+        instance: InstanceNumber,
+        /// Where.
+        to: Location,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
     /// Wants an instance in the management group.
     AddManager {
         /// Which.
@@ -240,6 +250,7 @@ impl Command {
             | Self::ReportElements { at_ms, .. }
             | Self::ReplaceElement { at_ms, .. }
             | Self::PreferLeader { at_ms, .. }
+            | Self::Relocate { at_ms, .. }
             | Self::AddManager { at_ms, .. }
             | Self::RemoveManager { at_ms, .. }
             | Self::SeatsTaken { at_ms, .. }
@@ -254,7 +265,9 @@ impl Command {
         match self {
             Self::FinalizeUpgrade { level, .. } | Self::CreateGrid { level, .. } => *level,
             Self::InstanceUp { start: Some(_), .. } => 2,
-            Self::AddManager { .. } | Self::RemoveManager { .. } | Self::SeatsTaken { .. } => ERAS_LEVEL,
+            Self::Relocate { .. } | Self::AddManager { .. } | Self::RemoveManager { .. } | Self::SeatsTaken { .. } => {
+                ERAS_LEVEL
+            }
             Self::BeginEra { model, .. } => model.level,
             _ => FIRST_LEVEL,
         }

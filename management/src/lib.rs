@@ -13,6 +13,7 @@
 //! - [`repair`]: what the active management instance does by itself
 //! - [`upgrade`]: how programs of neighbouring versions work in one grid
 //! - [`managers`]: who is in the management group; [`era`]: how it begins anew when its majority is lost
+//! - [`relocation`]: instances under other names and addresses
 //! - [`survey`], [`examine`]: what the instances say of management, and what to do about it
 //! - [`status`]: what operators are told
 //! - [`inquiry`]: what only the instances themselves can tell operators
@@ -35,6 +36,7 @@ pub mod lifecycle;
 pub mod managers;
 pub mod model;
 pub mod orders;
+pub mod relocation;
 pub mod repair;
 mod report;
 pub mod service;

@@ -76,6 +76,8 @@ pub struct Config {
     pub single_host: bool,
     /// Listens on addresses that others can reach although there is neither TLS nor password.
     pub insecure: bool,
+    /// `host` and addresses may differ from those that the grid knows.
+    pub moved: bool,
     /// 1: a commit is on the disks of a majority before it is acknowledged.
     pub durability: u32,
     /// Bytes of memory, of which caches and large queries get fixed shares.
@@ -342,6 +344,7 @@ pub struct Draft {
     management_peers: Option<Vec<Address>>,
     single_host: bool,
     insecure: bool,
+    moved: bool,
     durability: u32,
     memory_limit: u64,
     transaction_memory: u64,
@@ -394,6 +397,7 @@ impl Draft {
             management_peers: self.management_peers.unwrap_or(alone),
             single_host: self.single_host,
             insecure: self.insecure,
+            moved: self.moved,
             durability: self.durability,
             memory_limit: self.memory_limit,
             transaction_memory: self.transaction_memory,

@@ -222,6 +222,20 @@ impl Grid {
         (1..=self.size()).filter(|number| !self.lost.contains(number))
     }
 
+    /// Gives an instance that does not run other ports and this host name in its configuration.
+    pub fn relocate(&mut self, number: usize, host: &str) {
+        let (sql, peer) = (self.ports.take(), self.ports.take());
+        let instance = self.instance(number);
+        let file = instance.data().with_file_name("quorate.toml");
+        let mut text = std::fs::read_to_string(&file).expect("it was written").replace("localhost", host);
+        for (port, new) in [(&mut instance.sql_port, sql), (&mut instance.peer_port, peer)] {
+            text = text.replace(&format!(":{}", std::mem::replace(port, new)), &format!(":{new}"));
+        }
+        std::fs::write(&file, text).expect("the temporary directory can be written");
+        self.addresses[number - 1] = format!("127.0.0.1:{peer}");
+        self.admin = Admin::new(self.instances.iter().map(|instance| instance.peer_port));
+    }
+
     /// Kills an instance for good: nothing waits for it any more.
     pub fn lose(&mut self, number: usize) {
         self.kill(number);

@@ -143,6 +143,14 @@ pub const KEYS: &[Key] = &[
         set: |draft, value| value.boolean().map(|on| draft.insecure = on),
     },
     Key {
+        name: "moved",
+        flag: "moved",
+        value: "BOOLEAN",
+        default: Some("false"),
+        help: "The instance has another host name or other addresses than before: tell its grid",
+        set: |draft, value| value.boolean().map(|on| draft.moved = on),
+    },
+    Key {
         name: "durability",
         flag: "durability",
         value: "N",

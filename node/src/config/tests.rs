@@ -61,6 +61,7 @@ fn every_key_can_be_given() {
         replica_set_timeout = '2s'
         deadlock_timeout = '50ms'
         in_doubt_patience = '1s'
+        moved = true
         drain_timeout = '1min'
         heartbeat = '50ms'
         election_min = '100ms'

@@ -52,6 +52,9 @@ pub struct Identity {
     /// Another copy of the directory has been in use since: this one is never started again.
     #[serde(default)]
     pub superseded: bool,
+    /// `spec` was changed on purpose: where the grid knows another location, it is told this one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub moved: bool,
     /// Whose votes and entries of management are here, once that is no longer as the grid was founded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seat: Option<SeatRecord>,
@@ -97,7 +100,7 @@ pub struct Membership {
     /// The feature level with which the grid began.
     #[serde(default = "first_level")]
     pub level: FeatureLevel,
-    /// The managers that were no founders when this instance joined, with their addresses.
+    /// The managers when this instance joined, with their addresses, as far as `founders` does not tell.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub later_managers: Vec<(u32, String)>,
 }
@@ -105,7 +108,9 @@ pub struct Membership {
 impl Membership {
     /// Who may manage, with addresses, for an instance that has no orders.
     pub fn contacts(&self) -> impl Iterator<Item = (u32, &str)> {
-        self.later_managers.iter().map(|(number, address)| (*number, address.as_str())).chain(self.first_managers())
+        let unchanged =
+            self.first_managers().filter(|(first, _)| self.later_managers.iter().all(|(later, _)| later != first));
+        self.later_managers.iter().map(|(number, address)| (*number, address.as_str())).chain(unchanged)
     }
 
     /// Those who founded the first management group, with addresses.
@@ -263,6 +268,7 @@ impl DataDirectory {
                     logs: false,
                     starts: BTreeMap::new(),
                     superseded: false,
+                    moved: false,
                     seat: None,
                 })
             }

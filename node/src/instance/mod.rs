@@ -7,6 +7,7 @@
 //! Two runtimes: one for consensus (Raft, peers, apply), one for SQL and operators, so that a scan cannot depose a leader.
 
 pub mod databases;
+mod description;
 mod descriptors;
 pub mod directory;
 mod drain;
@@ -37,7 +38,7 @@ use quorate_txn::store::StoreMemory;
 use tokio::sync::{oneshot, watch};
 use tokio_util::task::TaskTracker;
 
-use crate::config::{Config, Role};
+use crate::config::Config;
 use crate::data::element::Patience;
 use crate::data::elements::{self, Elements};
 use crate::data::router;
@@ -111,13 +112,14 @@ async fn run_instance(config: Config, stop: Stop) -> anyhow::Result<()> {
 /// Runs an instance in its data directory.
 async fn run_in(
     directory: Arc<DataDirectory>,
-    identity: Identity,
+    mut identity: Identity,
     config: Config,
     sql_listener: std::net::TcpListener,
     peer_listener: std::net::TcpListener,
     stop: Stop,
 ) -> anyhow::Result<()> {
-    unchanged(&config, &identity)?;
+    description::accept_move(&config, &directory, &mut identity)?;
+    description::unchanged(&config, &identity)?;
     anyhow::ensure!(!agent::is_superseded(&directory, &identity)?, "{}: {}", config.data.display(), agent::SUPERSEDED);
     directory.write_identity(&identity)?;
     let descriptors = Descriptors::claim();
@@ -131,7 +133,7 @@ async fn run_in(
         .build()
         .context("start the runtime of consensus")?;
     let instance = Instance {
-        spec: spec(&config, &identity),
+        spec: description::spec(&config, &identity),
         config,
         directory,
         descriptors,
@@ -169,54 +171,6 @@ fn bind(address: &str, key: &str) -> anyhow::Result<std::net::TcpListener> {
         .with_context(|| format!("cannot listen on {address} ({key}); is another process using it?"))?;
     listener.set_nonblocking(true).with_context(|| format!("listen on {address}"))?;
     Ok(listener)
-}
-
-/// Refuses a configuration under which the instance would not be what its grid takes it for.
-fn unchanged(config: &Config, identity: &Identity) -> anyhow::Result<()> {
-    let (Some(membership), Some(known)) = (&identity.grid, &identity.spec) else { return Ok(()) };
-    let now = spec(config, identity);
-    let roles = |spec: &InstanceSpec| match (spec.data, spec.management) {
-        (true, true) => "data,management".to_owned(),
-        (true, false) => "data".to_owned(),
-        _ => "management".to_owned(),
-    };
-    let group = |spec: &InstanceSpec| spec.data_space_group.map_or("the grid's choice".to_owned(), |n| n.to_string());
-    let differences: Vec<String> = [
-        ("host", known.host.clone(), now.host.clone()),
-        ("instance", known.name.clone(), now.name.clone()),
-        ("data_space_group", group(known), group(&now)),
-        ("roles", roles(known), roles(&now)),
-        ("sql_address", known.sql_address.clone(), now.sql_address.clone()),
-        ("peer_address", known.peer_address.clone(), now.peer_address.clone()),
-        ("single_host", known.single_host.to_string(), now.single_host.to_string()),
-    ]
-    .into_iter()
-    .filter(|(_, known, now)| known != now)
-    .map(|(key, known, now)| format!("\n  {key}: is {now}, was {known}"))
-    .collect();
-    anyhow::ensure!(
-        differences.is_empty(),
-        "the configuration does not fit the data directory {}: grid {} knows this instance otherwise, and that cannot be changed; \
-         set it back, or name the directory that belongs to this configuration:{}",
-        config.data.display(),
-        membership.name,
-        differences.concat()
-    );
-    Ok(())
-}
-
-fn spec(config: &Config, identity: &Identity) -> InstanceSpec {
-    InstanceSpec {
-        host: config.host.clone(),
-        name: config.instance.clone(),
-        identity: identity.identity,
-        sql_address: config.sql_address.to_string(),
-        peer_address: config.peer_address.to_string(),
-        data_space_group: config.data_space_group,
-        data: config.roles.contains(&Role::Data),
-        management: config.roles.contains(&Role::Management),
-        single_host: config.single_host,
-    }
 }
 
 struct Instance {
@@ -495,6 +449,7 @@ impl Instance {
             raft: raft.clone(),
             consensus: self.consensus.clone(),
             orders: orders.clone(),
+            moved_to: identity.moved.then(|| self.spec.location()),
         };
         let seat = Seat::new(surroundings, identity.seat);
         seat.look_for_new_era().await;
@@ -559,43 +514,5 @@ impl Instance {
         self.peers.register(inquiry::SERVICE, Arc::new(receiver));
         self.peers.register(verify::SERVICE, Arc::new(verify::Receiver { elements: Arc::downgrade(&elements) }));
         Ok(elements)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn config(text: &str) -> Config {
-        Config::from_table(&text.parse().expect("TOML"), None).expect("a configuration")
-    }
-
-    #[test]
-    fn an_instance_does_not_start_as_another_than_its_grid_knows() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let (_directory, mut identity) = DataDirectory::open(folder.path()).expect("opened");
-        let first = config("host = 'a'\ndata = '/d'\nroles = ['data']\nmanagement_peers = ['m:7510']");
-        unchanged(&first, &identity).expect("it belongs to no grid yet");
-        let known = spec(&first, &identity);
-        let founders = vec![known.clone()];
-        identity.grid = Some(Membership {
-            uuid: uuid::Uuid::nil(),
-            name: "shop".to_owned(),
-            k: 1,
-            instance: 4,
-            founders,
-            level: 1,
-            later_managers: Vec::new(),
-        });
-        identity.spec = Some(known);
-        unchanged(&first, &identity).expect("nothing has changed");
-        let now = config("host = 'b'\ndata = '/d'\nsql_listen = '127.0.0.1:7600'\nmax_connections = 7");
-        let refused = unchanged(&now, &identity).expect_err("other roles, another host").to_string();
-        let (reason, keys) = refused.split_once(":\n").expect("the keys are listed");
-        assert!(reason.contains("data directory /d: grid shop"), "{reason}");
-        assert_eq!(
-            keys,
-            "  host: is b, was a\n  roles: is data,management, was data\n  sql_address: is 127.0.0.1:7600, was 127.0.0.1:7500"
-        );
     }
 }

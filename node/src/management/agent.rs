@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_management::era::Era;
 use quorate_management::orders::Orders;
+use quorate_management::relocation::Location;
 use quorate_management::{DatabaseNumber, ElementNumber, InstanceNumber, InstanceReport, SetId};
 use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::{Class, Identity, Peers, Service};
@@ -137,6 +138,9 @@ pub struct Report {
     /// A write of its log has been waiting for [`DISK_MAX`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disk_hangs: bool,
+    /// Where it is, if its orders say otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved_to: Option<Location>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -239,6 +243,7 @@ impl Agent {
             disconnected: self.databases.disconnected(),
             known_sequence: known.sequence,
             era: known.era,
+            moved_to: self.seat.unrecorded_move(),
             disk_hangs: self.seat.surroundings.raft.log().writing_for() >= Some(DISK_MAX),
         };
         if to == self.instance {

@@ -229,7 +229,9 @@ impl Founding {
                 }
                 let group = seat.member().ok_or("this instance is no management instance")?;
                 let model = group.last_known();
-                let later = model.management().filter(|manager| manager.number as usize > membership.founders.len());
+                let later = model.management().filter(|manager| {
+                    !membership.first_managers().any(|first| first == (manager.number, &manager.spec.peer_address))
+                });
                 membership.later_managers =
                     later.map(|manager| (manager.number, manager.spec.peer_address.clone())).collect();
                 let required = model.level;

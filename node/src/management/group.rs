@@ -183,6 +183,10 @@ impl ManagementGroup {
             return if report.era < self.era { Ok(orders(&model, instance)) } else { Err(None) };
         }
         let mut news = model.news(&report.elements, now_ms());
+        // First: any other change would send everybody back to the old address.
+        if let Some(to) = report.moved_to.clone().filter(|to| model.would_relocate(instance, to) != Ok(false)) {
+            news.insert(0, Command::Relocate { instance, to, at_ms: now_ms() });
+        }
         news.extend(report.disconnected.iter().filter_map(|(database, wish, sessions)| {
             let pending = model.databases.get(database)?.disconnect.as_ref()?;
             (pending.number == *wish && pending.is_pending(instance)).then(|| Command::Disconnected {

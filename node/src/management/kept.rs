@@ -19,7 +19,7 @@ use crate::instance::directory::{DataDirectory, replace_file};
 pub type OnOrders = Box<dyn Fn(&Orders) + Send + Sync>;
 
 /// The orders kept from before, if there are any; what was cut off or is of another version counts as none.
-pub(super) fn read(directory: &DataDirectory) -> anyhow::Result<Option<Orders>> {
+pub fn read(directory: &DataDirectory) -> anyhow::Result<Option<Orders>> {
     let path = directory.orders();
     match std::fs::read(&path) {
         Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok()),

@@ -10,6 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_management::InstanceNumber;
 use quorate_management::era::Era;
+use quorate_management::relocation::Location;
 use quorate_raft::{Group, GroupId, GroupOptions, Member, RaftHost};
 use tokio_util::sync::CancellationToken;
 
@@ -34,6 +35,8 @@ pub struct Surroundings {
     pub consensus: tokio::runtime::Handle,
     /// What says who manages.
     pub orders: Arc<KeptOrders>,
+    /// Where the instance is, if it has ever moved.
+    pub moved_to: Option<Location>,
 }
 
 /// What one instance has to do with management; most have no member.
@@ -67,6 +70,13 @@ impl Seat {
     pub fn member(&self) -> Option<Arc<ManagementGroup>> {
         let era = self.surroundings.orders.position().era;
         self.member.lock().clone().filter(|member| member.era() >= era)
+    }
+
+    /// Where this instance is, as long as its orders say otherwise.
+    pub(super) fn unrecorded_move(&self) -> Option<Location> {
+        let (here, orders) = (self.surroundings.moved_to.as_ref()?, self.surroundings.orders.newest()?);
+        let known = orders.model.as_ref()?.instances.get(&self.surroundings.membership.instance)?;
+        (known.spec.location() != *here).then(|| here.clone())
     }
 
     /// Who may be active.
@@ -113,7 +123,7 @@ impl Seat {
             tokio::task::block_in_place(|| self.change_to(wanted))?;
         }
         let SeatRecord { era, member: Some(element), .. } = *self.record.lock() else { return Ok(()) };
-        let Surroundings { membership, directory, raft, consensus, orders } = &self.surroundings;
+        let Surroundings { membership, directory, raft, consensus, orders, .. } = &self.surroundings;
         let machine = Arc::new(ManagementMachine::open(&directory.management())?);
         let options =
             GroupOptions { id: group_of(era), element, scratch: directory.scratch(0), machine: machine.clone() };

@@ -48,6 +48,8 @@ enum Ask {
     NewerThan(Position),
     /// An era begins with this.
     Take(Box<Model>),
+    /// Who asks is at this address now. Management may need it there for the majority that records that.
+    Moved(String),
 }
 
 /// Answers other instances.
@@ -59,7 +61,7 @@ pub struct Receiver {
 }
 
 impl Service for Receiver {
-    fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn call(&self, from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let seat = self.seat.clone();
         let answer = self.runtime.spawn(async move {
             let seat = seat.upgrade().ok_or("the instance is stopping")?;
@@ -67,6 +69,10 @@ impl Service for Receiver {
                 match serde_json::from_slice(&message).map_err(|error| format!("decode a question: {error}"))? {
                     Ask::Standing => serde_json::to_vec(&seat.standing().await),
                     Ask::NewerThan(known) => serde_json::to_vec(&seat.model_after(known)),
+                    Ask::Moved(address) => {
+                        seat.surroundings.raft.peers().set_address(from.instance, &address);
+                        serde_json::to_vec(&())
+                    }
                     Ask::Take(model) => {
                         seat.surroundings.orders.take_model(&model);
                         serde_json::to_vec(&())
@@ -154,10 +160,14 @@ impl Seat {
         drop(tokio::time::timeout(START_MAX, join_all(asked.map(|other| self.learn_from(other, known)))).await);
     }
 
-    /// Looks for a newer state wherever there may be one; runs until it is dropped.
+    /// Looks for a newer state wherever there may be one, and says where this instance has moved; runs until it is dropped.
     pub async fn look_out(self: Arc<Self>) {
         for round in 0.. {
             tokio::time::sleep(LOOK).await;
+            if let Some(here) = self.unrecorded_move() {
+                let news = Ask::Moved(here.peer_address);
+                join_all(self.informants().into_iter().map(|other| self.ask::<()>(other, &news))).await;
+            }
             let reports_to = *self.reports_to.lock();
             let mut asked = self.informants();
             match (reports_to, self.member()) {

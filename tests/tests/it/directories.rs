@@ -41,3 +41,30 @@ async fn an_instance_ends_on_a_copy_of_its_directory_that_is_older_than_its_last
     assert_eq!(grid.session(3).number("SELECT count(*) FROM t").await.unwrap(), 1000);
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn s07_instances_move_to_other_names_and_addresses_with_data_and_role() {
+    // Of two managers neither can record anything while it does not find the other.
+    let mut grid = Grid::start_with(Options { managers: Some(2), ..Options::default() }).await;
+    grid.session(1).batch("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2), (3)").await.unwrap();
+    for number in 1..=3 {
+        stop(&mut grid, number).await;
+        grid.relocate(number, "elsewhere");
+        grid.restart(number);
+        assert!(!grid.instance(number).ended(Duration::from_secs(20)).await.success());
+        assert!(grid.log_text(number).contains("--moved"));
+        let mut command = grid.instance(number).command();
+        command.arg("--moved");
+        grid.instance(number).start_as(command);
+        grid.all_joined().await;
+        grid.settled().await;
+    }
+    let shown = grid.admin().display().await.unwrap().instances;
+    let shown: Vec<_> = shown.iter().map(|known| (known.number, known.host.as_str(), known.management)).collect();
+    assert_eq!(shown, [(1, "elsewhere", true), (2, "elsewhere", true), (3, "elsewhere", false)]);
+    assert_eq!(grid.session(3).number("SELECT count(*) FROM t").await.unwrap(), 3);
+    // A newcomer finds the managers where they are now, and the next start needs no flag.
+    grid.add(&[3]).await;
+    grid.kill(1);
+    grid.finish().await;
+}

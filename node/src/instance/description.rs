@@ -1,0 +1,111 @@
+//! What an instance says of itself by its configuration, and whether that is what its grid knows.
+//!
+//! A difference is more often the wrong directory than a move, so the start is refused unless `moved` says otherwise.
+
+use anyhow::Context as _;
+use quorate_management::InstanceSpec;
+
+use super::directory::{DataDirectory, Identity};
+use crate::config::{Config, Role};
+use crate::management::kept;
+
+/// Takes over host and addresses of a configuration that says `moved`, if the newest orders here have nothing against them.
+pub(super) fn accept_move(config: &Config, directory: &DataDirectory, identity: &mut Identity) -> anyhow::Result<()> {
+    let (true, Some(membership), Some(known)) = (config.moved, &identity.grid, &identity.spec) else { return Ok(()) };
+    let to = spec(config, identity).location();
+    if to != known.location() {
+        let model = kept::read(directory)?.and_then(|orders| orders.model).context(
+            "moving an instance needs feature level 2, and this one has no orders of that level: start it as it was, and see quorate-admin gridUpgrade",
+        )?;
+        model.would_relocate(membership.instance, &to).context("choose another host or address")?;
+        (identity.spec, identity.moved) = (Some(known.at(&to)), true);
+    }
+    Ok(())
+}
+
+/// Refuses a configuration under which the instance would not be what its grid takes it for.
+pub(super) fn unchanged(config: &Config, identity: &Identity) -> anyhow::Result<()> {
+    let (Some(membership), Some(known)) = (&identity.grid, &identity.spec) else { return Ok(()) };
+    let now = spec(config, identity);
+    let roles = |spec: &InstanceSpec| match (spec.data, spec.management) {
+        (true, true) => "data,management".to_owned(),
+        (true, false) => "data".to_owned(),
+        _ => "management".to_owned(),
+    };
+    let group = |spec: &InstanceSpec| spec.data_space_group.map_or("the grid's choice".to_owned(), |n| n.to_string());
+    let differences: Vec<String> = [
+        ("host", known.host.clone(), now.host.clone()),
+        ("instance", known.name.clone(), now.name.clone()),
+        ("data_space_group", group(known), group(&now)),
+        ("roles", roles(known), roles(&now)),
+        ("sql_address", known.sql_address.clone(), now.sql_address.clone()),
+        ("peer_address", known.peer_address.clone(), now.peer_address.clone()),
+        ("single_host", known.single_host.to_string(), now.single_host.to_string()),
+    ]
+    .into_iter()
+    .filter(|(_, known, now)| known != now)
+    .map(|(key, known, now)| format!("\n  {key}: is {now}, was {known}"))
+    .collect();
+    anyhow::ensure!(
+        differences.is_empty(),
+        "the configuration does not fit the data directory {}: grid {} knows this instance otherwise; \
+         set it back, or name the directory that belongs to this configuration. Host and addresses can be changed by a start with --moved:{}",
+        config.data.display(),
+        membership.name,
+        differences.concat()
+    );
+    Ok(())
+}
+
+pub(super) fn spec(config: &Config, identity: &Identity) -> InstanceSpec {
+    InstanceSpec {
+        host: config.host.clone(),
+        name: config.instance.clone(),
+        identity: identity.identity,
+        sql_address: config.sql_address.to_string(),
+        peer_address: config.peer_address.to_string(),
+        data_space_group: config.data_space_group,
+        data: config.roles.contains(&Role::Data),
+        management: config.roles.contains(&Role::Management),
+        single_host: config.single_host,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::instance::directory::Membership;
+
+    fn config(text: &str) -> Config {
+        Config::from_table(&text.parse().expect("TOML"), None).expect("a configuration")
+    }
+
+    #[test]
+    fn an_instance_does_not_start_as_another_than_its_grid_knows() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let (_directory, mut identity) = DataDirectory::open(folder.path()).expect("opened");
+        let first = config("host = 'a'\ndata = '/d'\nroles = ['data']\nmanagement_peers = ['m:7510']");
+        unchanged(&first, &identity).expect("it belongs to no grid yet");
+        let known = spec(&first, &identity);
+        let founders = vec![known.clone()];
+        identity.grid = Some(Membership {
+            uuid: uuid::Uuid::nil(),
+            name: "shop".to_owned(),
+            k: 1,
+            instance: 4,
+            founders,
+            level: 1,
+            later_managers: Vec::new(),
+        });
+        identity.spec = Some(known);
+        unchanged(&first, &identity).expect("nothing has changed");
+        let now = config("host = 'b'\ndata = '/d'\nsql_listen = '127.0.0.1:7600'\nmax_connections = 7");
+        let refused = unchanged(&now, &identity).expect_err("other roles, another host").to_string();
+        let (reason, keys) = refused.split_once(":\n").expect("the keys are listed");
+        assert!(reason.contains("data directory /d: grid shop"), "{reason}");
+        assert_eq!(
+            keys,
+            "  host: is b, was a\n  roles: is data,management, was data\n  sql_address: is 127.0.0.1:7600, was 127.0.0.1:7500"
+        );
+    }
+}
