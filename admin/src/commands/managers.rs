@@ -36,7 +36,14 @@ impl Session {
         };
         let grid = if named.is_some() { self.grid.clone() } else { self.grid.first() };
         let began = Instant::now();
-        let reply = grid.call(Kind::Change, LIMIT, send).await?;
+        let reply = grid.call(Kind::Change, LIMIT, send).await.map_err(|mut failure| {
+            if let (None, Failure::Unreachable { advice: advice @ None, .. }) = (named, &mut failure) {
+                *advice = Some(
+                    "The command is about the instance at the first address of --at, so no other was asked".to_owned(),
+                );
+            }
+            failure
+        })?;
         let instance = &reply.instance;
         if !reply.done {
             return Err(Failure::TimedOut {

@@ -216,3 +216,11 @@ fn wrong_usage_says_what_is_right() {
         assert!(help.out.contains(word), "--help speaks of {word}");
     }
 }
+
+#[test]
+fn what_is_about_the_instance_that_is_asked_goes_to_no_other() {
+    let grid = Grid::made();
+    let closed = std::net::TcpListener::bind("127.0.0.1:0").and_then(|port| port.local_addr()).expect("a port");
+    let ended = run(&format!("--at {closed},{} mgmtActiveStart -force", grid.at));
+    assert!(ended.code == 3 && ended.err.contains("no other was asked"), "{ended:?}");
+}
