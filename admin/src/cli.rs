@@ -108,6 +108,72 @@ pub enum Command {
         #[arg(long)]
         force: bool,
     },
+    /// Write into the model that an instance is to come. Once that is applied, nothing moves until it has been started.
+    InstanceCreate {
+        /// Its host.
+        host: String,
+        /// Its name there. Default: instance1.
+        #[arg(long, value_name = "NAME")]
+        instance: Option<String>,
+        /// Whether it holds data, or only manages.
+        #[arg(long = "type", value_name = "TYPE", default_value = "data", value_parser = ["data", "management"])]
+        kind: String,
+        /// Whether and how it is carried out.
+        #[command(flatten)]
+        apply: ApplyArgs,
+    },
+    /// Write into the model that an instance, running or lost, is to go. Its elements move to others first.
+    InstanceDelete {
+        /// HOST[.INSTANCE].
+        instance: String,
+        /// Whether and how it is carried out.
+        #[command(flatten)]
+        apply: ApplyArgs,
+    },
+    /// Both at once: a new instance is to take the place of one that is running or lost.
+    InstanceReplace {
+        /// HOST[.INSTANCE].
+        old: String,
+        /// Host of the new one. Default: the same.
+        #[arg(long)]
+        host: Option<String>,
+        /// Name of the new one. Default: the same.
+        #[arg(long, value_name = "NAME")]
+        instance: Option<String>,
+        /// Whether and how it is carried out.
+        #[command(flatten)]
+        apply: ApplyArgs,
+    },
+    /// Carry out what was written into the model.
+    ModelApply {
+        /// Show what would be done, and change nothing.
+        #[arg(long = "dry-run", conflicts_with = "wait")]
+        dry_run: bool,
+        /// Forget it instead.
+        #[arg(long, conflicts_with_all = ["dry_run", "wait"])]
+        discard: bool,
+        /// Whether to wait.
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+    /// Show how elements are spread over the instances and what moves; start, pause, limit or cancel that.
+    GridBalance {
+        /// Spread them evenly, and go on with what was paused.
+        #[arg(long, group = "steering")]
+        start: bool,
+        /// Hold all moves until -start.
+        #[arg(long, group = "steering", conflicts_with = "wait")]
+        pause: bool,
+        /// Give up the move under way and all that was applied and is not done.
+        #[arg(long, group = "steering")]
+        cancel: bool,
+        /// The most MiB a second for moves, from now on; 0: no limit.
+        #[arg(long, value_name = "MIB")]
+        bandwidth: Option<u32>,
+        /// Whether to wait.
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
     /// End the process of an instance, unless a replica set or management would lose its majority.
     InstanceStop {
         /// HOST[.INSTANCE].
@@ -126,7 +192,7 @@ pub enum Command {
     DbCreate {
         /// Name of the database.
         database: String,
-        /// Number of replica sets. Default: data instances / k.
+        /// Number of replica sets. Default: data instances / k; one for each if they make no equal groups.
         #[arg(long = "replica-sets", value_name = "N")]
         replica_sets: Option<u32>,
         /// Repeat the creation that failed, on this instance only: HOST[.INSTANCE].
@@ -232,6 +298,20 @@ pub enum Command {
         /// Name of the database.
         database: String,
     },
+}
+
+/// Whether a change of the model is carried out at once.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct ApplyArgs {
+    /// Carry it out, with all else that is written there, as modelApply does.
+    #[arg(long)]
+    pub apply: bool,
+    /// Show what -apply would do, and change nothing.
+    #[arg(long = "dry-run", conflicts_with = "wait")]
+    pub dry_run: bool,
+    /// Return when it is carried out, or after so many seconds; 0: no limit.
+    #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "0", requires = "apply")]
+    pub wait: Option<u64>,
 }
 
 /// Whether a command waits for what it started.

@@ -2,6 +2,7 @@
 
 mod instances;
 mod managers;
+mod topology;
 
 use std::cell::Cell;
 use std::io::{IsTerminal as _, Write as _};
@@ -12,7 +13,7 @@ use serde::Serialize;
 
 use self::managers::Change;
 use crate::Exit;
-use crate::cli::{Cli, Command, SectionArgs, WaitArgs};
+use crate::cli::{ApplyArgs, Cli, Command, SectionArgs, WaitArgs};
 use crate::client::{Failure, Grid, Kind};
 use crate::wait::{self, Goal};
 use crate::zone::Zone;
@@ -84,6 +85,37 @@ impl Session {
                     *wait,
                 )
                 .await
+            }
+            Command::InstanceCreate { host, instance, kind, apply } => {
+                let new = pb::Newcomer {
+                    host: Some(host.clone()),
+                    instance: instance.clone(),
+                    management_only: kind == "management",
+                };
+                self.model_change(pb::ModelChangeRequest { create: Some(new), ..Default::default() }, *apply).await
+            }
+            Command::InstanceDelete { instance, apply } => {
+                self.model_change(
+                    pb::ModelChangeRequest { delete: Some(instance.clone()), ..Default::default() },
+                    *apply,
+                )
+                .await
+            }
+            Command::InstanceReplace { old, host, instance, apply } => {
+                let create =
+                    Some(pb::Newcomer { host: host.clone(), instance: instance.clone(), ..Default::default() });
+                self.model_change(
+                    pb::ModelChangeRequest { delete: Some(old.clone()), create, ..Default::default() },
+                    *apply,
+                )
+                .await
+            }
+            &Command::ModelApply { dry_run, discard, wait } => {
+                let how = ApplyArgs { apply: !discard, dry_run, wait: wait.wait };
+                self.model_change(pb::ModelChangeRequest { discard, ..Default::default() }, how).await
+            }
+            &Command::GridBalance { start, pause, cancel, bandwidth, wait } => {
+                self.grid_balance(pb::GridBalanceRequest { start, pause, cancel, bandwidth, plan: true }, wait).await
             }
             Command::DbCreate { database, replica_sets, instance, wait } => {
                 let request = pb::DbCreateRequest {

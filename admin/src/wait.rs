@@ -17,7 +17,7 @@ pub(crate) const INTERVAL: Duration = Duration::from_millis(150);
 /// How long one look may take.
 const LOOK_LIMIT: Duration = Duration::from_secs(10);
 /// How long nobody may answer before waiting without a limit gives up.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Number of the refusal that says that there is no such database.
 const NO_DATABASE: u32 = 2;

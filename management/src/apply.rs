@@ -5,7 +5,7 @@
 
 use crate::command::{Command, Refused, Reply};
 use crate::era::ERAS_LEVEL;
-use crate::layout::default_layout;
+use crate::layout::{default_layout, free_layout};
 use crate::lifecycle::{Status, Target, allowed};
 use crate::model::{
     Database, DatabaseNumber, DistributionMap, EVENTS_MAX, Element, ElementNumber, Event, Grid, Instance,
@@ -59,6 +59,7 @@ impl Model {
             Command::PreferLeader { element, .. } => self.prefer_leader(*element, at),
             Command::FinalizeUpgrade { level, .. } => Ok(self.finalize_upgrade(*level, at)),
             Command::Relocate { instance, to, .. } => self.relocate(*instance, to, at),
+            Command::Topology { change, .. } => self.change_topology(change, at),
             Command::AddManager { instance, .. } => self.add_manager(*instance, at),
             Command::RemoveManager { instance, .. } => self.remove_manager(*instance, at),
             Command::SeatsTaken { seats, .. } => Ok(self.seats_taken(seats, at)),
@@ -112,11 +113,14 @@ impl Model {
 
     /// Lets an instance into a grid that exists. Whatever its roles, only an operator makes it a manager.
     fn admit(&mut self, spec: &InstanceSpec, at: Millis) -> Result<Reply, Refused> {
-        let seats = self.seats();
-        let reply = self.register(spec, at)?;
-        if self.level >= ERAS_LEVEL && self.seats() != seats {
-            self.seats = Some(seats);
+        if self.level < ERAS_LEVEL {
+            return self.register(spec, at);
         }
+        // On a copy, so that a refusal half way changes nothing.
+        let mut next = Self { seats: Some(self.seats()), ..self.clone() };
+        next.make_room(spec)?;
+        let reply = next.register(spec, at)?;
+        *self = next;
         Ok(reply)
     }
 
@@ -207,7 +211,11 @@ impl Model {
             });
         }
         let k = self.grid.as_ref().map_or(0, |grid| grid.k);
-        let layout = default_layout(self.instances.values(), k, replica_sets).map_err(|missing| Refused::NoPlace {
+        let layout = default_layout(self.staying(), k, replica_sets).or_else(|missing| match self.level {
+            FIRST_LEVEL => Err(missing),
+            _ => free_layout(self.staying(), k, replica_sets),
+        });
+        let layout = layout.map_err(|missing| Refused::NoPlace {
             name: name.to_owned(),
             why: missing.why,
             hint: missing.hint,
@@ -223,7 +231,7 @@ impl Model {
             let id = index as SetId + 1;
             let members: Vec<ElementNumber> =
                 placement.instances.iter().map(|instance| self.new_element(number, id, *instance, true, at)).collect();
-            sets.push(ReplicaSet { id, preferred_leader: members[placement.preferred], members });
+            sets.push(ReplicaSet { id, preferred_leader: members[placement.preferred], members, moving: None });
         }
         let ids: Vec<SetId> = sets.iter().map(|set| set.id).collect();
         let plural = if sets.len() == 1 { "" } else { "s" };
@@ -253,7 +261,7 @@ impl Model {
             && left.all(|element| !self.instances[&element.instance].up)
     }
 
-    fn new_element(
+    pub(crate) fn new_element(
         &mut self,
         database: DatabaseNumber,
         set: SetId,
@@ -440,7 +448,7 @@ impl Model {
 
     fn replace(&mut self, number: ElementNumber, message: &str, at: Millis) -> Result<Reply, Refused> {
         let old = self.elements.get(&number).ok_or(Refused::NoElementNumber(number))?;
-        if old.replaced_by.is_some() {
+        if old.replaced_by.is_some() || self.is_moving(old) {
             return Ok(self.already());
         }
         if old.status != Status::LoadFailed || self.set_of(old).is_none() {
@@ -454,12 +462,7 @@ impl Model {
         let new = self.new_element(database, set, instance, false, at);
         let database = self.databases.get_mut(&database).expect("elements belong to databases");
         let set = database.sets.iter_mut().find(|known| known.id == set).expect("the element is in a set");
-        for member in set.members.iter_mut().filter(|member| **member == number) {
-            *member = new;
-        }
-        if set.preferred_leader == number {
-            set.preferred_leader = new;
-        }
+        set.substitute(number, new);
         self.version += 1;
         self.elements.get_mut(&number).expect("it was found above").replaced_by = Some(new);
         let reply = self.changed(at, format!("element {number} is replaced by element {new}: {message}"));

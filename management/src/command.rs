@@ -13,6 +13,7 @@ use crate::lifecycle::Status;
 use crate::managers::{Objection, Seats};
 use crate::model::{DatabaseNumber, ElementNumber, InstanceNumber, InstanceSpec, Millis, Model};
 use crate::relocation::Location;
+use crate::topology::Change;
 use crate::upgrade::{FIRST_LEVEL, FeatureLevel, first_level, is_first_level};
 
 /// A change of the model.
@@ -189,6 +190,13 @@ pub enum Command {
         /// Proposer's time.
         at_ms: Millis,
     },
+    /// Instances come or go, or an element moves.
+    Topology {
+        /// What.
+        change: Change,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
     /// An instance runs elsewhere now.
     Relocate {
         /// Which.
@@ -251,6 +259,7 @@ impl Command {
             | Self::ReplaceElement { at_ms, .. }
             | Self::PreferLeader { at_ms, .. }
             | Self::Relocate { at_ms, .. }
+            | Self::Topology { at_ms, .. }
             | Self::AddManager { at_ms, .. }
             | Self::RemoveManager { at_ms, .. }
             | Self::SeatsTaken { at_ms, .. }
@@ -265,9 +274,11 @@ impl Command {
         match self {
             Self::FinalizeUpgrade { level, .. } | Self::CreateGrid { level, .. } => *level,
             Self::InstanceUp { start: Some(_), .. } => 2,
-            Self::Relocate { .. } | Self::AddManager { .. } | Self::RemoveManager { .. } | Self::SeatsTaken { .. } => {
-                ERAS_LEVEL
-            }
+            Self::Topology { .. }
+            | Self::Relocate { .. }
+            | Self::AddManager { .. }
+            | Self::RemoveManager { .. }
+            | Self::SeatsTaken { .. } => ERAS_LEVEL,
             Self::BeginEra { model, .. } => model.level,
             _ => FIRST_LEVEL,
         }
@@ -518,6 +529,9 @@ pub enum Refused {
         /// A replica set, or management.
         group: String,
     },
+    /// Hosts, disks or copies do not suffice for what is wanted of the instances.
+    #[error("The instances cannot be changed so: {0}")]
+    Impossible(String),
     /// The management group cannot be changed so.
     #[error(transparent)]
     Managers(#[from] Objection),
@@ -570,6 +584,7 @@ impl Refused {
             Self::CopiedDirectory(_) => 31,
             Self::NeedsLevel { .. } => 32,
             Self::Indispensable { .. } => 42,
+            Self::Impossible(_) => 43,
             Self::Managers(objection) => objection.number(),
         }
     }
@@ -588,6 +603,7 @@ impl Refused {
             Self::NoPlace { hint, .. } => hint.clone(),
             Self::NeedsLevel { .. } => "quorate-admin gridUpgrade".to_owned(),
             Self::Managers(objection) => objection.hint(),
+Self::Impossible(_) => "Repair that, or add instances, and repeat the command. What is wanted so far is shown by: quorate-admin gridBalance".to_owned(),
 Self::Indispensable { .. } => "Wait until the other instances are up and loaded, or stop it all the same with -force".to_owned(),
             Self::NoInstance(_) | Self::AmbiguousInstance { .. } => {
                 "The names are shown by: quorate-admin gridDisplay".to_owned()
@@ -620,9 +636,9 @@ Self::Indispensable { .. } => "Wait until the other instances are up and loaded,
                     .to_owned()
             }
             Self::CopiedDirectory(_) => "Start it with the newest copy of its data directory".to_owned(),
-            Self::ForeignInstance(_) => {
-                "Start it with the data directory that it had, or give the new one another name".to_owned()
-            }
+            Self::ForeignInstance(name) => format!(
+                "Start it with the data directory that it had, or give the new one another name and address. If that directory is lost, first: quorate-admin instanceReplace {name} -apply"
+            ),
             Self::NoTransaction { name, .. } => {
                 format!("Those that are open are shown by: quorate-admin xactList {name}")
             }

@@ -87,6 +87,9 @@ impl Model {
         }
         let era = Era { number: self.era.number + 1, founder };
         let mut model = Self { era, seats: Some([(founder, Seat::of_founder(founder))].into()), ..self.clone() };
+        // The founder has to stay, and it is for the operator to say who else manages.
+        model.topology.wanted.leaving.remove(&founder);
+        model.topology.managers = 0;
         model.next.element = self.next.element.max(era.first_number());
         model.next.database = self.next.database.max((era.number << 10 | founder) << 13);
         model.next.instance = (self.next.instance + UNSEEN_INSTANCES).min(INSTANCES_MAX + 1);

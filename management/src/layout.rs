@@ -5,6 +5,8 @@
 //! machines. Sets are dealt to the rows in turn, and the sets of one row prefer different members as their leaders.
 //! Three instances with k = 3 and three sets: one row, three sets on it, each led by another instance. Six instances
 //! with k = 3 and two sets: two rows, the first set on instances 1 to 3, the second on 4 to 6.
+//!
+//! From feature level 2 on, instances that make no such table are used as they are: [`free_layout`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +18,7 @@ pub const SETS_MAX: u32 = 1024;
 /// Instances of one replica set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement {
-    /// One instance a data space group, in the order of the groups.
+    /// One for each copy.
     pub instances: Vec<InstanceNumber>,
     /// Index into `instances` of the member that should lead.
     pub preferred: usize,
@@ -79,11 +81,7 @@ pub fn default_layout<'a>(
             );
         }
     }
-    let sets = replica_sets.unwrap_or(rows.len() as u32);
-    if sets == 0 || sets > SETS_MAX {
-        return refuse(format!("the number of replica sets is from 1 to {SETS_MAX}, not {sets}"), "");
-    }
-    Ok((0..sets as usize)
+    Ok((0..checked(replica_sets.unwrap_or(rows.len() as u32))?)
         .map(|set| {
             let (row, turn) = (set % rows.len(), set / rows.len());
             Placement {
@@ -92,6 +90,50 @@ pub fn default_layout<'a>(
             }
         })
         .collect())
+}
+
+fn checked(sets: u32) -> Result<usize, NoLayout> {
+    if sets == 0 || sets > SETS_MAX {
+        return refuse(format!("the number of replica sets is from 1 to {SETS_MAX}, not {sets}"), "");
+    }
+    Ok(sets as usize)
+}
+
+/// A layout over any data instances: each copy goes where the fewest are. By default there are as many sets as instances, which makes it even.
+///
+/// # Errors
+/// When there are no k instances that are apart from each other, or the number of sets is out of bounds.
+pub fn free_layout<'a>(
+    instances: impl IntoIterator<Item = &'a Instance>,
+    k: u32,
+    replica_sets: Option<u32>,
+) -> Result<Vec<Placement>, NoLayout> {
+    let data: Vec<&Instance> = instances.into_iter().filter(|instance| instance.spec.data).collect();
+    if data.len() < k as usize {
+        return default_layout(data, k, replica_sets);
+    }
+    let (mut held, mut led, mut layout) = (vec![0; data.len()], vec![0; data.len()], Vec::new());
+    for _ in 0..checked(replica_sets.unwrap_or(data.len() as u32))? {
+        let mut chosen: Vec<usize> = Vec::new();
+        while chosen.len() < k as usize {
+            let apart =
+                (0..data.len()).filter(|next| chosen.iter().all(|other| data[*other].is_apart_from(data[*next])));
+            let Some(next) = apart.min_by_key(|next| held[*next]) else {
+                return refuse(
+                    format!(
+                        "copies of one row would be on one machine, or in one data space group: k = {k} needs {k} of each"
+                    ),
+                    "Start instances on more hosts, or with single_host = true if this is a trial",
+                );
+            };
+            held[next] += 1;
+            chosen.push(next);
+        }
+        let preferred = (0..chosen.len()).min_by_key(|place| led[chosen[*place]]).unwrap_or(0);
+        led[chosen[preferred]] += 1;
+        layout.push(Placement { instances: chosen.iter().map(|index| data[*index].number).collect(), preferred });
+    }
+    Ok(layout)
 }
 
 #[cfg(test)]

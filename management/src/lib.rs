@@ -13,6 +13,7 @@
 //! - [`repair`]: what the active management instance does by itself
 //! - [`upgrade`]: how programs of neighbouring versions work in one grid
 //! - [`managers`]: who is in the management group; [`era`]: how it begins anew when its majority is lost
+//! - [`topology`]: instances that come and go, and elements that move
 //! - [`relocation`]: instances under other names and addresses
 //! - [`survey`], [`examine`]: what the instances say of management, and what to do about it
 //! - [`status`]: what operators are told
@@ -45,6 +46,7 @@ pub mod status;
 pub mod survey;
 #[cfg(test)]
 mod testing;
+pub mod topology;
 pub mod upgrade;
 
 pub use apply::NAME_BYTES_MAX;

@@ -148,6 +148,9 @@ impl Model {
             return Ok(self.already());
         }
         require("mgmtStandbyStart", ERAS_LEVEL, self.level)?;
+        if self.is_leaving(number) {
+            return Err(Refused::Impossible(format!("instance {name} is being deleted")));
+        }
         self.at_rest(&seats)?;
         if seats.len() >= MANAGERS_MAX {
             return Err(Objection::TooMany.into());

@@ -12,6 +12,8 @@ use crate::disconnect::Disconnect;
 use crate::era::Era;
 use crate::lifecycle::{Status, Target};
 use crate::managers::Seats;
+use crate::topology::Topology;
+use crate::topology::moves::Move;
 use crate::upgrade::{FIRST_LEVEL, FeatureLevel, first_level, is_first_level};
 
 /// Number of an instance in its grid, from 1. Never reused.
@@ -90,6 +92,12 @@ pub struct Instance {
 }
 
 impl Instance {
+    /// Whether both may hold copies of the same rows: on different machines and, where both were told one, in different data space groups.
+    pub(crate) fn is_apart_from(&self, other: &Self) -> bool {
+        let told = self.spec.data_space_group.is_some() && other.spec.data_space_group.is_some();
+        self.number != other.number && !self.spec.shares_machine(&other.spec) && !(told && self.group == other.group)
+    }
+
     /// `host.instance`, as operators name it.
     #[must_use]
     pub fn full_name(&self) -> String {
@@ -121,10 +129,22 @@ impl DistributionMap {
 pub struct ReplicaSet {
     /// For ever, unlike its position in [`Database::sets`], by which operators number it.
     pub id: SetId,
-    /// Its elements, by data space group.
+    /// Its elements.
     pub members: Vec<ElementNumber>,
     /// Which of them should lead while nothing is wrong.
     pub preferred_leader: ElementNumber,
+    /// One of them is on its way to another instance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moving: Option<Move>,
+}
+
+impl ReplicaSet {
+    /// Gives a member's place to another element.
+    pub(crate) fn substitute(&mut self, old: ElementNumber, new: ElementNumber) {
+        for place in self.members.iter_mut().chain([&mut self.preferred_leader]).filter(|place| **place == old) {
+            *place = new;
+        }
+    }
 }
 
 /// One database.
@@ -214,6 +234,9 @@ pub struct Model {
     /// Who manages; `None` as long as the roles of the instances tell.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) seats: Option<Seats>,
+    /// Instances that come and go.
+    #[serde(default, skip_serializing_if = "Topology::is_untouched")]
+    pub topology: Topology,
     /// Rises with every accepted change, and leaps with a new era.
     pub sequence: u64,
     /// Rises when instances, databases, sets or elements come, go or change their places.
@@ -239,6 +262,7 @@ impl Default for Model {
             level: FIRST_LEVEL,
             era: Era::default(),
             seats: None,
+            topology: Topology::default(),
             sequence: 0,
             version: 0,
             changed_ms: 0,
@@ -268,6 +292,13 @@ impl Model {
     pub fn set_of(&self, element: &Element) -> Option<&ReplicaSet> {
         let database = self.databases.get(&element.database)?;
         database.sets.iter().find(|set| set.id == element.set && set.members.contains(&element.number))
+    }
+
+    /// An element's set as operators name it.
+    pub(crate) fn set_name(&self, element: &Element) -> String {
+        let database = &self.databases[&element.database];
+        let number = database.sets.iter().take_while(|set| set.id != element.set).count() + 1;
+        format!("replica set {number} of database {}", database.name)
     }
 
     /// The members of the management group, with those that are joining or leaving.
@@ -319,7 +350,7 @@ impl Model {
             assert!(self.instances.contains_key(&element.instance), "element {number} has an instance");
             assert!(element.created || !element.status.is_loaded(), "element {number} is loaded, so it was created");
             assert!(
-                element.replaced_by.is_none_or(|by| self.elements.contains_key(&by) && !members.contains(number)),
+                element.replaced_by.is_none() || !members.contains(number),
                 "element {number} was replaced, so it is in no set"
             );
         }
@@ -341,7 +372,7 @@ impl Model {
         let k = self.grid.as_ref().map_or(0, |grid| grid.k);
         assert_eq!(set.members.len(), k as usize, "{what} has k members");
         assert!(set.members.contains(&set.preferred_leader), "{what}: its preferred leader is a member");
-        let mut groups = BTreeSet::new();
+        let mut instances = BTreeSet::new();
         for number in &set.members {
             let element = self.elements.get(number).unwrap_or_else(|| panic!("{what}: element {number} exists"));
             assert_eq!(
@@ -349,7 +380,7 @@ impl Model {
                 (database.number, set.id),
                 "{what}: element {number} is its own"
             );
-            assert!(groups.insert(element.group), "{what}: copies are in different data space groups");
+            assert!(instances.insert(element.instance), "{what}: copies are on different instances");
             assert!(members.insert(*number), "{what}: element {number} is in one set only");
             assert!(element.replaced_by.is_none(), "{what}: element {number} was not replaced");
         }

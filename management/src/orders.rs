@@ -13,6 +13,7 @@ use crate::disconnect::DisconnectMode;
 use crate::era::{ERAS_LEVEL, Era, Position};
 use crate::lifecycle::{Status, Target};
 use crate::model::{DatabaseNumber, DistributionMap, ElementNumber, Instance, InstanceNumber, Model, SetId};
+use crate::topology::moves::Steering;
 use crate::upgrade::{FeatureLevel, first_level};
 
 /// Everything that one instance is told.
@@ -95,7 +96,7 @@ pub struct SetDirectory {
     pub id: SetId,
     /// Number that operators see.
     pub number: u32,
-    /// Its members.
+    /// Its members, and the element that is becoming one.
     pub members: Vec<MemberPlace>,
     /// Which of them should lead.
     pub preferred_leader: ElementNumber,
@@ -153,6 +154,9 @@ pub struct ElementOrder {
     /// The feature level at which the log of its replica set should be applied.
     #[serde(default = "first_level")]
     pub level: FeatureLevel,
+    /// What else a leader needs to know about the members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steering: Option<Steering>,
 }
 
 /// What a data instance should have.
@@ -186,6 +190,13 @@ pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<ElementOrder> {
                 members: set.map_or_else(Vec::new, |set| places(model, &set.members)),
                 preferred_leader: set.map_or(0, |set| set.preferred_leader),
                 recorded: element.status,
+                steering: (model.level >= ERAS_LEVEL).then(|| Steering {
+                    moving: set.and_then(|set| set.moving),
+                    paused: model.topology.paused,
+                    bandwidth: model.topology.bandwidth,
+
+                    departed: model.topology.departed.keys().copied().collect(),
+                }),
                 level: model.level,
             }
         })
@@ -244,7 +255,10 @@ pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirecto
                 .map(|(set, number)| SetDirectory {
                     id: set.id,
                     number,
-                    members: places(model, &set.members),
+                    members: places(model, &set.members)
+                        .into_iter()
+                        .chain(set.moving.map(|moving| moving.to))
+                        .collect(),
                     preferred_leader: set.preferred_leader,
                 })
                 .collect(),

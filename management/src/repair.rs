@@ -6,21 +6,33 @@
 use crate::command::Command;
 use crate::lifecycle::{Status, Target};
 use crate::model::{Element, Millis, Model};
+use crate::topology::planner::{self, Next};
 
 /// How an instance starts the message of a `load failed` whose files are gone or fail their checksums: such an element
 /// cannot be repaired, only replaced.
 pub const LOST_FILES: &str = "files lost or damaged";
 
+impl Element {
+    pub(crate) fn has_lost_files(&self) -> bool {
+        self.status == Status::LoadFailed && self.message.starts_with(LOST_FILES)
+    }
+}
+
 /// Commands to propose now.
 #[must_use]
 pub fn due(model: &Model, now: Millis) -> Vec<Command> {
     let replaceable = model.elements.values().filter(|element| is_replaceable(model, element));
+    let step = match planner::next(model, now) {
+        Next::Do(command) => Some(command),
+        Next::Wait(_) | Next::Done => None,
+    };
     replaceable
         .map(|element| Command::ReplaceElement {
             element: element.number,
             message: element.message.clone(),
             at_ms: now,
         })
+        .chain(step)
         .collect()
 }
 
@@ -37,7 +49,7 @@ pub fn will_be_replaced(model: &Model, element: &Element) -> bool {
 
 /// `helps` tells what the others have to be.
 fn is_replaceable_by(model: &Model, element: &Element, helps: fn(Status) -> bool) -> bool {
-    if element.status != Status::LoadFailed || !element.message.starts_with(LOST_FILES) {
+    if !element.has_lost_files() || model.is_moving(element) {
         return false;
     }
     let wanted = matches!(model.databases[&element.database].target, Target::Loaded | Target::Open);

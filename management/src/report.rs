@@ -111,6 +111,9 @@ impl Model {
             // It was back before anybody missed it; what it held in memory is gone all the same.
             self.take_down(number, at, "the instance was restarted");
         }
+        if known == 0 {
+            self.welcome(number);
+        }
         if incarnation > known {
             self.sessions_ended_with_process(number, at);
         }
@@ -240,7 +243,7 @@ impl Model {
     }
 
     /// Drops records that nobody needs: of elements that another one replaced, and of databases that are no more.
-    fn forget_destroyed(&mut self, at: Millis) {
+    pub(crate) fn forget_destroyed(&mut self, at: Millis) {
         self.elements.retain(|_, element| element.status != Status::Destroyed || element.replaced_by.is_none());
         let finished: Vec<_> = self
             .databases

@@ -10,6 +10,7 @@
 mod managers;
 mod refusal;
 mod stop;
+mod topology;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -152,14 +153,14 @@ pub trait Port: Send + Sync + 'static {
 #[derive(Debug)]
 pub struct AdminService<P> {
     port: Arc<P>,
-    /// Held from the look whether an instance can be spared until it is stopping.
-    stopping: tokio::sync::Mutex<()>,
+    /// Held from the look whether instances can be spared until that is acted on.
+    sparing: tokio::sync::Mutex<()>,
 }
 
 impl<P: Port> AdminService<P> {
     /// The service of one instance.
     pub fn new(port: Arc<P>) -> Self {
-        Self { port, stopping: tokio::sync::Mutex::default() }
+        Self { port, sparing: tokio::sync::Mutex::default() }
     }
 
     /// Asks the group, here or where it decides, until somebody answers or the time is up.
@@ -494,6 +495,22 @@ impl<P: Port> pb::Admin for AdminService<P> {
     ) -> Result<Response<pb::InstanceStopReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.instance_stop(request).await };
         self.inquire(&request, || self.stop(request.get_ref()), there).await.map_err(forwarded_change)
+    }
+
+    async fn model_change(
+        &self,
+        request: Request<pb::ModelChangeRequest>,
+    ) -> Result<Response<pb::TopologyReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.model_change(request).await };
+        self.inquire(&request, || self.change_model(request.get_ref()), there).await.map_err(forwarded_change)
+    }
+
+    async fn grid_balance(
+        &self,
+        request: Request<pb::GridBalanceRequest>,
+    ) -> Result<Response<pb::TopologyReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.grid_balance(request).await };
+        self.inquire(&request, || self.balance(request.get_ref()), there).await.map_err(forwarded_change)
     }
 
     async fn db_create(

@@ -19,6 +19,8 @@ pub struct Standing {
     pub position: Position,
     /// Its orders make it a manager.
     pub seated: bool,
+    /// Bytes that its disk has for copies, if it can tell.
+    pub room: Option<u64>,
     /// It is about to end.
     pub stopping: bool,
     /// The manager that took its last report.

@@ -38,6 +38,14 @@ pub fn instance(number: InstanceNumber, group: u32) -> Instance {
     }
 }
 
+/// Numbers below a bound, the same for the same seed.
+pub fn dice(mut seed: u64) -> impl FnMut(usize) -> usize {
+    move |bound| {
+        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (seed >> 33) as usize % bound
+    }
+}
+
 /// Applies what must be accepted.
 pub fn accept(model: &mut Model, command: Command) -> Reply {
     model.apply(&command).unwrap_or_else(|refused| panic!("{command:?} was refused: {refused}"))

@@ -86,10 +86,10 @@ pub(crate) struct Inner {
     pub(crate) raft: RaftHandle,
     pub(crate) machine: Arc<dyn StateMachine>,
     pub(crate) leadership: Arc<Leadership>,
-    log: GroupLog,
+    pub(crate) log: GroupLog,
     host: RaftHost,
     pub(crate) incoming: Incoming,
-    outgoing: Arc<Outgoing>,
+    pub(crate) outgoing: Arc<Outgoing>,
     durable: Durable,
     /// Held by the one flush that is under way.
     purging: tokio::sync::Mutex<()>,

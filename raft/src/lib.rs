@@ -32,7 +32,7 @@ pub use group::{COMMAND_BYTES_MAX, Group, GroupOptions, Lost, NOT_TAKEN, QUORUM_
 pub use host::{RaftHost, RaftTimes};
 pub use machine::{Committed, MachineFailed, StateMachine};
 pub use network::FIRST_FREE_SERVICE;
-pub use snapshot::Copies;
+pub use snapshot::{Copies, FREE_LEAST};
 pub use types::{ElementId, GroupId, InstanceId, Member};
 
 /// Target of the event with which [`fatal`] says why the process ends. Whoever writes the log has to have written it when the event returns, and must

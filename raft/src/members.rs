@@ -1,7 +1,7 @@
 //! Bringing a group to the members that are wanted, one step at a time.
 //!
 //! Each step is chosen from the membership as it is, so whoever leads next goes on where another stopped, and what is wanted may change between
-//! two steps. A newcomer votes only once it has caught up: one that never comes costs no majority.
+//! two steps. The voters change only once every newcomer has caught up: one that never comes costs no majority.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,8 +14,8 @@ use crate::group::{Group, UP_TO_DATE};
 use crate::types::{ElementId, InstanceId, Member};
 
 impl Group {
-    /// Takes a step towards these voters and no other members; `true` if they are committed and none is needed. Only on the leader, which has to be
-    /// among them. Without a majority it waits; it may be given up at any moment.
+    /// Takes a step towards these voters and no other members; `true` if they are committed and none is needed. Only on the leader; one that is not among
+    /// them hands over as its last step. Without a majority it waits; it may be given up at any moment.
     pub fn approach<'a>(&'a self, wanted: &'a BTreeMap<ElementId, Member>) -> BoxFuture<'a, Result<bool, io::Error>> {
         Box::pin(async move {
             let metrics = self.inner.raft.metrics().borrow_watched().clone();
@@ -27,24 +27,54 @@ impl Group {
             let needed = changed_at.max(self.last_index().saturating_sub(UP_TO_DATE));
             let has = |id: &ElementId| Some(metrics.replication.as_ref()?.get(id)?.as_ref()?.index);
             let may_vote = |id: &ElementId| members.voter_ids().any(|voter| voter == *id) || has(id) >= Some(needed);
-            let voters: BTreeSet<ElementId> = wanted.keys().copied().filter(may_vote).collect();
+            let ready = wanted.keys().all(may_vote);
+            let voters: BTreeSet<ElementId> = wanted.keys().copied().chain([self.element()]).collect();
             let unwanted: BTreeSet<ElementId> = members.learner_ids().filter(|id| !wanted.contains_key(id)).collect();
             let mut missing = wanted.clone();
             missing.retain(|id, _| members.get_node(id).is_none());
-            let change = if members.get_joint_config().iter().ne([&voters]) {
+            let change = if ready && members.get_joint_config().iter().ne([&voters]) {
                 ChangeMembers::ReplaceAllVoters(voters)
             } else if !unwanted.is_empty() {
                 ChangeMembers::RemoveNodes(unwanted)
             } else if !missing.is_empty() {
                 ChangeMembers::AddNodes(missing)
             } else {
-                return Ok(voters.len() == wanted.len());
+                let stays = wanted.contains_key(&self.element());
+                if ready && !stays {
+                    self.abdicate().await;
+                }
+                return Ok(ready && stays);
             };
             let changed = self.inner.raft.change_membership(change, false).await;
             changed
                 .map(|_| false)
                 .map_err(|error| io::Error::other(format!("change members of {}: {error}", self.id())))
         })
+    }
+
+    /// Whether an element votes in the newest membership, or in either half of one that is a step between two.
+    pub fn counts_on(&self, element: ElementId) -> bool {
+        self.voters().configs.iter().any(|voters| voters.contains(&element))
+    }
+
+    /// Limits the copies that this element sends to a newcomer to so many bytes a second; 0: any.
+    pub fn limit_copies(&self, newcomer: ElementId, bandwidth: u64) {
+        self.inner.outgoing.limit(newcomer, bandwidth);
+    }
+
+    /// Whether this element would fill a newcomer by a copy, rather than by all of its log.
+    pub fn fills_by_copy(&self) -> bool {
+        self.inner.log.purged_index().is_some()
+    }
+
+    /// Sees to it that it would.
+    pub async fn fill_by_copy(&self) -> Result<(), io::Error> {
+        if self.fills_by_copy() {
+            return Ok(());
+        }
+        // The first entry is enough to be missed, and members that are behind still find theirs.
+        let applied = *self.watch_applied().borrow();
+        self.flush_and_purge(applied.saturating_sub(1)).await
     }
 
     /// The instances of the voters as this element knows them: one set, or two during a change. A leader needs a majority of each.

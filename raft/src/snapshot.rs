@@ -42,7 +42,7 @@ const KEEP: Duration = Duration::from_secs(120);
 const GIVEN_UP: Duration = Duration::from_secs(5);
 
 /// What a copy leaves free on the disk: log and stores end the process when they cannot write.
-const FREE_LEAST: u64 = 256 << 20;
+pub const FREE_LEAST: u64 = 256 << 20;
 
 /// A copy that was refused is not made again before this: each one costs the leader's store a flush.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
@@ -96,6 +96,8 @@ pub(crate) struct Outgoing {
     copies: Mutex<HashMap<ElementId, (Arc<Copy>, Instant)>>,
     /// Elements that were sent a copy and do not follow the log yet.
     behind: Mutex<HashMap<ElementId, Behind>>,
+    /// An element, and the most bytes a second that its copy may take.
+    limit: Mutex<Option<(ElementId, u64)>>,
 }
 
 /// Where an element goes on in the log, and when it last got anywhere.
@@ -107,6 +109,17 @@ struct Behind {
 }
 
 impl Outgoing {
+    /// Limits the copy for one element, also one under way; 0: not at all.
+    pub(crate) fn limit(&self, target: ElementId, bandwidth: u64) {
+        *self.limit.lock() = (bandwidth > 0).then_some((target, bandwidth));
+    }
+
+    /// How long so many bytes have to take.
+    fn time_for(&self, target: ElementId, bytes: u64) -> Option<Duration> {
+        let (_, bandwidth) = self.limit.lock().filter(|(limited, _)| *limited == target)?;
+        Some(Duration::from_secs_f64(bytes as f64 / bandwidth as f64))
+    }
+
     /// The applied state of the oldest copy under way. Lets go of copies whose transfer broke and did not go on.
     pub(crate) fn least(&self) -> Option<(Option<RaftLogId>, StoredMembership)> {
         let mut copies = self.copies.lock();
@@ -284,6 +297,7 @@ impl Receiver<'_> {
         let Answer::Have(have) = self.call(&Ask::Offer { id: copy.id, files: copy.files.clone() }).await? else {
             return Err(io::Error::other("unexpected answer to an offer"));
         };
+        let mut sent = Instant::now();
         for (number, (file, have)) in copy.files.iter().zip(have).enumerate() {
             let mut offset = have;
             while offset < file.bytes {
@@ -293,6 +307,10 @@ impl Receiver<'_> {
                     return Err(io::Error::other(format!("{} is shorter than its offer", file.name)));
                 }
                 let length = data.len() as u64;
+                if let Some(time) = self.network.outgoing.time_for(self.element, length) {
+                    tokio::time::sleep(time.saturating_sub(sent.elapsed())).await;
+                }
+                sent = Instant::now();
                 let checksum = crc32fast::hash(&data);
                 match self.call(&Ask::Chunk { id: copy.id, file: number as u32, offset, checksum, data: &data }).await?
                 {

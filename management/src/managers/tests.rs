@@ -68,11 +68,7 @@ fn every_voter_has_a_seat_whatever_is_interrupted() {
         seats.values().filter(|seat| stages.contains(&seat.stage)).map(|seat| seat.member).collect()
     };
     for seed in 1..=300_u64 {
-        let mut state = seed;
-        let mut below = |bound: usize| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (state >> 33) as usize % bound
-        };
+        let mut below = testing::dice(seed);
         let mut model = grid();
         let mut voters = members(&model.seats(), &[Stage::Voting]);
         let (mut reached, mut seated, mut gone) = (vec![model.seats()], voters.clone(), BTreeSet::new());

@@ -76,6 +76,7 @@ fn code(refused: &Refused) -> Code {
         | Refused::NeedsLevel { .. }
         | Refused::Managers(_)
         | Refused::Indispensable { .. }
+        | Refused::Impossible(_)
         | Refused::InMap { .. }
         | Refused::Forbidden { .. } => Code::FailedPrecondition,
     }

@@ -13,7 +13,7 @@ use crate::survey::{Heard, Standing};
 
 impl<P: Port> AdminService<P> {
     pub(super) async fn stop(&self, wish: &pb::InstanceStopRequest) -> Result<pb::InstanceStopReply, PortError> {
-        let _one_at_a_time = self.stopping.lock().await;
+        let _one_at_a_time = self.sparing.lock().await;
         self.port.read().await?;
         let survey = self.port.survey().await?;
         let model = self.port.read().await?;

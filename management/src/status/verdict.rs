@@ -35,6 +35,14 @@ impl View<'_> {
                     (health, format!("not open; {text}{}", self.sessions_left()))
                 }
                 Some(trouble) => trouble,
+                None if seen.iter().any(|seen| seen.set == 0)
+                    && seen.iter().all(|seen| seen.set == 0 || seen.status.has_reached(self.database.target)) =>
+                {
+                    (
+                        "DatabaseImpeded",
+                        "all copies are there; elements outside the map are being filled or removed".to_owned(),
+                    )
+                }
                 None if self.database.target == Target::Open && self.settled(seen) => ("Normal", "healthy".to_owned()),
                 None if self.database.target == Target::Open => {
                     ("DatabaseImpeded", "all data is available; some elements are not open yet".to_owned())
@@ -133,6 +141,12 @@ impl View<'_> {
             let instance =
                 self.model.instances.get(&seen.element.instance).map(Instance::full_name).unwrap_or_default();
             let repair = |command: String| format!("repair what element {number} says, then: {command}");
+            if self.model.is_leaving(seen.element.instance)
+                && sets.iter().all(|set| set.available)
+                && !self.is_up(seen.element.instance)
+            {
+                continue;
+            }
             let step = match seen.status {
                 Status::Down => start(self.model.instances.get(&seen.element.instance), self.live),
                 status if self.needs_instance(status, seen.element) => {
@@ -165,6 +179,9 @@ impl View<'_> {
             if !steps.contains(&step) {
                 steps.push(step);
             }
+        }
+        if seen.iter().any(|seen| self.model.is_leaving(seen.element.instance)) {
+            steps.push("an instance is being deleted; see how far that is: quorate-admin gridBalance".to_owned());
         }
         steps
     }

@@ -7,6 +7,8 @@ use std::time::{Duration, SystemTime};
 use quorate_management::orders::ElementOrder;
 use quorate_management::upgrade::FIRST_LEVEL;
 use quorate_raft::Group;
+use quorate_txn::clock::Timestamp;
+use quorate_txn::protocol::{GatewayId, GatewayStatus, Operation, Request, Sender, TxnId};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -35,8 +37,12 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) struct Duties {
     /// From the first flush on.
     retention: Option<Retention>,
-    membership: Membership,
+    pub(super) membership: Membership,
+    /// The term in which it leads, and since when that is known.
+    term: Option<u64>,
     leading_since: Option<Instant>,
+    /// Since when large transactions keep this element from moving.
+    staged_since: Option<Instant>,
     leadership_at: Option<Instant>,
     flushed_at: Option<Instant>,
     flushing: Option<AbortOnDropHandle<()>>,
@@ -51,29 +57,53 @@ fn due(at: &mut Option<Instant>, interval: Duration) -> bool {
     }
 }
 
+/// Tells a leader that all gateways of deleted instances have ended, as their next start would: it logs that once, drops what they hold, and refuses
+/// whatever of them is still to come.
+async fn end_departed(element: &Element, order: &ElementOrder) {
+    for instance in order.steering.iter().flat_map(|steering| &steering.departed) {
+        let gateway = GatewayId::new(*instance, GatewayId(u32::MAX).incarnation());
+        let sender =
+            Sender::Gateway(GatewayStatus { gateway, finished_below: TxnId::new(gateway, 0), oldest_snapshot: None });
+        element.replica().serve(Request { sender, clock: Timestamp::ZERO, operation: Operation::Heartbeat }).await;
+    }
+}
+
 impl Duties {
     /// Whether it is time to complain again of what lasts.
     pub(super) fn warns(&mut self) -> bool {
         due(&mut self.warned_at, WARN_INTERVAL)
     }
 
-    /// Does what is due. Called every 50 ms.
-    pub(super) async fn perform(&mut self, element: &Arc<Element>, order: &ElementOrder, surroundings: &Surroundings) {
+    /// Does what is due. Called every 50 ms. Management had no newer order at the time `confirmed`.
+    pub(super) async fn perform(
+        &mut self,
+        element: &Arc<Element>,
+        order: &ElementOrder,
+        confirmed: Option<Instant>,
+        surroundings: &Surroundings,
+    ) {
         element.replica().raise_level(order.level);
         element.replica().tick();
         let Some(group) = element.group() else { return };
-        match (group.term(), self.leading_since) {
-            (Some(_), None) => self.leading_since = Some(Instant::now()),
-            (None, Some(_)) => {
-                self.leading_since = None;
-                self.membership.stop();
-            }
-            _ => {}
+        if std::mem::replace(&mut self.term, group.term()) != self.term {
+            self.leading_since = self.term.map(|_| Instant::now());
+            self.membership.stop();
         }
-        if due(&mut self.leadership_at, LEADERSHIP_INTERVAL) {
+        let confirmed = self.term.filter(|_| confirmed > self.leading_since);
+        self.membership.prepare(&group, order, &surroundings.raft_runtime);
+        let is_due = due(&mut self.leadership_at, LEADERSHIP_INTERVAL);
+        if is_due && self.leading_since.is_some() {
+            end_departed(element, order).await;
             self.hand_over(element, &group, order, surroundings).await;
-            if self.leading_since.is_some() {
-                self.membership.look(&group, order, &surroundings.raft_runtime);
+        }
+        if self.leading_since.is_some() && (is_due || order.moving().is_some()) {
+            let goes = order.moving().is_some_and(|moving| moving.from == order.element && !moving.abandoned);
+            // Large transactions would have to begin anew under the next leader.
+            let staged = goes && element.replica().status().staged > 0;
+            self.staged_since = staged.then(|| self.staged_since.unwrap_or_else(Instant::now));
+            match self.staged_since {
+                Some(since) if since.elapsed() < STAGED_PATIENCE => self.membership.stop(),
+                _ => self.membership.look(&group, order, confirmed, &surroundings.raft_runtime),
             }
         }
         let flushing = self.flushing.as_ref().is_some_and(|flushing| !flushing.is_finished());
@@ -106,7 +136,7 @@ impl Duties {
     async fn hand_over(&self, element: &Element, group: &Group, order: &ElementOrder, surroundings: &Surroundings) {
         let rest = if element.replica().status().staged == 0 { LEADERSHIP_REST } else { STAGED_PATIENCE };
         let rested = self.leading_since.is_some_and(|since| since.elapsed() >= rest);
-        if !rested || order.preferred_leader == order.element {
+        if !rested || order.moving().is_some() || order.preferred_leader == order.element {
             return;
         }
         let preferred = order.members.iter().find(|place| place.element == order.preferred_leader);

@@ -12,6 +12,7 @@ use parking_lot::{Mutex, RwLock};
 use quorate_management::inquiry::Holding;
 use quorate_management::orders::{ElementOrder, Goal};
 use quorate_management::repair::LOST_FILES;
+use quorate_management::topology::moves::Outcome;
 use quorate_management::{ElementNumber, ElementReport, Status};
 use quorate_proto::admin::ElementDetails;
 use quorate_raft::{Group, GroupId, GroupOptions, Member, RaftHost};
@@ -68,6 +69,8 @@ pub struct Elements {
     sets: std::sync::OnceLock<SetsOf>,
     entries: Mutex<BTreeMap<ElementNumber, Arc<Entry>>>,
     serving: RwLock<HashMap<(u32, SetId), Arc<Element>>>,
+    /// When management last had no newer orders than those taken here.
+    confirmed: Mutex<Option<Instant>>,
     changed: watch::Sender<u64>,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -77,8 +80,10 @@ struct Entry {
     order: Mutex<ElementOrder>,
     state: Mutex<State>,
     news: Notify,
-    /// The newest orders do not know it: it is of an era that is over. Changed and acted on under the lock of the entries.
+    /// The newest orders do not know it: its era is over, or its instance deleted. Changed and acted on under the lock of the entries.
     forgotten: AtomicBool,
+    /// What it has to report of a move in its set.
+    moved: Mutex<Option<Outcome>>,
 }
 
 #[derive(Clone)]
@@ -108,6 +113,7 @@ impl Elements {
             sets: std::sync::OnceLock::new(),
             entries: Mutex::default(),
             serving: RwLock::default(),
+            confirmed: Mutex::default(),
             changed: watch::channel(0).0,
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -155,6 +161,7 @@ impl Elements {
                 state: Mutex::new(state),
                 news: Notify::new(),
                 forgotten: AtomicBool::new(false),
+                moved: Mutex::default(),
             });
             entries.insert(order.element, entry.clone());
             self.tasks.spawn(quorate_raft::vital("the work of an element panicked", work(self.clone(), entry)));
@@ -180,7 +187,7 @@ impl Elements {
         if forgotten {
             entries.remove(&order.element);
             let files = self.surroundings.directory.element(order.element);
-            tracing::warn!(database = order.database_name, files = %files.display(), "the new era does not know this element; its files stay");
+            tracing::warn!(database = order.database_name, files = %files.display(), "the grid does not know this element; its files stay");
         }
         forgotten
     }
@@ -196,6 +203,20 @@ impl Elements {
                 ElementReport { element: *element, status: state.status, message, failed_at }
             })
             .collect()
+    }
+
+    /// Notes that the orders taken so far hold all that management had decided at this time.
+    pub fn confirm_orders(&self, at: Instant) {
+        *self.confirmed.lock() = Some(at);
+    }
+
+    /// What has become of moves that the orders still speak of.
+    pub fn moved(&self) -> Vec<Outcome> {
+        let awaited = |entry: &Arc<Entry>| {
+            let moving = entry.order.lock().moving()?;
+            entry.moved.lock().filter(|outcome| outcome.element == moving.to.element)
+        };
+        self.entries.lock().values().filter_map(awaited).collect()
     }
 
     /// What this instance's elements of a database are doing. Asks the file system for sizes.
@@ -318,6 +339,8 @@ impl Elements {
 async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
     let mut duties = Duties::default();
     loop {
+        // Before the order that it speaks for.
+        let confirmed = *elements.confirmed.lock();
         let order = entry.order.lock().clone();
         let progressed = step(&elements, &entry, &order).await;
         let state = entry.state.lock().clone();
@@ -331,7 +354,8 @@ async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
             () = entry.news.notified() => {}
             () = tokio::time::sleep(TICK), if state.element.is_some() || is_waiting(&state, &order) => {
                 let Some(element) = state.element.clone() else { continue };
-                duties.perform(&element, &order, &elements.surroundings).await;
+                duties.perform(&element, &order, confirmed, &elements.surroundings).await;
+                *entry.moved.lock() = duties.membership.outcome;
                 if let Some(missing) = element.missing_files() {
                     let (database, set) = (&order.database_name, order.set);
                     let missing = missing.display();

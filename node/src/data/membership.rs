@@ -1,15 +1,25 @@
-//! Replacing a member of a replica set whose files were lost.
+//! What a leader does about the members of its replica set: replaces one whose files were lost, and moves one to another instance.
 //!
-//! Management gives the lost element's place to a new one on the same instance. That instance destroys what is left of the old element, its log
+//! Management gives a lost element's place to a new one on the same instance. That instance destroys what is left of the old element, its log
 //! included, before it makes the new one; the set's leader lets the new one in as a learner and, once it has caught up, gives it the other's vote.
+//! A move is the same on another instance, and ends with an [`Outcome`] for management, which destroys nothing before.
 //! Each part looks at what is, so any of them may be interrupted and repeated.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use futures::FutureExt as _;
 use quorate_management::ElementNumber;
 use quorate_management::orders::{ElementOrder, MemberPlace};
+use quorate_management::topology::moves::{Outcome, Steering};
 use quorate_raft::{Group, Member};
 use tokio_util::task::AbortOnDropHandle;
+
+/// Between two looks at a change that is under way.
+const STEP: Duration = Duration::from_millis(50);
+
+/// Between two attempts to prepare for a move; each flushes the store.
+const PREPARE_AGAIN: Duration = Duration::from_secs(1);
 
 /// One change of a membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,11 +41,42 @@ fn next(wanted: &[MemberPlace], members: &BTreeMap<ElementNumber, Member>) -> Op
 #[derive(Default)]
 pub(super) struct Membership {
     change: Option<(Replacement, AbortOnDropHandle<()>)>,
+    /// The work towards any other members, and the order that it follows.
+    approach: Option<(ElementOrder, AbortOnDropHandle<Option<Outcome>>)>,
+    /// The work of [`Membership::prepare`].
+    preparing: Option<AbortOnDropHandle<()>>,
+    /// What became of the last move that ended under this leader.
+    pub(super) outcome: Option<Outcome>,
 }
 
 impl Membership {
-    /// Begins a change if one is due and none is under way. Catching up takes as long as it takes, so it runs beside the caller.
-    pub(super) fn look(&mut self, group: &Group, order: &ElementOrder, runtime: &tokio::runtime::Handle) {
+    /// Sees to it that a move is made by a copy within its bandwidth. On every member: a new leader goes on filling the newcomer before it is asked.
+    pub(super) fn prepare(&mut self, group: &Group, order: &ElementOrder, runtime: &tokio::runtime::Handle) {
+        let Some(Steering { moving: Some(moving), bandwidth, .. }) = order.steering else { return };
+        group.limit_copies(moving.to.element, bandwidth);
+        if group.is_voter()
+            && !group.fills_by_copy()
+            && self.preparing.as_ref().is_none_or(AbortOnDropHandle::is_finished)
+        {
+            let group = group.clone();
+            self.preparing = Some(AbortOnDropHandle::new(runtime.spawn(async move {
+                if let Err(error) = group.fill_by_copy().await {
+                    tracing::warn!(group = %group.id(), %error, "cannot prepare for a move yet");
+                }
+                tokio::time::sleep(PREPARE_AGAIN).await;
+            })));
+        }
+    }
+
+    /// Begins a change if one is due and none is under way. Catching up takes as long as it takes, so it runs beside the caller. `confirmed`:
+    /// the term in which this element leads, if management has confirmed the order since that began.
+    pub(super) fn look(
+        &mut self,
+        group: &Group,
+        order: &ElementOrder,
+        confirmed: Option<u64>,
+        runtime: &tokio::runtime::Handle,
+    ) {
         if let Some((replacement, change)) = &self.change
             && !change.is_finished()
         {
@@ -45,7 +86,20 @@ impl Membership {
             // The new element was lost as well: it would be waited for without end.
             self.stop();
         }
-        let Some(replacement) = next(&order.members, &group.members()) else { return };
+        if order.steering.is_some() && confirmed.is_none() {
+            return;
+        }
+        if order.moving().is_some() && !group.fills_by_copy() {
+            return;
+        }
+        let (wanted, _) = order.aim(|element| group.counts_on(element));
+        let Some(replacement) = next(&wanted, &group.members()) else {
+            if let (Some(term), Some(_)) = (confirmed, &order.steering) {
+                self.steer(group, order, term, &wanted, runtime);
+            }
+            return;
+        };
+        self.approach = None;
         let Replacement { remove, add } = replacement;
         let group = group.clone();
         let change = runtime.spawn(async move {
@@ -58,10 +112,49 @@ impl Membership {
         self.change = Some((replacement, AbortOnDropHandle::new(change)));
     }
 
+    fn steer(
+        &mut self,
+        group: &Group,
+        order: &ElementOrder,
+        term: u64,
+        wanted: &[MemberPlace],
+        runtime: &tokio::runtime::Handle,
+    ) {
+        if let Some((_, ended)) = self.approach.take_if(|(_, work)| work.is_finished()) {
+            self.outcome = ended.now_or_never().and_then(Result::ok).flatten();
+        }
+        self.approach.take_if(|(followed, _)| followed != order);
+        let unreported = order
+            .moving()
+            .is_some_and(|moving| self.outcome.is_none_or(|outcome| outcome.element != moving.to.element));
+        let reached =
+            group.members().len() == wanted.len() && wanted.iter().all(|place| group.counts_on(place.element));
+        if self.approach.is_none() && (unreported || !reached) {
+            let work = runtime.spawn(approach(group.clone(), order.clone(), term));
+            self.approach = Some((order.clone(), AbortOnDropHandle::new(work)));
+        }
+    }
+
     /// Another element leads; what was begun ends by itself.
     pub(super) fn stop(&mut self) {
-        self.change = None;
+        (self.change, self.approach) = (None, None);
     }
+}
+
+/// Brings the group to the members of an order, for as long as this element leads in `term`.
+async fn approach(group: Group, order: ElementOrder, term: u64) -> Option<Outcome> {
+    while group.term() == Some(term) {
+        let (wanted, outcome) = order.aim(|element| group.counts_on(element));
+        let wanted = wanted.iter().map(|place| (place.element, Member { instance: place.instance })).collect();
+        match group.approach(&wanted).await {
+            // A leader that was deposed unawares knows an old membership.
+            Ok(true) if outcome.is_none() || group.prove(term).await => return outcome,
+            Ok(_) => {}
+            Err(error) => tracing::debug!(group = %group.id(), %error, "cannot change the members yet"),
+        }
+        tokio::time::sleep(STEP).await;
+    }
+    None
 }
 
 #[cfg(test)]

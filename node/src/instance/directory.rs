@@ -248,7 +248,7 @@ impl DataDirectory {
                 anyhow::ensure!(
                     !identity.logs || is_there(&self.log().join(LOG_CURRENT))?,
                     "{} is missing or empty, and with it votes and entries that the other instances count on: nothing here can be used without it. \
-                     Bring back the whole directory as it was when the instance ended; it is not made anew",
+                     Bring back the whole directory as it was when the instance ended; it is not made anew. If it is lost, empty the directory, and before the next start: quorate-admin instanceReplace HOST.INSTANCE -apply",
                     self.log().display()
                 );
                 Ok(identity)
@@ -289,6 +289,11 @@ impl DataDirectory {
         let mut identity = before.clone();
         change(&mut identity);
         if identity == before { Ok(()) } else { self.write_identity(&identity) }
+    }
+
+    /// Bytes that copies of elements may take here, if that can be told.
+    pub fn room(&self) -> Option<u64> {
+        fs2::available_space(&self.path).ok().map(|free| free.saturating_sub(quorate_raft::FREE_LEAST))
     }
 
     /// The shared Raft log.

@@ -297,29 +297,14 @@ impl Instance {
             let mut counted = false;
             for address in self.config.management_peers.iter().map(ToString::to_string) {
                 if !self.spec.management {
-                    // Before the grid knows an instance that will not run in it.
-                    if let (Some(wanted), Ok(Greeting { grid: Some(grid), .. })) =
-                        (&self.config.grid, founding::hello(&self.peers, &address).await)
-                        && *wanted != grid
-                    {
-                        anyhow::bail!(
-                            "the management peer {address} belongs to grid {grid}, but the configuration names grid {wanted}"
-                        );
-                    }
-                    match founding::join(&self.peers, &address, &self.spec).await {
-                        Ok(Ok(membership)) => return Ok(membership),
-                        Ok(Err(refused)) => {
-                            let (data, hint) = (self.config.data.display(), refused.hint());
-                            let advice = if hint.is_empty() { hint } else { format!(". {hint}") };
-                            anyhow::bail!("{refused}; the data directory is {data}{advice}")
-                        }
-                        Err(error) => tracing::debug!(address, error = format!("{error:#}"), "not let into a grid yet"),
+                    if let Some(membership) = self.ask_in(&address).await? {
+                        return Ok(membership);
                     }
                 } else if address != self.spec.peer_address
                     && let Ok(Greeting { grid: Some(grid), .. }) =
                         founding::wait_with(&self.peers, &address, &self.spec).await
                 {
-                    if let Ok(Ok(membership)) = founding::join(&self.peers, &address, &self.spec).await {
+                    if let Some(membership) = self.ask_in(&address).await? {
                         return Ok(membership);
                     }
                     // Once a round: none of the peers can let it in while they elect.
@@ -329,7 +314,7 @@ impl Instance {
                     anyhow::ensure!(
                         missed < MISSED_FOUNDING,
                         "the management peer {address} belongs to grid {grid}, but the data directory {} holds nothing of it: \
-                         if the data was lost or the directory is not mounted, bring it back; it is not made anew",
+                         if the data was lost or the directory is not mounted, bring it back; it is not made anew. If it is lost for good: quorate-admin instanceReplace HOST.INSTANCE -apply",
                         self.config.data.display()
                     );
                 }
@@ -352,6 +337,31 @@ impl Instance {
                 }
             }
             tokio::time::sleep(JOIN_AGAIN).await;
+        }
+    }
+
+    /// Asks to be let into the grid at an address; `None` if it is worth asking again.
+    async fn ask_in(&self, address: &str) -> anyhow::Result<Option<Membership>> {
+        // Before the grid knows an instance that will not run in it.
+        if let (Some(wanted), Ok(Greeting { grid: Some(grid), .. })) =
+            (&self.config.grid, founding::hello(&self.peers, address).await)
+            && *wanted != grid
+        {
+            anyhow::bail!(
+                "the management peer {address} belongs to grid {grid}, but the configuration names grid {wanted}"
+            );
+        }
+        match founding::join(&self.peers, address, &self.spec).await {
+            Ok(Ok(membership)) => Ok(Some(membership)),
+            Ok(Err(refused)) => {
+                let (data, hint) = (self.config.data.display(), refused.hint());
+                let advice = if hint.is_empty() { hint } else { format!(". {hint}") };
+                anyhow::bail!("{refused}; the data directory is {data}{advice}")
+            }
+            Err(error) => {
+                tracing::debug!(address, error = format!("{error:#}"), "not let into a grid yet");
+                Ok(None)
+            }
         }
     }
 
@@ -410,7 +420,12 @@ impl Instance {
     fn on_orders(&self, elements: Arc<Elements>, identity: &Identity) -> OnOrders {
         let (known, peers, directory) = (self.databases.clone(), self.peers.clone(), self.directory.clone());
         let (own, level) = (identity.identity, AtomicU32::new(identity.level()));
+        let stop = self.stop.clone();
         Box::new(move |orders| {
+            if agent::is_deleted(orders, peers.identity().instance) && !stop.drained.is_cancelled() {
+                tracing::warn!("{}", agent::DELETED);
+                stop.drained.cancel();
+            }
             agent::end_if_unwanted(orders, peers.identity(), own);
             // Before anything is written that an older program would not understand.
             if orders.level > level.fetch_max(orders.level, Ordering::Relaxed)

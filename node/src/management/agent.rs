@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use quorate_management::era::Era;
 use quorate_management::orders::Orders;
 use quorate_management::relocation::Location;
+use quorate_management::topology::moves::Outcome;
 use quorate_management::{DatabaseNumber, ElementNumber, InstanceNumber, InstanceReport, SetId};
 use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::{Class, Identity, Peers, Service};
@@ -51,7 +52,17 @@ pub fn is_superseded(directory: &DataDirectory, identity: &DirectoryIdentity) ->
 
 /// Why an instance ends that management knows a newer start of.
 pub const SUPERSEDED: &str = "this instance has been started on another copy of its data directory since: what the grid counts on is there and \
-     missing here, so this copy is not used any more. Start the instance on the newest copy of the directory, and remove this one";
+     missing here, so this copy is not used any more. Start the instance on the newest copy of the directory, and remove this one. If there is none, \
+     empty the directory, and before the next start: quorate-admin instanceReplace HOST.INSTANCE -apply";
+
+/// Why an instance ends that an operator has taken out.
+pub const DELETED: &str = "this instance was deleted from its grid, or replaced, and others hold what it had: remove its data directory. \
+     With an empty one it joins as a new instance";
+
+/// Whether that is so.
+pub fn is_deleted(orders: &Orders, instance: InstanceNumber) -> bool {
+    orders.model.as_ref().is_some_and(|model| model.topology.is_over(instance))
+}
 
 /// Why an instance ends that its grid does not know.
 const FORGOTTEN: &str = "management was begun anew (mgmtActiveStart) from a state in which this instance had not joined yet, so the grid \
@@ -59,7 +70,8 @@ const FORGOTTEN: &str = "management was begun anew (mgmtActiveStart) from a stat
 
 fn is_forgotten(orders: &Orders, instance: InstanceNumber, identity: uuid::Uuid) -> bool {
     // Orders that another instance passed on may be from before this one joined.
-    let numbered = orders.model.as_ref().filter(|model| model.has_given_out(instance));
+    let numbered =
+        orders.model.as_ref().filter(|model| model.has_given_out(instance) && !model.topology.is_over(instance));
     numbered.is_some_and(|model| model.instances.get(&instance).is_none_or(|known| known.spec.identity != identity))
 }
 
@@ -76,6 +88,7 @@ pub fn end_if_unwanted(orders: &Orders, own: Identity, directory: uuid::Uuid) {
 /// Tells the connections at which feature level the grid works, where each instance is, and which of its starts is the newest that management knows.
 pub fn introduce(orders: &Orders, peers: &Peers) {
     peers.require_level(orders.level);
+    orders.model.iter().flat_map(|model| model.topology.departed.keys()).for_each(|departed| peers.forget(*departed));
     for instance in &orders.instances {
         peers.set_address(instance.number, &instance.peer_address);
         if let Ok(incarnation) = u32::try_from(instance.incarnation) {
@@ -94,6 +107,7 @@ pub async fn enter(
 ) -> anyhow::Result<()> {
     peers.require_level(identity.level());
     if let Some(orders) = kept::read(directory)? {
+        anyhow::ensure!(!is_deleted(&orders, member.instance), DELETED);
         anyhow::ensure!(!is_forgotten(&orders, member.instance, identity.identity), FORGOTTEN);
         introduce(&orders, peers);
     }
@@ -138,6 +152,9 @@ pub struct Report {
     /// A write of its log has been waiting for [`DISK_MAX`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disk_hangs: bool,
+    /// What has become of moves in the sets that it leads.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub moves: Vec<Outcome>,
     /// Where it is, if its orders say otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved_to: Option<Location>,
@@ -201,6 +218,7 @@ impl Agent {
         loop {
             let managers = self.seat.managers();
             let to = active.unwrap_or_else(|| managers[round % managers.len()]);
+            let asked = tokio::time::Instant::now();
             let answer = self.report(to).await;
             *self.seat.reports_to.lock() = matches!(answer, Some(Answer::Taken(_))).then_some(to);
             match answer {
@@ -209,6 +227,7 @@ impl Agent {
                     if let Some(orders) = orders {
                         self.seat.surroundings.orders.take(orders);
                     }
+                    self.elements.confirm_orders(asked);
                 }
                 Some(Answer::NotActive(Some(hint))) if hint != to => active = Some(hint),
                 _ => {
@@ -243,6 +262,7 @@ impl Agent {
             disconnected: self.databases.disconnected(),
             known_sequence: known.sequence,
             era: known.era,
+            moves: self.elements.moved(),
             moved_to: self.seat.unrecorded_move(),
             disk_hangs: self.seat.surroundings.raft.log().writing_for() >= Some(DISK_MAX),
         };

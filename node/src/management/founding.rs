@@ -244,10 +244,7 @@ impl Founding {
                         why,
                     }));
                 }
-                let is_founder = membership
-                    .founders
-                    .iter()
-                    .any(|founder| founder.identity == spec.identity || founder.peer_address == spec.peer_address);
+                let is_founder = membership.founders.iter().any(|founder| founder.identity == spec.identity);
                 if spec.management && (is_founder || required < ERAS_LEVEL) {
                     return place_of_founder(membership, &spec, &group).map(Answer::Joined);
                 }

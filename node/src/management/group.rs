@@ -12,6 +12,7 @@ use quorate_management::era::Era;
 use quorate_management::orders::{Orders, orders};
 use quorate_management::service::PortError;
 use quorate_management::status::{LiveView, SILENT, Unreachable};
+use quorate_management::topology::Change;
 use quorate_management::{
     Command, ElementNumber, FeatureLevel, InstanceNumber, Millis, Model, Refused, Reply, Status, repair,
 };
@@ -180,13 +181,17 @@ impl ManagementGroup {
         let model = self.last_known();
         if report.era != self.era {
             // What it did on other orders says nothing about these.
-            return if report.era < self.era { Ok(orders(&model, instance)) } else { Err(None) };
+            let is_ours = report.era < self.era && self.group.prove(term).await;
+            return if is_ours { Ok(orders(&model, instance)) } else { Err(None) };
         }
         let mut news = model.news(&report.elements, now_ms());
         // First: any other change would send everybody back to the old address.
         if let Some(to) = report.moved_to.clone().filter(|to| model.would_relocate(instance, to) != Ok(false)) {
             news.insert(0, Command::Relocate { instance, to, at_ms: now_ms() });
         }
+        let awaited =
+            report.moves.iter().filter(|outcome| model.moves().any(|(_, moving)| moving.to.element == outcome.element));
+        news.extend(awaited.map(|outcome| Command::Topology { change: Change::Moved(*outcome), at_ms: now_ms() }));
         news.extend(report.disconnected.iter().filter_map(|(database, wish, sessions)| {
             let pending = model.databases.get(database)?.disconnect.as_ref()?;
             (pending.number == *wish && pending.is_pending(instance)).then(|| Command::Disconnected {
@@ -399,6 +404,7 @@ impl ManagementGroup {
             }
             // Also where nothing is decided: it fixes the times that are shown if there is no majority.
             let unreachable = self.unreachable(&model);
+            self.heard.lock().retain(|instance, _| !model.topology.departed.contains_key(instance));
             majority.look(&model, &unreachable);
             if self.group.term().is_none() {
                 *self.active_since.lock() = None;

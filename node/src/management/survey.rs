@@ -96,6 +96,7 @@ impl Seat {
         Standing {
             position,
             seated,
+            room: self.surroundings.directory.room(),
             stopping: self.surroundings.raft.is_retiring(),
             reports_to: *self.reports_to.lock(),
             member,

@@ -286,6 +286,14 @@ impl Peers {
         }
     }
 
+    /// Calls an instance no more that has left the grid.
+    pub fn forget(&self, instance: InstanceId) {
+        if self.shared.addresses.write().remove(&instance).is_none() {
+            return;
+        }
+        self.shared.links.lock().retain(|(to, _), _| *to != instance);
+    }
+
     /// The known peers' addresses.
     pub fn addresses(&self) -> HashMap<InstanceId, String> {
         self.shared.addresses.read().clone()

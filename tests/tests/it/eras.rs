@@ -40,12 +40,16 @@ async fn t135_a_stale_standby_undoes_nothing_and_the_old_majority_changes_nothin
         Grid::start_with(Options { instances: 6, managers: Some(3), dedicated: true, ..Options::default() }).await;
     let admin = grid.admin_at(4);
     admin.must("dbCreate destroyed --wait=25").await;
-    admin.must("mgmtStandbyStart").await;
+    let deleted = grid.add(&[1, 7]).await;
+    grid.all_joined().await;
+    admin.must("mgmtStandbyStart localhost.instance7").await;
     admin.must("mgmtActiveSwitch localhost.instance1").await;
-    managed(&grid, 3, "0", &[1, 2, 3, 4]).await;
+    managed(&grid, 3, "0", &[1, 2, 3, deleted]).await;
     grid.kill(3);
-    admin.must("mgmtStandbyStop").await;
-    let added = grid.add(&[1, 2, 7]).await;
+    admin.must("mgmtStandbyStop localhost.instance7").await;
+    admin.must("instanceDelete localhost.instance7 -apply -wait").await;
+    grid.lose(deleted);
+    let added = grid.add(&[1, 2, 8]).await;
     grid.all_joined().await;
     for line in ["dbUnload destroyed", "dbDestroy destroyed", "dbCreate created", "dbOpen created"] {
         admin.must(&format!("{line} --wait=25")).await;
@@ -57,7 +61,7 @@ async fn t135_a_stale_standby_undoes_nothing_and_the_old_majority_changes_nothin
     eventually("it is refused with what each knows", SETTLE, async || {
         let said = grid.admin_at(3).run(&["mgmtActiveStart"]).await.err;
         ensure!(
-            said.starts_with("Error 40") && said.contains("instance1 unknown") && said.contains("instance7 "),
+            said.starts_with("Error 40") && said.contains("instance1 unknown") && said.contains("instance8 "),
             "{said}"
         );
         Ok(())
@@ -66,7 +70,8 @@ async fn t135_a_stale_standby_undoes_nothing_and_the_old_majority_changes_nothin
     grid.admin_at(3).must("mgmtActiveStart -force").await;
     let after = admin.display().await.unwrap();
     assert_eq!(after.databases, ["created", DATABASE]);
-    assert!(after.instances.len() == added && after.sequence > before.sequence, "{after:?}");
+    assert_eq!(after.instances.iter().map(|instance| instance.number).collect::<Vec<_>>(), [1, 2, 3, 4, 5, 6, 8]);
+    assert!(after.sequence > before.sequence, "{after:?}");
     managed(&grid, added, "1.3", &[3]).await;
 
     // The old majority is back while the new manager is not there.
@@ -95,7 +100,7 @@ async fn of_eras_on_both_sides_of_a_cut_the_higher_one_wins() {
         logged(&grid, side, database).await;
     }
     grid.network().heal();
-    logged(&grid, 1, "the new era does not know this element").await;
+    logged(&grid, 1, "the grid does not know this element").await;
     assert!(grid.instance(1).data().join("elements/10001000001").exists(), "nobody has decided to destroy it");
     grid.admin_at(2).must("dbOpen higher --wait=25").await;
     managed(&grid, 1, "1.2", &[2]).await;
@@ -109,6 +114,8 @@ async fn of_eras_on_both_sides_of_a_cut_the_higher_one_wins() {
 async fn a_majority_that_was_only_cut_off_gives_way_and_whom_it_let_in_is_told() {
     let mut grid = Grid::start_with(Options { proxied: true, ..Options::default() }).await;
     grid.admin_at(1).must("mgmtActiveSwitch").await;
+    grid.admin().must("gridBalance -pause").await;
+    managed(&grid, 3, "0", &[1, 2, 3]).await;
     grid.network().set_between(3, [1, 2, 4], Link::Refused);
     insist(&grid, 3, &["mgmtActiveStart", "-force"]).await;
     let unseen = grid.add(&[1, 2]).await;

@@ -35,5 +35,6 @@ mod screens;
 mod sql_basics;
 mod staged;
 mod sysbench;
+mod topology;
 mod tpch;
 mod upgrade;

@@ -73,13 +73,8 @@ impl ManagementGroup {
             let staying = seats.iter().filter(|(_, seat)| seat.stage != Stage::Leaving);
             let wanted: BTreeMap<u64, Member> =
                 staying.map(|(instance, seat)| (seat.member, Member { instance: *instance })).collect();
-            if !wanted.contains_key(&self.group.element()) {
-                // It was elected while it was leaving.
-                for successor in wanted.keys() {
-                    if self.group.transfer_leader(*successor).await.is_ok() {
-                        break;
-                    }
-                }
+            if wanted.is_empty() {
+                // The first command is still to come.
                 continue;
             }
             match timeout(QUORUM_WAIT, self.group.approach(&wanted)).await {

@@ -1,0 +1,112 @@
+//! The commands by which instances come and go, and their screens. Waiting only looks: the grid goes on without this program.
+
+use std::time::Duration;
+
+use quorate_proto::admin as pb;
+use tokio::time::Instant;
+
+use super::{LIMIT, Session, note, show};
+use crate::cli::{ApplyArgs, WaitArgs};
+use crate::client::{Failure, Kind};
+use crate::table::{self, number, text};
+use crate::wait::{INTERVAL, PATIENCE};
+use crate::{Exit, plain};
+
+/// Between two lines of progress at least.
+const PROGRESS: Duration = Duration::from_secs(1);
+
+impl Session {
+    pub(super) async fn model_change(&self, what: pb::ModelChangeRequest, how: ApplyArgs) -> Result<Exit, Failure> {
+        let request = pb::ModelChangeRequest { apply: how.apply, dry_run: how.dry_run, ..what };
+        let send = async |mut client: pb::AdminClient<_>| client.model_change(request.clone()).await;
+        let reply = self.grid.call(Kind::Change, LIMIT, send).await?;
+        let written: String = reply.written.iter().map(|line| format!("{line}\n")).collect();
+        self.began(&reply, WaitArgs { wait: how.wait, nowait: false }, || match (how.dry_run, how.apply) {
+            (true, _) => format!("Nothing was changed\n{}", plan("Would be done", &reply)),
+            (false, true) => format!("{written}modelApply started\n{}", plan("To be done", &reply)),
+            (false, false) if reply.draft.is_empty() => format!("{written}The model has nothing to apply\n"),
+            (false, false) => written + &draft(&reply),
+        })?;
+        self.follow(&reply, how.wait, "modelApply").await
+    }
+
+    pub(super) async fn grid_balance(&self, request: pb::GridBalanceRequest, wait: WaitArgs) -> Result<Exit, Failure> {
+        let send = async |mut client: pb::AdminClient<_>| client.grid_balance(request).await;
+        // Also a question where it changes something: said twice, it is the same.
+        let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
+        self.began(&reply, wait, || balance(&reply))?;
+        self.follow(&reply, wait.wait, "gridBalance").await
+    }
+
+    async fn follow(&self, began: &pb::TopologyReply, limit: Option<u64>, command: &str) -> Result<Exit, Failure> {
+        let Some(seconds) = limit else { return Ok(Exit::Done) };
+        let look = async |mut client: pb::AdminClient<_>| client.grid_balance(pb::GridBalanceRequest::default()).await;
+        let (start, mut now, mut said) = (Instant::now(), began.clone(), String::new());
+        let (mut answered, mut quiet_until) = (start, start + INTERVAL);
+        while !now.done {
+            let state = plain::text(&now.state).into_owned();
+            if seconds != 0 && start.elapsed().as_secs() >= seconds {
+                let hint = "The grid goes on with it; see how far it is: quorate-admin gridBalance".to_owned();
+                return Err(Failure::TimedOut { seconds, state, hint });
+            }
+            if state != said && Instant::now() >= quiet_until {
+                note(&format!("  {state}"));
+                (said, quiet_until) = (state, Instant::now() + PROGRESS);
+            }
+            tokio::time::sleep(INTERVAL).await;
+            // The instance that the operator named may be the one that goes.
+            let up = now.instances.iter().filter(|instance| instance.status == "up");
+            let grid = self.grid.with(&up.map(|instance| instance.peer_address.clone()).collect::<Vec<_>>());
+            match grid.call(Kind::Question, LIMIT, look).await {
+                Ok(reply) => (now, answered) = (reply, Instant::now()),
+                Err(failure) if answered.elapsed() > PATIENCE => return Err(failure),
+                Err(_) => "management does not answer".clone_into(&mut now.state),
+            }
+        }
+        let undone = |wish: &&pb::InstanceLoad| match wish.status.as_str() {
+            "leaving" => now.instances.iter().any(|instance| instance.number == wish.number),
+            "expected" => now.instances.iter().all(|instance| instance.name != wish.name),
+            _ => false,
+        };
+        if let Some(wish) = began.instances.iter().find(undone) {
+            return Err(Failure::Other(format!(
+                "The change of instance {} was cancelled meanwhile",
+                plain::text(&wish.name)
+            )));
+        }
+        if !self.json {
+            show(&format!("{command} complete\n"))?;
+        }
+        Ok(Exit::Done)
+    }
+}
+
+fn plan(title: &str, reply: &pb::TopologyReply) -> String {
+    if reply.plan.is_empty() { String::new() } else { format!("{title}:\n  {}\n", reply.plan.join("\n  ")) }
+}
+
+fn draft(reply: &pb::TopologyReply) -> String {
+    if reply.draft.is_empty() {
+        String::new()
+    } else {
+        format!("Not applied yet: {}\n  Next: quorate-admin modelApply\n", reply.draft)
+    }
+}
+
+fn balance(reply: &pb::TopologyReply) -> String {
+    let mut screen = format!("Moves: {}\n", reply.state);
+    if reply.paused && reply.done {
+        screen += "They are paused until: quorate-admin gridBalance -start\n";
+    }
+    if reply.bandwidth > 0 {
+        screen += &format!("They take at most {} MiB/s\n", reply.bandwidth);
+    }
+    let row = |load: &pb::InstanceLoad| {
+        vec![load.name.clone(), load.status.clone(), load.elements.to_string(), load.leaders.to_string()]
+    };
+    let rows: Vec<_> = reply.instances.iter().map(row).collect();
+    let table = table::render(&[text("Instance"), text("Status"), number("Elements"), number("Leaders")], &rows);
+    let title = if reply.done { "gridBalance -start would" } else { "To be done" };
+    let parts = [screen, table, plan(title, reply), draft(reply)];
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
+}

@@ -1,0 +1,216 @@
+//! The operators' commands for instances that come and go.
+//!
+//! Every change is tried on a copy of the model first, to its end: what could not be finished with the hosts and disks that there are is not begun.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_proto::admin as pb;
+use uuid::Uuid;
+
+use super::{AdminService, Port, PortError};
+use crate::command::{Command, Refused};
+use crate::inquiry;
+use crate::model::{ElementNumber, InstanceNumber, InstanceSpec, Model};
+use crate::status::LiveView;
+use crate::topology::planner::{self, Next, Plan};
+use crate::topology::{Change, Wishes};
+
+impl<P: Port> AdminService<P> {
+    pub(super) async fn change_model(&self, wish: &pb::ModelChangeRequest) -> Result<pb::TopologyReply, PortError> {
+        let _one_at_a_time = self.sparing.lock().await;
+        let mut model = Model::clone(&*self.port.read().await?);
+        model.grid.as_ref().ok_or(Refused::NoGrid)?;
+        let live = self.port.live();
+        for (instance, lost) in &live.unreachable {
+            // One that has departed meanwhile is none to count on either.
+            drop(model.instance_down(*instance, u64::MAX, &lost.reason, live.now_ms));
+        }
+        let (draft, written) = edit(&model, wish)?;
+        let applies = wish.apply || wish.dry_run;
+        let command = Command::Topology {
+            change: if applies { Change::Apply(draft) } else { Change::Draft(draft) },
+            at_ms: live.now_ms,
+        };
+        model.apply(&command)?;
+        let plan = if applies { foresee(model.clone()).await? } else { Plan::default() };
+        self.check(&model, &plan).await?;
+        if !wish.dry_run {
+            self.port.propose(command).await??;
+        }
+        Ok(pb::TopologyReply { written, plan: plan.steps, ..progress(&model, &live) })
+    }
+
+    pub(super) async fn balance(&self, wish: &pb::GridBalanceRequest) -> Result<pb::TopologyReply, PortError> {
+        let mut model = Model::clone(&*self.port.read().await?);
+        model.grid.as_ref().ok_or(Refused::NoGrid)?;
+        let steering =
+            [(wish.cancel, Change::Cancel), (wish.pause, Change::Pause(true)), (wish.start, Change::Pause(false))];
+        let steering = steering.into_iter().find_map(|(wanted, change)| wanted.then_some(change));
+        for change in wish.bandwidth.map(|mib| Change::Limit(u64::from(mib) << 20)).into_iter().chain(steering) {
+            let command = Command::Topology { change, at_ms: self.port.now_ms() };
+            model.apply(&command)?;
+            self.port.propose(command).await??;
+        }
+        let mut reply = progress(&model, &self.port.live());
+        if wish.plan {
+            // What a start would do. An older grid can do nothing, and is shown all the same.
+            model.topology.balancing = true;
+            reply.plan = foresee(model).await.map(|plan| plan.steps).unwrap_or_default();
+        }
+        Ok(reply)
+    }
+
+    /// Refuses a plan that gets stuck, or fills a disk. That of an instance which does not run yet is looked at with each copy.
+    async fn check(&self, model: &Model, plan: &Plan) -> Result<(), PortError> {
+        if let Some(obstacle) = &plan.obstacle {
+            return Err(Refused::Impossible(obstacle.clone()).into());
+        }
+        if plan.copies.is_empty() {
+            return Ok(());
+        }
+        let mut sizes = BTreeMap::new();
+        for database in plan.copies.iter().map(|(element, _)| model.elements[element].database).collect::<BTreeSet<_>>()
+        {
+            let details = inquiry::details(&*self.port, model, &model.databases[&database].name).await?;
+            sizes.extend(details.elements.iter().map(|element| (element.number, element.bytes)));
+        }
+        for instance in self.port.survey().await?.instances {
+            if let Some(room) = instance.standing().and_then(|standing| standing.room) {
+                has_room(plan, &sizes, (instance.number, &instance.name), room)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// With a thousand sets it takes seconds, which a thread that serves clients does not have.
+async fn foresee(model: Model) -> Result<Plan, PortError> {
+    let plan = tokio::task::spawn_blocking(move || planner::foresee(&model)).await;
+    Ok(plan.map_err(|error| PortError::Failed(format!("work out the plan: {error}")))??)
+}
+
+fn has_room(
+    plan: &Plan,
+    sizes: &BTreeMap<ElementNumber, u64>,
+    (instance, name): (InstanceNumber, &str),
+    room: u64,
+) -> Result<(), Refused> {
+    let needed: u64 =
+        plan.copies.iter().filter(|(_, to)| *to == instance).filter_map(|(element, _)| sizes.get(element)).sum();
+    if needed > room {
+        return Err(Refused::Impossible(format!(
+            "{name} would get {} MiB, and its disk has room for {}",
+            needed.div_ceil(1 << 20),
+            room >> 20
+        )));
+    }
+    Ok(())
+}
+
+/// The draft after a request, and what was written into it.
+fn edit(model: &Model, wish: &pb::ModelChangeRequest) -> Result<(Wishes, Vec<String>), Refused> {
+    let mut draft = if wish.discard { Wishes::default() } else { model.topology.draft.clone() };
+    let line = |spec: &InstanceSpec, what| format!("Instance {} on Host {} {what} Model", spec.name, spec.host);
+    let has_departed = |name: &str| {
+        model
+            .topology
+            .departed
+            .values()
+            .any(|was| was == name || was.rsplit_once('.').is_some_and(|(host, _)| host == name))
+    };
+    let old = match wish.delete.as_ref().map(|name| model.named_instance(name)).transpose() {
+        Err(Refused::NoInstance(name)) if has_departed(&name) => {
+            return Ok((draft, vec![format!("Instance {name} is deleted already")]));
+        }
+        old => old?,
+    };
+    draft.leaving.extend(old.map(|old| old.number));
+    let mut written: Vec<String> = old.iter().map(|old| line(&old.spec, "deleted from")).collect();
+    if let Some(newcomer) = &wish.create {
+        let like = old.map(|old| &old.spec);
+        let host = newcomer.host.clone().or(like.map(|like| like.host.clone())).unwrap_or_default();
+        let spec = InstanceSpec {
+            name: newcomer
+                .instance
+                .clone()
+                .or(like.map(|like| like.name.clone()))
+                .unwrap_or_else(|| "instance1".to_owned()),
+            identity: Uuid::nil(),
+            sql_address: String::new(),
+            peer_address: String::new(),
+            data_space_group: like.and_then(|like| like.data_space_group),
+            data: like.map_or(!newcomer.management_only, |like| like.data),
+            management: like.map_or(newcomer.management_only, |like| like.management),
+            single_host: model.instances.values().any(|known| known.spec.host == host && known.spec.single_host),
+            host,
+        };
+        let name = format!("{}.{}", spec.host, spec.name);
+        // Also what keeps a repeated command from replacing the successor.
+        if old.is_some_and(|old| old.up && old.full_name() == name) {
+            return Err(Refused::Impossible(format!(
+                "{name} is up, so its successor needs another name (-host, -instance)"
+            )));
+        }
+        written.push(line(&spec, "created in"));
+        draft.expected.insert(name, spec);
+    }
+    Ok((draft, written))
+}
+
+fn progress(model: &Model, live: &LiveView) -> pb::TopologyReply {
+    let (topology, next) = (&model.topology, planner::next(model, live.now_ms));
+    let sets = || model.databases.values().flat_map(|database| &database.sets);
+    let known = model.instances.values().map(|instance| {
+        let here = |element: &&ElementNumber| model.elements[element].instance == instance.number;
+        let status = match (model.is_leaving(instance.number), instance.up) {
+            (true, _) => "leaving",
+            (false, true) => "up",
+            (false, false) => "down",
+        };
+        pb::InstanceLoad {
+            number: instance.number,
+            name: instance.full_name(),
+            status: status.to_owned(),
+            peer_address: instance.spec.peer_address.clone(),
+            elements: sets().flat_map(|set| &set.members).filter(here).count() as u64,
+            leaders: sets().map(|set| &set.preferred_leader).filter(here).count() as u64,
+        }
+    });
+    let expected = topology.wanted.expected.keys().map(|name| pb::InstanceLoad {
+        name: name.clone(),
+        status: "expected".to_owned(),
+        ..Default::default()
+    });
+    let note = model.moves().filter(|_| !topology.paused).find_map(|(_, moving)| {
+        let new = &model.elements[&moving.to.element];
+        let failure = new.status.is_failed().then(|| format!("{}: {}; see dbStatus", new.status.word(), new.message));
+        failure.or_else(|| live.notes.get(&new.number).cloned())
+    });
+    pb::TopologyReply {
+        draft: if topology.draft == Wishes::default() { String::new() } else { model.describe(&topology.draft) },
+        done: next == Next::Done,
+        state: match next {
+            Next::Done => "nothing is under way".to_owned(),
+            Next::Do(_) => "the next step begins".to_owned(),
+            Next::Wait(why) => why + &note.map(|note| format!(" ({note})")).unwrap_or_default(),
+        },
+        instances: known.chain(expected).collect(),
+        paused: topology.paused,
+        bandwidth: topology.bandwidth >> 20,
+        ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_copies_for_an_instance_have_to_fit_together() {
+        let plan = Plan { copies: vec![(1, 4), (2, 4), (2, 5)], ..Plan::default() };
+        let sizes = [(1, 60 << 20), (2, 50 << 20)].into();
+        assert_eq!(has_room(&plan, &sizes, (5, "e"), 100 << 20), Ok(()));
+        let refused = Refused::Impossible("d would get 110 MiB, and its disk has room for 100".into());
+        assert_eq!(has_room(&plan, &sizes, (4, "d"), 100 << 20), Err(refused));
+    }
+}

@@ -1,0 +1,154 @@
+//! Instances come and go while clients work: elements move, nothing acknowledged is lost, and whoever was deleted stays out.
+
+use anyhow::ensure;
+use quorate_proto::admin::TopologyReply;
+use quorate_tests::check::bank::Bank;
+use quorate_tests::grid::{Grid, Options, SETTLE};
+use quorate_tests::wait::eventually;
+
+async fn shown(grid: &Grid, what: &str, holds: impl Fn(&TopologyReply) -> bool) -> TopologyReply {
+    eventually(what, SETTLE, async || {
+        let reply = serde_json::from_str(&grid.admin().run(&["--json", "gridBalance"]).await.done()?)?;
+        ensure!(holds(&reply), "{reply:?}");
+        Ok(reply)
+    })
+    .await
+}
+
+/// The elements of each instance, once nothing moves any more.
+async fn loads(grid: &Grid) -> Vec<u64> {
+    let done =
+        shown(grid, "all is done", |reply| reply.done && reply.instances.iter().all(|is| is.status == "up")).await;
+    done.instances.iter().map(|instance| instance.elements).collect()
+}
+
+async fn copying(grid: &Grid) {
+    shown(grid, "a copy is under way", |reply| reply.state.contains("receiving a copy")).await;
+}
+
+/// Waits until a deleted instance has ended by itself.
+async fn leaves(grid: &mut Grid, number: usize) {
+    grid.instance(number).ended(SETTLE).await;
+    assert!(grid.log_text(number).contains("was deleted from its grid"));
+    grid.lose(number);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_grid_grows_shrinks_and_loses_a_host_under_load() {
+    let mut grid = Grid::start_with(Options { replica_sets: 2, ..Options::default() }).await;
+    let mut gateways = grid.gateways();
+    gateways.ports.truncate(2);
+    Bank::create(&gateways, 500).await.unwrap();
+    let bank = Bank::start_persistent(&gateways, 500, 16, 1, 17);
+    for _ in 4..=6 {
+        grid.add(&[1]).await;
+    }
+    grid.all_joined().await;
+    assert_eq!(loads(&grid).await, [1; 6]);
+    grid.verify().await;
+
+    for number in 4..=6 {
+        grid.admin().must(&format!("instanceDelete localhost.instance{number}")).await;
+    }
+    let too_many = grid.admin().run(&["instanceDelete", "localhost.instance3", "-apply"]).await;
+    assert!(too_many.err.starts_with("Error 43"), "{too_many:?}");
+    assert_eq!(grid.admin().must("modelApply -dryRun").await.matches("move replica set").count(), 3);
+    assert_eq!(loads(&grid).await, [1; 6]);
+    grid.admin().must("modelApply").await;
+    assert_eq!(loads(&grid).await, [2; 3]);
+    for number in 4..=6 {
+        leaves(&mut grid, number).await;
+        assert_eq!(std::fs::read_dir(grid.instance(number).data().join("elements")).unwrap().count(), 0);
+    }
+
+    grid.admin_at(1).must("mgmtActiveSwitch").await;
+    grid.kill(3);
+    let replace = "instanceReplace localhost.instance3 -instance instance7 -apply";
+    grid.admin().must(replace).await;
+    grid.add(&[1]).await;
+    assert_eq!(loads(&grid).await, [2; 3]);
+    assert!(grid.admin().display().await.unwrap().instances.iter().all(|instance| instance.management));
+    assert!(grid.admin().must(replace).await.contains("is deleted already"));
+    // It was not lost after all.
+    grid.restart(3);
+    leaves(&mut grid, 3).await;
+    grid.restart(3);
+    assert_eq!(grid.instance(3).ended(SETTLE).await.code(), Some(1));
+    bank.progress(100).await;
+    let states = bank.finish().await.unwrap().states.lock().unwrap().clone();
+    assert!(states.iter().all(|state| state == "40001"), "{states:?}");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_instance_that_lost_its_directory_is_cured_by_the_command_that_it_names() {
+    let mut grid = Grid::start().await;
+    grid.session(1).batch("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2), (3)").await.unwrap();
+    grid.kill(2);
+    std::fs::remove_dir_all(grid.instance(2).data()).unwrap();
+    grid.restart(2);
+    assert!(!grid.instance(2).ended(SETTLE).await.success());
+    let log = grid.log_text(2);
+    let cure: Vec<&str> = log.rsplit_once("quorate-admin ").unwrap().1.split_whitespace().collect();
+    shown(&grid, "it is missed", |reply| reply.instances[1].status == "down").await;
+    grid.admin().run(&cure).await.done().unwrap();
+    grid.restart(2);
+    assert_eq!(loads(&grid).await, [3; 3]);
+    assert_eq!(grid.admin().run(&cure).await.code, 1, "the successor is not replaced in its turn");
+    grid.kill(1);
+    assert_eq!(grid.session(2).number("SELECT count(*) FROM t").await.unwrap(), 3);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_instance_of_a_grid_is_replaced_while_it_runs() {
+    let mut grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 2, ..Options::default() }).await;
+    grid.session(1).batch("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2), (3)").await.unwrap();
+    let operator = grid.admin_at(1);
+    tokio::join!(operator.must("instanceReplace localhost.instance1 -instance instance2 -apply -wait"), grid.add(&[1]));
+    leaves(&mut grid, 1).await;
+    assert_eq!(grid.session(2).number("SELECT count(*) FROM t").await.unwrap(), 3);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t54_a_move_is_limited_paused_and_cancelled_and_survives_kills() {
+    let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
+    // Some 15 MiB that cannot be compressed: as many seconds.
+    let noise = ["md5(random()::text)"; 30].join(" || ");
+    let rows = format!(
+        "CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t SELECT i, {noise} FROM generate_series(1, 16000) AS g(i)"
+    );
+    grid.session(1).batch(&rows).await.unwrap();
+    grid.admin().must("gridBalance -bandwidth 1").await;
+    grid.add(&[1]).await;
+    let replace = "instanceReplace localhost.instance1 -instance instance4 -apply";
+    grid.admin().must(replace).await;
+    copying(&grid).await;
+    let outside = grid.status().await.unwrap().elements.pop().unwrap();
+    assert_eq!((outside.instance.as_str(), outside.replica_set), ("instance4", 0));
+    eventually("it is paused", SETTLE, async || grid.admin().run(&["gridBalance", "-pause"]).await.done()).await;
+    grid.admin().must("gridBalance -bandwidth 0").await;
+    let waited = grid.admin().run(&["gridBalance", "--wait=2"]).await;
+    assert!(waited.code == 4 && waited.err.contains("paused"), "{waited:?}");
+    grid.admin().must("gridBalance -cancel -bandwidth 1").await;
+    assert_eq!(loads(&grid).await, [1, 1, 1, 0]);
+
+    grid.admin().must("gridBalance -start").await;
+    grid.admin().must(replace).await;
+    // The target, the source, the other managers, and all of them.
+    for victims in [&[4][..], &[1], &[2], &[3], &[1, 2, 3, 4]] {
+        copying(&grid).await;
+        victims.iter().for_each(|victim| grid.kill(*victim));
+        for victim in victims {
+            grid.restart(*victim);
+            eventually("it runs", SETTLE, async || Ok(grid.session(*victim).batch("").await?)).await;
+        }
+    }
+    copying(&grid).await;
+    grid.admin().must("gridBalance -bandwidth 0").await;
+    assert_eq!(loads(&grid).await, [1; 3]);
+    leaves(&mut grid, 1).await;
+    assert_eq!(grid.session(4).number("SELECT count(*) FROM t").await.unwrap(), 16000);
+    grid.finish().await;
+}
