@@ -12,6 +12,7 @@ mod descriptors;
 pub mod directory;
 mod drain;
 mod inquiry;
+mod joining;
 mod listener;
 mod port;
 mod verify;
@@ -43,7 +44,7 @@ use crate::data::element::Patience;
 use crate::data::elements::{self, Elements};
 use crate::data::router;
 use crate::management::agent::{self, Agent};
-use crate::management::founding::{self, Founding, Greeting};
+use crate::management::founding::{self, Founding};
 use crate::management::kept::{KeptOrders, OnOrders};
 use crate::management::seat::{self, Seat};
 use crate::management::survey;
@@ -63,13 +64,6 @@ const OPERATORS_MAX: Duration = Duration::from_secs(5);
 
 /// How long what is left in the runtime of consensus may take to end when everything of ours has.
 const CONSENSUS_ENDS_MAX: Duration = Duration::from_secs(5);
-
-/// Between two attempts of a data instance to join the grid of its management peers.
-const JOIN_AGAIN: Duration = Duration::from_secs(1);
-
-/// How often peers may be seen in a grid by a management instance that is in none: while a grid is founded, its members learn of it one after the
-/// other.
-const MISSED_FOUNDING: usize = 5;
 
 /// Threads of the runtime of consensus: half of the cores, since a group's tasks talk to each other all the time and a wake within a thread costs
 /// next to nothing.
@@ -287,82 +281,6 @@ impl Instance {
             }
         };
         self.start(membership, identity, founding).await.map(Some)
-    }
-
-    /// A data instance asks the management peers to let it in, until one does. A management instance waits to be gathered;
-    /// if its peers are in a grid already, it joins as a new instance, unless it has lost what it knew of that grid.
-    async fn join(&self) -> anyhow::Result<Membership> {
-        let (mut missed, mut told) = (0, false);
-        loop {
-            let mut counted = false;
-            for address in self.config.management_peers.iter().map(ToString::to_string) {
-                if !self.spec.management {
-                    if let Some(membership) = self.ask_in(&address).await? {
-                        return Ok(membership);
-                    }
-                } else if address != self.spec.peer_address
-                    && let Ok(Greeting { grid: Some(grid), .. }) =
-                        founding::wait_with(&self.peers, &address, &self.spec).await
-                {
-                    if let Some(membership) = self.ask_in(&address).await? {
-                        return Ok(membership);
-                    }
-                    // Once a round: none of the peers can let it in while they elect.
-                    missed += usize::from(!std::mem::replace(&mut counted, true));
-                    // It may be one of those that were gathered, and have a place there.
-                    self.directory.keep();
-                    anyhow::ensure!(
-                        missed < MISSED_FOUNDING,
-                        "the management peer {address} belongs to grid {grid}, but the data directory {} holds nothing of it: \
-                         if the data was lost or the directory is not mounted, bring it back; it is not made anew. If it is lost for good: quorate-admin instanceReplace HOST.INSTANCE -apply",
-                        self.config.data.display()
-                    );
-                }
-            }
-            // Not before the peers were asked: where there is a grid, another one is not the way out.
-            if missed == 0 && !std::mem::replace(&mut told, true) {
-                let InstanceSpec { sql_address: sql, peer_address: admin, management, .. } = &self.spec;
-                if *management {
-                    tracing::info!(
-                        sql,
-                        admin,
-                        "this instance belongs to no grid yet and waits; create one with `quorate-admin --at {admin} gridCreate NAME -k 3`"
-                    );
-                } else {
-                    tracing::info!(
-                        sql,
-                        admin,
-                        "this instance belongs to no grid yet and waits until its management_peers let it in"
-                    );
-                }
-            }
-            tokio::time::sleep(JOIN_AGAIN).await;
-        }
-    }
-
-    /// Asks to be let into the grid at an address; `None` if it is worth asking again.
-    async fn ask_in(&self, address: &str) -> anyhow::Result<Option<Membership>> {
-        // Before the grid knows an instance that will not run in it.
-        if let (Some(wanted), Ok(Greeting { grid: Some(grid), .. })) =
-            (&self.config.grid, founding::hello(&self.peers, address).await)
-            && *wanted != grid
-        {
-            anyhow::bail!(
-                "the management peer {address} belongs to grid {grid}, but the configuration names grid {wanted}"
-            );
-        }
-        match founding::join(&self.peers, address, &self.spec).await {
-            Ok(Ok(membership)) => Ok(Some(membership)),
-            Ok(Err(refused)) => {
-                let (data, hint) = (self.config.data.display(), refused.hint());
-                let advice = if hint.is_empty() { hint } else { format!(". {hint}") };
-                anyhow::bail!("{refused}; the data directory is {data}{advice}")
-            }
-            Err(error) => {
-                tracing::debug!(address, error = format!("{error:#}"), "not let into a grid yet");
-                Ok(None)
-            }
-        }
     }
 
     /// Starts what a member of a grid runs.
