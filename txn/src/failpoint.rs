@@ -1,4 +1,4 @@
-//! Points at which a test can make the process die, as a crash would, or a step of an element's life fail or stand still.
+//! Points at which a test can make the process die, as a crash would, a step of an element's life fail or stand still, or a rule be left out.
 //!
 //! They are compiled into the one binary and do nothing unless armed at start (`quorate start --failpoint NAME=ACTION`). Those that crash stand
 //! at the edges that matter for durability: between the steps of a commit, at the gateway and at a participant's leader. Those that fail stand
@@ -33,6 +33,17 @@ pub const STEPS: &[&str] = &["element.open", "element.close", "element.destroy"]
 /// What stands still, `NAME=hold`: a step of an element until something else is wanted of it, or for ever all that serves sessions and transactions.
 pub const PAUSES: &[&str] = &["element.close", "instance.serving"];
 
+/// Rules of the protocol that are left out, `NAME=break`, to show that a test of the whole would notice. The grid then loses and invents data.
+pub const RULES: &[&str] = &[
+    "rule.read_validation",
+    "rule.read_locks",
+    "rule.proof",
+    "rule.fsync",
+    "rule.horizon",
+    "rule.all_prepare",
+    "rule.read_again",
+];
+
 /// What an armed point does.
 #[derive(Debug)]
 enum Action {
@@ -41,6 +52,7 @@ enum Action {
     /// Until it has failed.
     Fail(AtomicBool),
     Hold,
+    Break,
 }
 
 static ARMED: OnceLock<HashMap<String, Action>> = OnceLock::new();
@@ -53,7 +65,7 @@ pub fn arm(specs: &[String]) -> Result<(), String> {
     let mut actions = HashMap::new();
     for spec in specs {
         let (name, action) = spec.split_once('=').ok_or_else(|| format!("failpoint {spec} is not NAME=ACTION"))?;
-        let kinds = [("exit", CRASHES), ("panic", CRASHES), ("fail", STEPS), ("hold", PAUSES)];
+        let kinds = [("exit", CRASHES), ("panic", CRASHES), ("fail", STEPS), ("hold", PAUSES), ("break", RULES)];
         let can: Vec<&str> = kinds.iter().filter(|(_, points)| points.contains(&name)).map(|(can, _)| *can).collect();
         let action = match action {
             _ if can.is_empty() => {
@@ -67,6 +79,10 @@ pub fn arm(specs: &[String]) -> Result<(), String> {
             "exit" => Action::Exit,
             "panic" => Action::Panic,
             "fail" => Action::Fail(AtomicBool::new(true)),
+            "break" => {
+                tracing::warn!("failpoint {name}: this instance breaks the promises of transactions on purpose");
+                Action::Break
+            }
             _ => Action::Hold,
         };
         actions.insert(name.to_owned(), action);
@@ -94,7 +110,7 @@ pub fn hit(name: &'static str) {
             std::process::abort();
         }
         Some(Action::Panic) => panic!("failpoint {name}"),
-        Some(Action::Fail(_) | Action::Hold) | None => {}
+        Some(Action::Fail(_) | Action::Hold | Action::Break) | None => {}
     }
 }
 
@@ -108,6 +124,12 @@ pub fn fails(name: &'static str) -> bool {
 pub fn holds(name: &'static str) -> bool {
     debug_assert!(PAUSES.contains(&name), "{name} is listed");
     matches!(armed(name), Some(Action::Hold))
+}
+
+/// Whether a rule is to be left out.
+pub fn breaks(name: &'static str) -> bool {
+    debug_assert!(RULES.contains(&name), "{name} is listed");
+    matches!(armed(name), Some(Action::Break))
 }
 
 #[cfg(test)]

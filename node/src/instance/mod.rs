@@ -359,7 +359,8 @@ impl Instance {
 
     async fn start_raft(&self) -> anyhow::Result<RaftHost> {
         let path = self.directory.log();
-        let log = tokio::task::spawn_blocking(move || LogStore::open(&path, LogOptions::default())).await??;
+        let options = LogOptions { skips_sync: failpoint::breaks("rule.fsync"), ..LogOptions::default() };
+        let log = tokio::task::spawn_blocking(move || LogStore::open(&path, options)).await??;
         let times = RaftTimes {
             heartbeat: self.config.heartbeat,
             election_min: self.config.election_min,

@@ -48,11 +48,13 @@ pub struct LogOptions {
     pub tail_bytes: usize,
     /// Called on the writer's thread before each write with its fsync; for failpoints and measurements.
     pub before_sync: Option<fn()>,
+    /// Acknowledge without the fsync, to show that tests notice. False in every real log.
+    pub skips_sync: bool,
 }
 
 impl Default for LogOptions {
     fn default() -> Self {
-        Self { write_buffer: 16 << 20, tail_bytes: 4 << 20, before_sync: None }
+        Self { write_buffer: 16 << 20, tail_bytes: 4 << 20, before_sync: None, skips_sync: false }
     }
 }
 
@@ -110,7 +112,7 @@ impl LogStore {
             None => db.put_opt(FORMAT_KEY, FORMAT, &synced()).map_err(|e| other(path, "write the log's format", e))?,
         }
         let db = Arc::new(db);
-        let writer = Writer::start(db.clone(), options.before_sync)?;
+        let writer = Writer::start(db.clone(), options.before_sync, options.skips_sync)?;
         Ok(Arc::new(Self {
             db,
             writer,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rocksdb::{DB, WriteBatch};
+use rocksdb::{DB, WriteBatch, WriteOptions};
 
 use super::store::synced;
 use crate::EndOnPanic;
@@ -48,13 +48,14 @@ struct Progress {
 }
 
 impl Writer {
-    pub(super) fn start(db: Arc<DB>, before_sync: Option<fn()>) -> Result<Self, io::Error> {
+    pub(super) fn start(db: Arc<DB>, before_sync: Option<fn()>, skips_sync: bool) -> Result<Self, io::Error> {
         let (queue, operations) = channel();
         let progress = Arc::<Progress>::default();
         let shared = progress.clone();
         let thread = std::thread::Builder::new().name("log-writer".into()).spawn(move || {
             let _watch = EndOnPanic("the log writer panicked");
-            run(&db, &operations, before_sync, &shared);
+            let options = if skips_sync { WriteOptions::default() } else { synced() };
+            run(&db, &options, &operations, before_sync, &shared);
         })?;
         Ok(Self { queue: Mutex::new(Some(queue)), thread: Mutex::new(Some(thread)), progress })
     }
@@ -90,8 +91,13 @@ impl Drop for Writer {
     }
 }
 
-fn run(db: &DB, operations: &Receiver<Operation>, before_sync: Option<fn()>, progress: &Progress) {
-    let options = synced();
+fn run(
+    db: &DB,
+    options: &WriteOptions,
+    operations: &Receiver<Operation>,
+    before_sync: Option<fn()>,
+    progress: &Progress,
+) {
     while let Ok(first) = operations.recv() {
         let mut size = first.size();
         let mut waiting = vec![first];
@@ -117,7 +123,7 @@ fn run(db: &DB, operations: &Receiver<Operation>, before_sync: Option<fn()>, pro
         if let Some(hook) = before_sync {
             hook();
         }
-        if let Err(error) = db.write_opt(batch, &options) {
+        if let Err(error) = db.write_opt(batch, options) {
             crate::fatal(&format!("write the log: {error}"));
         }
         *progress.writing_since.lock() = None;

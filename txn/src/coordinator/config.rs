@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::failpoint::breaks;
+
 /// Bounds of a coordinator.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -49,6 +51,8 @@ pub struct Breaks {
     pub cut: bool,
     /// Call a transaction finished although its outcome is not told everywhere (rule 10).
     pub forget: bool,
+    /// Repeat a commit that lost with its writes alone, without reading again.
+    pub read_again: bool,
 }
 
 impl Default for Config {
@@ -65,7 +69,11 @@ impl Default for Config {
             staged_batch: crate::protocol::STAGED_BATCH_BYTES_MAX,
             outcomes_in_flight: 256,
             on_panic: |what| tracing::error!("{what}"),
-            breaks: Breaks::default(),
+            breaks: Breaks {
+                early_ack: breaks("rule.all_prepare"),
+                read_again: breaks("rule.read_again"),
+                ..Breaks::default()
+            },
         }
     }
 }

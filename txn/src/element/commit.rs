@@ -142,21 +142,21 @@ impl ReplicaSet {
             let logged = writes.iter().map(|write| LoggedWrite { key: write.key.clone(), value: write.value.clone() });
             let logged: Vec<LoggedWrite> = logged.collect();
             let keys: Vec<Bytes> = writes.iter().map(|write| Bytes::copy_from_slice(&write.key)).collect();
+            let reads = if prepare.is_some() && self.options.breaks.read_locks { &[] } else { &reads[..] };
             let command = match &prepare {
                 None => Command::Commit { txn, writes: logged },
                 Some(PrepareWith { staged, participants }) => {
-                    let reads = if self.options.breaks.read_locks { Vec::new() } else { reads.clone() };
                     let record = PrepareRecord {
                         at,
                         participants: participants.clone(),
-                        reads,
+                        reads: reads.to_vec(),
                         writes: logged,
                         staged: *staged,
                     };
                     Command::Prepare { txn, record }
                 }
             };
-            leader.flight_claims.add(txn, at, keys, &reads);
+            leader.flight_claims.add(txn, at, keys, reads);
             if staged > 0 {
                 leader.staged_flight.insert(txn, at);
             }

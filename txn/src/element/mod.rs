@@ -37,6 +37,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 pub use crate::apply::{AppliedEntry, Fatal};
 use crate::apply::{Applier, Effect};
 use crate::clock::{Clock, Timestamp};
+use crate::failpoint::breaks;
 use crate::protocol::{Failure, LogIndex, Operation, Reply, Request, Response, Sender, SetId, Term, TxnId};
 use crate::store::kv::Family;
 use crate::store::record::VersionHead;
@@ -93,7 +94,13 @@ impl Default for Options {
             recent_commits_max: 32_768,
             programs: Arc::new(NoPrograms),
             on_fatal: Arc::new(|fatal| tracing::error!(%fatal, "an element can no longer be trusted")),
-            breaks: Breaks::default(),
+            breaks: Breaks {
+                read_validation: breaks("rule.read_validation"),
+                read_locks: breaks("rule.read_locks"),
+                proof: breaks("rule.proof"),
+                horizon: breaks("rule.horizon"),
+                ..Breaks::default()
+            },
         }
     }
 }

@@ -54,6 +54,7 @@ fn canaries() -> Vec<Canary> {
         canary("reads are locked while prepared", 57, &[Slow], element(|b| b.read_locks = true)),
         canary("13: intents are waited for", 19, &[Slow], element(|b| b.wait_intents = true)),
         canary("a refusal is replicated", 8, &[Lossy, Slow, Crash], element(|b| b.refusal = true)),
+        canary("a repetition reads again", 1, &[], coordinator(|b| b.read_again = true)),
         canary("all must prepare", 1, &[Slow], coordinator(|b| b.early_ack = true)),
     ]
 }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::time::Instant;
 
@@ -81,7 +82,27 @@ impl Transaction {
         if shared_breaks(&self.shared).unknown && matches!(ended, Err(TxnError::Unknown { .. })) {
             return Err(TxnError::conflict());
         }
+        if shared_breaks(&self.shared).read_again
+            && matches!(ended, Err(TxnError::Retry { .. }))
+            && self.snapshot.is_some()
+        {
+            return self.repeat_blindly().await;
+        }
         ended.map(Some)
+    }
+
+    /// See [`Breaks::read_again`].
+    fn repeat_blindly(self) -> BoxFuture<'static, Result<Option<Timestamp>, TxnError>> {
+        Box::pin(async move {
+            let mut again = Transaction::new(Arc::clone(&self.shared), self.options.clone());
+            for part in &self.parts {
+                for Write { key, value, insert } in part.writes.to_vec() {
+                    again.put(part.link.set, key, value, insert).await?;
+                }
+            }
+            drop(self);
+            again.commit().await
+        })
     }
 
     async fn commit_in_one(&mut self, id: &Arc<Unfinished>) -> Result<Timestamp, TxnError> {
