@@ -15,11 +15,11 @@ pub mod check;
 pub mod grid;
 pub mod history;
 pub mod instance;
-pub mod ports;
 pub mod postgres;
-pub mod proxy;
 pub mod random_query;
 pub mod released;
 pub mod sql;
 pub mod tpch;
 pub mod wait;
+
+pub use quorate_torture::grid::{ports, proxy};

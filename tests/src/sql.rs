@@ -6,6 +6,8 @@
 use std::future::Future;
 use std::time::Duration;
 
+use quorate_torture::client::outcome;
+use quorate_torture::history::Outcome;
 use tokio::task::JoinHandle;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, NoTls};
@@ -40,15 +42,9 @@ impl Failure {
             }
             None => format!("{error:?}"),
         };
-        match error.code() {
-            // "Statement completion unknown", and the ends of a session, which can fall between commit and answer.
-            Some(code) if *code == SqlState::T_R_STATEMENT_COMPLETION_UNKNOWN => Failure::Unknown(text),
-            Some(code) if may_commit && (code.code().starts_with("57P") || code.code().starts_with("08")) => {
-                Failure::Unknown(text)
-            }
-            Some(code) => Failure::Refused(Some(code.clone()), text),
-            None if may_commit => Failure::Unknown(text),
-            None => Failure::Refused(None, text),
+        match outcome(error.code(), may_commit) {
+            Outcome::Unknown => Failure::Unknown(text),
+            _ => Failure::Refused(error.code().cloned(), text),
         }
     }
 

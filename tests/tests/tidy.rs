@@ -20,6 +20,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     ("quorate-gateway", &["quorate-sql"], "the gateway decodes, calls a session, and encodes; it decides nothing"),
     ("quorate-management", &["quorate-proto"], "the management state is a pure function of its commands"),
     ("quorate-shell", &[], "the prompt is a PostgreSQL client like any other"),
+    ("quorate-torture", &["quorate-proto"], "the rig shares no logic with what it judges"),
     ("quorate-admin", &["quorate-proto"], "the operators' tool builds in seconds, without the server"),
     (
         "quorate-node",
@@ -37,7 +38,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     ),
     (
         "quorate-tests",
-        &["quorate-node", "quorate-proto"],
+        &["quorate-node", "quorate-proto", "quorate-torture"],
         "the harness looks from outside: programs, configuration, wire",
     ),
 ];

@@ -3,4 +3,3 @@
 
 pub mod acknowledged;
 pub mod bank;
-pub mod register;

@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 
 use quorate_tests::check::acknowledged::Acknowledged;
 use quorate_tests::check::bank::Bank;
-use quorate_tests::check::register::{self, Register};
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::history::{Outcome, Recorder};
 use quorate_tests::sql::{Failure, Gateways, Session};
 use quorate_tests::wait::{Stalls, eventually};
+use quorate_torture::check::Anomalies;
+use quorate_torture::check::register::{self, Register};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
@@ -279,6 +280,9 @@ async fn single_rows_stay_strictly_serializable_under_kills_and_pauses() {
         "only {} operations",
         history.len()
     );
-    register::check(&history).unwrap();
+    let mut found = Anomalies::default();
+    register::check(&history, &mut found);
+    let shown: Vec<_> = found.0.iter().flat_map(|anomaly| &anomaly.operations).map(|at| &history[*at]).collect();
+    assert!(found.0.is_empty(), "{found:?}: {shown:#?}");
     grid.finish().await;
 }

@@ -7,7 +7,13 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use super::Anomalies;
 use crate::history::{Operation, Outcome};
+
+/// Configurations tried for one key, which bounds the memory.
+const TRIED_MAX: usize = 5_000_000;
+/// Operations shown before the one that has no place.
+const SHOWN: usize = 8;
 
 /// An operation on one key. A key that was never written reads as `None`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,53 +42,55 @@ impl Register {
 }
 
 /// Judges all keys of a history.
-///
-/// # Errors
-/// Names the first key that has no valid order, with its operations.
-pub fn check(history: &[Operation<(i64, Register)>]) -> Result<(), String> {
-    let mut keys: BTreeMap<i64, Vec<Operation<Register>>> = BTreeMap::new();
-    for operation in history.iter().filter(|operation| operation.outcome != Outcome::Refused) {
-        let (key, what) = operation.what;
+pub fn check(history: &[Operation<(i64, Register)>], found: &mut Anomalies) {
+    let mut keys: BTreeMap<i64, Vec<usize>> = BTreeMap::new();
+    for (at, operation) in history.iter().enumerate() {
         // A read without an answer tells nothing.
-        if matches!(what, Register::Read(_)) && operation.outcome == Outcome::Unknown {
-            continue;
-        }
-        keys.entry(key).or_default().push(Operation {
-            what,
-            begin: operation.begin,
-            end: if operation.outcome == Outcome::Unknown { u64::MAX } else { operation.end },
-            outcome: operation.outcome,
-        });
-    }
-    for (key, mut operations) in keys {
-        operations.sort_by_key(|operation| operation.begin);
-        if !linearizable(&operations) {
-            let listing: Vec<String> = operations
-                .iter()
-                .map(|o| {
-                    format!(
-                        "  {:>12} … {:>12} µs {:?} {:?}",
-                        o.begin / 1000,
-                        if o.end == u64::MAX { 0 } else { o.end / 1000 },
-                        o.what,
-                        o.outcome
-                    )
-                })
-                .collect();
-            return Err(format!(
-                "key {key}: no order of these operations explains what was read\n{}",
-                listing.join("\n")
-            ));
+        if !matches!(
+            (operation.outcome, operation.what.1),
+            (Outcome::Refused, _) | (Outcome::Unknown, Register::Read(_))
+        ) {
+            keys.entry(operation.what.0).or_default().push(at);
         }
     }
-    Ok(())
+    let end = |at: usize| if history[at].outcome == Outcome::Unknown { u64::MAX } else { history[at].end };
+    for (key, mut places) in keys {
+        places.sort_by_key(|at| history[*at].begin);
+        let operations: Vec<_> =
+            places.iter().map(|at| Operation { end: end(*at), ..history[*at].with(history[*at].what.1) }).collect();
+        match search(&operations) {
+            Search::Ordered => {}
+            Search::GivenUp => found.note(
+                "undecided",
+                format!("Too many operations of key {key} overlap to judge them: use fewer clients."),
+                [],
+            ),
+            Search::StuckAt(time) => {
+                let blamed = places.iter().copied().find(|at| end(*at) == time);
+                places.retain(|at| history[*at].begin <= time && Some(*at) != blamed);
+                let text = format!("No order of the operations of key {key} explains the last of these.");
+                found.note(
+                    "non-linearizable",
+                    text,
+                    places.split_off(places.len().saturating_sub(SHOWN)).into_iter().chain(blamed),
+                );
+            }
+        }
+    }
+}
+
+enum Search {
+    Ordered,
+    /// No order has a place for the operation that ends at this time.
+    StuckAt(u64),
+    GivenUp,
 }
 
 /// Operations already placed, as a set of bits.
 type Placed = Vec<u64>;
 
 /// Whether operations of one key, sorted by their begin, have a valid order.
-fn linearizable(operations: &[Operation<Register>]) -> bool {
+fn search(operations: &[Operation<Register>]) -> Search {
     let mut placed: Placed = vec![0; operations.len().div_ceil(64)];
     let mut state: Option<i64> = None;
     let mut tried: HashSet<(Placed, Option<i64>)> = HashSet::new();
@@ -90,27 +98,36 @@ fn linearizable(operations: &[Operation<Register>]) -> bool {
     let mut stack: Vec<(usize, Option<i64>)> = Vec::new();
     let mut from = 0;
     let mut first = 0;
-    loop {
+    let mut furthest = 0;
+    while tried.len() < TRIED_MAX {
         let is_placed = |placed: &Placed, index: usize| placed[index / 64] >> (index % 64) & 1 == 1;
         while first < operations.len() && is_placed(&placed, first) {
             first += 1;
         }
         let open = || (first..operations.len()).filter(|&index| !is_placed(&placed, index));
         if open().all(|index| operations[index].outcome == Outcome::Unknown) {
-            return true;
+            return Search::Ordered;
         }
         // Nothing that begins after an open operation has ended may come before it.
         let horizon = open().map(|index| operations[index].end).min().expect("an operation is open");
-        let next = open()
-            .skip_while(|&index| index < from)
-            .take_while(|&index| operations[index].begin <= horizon)
-            .find_map(|index| {
+        furthest = horizon.max(furthest);
+        let due = || open().take_while(|&index| operations[index].begin <= horizon);
+        // What fits and changes nothing can do no better later, so nothing else is tried in its place.
+        let harmless = due().find(|&index| {
+            let Operation { what, outcome, .. } = operations[index];
+            matches!(what, Register::Read(_) | Register::CompareAndSet(.., false))
+                && outcome == Outcome::Ok
+                && what.apply(state, true).is_some()
+        });
+        let next = due().filter(|&index| index >= from && harmless.is_none_or(|harmless| harmless == index)).find_map(
+            |index| {
                 let operation = &operations[index];
                 let after = operation.what.apply(state, operation.outcome == Outcome::Ok)?;
                 let mut then = placed.clone();
                 then[index / 64] |= 1 << (index % 64);
                 tried.insert((then.clone(), after)).then_some((index, then, after))
-            });
+            },
+        );
         match next {
             Some((index, then, after)) => {
                 stack.push((index, state));
@@ -118,19 +135,27 @@ fn linearizable(operations: &[Operation<Register>]) -> bool {
             }
             None => {
                 let Some((index, before)) = stack.pop() else {
-                    return false;
+                    return Search::StuckAt(furthest);
                 };
                 placed[index / 64] &= !(1 << (index % 64));
                 (state, from, first) = (before, index + 1, 0);
             }
         }
     }
+    Search::GivenUp
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use Register::{CompareAndSet, Read, Write};
+
+    /// The operation that is blamed, if any.
+    fn check(history: &[Operation<(i64, Register)>]) -> Result<(), usize> {
+        let mut found = Anomalies::default();
+        super::check(history, &mut found);
+        found.0.first().map_or(Ok(()), |anomaly| Err(*anomaly.operations.last().unwrap()))
+    }
 
     fn history(operations: &[(u64, u64, Register, Outcome)]) -> Vec<Operation<(i64, Register)>> {
         operations
@@ -149,6 +174,13 @@ mod tests {
             ]))
             .unwrap();
         }
+    }
+
+    #[test]
+    fn many_reads_at_once_cost_no_search() {
+        let mut operations = vec![(0, 10, Read(None), Outcome::Ok); 100];
+        operations.push((20, 30, Read(Some(1)), Outcome::Ok));
+        assert_eq!(check(&history(&operations)), Err(100));
     }
 
     #[test]
@@ -213,6 +245,6 @@ mod tests {
         }
         check(&history(&operations)).unwrap();
         operations.push((50_000, 50_010, Read(Some(3)), Outcome::Ok));
-        check(&history(&operations)).unwrap_err();
+        assert_eq!(check(&history(&operations)), Err(operations.len() - 1));
     }
 }

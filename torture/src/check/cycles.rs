@@ -1,0 +1,188 @@
+//! Cycles among the dependencies of transactions, named as by Adya and by Elle (Kingsbury and Alvaro, 2020).
+//!
+//! Whether there is a cycle is decided exactly, in linear time. The search for the shortest of each kind is bounded, so in a history that is full of
+//! them a kind may go unnamed.
+//!
+//! Real time is a chain of extra nodes, one for each acknowledgement: a transaction points to its own, and the last one before its begin points to
+//! it. So there are few edges, and still "ended before the other began" counts as one step.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+
+use petgraph::algo::kosaraju_scc;
+use petgraph::graph::{DiGraph, EdgeReference, NodeIndex};
+use petgraph::visit::{EdgeFiltered, EdgeRef as _};
+
+use super::{Anomalies, Anomaly};
+use crate::history::{Operation, acknowledged};
+
+/// Nodes visited in the search for one kind of cycle.
+const VISITS_MAX: usize = 2_000_000;
+
+/// Why one transaction comes before another, the strongest reason first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Dependency {
+    /// The other wrote a later version.
+    WriteWrite,
+    /// The other read what it wrote.
+    WriteRead,
+    /// The other wrote a later version than it read.
+    ReadWrite,
+    /// The other began after it was acknowledged.
+    RealTime,
+}
+
+use Dependency::{ReadWrite, RealTime, WriteRead, WriteWrite};
+
+/// A dependency, with the key and the value whose write shows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Edge(Dependency, i64, i64);
+
+const LATER: Edge = Edge(RealTime, 0, 0);
+
+impl Edge {
+    fn reason(self) -> String {
+        match self {
+            Edge(WriteWrite, key, value) => format!("ww: it wrote key {key} before the next one wrote {value} there"),
+            Edge(WriteRead, key, value) => format!("wr: it wrote {value} to key {key}, which the next one read"),
+            Edge(ReadWrite, key, value) => format!("rw: it read key {key} without the {value} that the next one wrote"),
+            Edge(RealTime, ..) => "real time: it was acknowledged before the next one began".to_owned(),
+        }
+    }
+}
+
+/// The dependencies of a history. Transactions are known by their places in it.
+pub struct Dependencies {
+    graph: DiGraph<(), Edge>,
+    transactions: usize,
+}
+
+impl Dependencies {
+    /// With those of real time.
+    pub fn of<T>(history: &[Operation<T>]) -> Dependencies {
+        let mut ends: Vec<(u64, usize)> = acknowledged(history).map(|(at, _)| (history[at].end, at)).collect();
+        ends.sort_unstable();
+        let mut graph = DiGraph::new();
+        let nodes: Vec<NodeIndex> = (0..history.len() + ends.len()).map(|_| graph.add_node(())).collect();
+        let moments = &nodes[history.len()..];
+        graph.extend_with_edges(moments.windows(2).map(|pair| (pair[0], pair[1], LATER)));
+        graph.extend_with_edges(ends.iter().zip(moments).map(|((_, at), moment)| (nodes[*at], *moment, LATER)));
+        for (operation, node) in history.iter().zip(&nodes) {
+            if let Some(moment) = moments[..ends.partition_point(|(end, _)| *end < operation.begin)].last() {
+                graph.add_edge(*moment, *node, LATER);
+            }
+        }
+        Dependencies { graph, transactions: history.len() }
+    }
+
+    /// `from` comes before `to`, as the write of `value` to `key` shows. Both are known to have committed.
+    pub fn add(&mut self, from: usize, dependency: Dependency, to: usize, (key, value): (i64, i64)) {
+        if from != to {
+            self.graph.add_edge(NodeIndex::new(from), NodeIndex::new(to), Edge(dependency, key, value));
+        }
+    }
+
+    /// Notes the shortest cycle of each kind.
+    pub fn find_cycles(&self, found: &mut Anomalies) {
+        if kosaraju_scc(&self.graph).len() == self.graph.node_count() {
+            return;
+        }
+        let mut explained = HashSet::new();
+        for real_time in [false, true] {
+            for (first, weakest) in
+                [(WriteWrite, WriteWrite), (WriteRead, WriteRead), (ReadWrite, WriteRead), (ReadWrite, ReadWrite)]
+            {
+                self.search(first, |other| other <= weakest || (real_time && other == RealTime), &mut explained, found);
+            }
+        }
+    }
+
+    /// Cycles of one edge of the kind `first`, and others that are `allowed`. Not around transactions that a graver kind has `explained`: every
+    /// cycle there has longer ones beside it, which tell nothing new.
+    fn search(
+        &self,
+        first: Dependency,
+        allowed: impl Fn(Dependency) -> bool,
+        explained: &mut HashSet<usize>,
+        found: &mut Anomalies,
+    ) {
+        let part = EdgeFiltered::from_fn(&self.graph, |edge| edge.weight().0 == first || allowed(edge.weight().0));
+        let mut components = vec![0; self.graph.node_count()];
+        for (number, nodes) in kosaraju_scc(&part).into_iter().enumerate() {
+            nodes.into_iter().for_each(|node| components[node.index()] = number);
+        }
+        let is_inside =
+            |edge: &EdgeReference<'_, Edge>| components[edge.source().index()] == components[edge.target().index()];
+        let done: HashSet<usize> = explained.iter().map(|node| components[*node]).collect();
+        let mut visits = 0;
+        for edge in self.graph.edge_references().filter(|edge| {
+            edge.weight().0 == first && is_inside(edge) && !done.contains(&components[edge.source().index()])
+        }) {
+            let back = self.path(
+                edge.target(),
+                edge.source(),
+                |edge| is_inside(edge) && allowed(edge.weight().0),
+                &mut visits,
+            );
+            if let Some(cycle) = back {
+                explained.extend(&cycle);
+                found.add(self.describe(cycle));
+            }
+            if visits > VISITS_MAX {
+                return;
+            }
+        }
+    }
+
+    /// The way through the fewest transactions, both ends included.
+    fn path(
+        &self,
+        from: NodeIndex,
+        to: NodeIndex,
+        usable: impl Fn(&EdgeReference<'_, Edge>) -> bool,
+        visits: &mut usize,
+    ) -> Option<Vec<usize>> {
+        let mut came_from = HashMap::from([(from, None)]);
+        let mut queue = VecDeque::from([from]);
+        while !came_from.contains_key(&to) {
+            let node = queue.pop_front()?;
+            *visits += 1;
+            for next in self.graph.edges(node).filter(&usable).map(|edge| edge.target()) {
+                came_from.entry(next).or_insert_with(|| {
+                    if next.index() < self.transactions {
+                        queue.push_back(next)
+                    } else {
+                        queue.push_front(next)
+                    }
+                    Some(node)
+                });
+            }
+        }
+        let backwards = std::iter::successors(Some(to), |node| came_from[node]).map(NodeIndex::index);
+        let mut path: Vec<usize> = backwards.filter(|node| *node < self.transactions).collect();
+        path.reverse();
+        Some(path)
+    }
+
+    fn describe(&self, cycle: Vec<usize>) -> Anomaly {
+        let node = |at: usize| NodeIndex::new(cycle[at % cycle.len()]);
+        let strongest = |at| self.graph.edges_connecting(node(at), node(at + 1)).map(|edge| *edge.weight()).min();
+        let edges: Vec<Edge> = (0..cycle.len()).map(|at| strongest(at).unwrap_or(LATER)).collect();
+        let count = |kind| edges.iter().filter(|edge| edge.0 == kind).count();
+        let adjacent =
+            edges.iter().zip(edges.iter().cycle().skip(1)).any(|(one, next)| one.0 == ReadWrite && next.0 == ReadWrite);
+        let (name, text) = match (count(ReadWrite), count(WriteRead)) {
+            (0, 0) => ("G0", "Writes took effect in orders that contradict each other."),
+            (0, _) => ("G1c", "Information flowed in a circle."),
+            (1, _) => ("G-single", "A transaction missed the write of one that came before it."),
+            _ if adjacent => ("G2-item", "Transactions missed each other's writes: write skew."),
+            _ => ("G-nonadjacent", "Readers disagree on the order of writes, as in a long fork."),
+        };
+        let name = format!("{name}{}", if count(RealTime) > 0 { "-realtime" } else { "" });
+        Anomaly {
+            name,
+            text: text.to_owned(),
+            operations: cycle,
+            reasons: edges.into_iter().map(Edge::reason).collect(),
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Checkers that several workloads share. Each judges what clients saw against one promise, and comes with histories that it must refuse, since a
+//! checker that accepts everything proves nothing.
+
+pub mod cycles;
+pub mod register;
+pub mod transactions;
+
+/// Something that no strictly serializable database shows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Anomaly {
+    /// As in the literature where it has one: `G1a`, `G-single-realtime`.
+    pub name: String,
+    /// What is wrong, in a sentence.
+    pub text: String,
+    /// Those that show it, by their places in the history.
+    pub operations: Vec<usize>,
+    /// For a cycle: why each of the operations comes before the next, and the last before the first.
+    pub reasons: Vec<String>,
+}
+
+/// The anomalies of a history: for each name the example with the fewest operations.
+#[derive(Debug, Default)]
+pub struct Anomalies(pub Vec<Anomaly>);
+
+impl Anomalies {
+    /// One that is no cycle.
+    pub fn note(&mut self, name: &str, text: impl Into<String>, operations: impl IntoIterator<Item = usize>) {
+        self.add(Anomaly {
+            name: name.to_owned(),
+            text: text.into(),
+            operations: operations.into_iter().collect(),
+            reasons: Vec::new(),
+        });
+    }
+
+    fn add(&mut self, new: Anomaly) {
+        match self.0.iter_mut().find(|known| known.name == new.name) {
+            Some(known) if new.operations.len() < known.operations.len() => *known = new,
+            Some(_) => {}
+            None => self.0.push(new),
+        }
+    }
+
+    /// Their names, with blanks between them.
+    #[cfg(test)]
+    pub(crate) fn names(&self) -> String {
+        self.0.iter().map(|anomaly| anomaly.name.as_str()).collect::<Vec<_>>().join(" ")
+    }
+}

@@ -1,0 +1,335 @@
+//! Transactions over lists and registers: what their reads say about the order of their writes.
+//!
+//! No value is written twice to a key, so each names its writer. A list tells the whole order of its versions. Of a register only this is known:
+//! empty comes first, and what a transaction wrote follows what it read there. Only acknowledged transactions are believed about what they read;
+//! one of unknown outcome counts as committed once a write of it was seen.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::Anomalies;
+use super::cycles::Dependencies;
+use super::cycles::Dependency::{ReadWrite, WriteRead, WriteWrite};
+use crate::history::{Operation, Outcome, acknowledged};
+
+/// What a step does. A history has appends or writes, not both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Verb {
+    /// Of a list or a register.
+    #[serde(rename = "r")]
+    Read,
+    /// To a register.
+    #[serde(rename = "w")]
+    Write,
+    /// To a list.
+    #[serde(rename = "append")]
+    Append,
+}
+
+/// What a step wrote or saw.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Datum {
+    /// No row, or not read yet.
+    Nothing,
+    /// What is written, or in a register.
+    One(i64),
+    /// What is in a list.
+    List(Vec<i64>),
+}
+
+impl Datum {
+    /// Its values.
+    pub fn values(&self) -> &[i64] {
+        match self {
+            Datum::Nothing => &[],
+            Datum::One(value) => std::slice::from_ref(value),
+            Datum::List(values) => values,
+        }
+    }
+}
+
+/// One step of a transaction, on one key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Step(pub Verb, pub i64, pub Datum);
+
+/// All that was done to one key.
+#[derive(Default)]
+struct Key<'a> {
+    /// By value.
+    writers: BTreeMap<i64, usize>,
+    /// By transaction: the value that it left.
+    left: HashMap<usize, i64>,
+    /// Who saw what.
+    reads: Vec<(usize, &'a [i64])>,
+    is_list: bool,
+}
+
+/// Judges a history.
+pub fn check(history: &[Operation<&[Step]>], found: &mut Anomalies) {
+    let mut keys: BTreeMap<i64, Key<'_>> = BTreeMap::new();
+    for (at, operation) in history.iter().enumerate() {
+        for Step(verb, key, datum) in operation.what {
+            let key = keys.entry(*key).or_default();
+            key.is_list |= *verb == Verb::Append;
+            if let (Verb::Append | Verb::Write, Datum::One(value)) = (verb, datum) {
+                key.writers.insert(*value, at);
+                key.left.insert(at, *value);
+            } else if operation.outcome == Outcome::Ok {
+                key.reads.push((at, datum.values()));
+            }
+        }
+    }
+    acknowledged(history).for_each(|(at, steps)| check_within(at, steps, found));
+    let mut judge = Judge { history, dependencies: Dependencies::of(history), found };
+    for (name, key) in &keys {
+        if judge.reads_are_sound(*name, key) {
+            if key.is_list { judge.order_list(*name, key) } else { judge.order_register(*name, key) }
+        }
+    }
+    judge.dependencies.find_cycles(judge.found);
+}
+
+/// A transaction sees what it has read and written so far, and not what it is still to write.
+fn check_within(at: usize, steps: &[Step], found: &mut Anomalies) {
+    // By key: how its value ends, and whether that is all of it.
+    let mut known: HashMap<i64, (Vec<i64>, bool)> = HashMap::new();
+    for (place, Step(verb, key, datum)) in steps.iter().enumerate() {
+        let ((end, whole), values) = (known.entry(*key).or_default(), datum.values());
+        let is_foreseen = |later: &Step| {
+            later.0 != Verb::Read && later.1 == *key && later.2.values().iter().any(|value| values.contains(value))
+        };
+        if *verb == Verb::Read
+            && (!values.ends_with(end) || (*whole && values != end) || steps[place..].iter().any(is_foreseen))
+        {
+            found.note(
+                "internal",
+                format!("A transaction read {values:?} from key {key}, against its own other steps."),
+                [at],
+            );
+        }
+        match verb {
+            Verb::Append => end.extend(values),
+            Verb::Read | Verb::Write => (*end, *whole) = (values.to_vec(), true),
+        }
+    }
+}
+
+struct Judge<'a> {
+    history: &'a [Operation<&'a [Step]>],
+    dependencies: Dependencies,
+    found: &'a mut Anomalies,
+}
+
+impl Judge<'_> {
+    /// Whether all that was read of a key was committed; adds who read from whom.
+    fn reads_are_sound(&mut self, name: i64, key: &Key<'_>) -> bool {
+        for &(reader, seen) in &key.reads {
+            for (place, value) in seen.iter().enumerate() {
+                let writer = key.writers.get(value).copied();
+                let (anomaly, what) = match writer {
+                    None => ("garbage", "nobody wrote it"),
+                    Some(writer) if self.history[writer].outcome == Outcome::Refused => {
+                        ("G1a", "its writer was refused")
+                    }
+                    Some(_) if seen[..place].contains(value) => ("duplicate", "it stood in the list before"),
+                    Some(writer) if place + 1 < seen.len() || writer == reader => continue,
+                    Some(writer) if key.left[&writer] != *value => {
+                        ("G1b", "its writer went on to write another value there")
+                    }
+                    Some(writer) => {
+                        self.dependencies.add(writer, WriteRead, reader, (name, *value));
+                        continue;
+                    }
+                };
+                self.found.note(
+                    anomaly,
+                    format!("{value} was read from key {name}, though {what}."),
+                    writer.into_iter().chain([reader]),
+                );
+                return false;
+            }
+        }
+        true
+    }
+
+    fn order_list(&mut self, name: i64, key: &Key<'_>) {
+        let Some(&(witness, longest)) = key.reads.iter().max_by_key(|(_, seen)| seen.len()) else { return };
+        if let Some((reader, seen)) = key.reads.iter().find(|(_, seen)| !longest.starts_with(seen)) {
+            let text = format!("Key {name} was read as {seen:?} and as {longest:?}: neither grew from the other.");
+            return self.found.note("incompatible-order", text, [*reader, witness]);
+        }
+        // What was acknowledged and never seen comes after all that was.
+        let is_unseen =
+            |value: &i64| self.history[key.writers[value]].outcome == Outcome::Ok && !longest.contains(value);
+        let unseen: Vec<i64> = key.writers.keys().copied().filter(is_unseen).collect();
+        let writes = longest.iter().zip(1..).map(|(value, length)| (key.writers[value], WriteWrite, length));
+        let reads = key.reads.iter().map(|(reader, seen)| (*reader, ReadWrite, seen.len()));
+        for (from, dependency, length) in writes.chain(reads) {
+            for next in longest.get(length..=length).unwrap_or(&unseen) {
+                self.dependencies.add(from, dependency, key.writers[next], (name, *next));
+            }
+        }
+    }
+
+    fn order_register(&mut self, name: i64, key: &Key<'_>) {
+        let writer_of = |seen: &[i64]| seen.first().map(|value| key.writers[value]);
+        let external = || {
+            key.reads
+                .iter()
+                .map(|(reader, seen)| (*reader, writer_of(seen)))
+                .filter(|(reader, of)| Some(*reader) != *of)
+        };
+        // Versions are known by their writers here, the empty one by none.
+        let mut successors: HashMap<Option<usize>, Vec<usize>> = HashMap::new();
+        for (reader, version) in external().filter(|(reader, _)| key.left.contains_key(reader)) {
+            let known = successors.entry(version).or_default();
+            if let Some(rival) = known.iter().find(|rival| **rival != reader) {
+                let text = format!("Two transactions read the same version of key {name}, and both replaced it.");
+                self.found.note("lost-update", text, [*rival, reader]);
+            }
+            known.push(reader);
+            if let Some(writer) = version {
+                self.dependencies.add(writer, WriteWrite, reader, (name, key.left[&reader]));
+            }
+        }
+        let seen: HashSet<usize> = external().filter_map(|(_, version)| version).collect();
+        let committed = key
+            .writers
+            .values()
+            .filter(|writer| self.history[**writer].outcome == Outcome::Ok || seen.contains(writer));
+        successors.insert(None, committed.copied().collect());
+        for (reader, version) in external() {
+            for next in successors.get(&version).into_iter().flatten() {
+                self.dependencies.add(reader, ReadWrite, *next, (name, key.left[next]));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, SeedableRng as _};
+
+    use super::*;
+
+    fn judge(history: &[Operation<Vec<Step>>]) -> Anomalies {
+        let mut found = Anomalies::default();
+        check(&history.iter().map(|done| done.with(&done.what[..])).collect::<Vec<_>>(), &mut found);
+        found
+    }
+
+    /// `ax1` appends 1 to x, `wx1` writes it, `rx12` reads 1 and 2. `|` stands between transactions that overlap, `;` before those that begin later.
+    /// One with `!` was refused, one with `?` is unknown.
+    fn told(text: &str) -> Anomalies {
+        let step = |word: &str| {
+            let [verb, key, digits @ ..] = word.as_bytes() else { return None };
+            let (key, values) =
+                (i64::from(*key), digits.iter().map(|digit| i64::from(digit - b'0')).collect::<Vec<_>>());
+            Some(match verb {
+                b'r' => Step(Verb::Read, key, Datum::List(values)),
+                b'w' => Step(Verb::Write, key, Datum::One(values[0])),
+                _ => Step(Verb::Append, key, Datum::One(values[0])),
+            })
+        };
+        let transaction = |text: &str, time: u64| {
+            let marked =
+                [('!', Outcome::Refused), ('?', Outcome::Unknown)].into_iter().find(|(mark, _)| text.contains(*mark));
+            let outcome = marked.map_or(Outcome::Ok, |(_, outcome)| outcome);
+            Operation { what: text.split(' ').filter_map(step).collect(), begin: 2 * time, end: 2 * time + 1, outcome }
+        };
+        judge(
+            &text
+                .split(';')
+                .zip(0..)
+                .flat_map(|(some, time)| some.split('|').map(move |one| transaction(one, time)))
+                .collect::<Vec<_>>(),
+        )
+    }
+
+    #[test]
+    fn each_anomaly_gets_its_name() {
+        for (history, names) in [
+            ("ax1 ay1 | ax2 ay2 | rx12 | ry21", "G0"),
+            ("ax1 ! ; rx1", "G1a"),
+            ("wx1 ! ; rx1", "G1a"),
+            ("ax1 ax2 | rx1", "G1b"),
+            ("wx1 wx2 | rx1", "G1b"),
+            ("ax1 ry1 | ay1 rx1", "G1c"),
+            ("ax1 ay1 | rx1 ry", "G-single"),
+            ("wx1 wy1 | rx1 ry", "G-single"),
+            ("rx ax1 | rx ax2 | rx12", "G-single"),
+            ("rx ay1 | ry ax1", "G2-item"),
+            ("wx1 | wy1 | rx1 ry | rx ry1", "G-nonadjacent"),
+            ("ax1 ; ax2 ; rx21", "G0-realtime"),
+            ("rx1 ; ax1", "G1c-realtime"),
+            ("ax1 ; rx", "G-single-realtime"),
+            ("wx1 ; rx1 wx2 ; rx1", "G-single-realtime"),
+            ("ax1 ? ; rx1 ; rx", "G-single-realtime"),
+            ("wx1 ; rx1 wx2 | rx1 wx3", "lost-update G2-item"),
+            ("ax1 | ax2 | rx1 | rx2", "incompatible-order"),
+            ("ax1 ; rx11", "duplicate"),
+            ("ax1 ; rx17", "garbage"),
+            ("ax1 rx", "internal"),
+            ("rx1 ax1", "internal"),
+            ("ax1 ? ; rx ; rx1", ""),
+            ("ax1 ! ; wy1 ? ; rx ry", ""),
+        ] {
+            assert_eq!(told(history).names(), names, "{history}");
+        }
+    }
+
+    #[test]
+    fn the_shortest_cycle_is_shown_however_much_time_lies_in_it() {
+        let Anomalies(found) = told("ax1 ; rx1 ay1 ; ry1 ay2 ; ry12 ; rz ; rx");
+        assert_eq!(found[0].operations, [0, 5]);
+        assert!(found[0].reasons[0].starts_with("real time") && found[0].reasons[1].starts_with("rw"), "{found:?}");
+    }
+
+    /// Transactions take effect one after the other, each within its own time; one of them may read an old state.
+    fn serial(seed: u64, verb: Verb, stale: bool) -> Vec<Operation<Vec<Step>>> {
+        let (mut rng, mut state, mut value) = (StdRng::seed_from_u64(seed), vec![Vec::new(); 4], 0);
+        let mut transaction = |time: u64| {
+            let is_stale = stale && time == 150;
+            let mut own = if is_stale { vec![Vec::new(); 4] } else { state.clone() };
+            let mut what = Vec::new();
+            for _ in 0..rng.random_range(1..5) {
+                let key = rng.random_range(0..4);
+                value += 1;
+                if is_stale || rng.random() {
+                    what.push(Step(Verb::Read, key as i64, Datum::List(own[key].clone())));
+                } else {
+                    own[key].retain(|_| verb == Verb::Append);
+                    own[key].push(value);
+                    what.push(Step(verb, key as i64, Datum::One(value)));
+                }
+            }
+            let outcome = if is_stale {
+                Outcome::Ok
+            } else {
+                [Outcome::Ok, Outcome::Ok, Outcome::Refused, Outcome::Unknown][rng.random_range(0..4)]
+            };
+            if !is_stale && (outcome == Outcome::Ok || (outcome == Outcome::Unknown && rng.random())) {
+                state = own;
+            }
+            let begin = time - rng.random_range(0..10);
+            Operation {
+                what,
+                begin,
+                end: if outcome == Outcome::Ok { time + rng.random_range(0..10) } else { begin },
+                outcome,
+            }
+        };
+        (10..160).map(&mut transaction).collect()
+    }
+
+    #[test]
+    fn what_a_serial_database_does_is_accepted_and_one_stale_read_is_not() {
+        for (seed, verb) in (0..40).zip([Verb::Append, Verb::Write].into_iter().cycle()) {
+            assert_eq!(judge(&serial(seed, verb, false)).names(), "", "seed {seed}");
+            assert!(judge(&serial(seed, verb, true)).names().contains("G-single"), "seed {seed}");
+        }
+    }
+}

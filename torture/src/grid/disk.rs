@@ -1,0 +1,140 @@
+//! The disk of an instance, in our hands, without privileges and without the instance's help.
+//!
+//! A preloaded library (`disk.c`) reads its [`Condition`] from a byte that both map, and notes the length of a file at each fsync. Instances only ever
+//! append to files, so a power cut is a matter of shortening them. Names that were made or changed are taken to survive it.
+
+use std::collections::HashMap;
+use std::fs::{self, File, Metadata};
+use std::io;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+
+/// The compiled `disk.c`.
+pub(super) const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/disk.so"));
+/// Tells the library the folder of its instance.
+pub(super) const VARIABLE: &str = "QUORATE_TORTURE_DISK";
+
+/// How a disk behaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// As the real one.
+    Sound,
+    /// Writes get ENOSPC.
+    Full,
+    /// Writes get EIO.
+    WritesFail,
+    /// An fsync gets EIO.
+    SyncsFail,
+    /// An fsync takes 300 ms longer.
+    Slow,
+}
+
+/// By the folder of its instance.
+pub struct Disk<'a>(pub(super) &'a Path);
+
+impl Disk<'_> {
+    /// Holds at once.
+    pub fn set(&self, condition: Condition) -> io::Result<()> {
+        File::options()
+            .create(true)
+            .truncate(false)
+            .write(true)
+            .open(self.0.join("disk"))?
+            .write_all_at(&[condition as u8], 0)
+    }
+
+    /// With the instance dead: takes from each file all that no fsync covered, or a part of it. How many bytes that were.
+    pub fn lose_unsynced(&self, rng: &mut StdRng) -> io::Result<u64> {
+        if !self.0.join("data").exists() {
+            return Ok(0);
+        }
+        let words: Vec<u64> =
+            fs::read(self.0.join("synced"))?.as_chunks().0.iter().copied().map(u64::from_ne_bytes).collect();
+        let mut synced = HashMap::new();
+        for &[inode, born, length, _] in words.as_chunks().0 {
+            let most = synced.entry((inode, u128::from(born))).or_default();
+            *most = length.max(*most);
+        }
+        let mut lost = 0;
+        for (path, file) in files(&self.0.join("data"))? {
+            let born = file.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
+            let safe = synced.get(&(file.ino(), born.as_nanos())).copied().unwrap_or(0);
+            if safe < file.len() {
+                let left = if rng.random() { safe } else { rng.random_range(safe..file.len()) };
+                File::options().write(true).open(path)?.set_len(left)?;
+                lost += file.len() - left;
+            }
+        }
+        Ok(lost)
+    }
+
+    /// With the instance dead: flips a bit in one of the files that hold rows or log entries. Says where.
+    pub fn damage(&self, rng: &mut StdRng) -> io::Result<String> {
+        let mut files = files(&self.0.join("data"))?;
+        files.retain(|(path, file)| {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            file.len() > 0 && (name.ends_with(".sst") || name.ends_with(".log") || name.starts_with("MANIFEST"))
+        });
+        let (path, metadata) = files.choose(rng).ok_or(io::ErrorKind::NotFound)?;
+        let (file, at, mut byte) =
+            (File::options().read(true).write(true).open(path)?, rng.random_range(0..metadata.len()), [0]);
+        file.read_exact_at(&mut byte, at)?;
+        file.write_all_at(&[byte[0] ^ 1 << rng.random_range(0..8)], at)?;
+        Ok(format!("byte {at} of {} in {}", metadata.len(), path.strip_prefix(self.0).unwrap_or(path).display()))
+    }
+}
+
+/// All below a folder, by name.
+fn files(folder: &Path) -> io::Result<Vec<(PathBuf, Metadata)>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        match path.metadata()? {
+            folder if folder.is_dir() => found.extend(files(&path)?),
+            file => found.push((path, file)),
+        }
+    }
+    found.sort_by(|one, other| one.0.cmp(&other.0));
+    Ok(found)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use rand::SeedableRng as _;
+
+    use super::*;
+
+    #[test]
+    fn a_program_meets_the_faults_and_keeps_only_what_it_synced() {
+        let folder = tempfile::tempdir().unwrap();
+        let (disk, library) = (Disk(folder.path()), folder.path().join("disk.so"));
+        fs::write(&library, LIBRARY).unwrap();
+        let run = |condition, line: &str| {
+            disk.set(condition).unwrap();
+            let mut shell = std::process::Command::new("sh");
+            shell
+                .args(["-c", line])
+                .current_dir(&folder)
+                .env(VARIABLE, folder.path())
+                .env("LD_PRELOAD", &library)
+                .env("LC_ALL", "C");
+            String::from_utf8(shell.output().unwrap().stderr).unwrap()
+        };
+        assert_eq!(
+            run(
+                Condition::Sound,
+                "mkdir data; printf safe > data/a; sync data/a; mv data/a data/b; printf x >> data/b"
+            ),
+            ""
+        );
+        assert!(run(Condition::SyncsFail, "sync data/b").contains("Input/output error"));
+        assert!(run(Condition::Full, "echo more | cp /dev/stdin data/c").contains("No space left"));
+        assert_eq!(disk.lose_unsynced(&mut StdRng::seed_from_u64(1)).unwrap(), 1);
+        assert_eq!(fs::read(folder.path().join("data/b")).unwrap(), b"safe");
+    }
+}

@@ -1,0 +1,265 @@
+//! A grid of real instances on this machine, whose processes, network, disks and clocks are in the rig's hands. It needs Linux, and no privileges.
+//!
+//! Hosts are numbered from 1. After those that found the grid comes a spare one, which belongs to it only from [`Grid::grow`] to [`Grid::shrink`].
+
+pub mod disk;
+mod host;
+pub mod operator;
+pub mod ports;
+pub mod proxy;
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use quorate_proto::admin::GridDisplayReply;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use tokio::sync::watch;
+use tokio_postgres::Config;
+
+use crate::client::Client;
+use disk::Condition;
+pub use host::Host;
+use host::Outfit;
+use operator::{Operator, patiently};
+use ports::Ports;
+use proxy::Network;
+
+/// The one database.
+pub const DATABASE: &str = "torture";
+
+/// What grid is wanted.
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "A grid that the rig makes")]
+#[group(id = "local")]
+pub struct Options {
+    /// Instances, with three copies of every row; the first three manage
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=9))]
+    instances: u8,
+    /// Replica sets of the database
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=32))]
+    replica_sets: u8,
+    /// The folder with quorate and quorate-admin [default: that of this program]
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
+    /// An older quorate, which founds the grid; for the fault `upgrade`
+    #[arg(long, value_name = "PROGRAM")]
+    pub old_quorate: Option<PathBuf>,
+    /// Armed in every instance, such as rule.read_validation=break
+    #[arg(long, value_name = "NAME=ACTION")]
+    failpoint: Vec<String>,
+}
+
+/// A running grid. Its processes end with it.
+#[derive(Debug)]
+pub struct Grid {
+    hosts: Vec<Host>,
+    /// The gateway of each host.
+    addresses: Vec<Config>,
+    /// Those of the hosts that belong to the grid now.
+    gateways: watch::Sender<Vec<Config>>,
+    /// The new and the old `quorate`.
+    programs: [PathBuf; 2],
+    /// Between the instances. Clients and the operator are not on it.
+    pub network: Network,
+    /// Its operator.
+    pub operator: Operator,
+    _ports: Ports,
+}
+
+impl Grid {
+    /// Founds one in a directory, with an open database. Only `with_clocks` can those be set.
+    pub async fn start(options: &Options, directory: &Path, with_clocks: bool) -> anyhow::Result<Grid> {
+        ensure!(cfg!(target_os = "linux"), "the rig makes grids on Linux only: name one of your own by --gateway");
+        let folder = options.programs.clone().unwrap_or(std::env::current_exe()?.with_file_name(""));
+        let find = |program: &Path| program.canonicalize().with_context(|| format!("{} is needed", program.display()));
+        let new = find(&folder.join("quorate"))?;
+        let old = find(options.old_quorate.as_ref().unwrap_or(&new))?;
+        std::fs::write(directory.join("disk.so"), disk::LIBRARY)?;
+        // Seen from the folder of a host, since the loader takes no path with a blank in it.
+        let libraries = [PathBuf::from("../disk.so")].into_iter().chain(with_clocks.then(host::faketime).transpose()?);
+        let outfit = Outfit {
+            program: old.clone(),
+            arguments: options.failpoint.iter().map(|failpoint| format!("--failpoint={failpoint}")).collect(),
+            libraries: std::env::join_paths(libraries)?,
+        };
+        let mut ports = Ports::reserve();
+        let places: Vec<[SocketAddr; 3]> =
+            (0..=options.instances).map(|_| [(); 3].map(|()| ([127, 0, 0, 1], ports.take()).into())).collect();
+        let of_managers = |kind: usize| places[..3].iter().map(|place| place[kind].to_string()).collect::<Vec<_>>();
+        let mut grid = Grid {
+            hosts: Vec::new(),
+            addresses: Vec::new(),
+            gateways: watch::Sender::default(),
+            programs: [new, old],
+            network: Network::new(),
+            operator: Operator { program: find(&folder.join("quorate-admin"))?, addresses: of_managers(1).join(",") },
+            _ports: ports,
+        };
+        for (&[sql, peer, proxy], number) in places.iter().zip(1..) {
+            let folder = directory.canonicalize()?.join(format!("instance{number}"));
+            let config = toml::toml! {
+                host = "localhost"
+                single_host = true
+                instance = (format!("instance{number}"))
+                roles = (if number <= 3 { vec!["data", "management"] } else { vec!["data"] })
+                data = (folder.join("data").display().to_string())
+                sql_listen = (sql.to_string())
+                peer_listen = (peer.to_string())
+                peer_address = (proxy.to_string())
+                management_peers = (of_managers(2))
+            };
+            grid.network.add(number, proxy, peer).await?;
+            grid.hosts.push(Host::new(folder, outfit.clone(), &config)?);
+            grid.addresses.push(format!("postgresql://quorate@{sql}/{DATABASE}").parse()?);
+        }
+        grid.gateways.send_replace(grid.addresses[..grid.size()].to_vec());
+        grid.found(options.replica_sets).await.context("found the grid")?;
+        Ok(grid)
+    }
+
+    async fn found(&mut self, replica_sets: u8) -> anyhow::Result<()> {
+        let (operator, size) = (self.operator.clone(), self.size());
+        self.supervising(async {
+            operator.insist("gridCreate torture -k 3").await?;
+            joined(&operator, size).await?;
+            operator.insist(&format!("dbCreate {DATABASE} --replica-sets {replica_sets} -wait")).await?;
+            operator.insist(&format!("dbOpen {DATABASE}")).await
+        })
+        .await?;
+        self.settle().await
+    }
+
+    /// Hosts, without the spare one.
+    pub fn size(&self) -> usize {
+        self.hosts.len() - 1
+    }
+
+    /// By its number.
+    pub fn host(&mut self, number: usize) -> &mut Host {
+        &mut self.hosts[number - 1]
+    }
+
+    /// Where clients connect.
+    pub fn gateways(&self) -> watch::Receiver<Vec<Config>> {
+        self.gateways.subscribe()
+    }
+
+    /// Kills these at one moment.
+    pub async fn kill(&mut self, numbers: &[usize]) -> anyhow::Result<()> {
+        let doomed = self.hosts.iter_mut().zip(1..).filter(|(_, number)| numbers.contains(number));
+        futures::future::try_join_all(doomed.map(|(host, _)| host.kill())).await.map(drop)
+    }
+
+    /// From its next start on a host runs the other of the two programs. Whether that is the new one.
+    pub fn change_program(&mut self, number: usize) -> bool {
+        let was_new = self.hosts[number - 1].outfit.program == self.programs[0];
+        self.host(number).outfit.program = self.programs[usize::from(was_new)].clone();
+        !was_new
+    }
+
+    /// Starts what does not run. Fails if an instance has crashed.
+    pub fn supervise(&mut self) -> anyhow::Result<()> {
+        for (host, number) in self.hosts.iter_mut().zip(1..=self.gateways.borrow().len()) {
+            if !host.runs() {
+                ensure!(
+                    !host.has_crashed(),
+                    "instance{number} ended by itself: {}",
+                    host.said().lines().last().unwrap_or_default()
+                );
+                self.network.set_pid(number, host.start()?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Supervises until `work` is done.
+    pub async fn supervising<T>(&mut self, work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+        let mut work = std::pin::pin!(work);
+        loop {
+            self.supervise()?;
+            if let Ok(result) = tokio::time::timeout(std::time::Duration::from_secs(1), &mut work).await {
+                return result;
+            }
+        }
+    }
+
+    /// Puts network, disks and clocks right, and thaws who is frozen.
+    pub async fn heal(&mut self) -> anyhow::Result<()> {
+        self.network.heal();
+        for host in &mut self.hosts {
+            host.disk().set(Condition::Sound)?;
+            host.set_clock(0)?;
+            host.signal("CONT").await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until every gateway answers and the grid calls itself healthy. From then on nobody has a reason to end.
+    pub async fn settle(&mut self) -> anyhow::Result<()> {
+        let (operator, gateways) = (self.operator.clone(), self.gateways.borrow().clone());
+        self.supervising(patiently(async || {
+            for (gateway, number) in gateways.iter().zip(1..) {
+                Client::connect(gateway, "serializable", false, StdRng::seed_from_u64(0))
+                    .await
+                    .with_context(|| format!("instance{number}"))?;
+            }
+            let status = operator.status().await?;
+            ensure!(status.settled && status.open == "open" && status.health == "Normal", "{}", status.verdict);
+            Ok(())
+        }))
+        .await?;
+        self.hosts.iter_mut().for_each(|host| host.may_end = false);
+        Ok(())
+    }
+
+    /// Waits until no element is to move any more.
+    pub async fn balance(&mut self) -> anyhow::Result<()> {
+        let operator = self.operator.clone();
+        self.supervising(operator.insist("modelApply -wait")).await
+    }
+
+    /// Has the spare host join.
+    pub async fn grow(&mut self) -> anyhow::Result<()> {
+        self.gateways.send_replace(self.addresses.clone());
+        self.supervising(joined(&self.operator.clone(), self.hosts.len())).await
+    }
+
+    /// Has it leave again.
+    pub async fn shrink(&mut self) -> anyhow::Result<()> {
+        let spare = self.hosts.len();
+        self.gateways.send_modify(|gateways| gateways.truncate(spare - 1));
+        self.operator.insist(&format!("instanceDelete localhost.instance{spare} -apply")).await?;
+        self.balance().await?;
+        self.host(spare).wipe().await
+    }
+
+    /// Loses a host with its disk, and has an empty one of the same name expected in its place.
+    pub async fn replace(&mut self, number: usize) -> anyhow::Result<()> {
+        self.host(number).wipe().await?;
+        self.operator.insist(&format!("instanceReplace localhost.instance{number} -apply")).await
+    }
+
+    /// In the end: copies agree with each other and indexes with their tables, and nothing has panicked.
+    pub async fn verify(&mut self) -> anyhow::Result<()> {
+        let operator = self.operator.clone();
+        let line = format!("dbVerify {DATABASE}");
+        self.supervising(operator.run(&line)).await?;
+        for (host, number) in self.hosts.iter().zip(1..) {
+            if let Some(line) = host.said().lines().find(|line| line.contains("panicked at")) {
+                anyhow::bail!("instance{number}: {line}");
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn joined(operator: &Operator, instances: usize) -> anyhow::Result<()> {
+    patiently(async || {
+        let grid: GridDisplayReply = serde_json::from_str(&operator.run("--json gridDisplay").await?)?;
+        ensure!(grid.instances.len() == instances, "{} of {instances} instances have joined", grid.instances.len());
+        Ok(())
+    })
+    .await
+}

@@ -1,0 +1,59 @@
+//! `quorate-torture`: its command line and its exit codes.
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::Context as _;
+use clap::{Parser, ValueEnum as _};
+use quorate_torture::nemesis::Fault;
+use quorate_torture::report::Report;
+use quorate_torture::run;
+use quorate_torture::verdict::Verdict;
+
+/// Looks for anomalies in a database while faults strike it.
+#[derive(Parser)]
+#[command(version, after_help = "Exit codes: 0 nothing was found, 1 something was, 2 nothing could be judged.")]
+enum Command {
+    /// Make a grid, or use yours; work, break, heal, and judge
+    #[command(after_help = faults())]
+    Run(Box<run::Options>),
+    /// Judge a stored run again
+    Check {
+        /// What `run` has left
+        directory: PathBuf,
+    },
+}
+
+fn faults() -> String {
+    let line = |fault: &Fault| Some(format!("\n  {fault:12} {}", fault.to_possible_value()?.get_help()?));
+    format!("Faults:{}", Fault::value_variants().iter().filter_map(line).collect::<String>())
+}
+
+fn main() -> ExitCode {
+    obey(Command::parse()).unwrap_or_else(|error| {
+        eprintln!("quorate-torture: {error:#}");
+        ExitCode::from(2)
+    })
+}
+
+fn obey(command: Command) -> anyhow::Result<ExitCode> {
+    let options = match command {
+        Command::Run(options) => options,
+        Command::Check { directory } => return judge(&directory),
+    };
+    // One thread: the processors are for the database.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let directory = runtime.block_on(run::run(&options))?;
+    let judged = runtime.block_on(run::unless_signalled(runtime.spawn_blocking(move || judge(&directory))));
+    runtime.shutdown_background();
+    judged??
+}
+
+fn judge(directory: &Path) -> anyhow::Result<ExitCode> {
+    let (verdict, page) = (Verdict::of(directory)?, directory.join("report.html"));
+    std::fs::write(&page, Report(&verdict).to_string()).with_context(|| format!("write {}", page.display()))?;
+    // Who stops reading has still the exit code.
+    drop(writeln!(std::io::stdout(), "{verdict}\nReport: {}", page.display()));
+    Ok(if verdict.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}

@@ -1,0 +1,276 @@
+//! What can be done to a grid that the rig has made.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use clap::ValueEnum;
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+
+use crate::grid::disk::Condition;
+use crate::grid::operator::patiently;
+use crate::grid::proxy::Link;
+use crate::grid::{DATABASE, Grid, Host};
+
+/// A kind of fault. Those of one episode strike in this order: first what needs a grid that works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum Fault {
+    /// One more instance joins, gets elements, and is deleted again
+    Add,
+    /// An instance is lost with its disk, and replaced
+    Replace,
+    /// An instance is restarted with the other of two programs; needs --old-quorate
+    Upgrade,
+    /// An instance hands over all that it leads, stops, and gets it back
+    Drain,
+    /// The database is unloaded by force, and loaded again
+    Reload,
+    /// A bit flips in a file; the instance is started on it, and then replaced
+    Damage,
+    /// A wall clock jumps, by a second to a month, ahead or back
+    Clock,
+    /// kill -9 of all who hold one replica set
+    KillSet,
+    /// Every fsync of an instance takes 300 ms
+    SlowDisk,
+    /// Its disk is full
+    FullDisk,
+    /// Its writes fail
+    WriteError,
+    /// Its fsyncs fail, and what they were to save is lost
+    SyncError,
+    /// Every link delays by up to 150 ms
+    Slow,
+    /// An instance is cut off from the others, though not from clients
+    Partition,
+    /// Two instances reach all but each other
+    Bridge,
+    /// An instance hears and is not heard, or the other way round
+    OneWay,
+    /// The links of an instance come and go
+    Flap,
+    /// SIGSTOP for an instance
+    Freeze,
+    /// kill -9 of an instance
+    Kill,
+    /// kill -9 of all
+    KillAll,
+    /// All lose their power, and with it what they had not synced
+    PowerCut,
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.to_possible_value().ok_or(fmt::Error)?.get_name())
+    }
+}
+
+/// Faults that strike together, at the same instance: `clock+partition`.
+#[derive(Clone, Debug)]
+pub struct Faults(BTreeSet<Fault>);
+
+impl Faults {
+    /// In the order in which they strike.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = Fault> {
+        self.0.iter().copied()
+    }
+
+    /// Whether this is one of them.
+    pub fn has(&self, fault: Fault) -> bool {
+        self.0.contains(&fault)
+    }
+}
+
+impl From<Fault> for Faults {
+    fn from(fault: Fault) -> Faults {
+        Faults([fault].into())
+    }
+}
+
+impl FromStr for Faults {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Faults, String> {
+        let known =
+            |name| Fault::from_str(name, false).map_err(|_| format!("there is no fault {name:?}; --help lists them"));
+        let faults = Faults(text.split('+').filter(|_| text != "none").map(known).collect::<Result<_, _>>()?);
+        match faults.iter().filter(|fault| *fault <= Fault::Damage).collect::<Vec<_>>()[..] {
+            [one, other, ..] => {
+                Err(format!("{one} and {other} both need the operator: let them take turns, as in {one},{other}"))
+            }
+            _ => Ok(faults),
+        }
+    }
+}
+
+impl fmt::Display for Faults {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.iter().map(|fault| fault.to_string()).collect::<Vec<_>>().join("+"))
+    }
+}
+
+/// All hosts but this one, the spare one too.
+fn others(grid: &Grid, victim: usize) -> impl Iterator<Item = usize> + use<> {
+    (1..=grid.size() + 1).filter(move |other| *other != victim)
+}
+
+impl Fault {
+    /// Whether it needs feature level 2.
+    pub fn changes_instances(self) -> bool {
+        matches!(self, Fault::Add | Fault::Replace | Fault::Damage)
+    }
+
+    /// Tells what it did.
+    pub(super) async fn strike(self, grid: &mut Grid, victim: usize, rng: &mut StdRng) -> anyhow::Result<String> {
+        let all: Vec<usize> = (1..=grid.size() + 1).collect();
+        let (cut, cut_is) =
+            if rng.random_ratio(2, 3) { (Link::Silent, "silently") } else { (Link::Refused, "with refusals") };
+        let what = match self {
+            Fault::Add => return grid.grow().await.map(|()| format!("instance{} joins", all.len())),
+            Fault::Replace => {
+                grid.replace(victim).await?;
+                grid.supervise()?;
+                "is replaced".to_owned()
+            }
+            Fault::Upgrade => {
+                drain(grid, victim).await?;
+                let is_new = grid.change_program(victim);
+                grid.supervise()?;
+                format!("gets the {} program", if is_new { "new" } else { "old" })
+            }
+            Fault::Drain => drain(grid, victim).await.map(|()| "drains".to_owned())?,
+            Fault::Reload => {
+                return grid
+                    .operator
+                    .insist(&format!("dbUnload {DATABASE} -force"))
+                    .await
+                    .map(|()| "the database is unloaded".to_owned());
+            }
+            Fault::Damage => {
+                grid.kill(&[victim]).await?;
+                let place = grid.host(victim).disk().damage(rng)?;
+                grid.supervise()?;
+                grid.host(victim).may_end = true;
+                format!("has a wrong bit at {place}")
+            }
+            Fault::Clock => {
+                let jump = 2_f64.powf(rng.random_range(0.0..21.0)) as i64 * if rng.random_ratio(2, 3) { 1 } else { -1 };
+                grid.host(victim).set_clock(jump)?;
+                tokio::time::sleep(Host::CLOCK_LAG).await;
+                format!("has its clock at {jump:+} s")
+            }
+            Fault::SlowDisk => spoil(grid, victim, Condition::Slow, "has a slow disk")?,
+            Fault::FullDisk => spoil(grid, victim, Condition::Full, "has a full disk")?,
+            Fault::WriteError => spoil(grid, victim, Condition::WritesFail, "cannot write")?,
+            Fault::SyncError => spoil(grid, victim, Condition::SyncsFail, "cannot sync")?,
+            Fault::Slow => {
+                let most = Duration::from_millis(rng.random_range(5..=150));
+                for from in all {
+                    others(grid, from)
+                        .for_each(|to| grid.network.set(from, to, Link::Open(most.mul_f64(rng.random()))));
+                }
+                return Ok(format!("links delay by up to {most:?}"));
+            }
+            Fault::Partition => {
+                grid.network.set_between(victim, others(grid, victim), cut);
+                format!("is cut off {cut_is}")
+            }
+            Fault::Bridge => {
+                let other = (victim + rng.random_range(0..grid.size() - 1)) % grid.size() + 1;
+                grid.network.set_between(victim, [other], cut);
+                format!("is cut from instance{other} {cut_is}")
+            }
+            Fault::OneWay => {
+                let is_deaf = rng.random();
+                for (from, to) in
+                    others(grid, victim).map(|other| if is_deaf { (other, victim) } else { (victim, other) })
+                {
+                    grid.network.set(from, to, Link::Silent);
+                }
+                if is_deaf { "hears nobody" } else { "is heard by nobody" }.to_owned()
+            }
+            Fault::Flap => "has links that come and go".to_owned(),
+            Fault::Freeze => grid.host(victim).signal("STOP").await.map(|()| "is frozen".to_owned())?,
+            Fault::Kill => grid.kill(&[victim]).await.map(|()| "is killed".to_owned())?,
+            Fault::KillSet => {
+                let sets = patiently(async || grid.operator.holders().await).await?;
+                let doomed: Vec<usize> =
+                    sets.choose(rng).context("there is no replica set")?.iter().map(|(number, _)| *number).collect();
+                return grid.kill(&doomed).await.map(|()| format!("the instances {doomed:?} are killed"));
+            }
+            Fault::KillAll => return grid.kill(&all).await.map(|()| "all are killed".to_owned()),
+            Fault::PowerCut => {
+                grid.kill(&all).await?;
+                let lost: u64 =
+                    all.into_iter().map(|number| grid.host(number).disk().lose_unsynced(rng)).sum::<Result<_, _>>()?;
+                return Ok(format!("all lose their power, and {lost} bytes"));
+            }
+        };
+        Ok(format!("instance{victim} {what}"))
+    }
+
+    /// What is left to do after [`Grid::heal`].
+    pub(super) async fn mend(self, grid: &mut Grid, victim: usize) -> anyhow::Result<()> {
+        match self {
+            Fault::Add => {
+                grid.balance().await?;
+                grid.shrink().await
+            }
+            Fault::Replace => grid.balance().await,
+            // Damage that nobody has read yet would add up to the loss of a majority.
+            Fault::Damage => {
+                grid.supervise()?;
+                grid.replace(victim).await?;
+                grid.balance().await
+            }
+            Fault::Reload => {
+                let operator = grid.operator.clone();
+                grid.supervising(operator.insist(&format!("dbLoad {DATABASE} -wait"))).await?;
+                operator.insist(&format!("dbOpen {DATABASE}")).await
+            }
+            // As Linux drops the pages that it failed to write.
+            Fault::SyncError => {
+                grid.kill(&[victim]).await?;
+                Ok(grid
+                    .host(victim)
+                    .disk()
+                    .lose_unsynced(&mut rand::SeedableRng::seed_from_u64(victim as u64))
+                    .map(drop)?)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn spoil(grid: &mut Grid, victim: usize, condition: Condition, told: &str) -> anyhow::Result<String> {
+    let host = grid.host(victim);
+    host.may_end |= condition != Condition::Slow;
+    host.disk().set(condition)?;
+    Ok(told.to_owned())
+}
+
+async fn drain(grid: &mut Grid, victim: usize) -> anyhow::Result<()> {
+    let host = grid.host(victim);
+    host.may_end = true;
+    host.signal("TERM").await?;
+    patiently(async || {
+        ensure!(!host.runs(), "instance{victim} does not stop");
+        Ok(())
+    })
+    .await
+}
+
+/// For ever, at about the pace of elections.
+pub(super) async fn flap(grid: &Grid, victim: usize, rng: &mut StdRng) {
+    loop {
+        for other in others(grid, victim) {
+            let link = [Link::Silent, Link::Refused, Link::Open(Duration::ZERO)][rng.random_range(0..3)];
+            grid.network.set_between(victim, [other], link);
+        }
+        tokio::time::sleep(Duration::from_millis(rng.random_range(20..900))).await;
+    }
+}

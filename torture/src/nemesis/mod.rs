@@ -1,0 +1,160 @@
+//! Who breaks things: a rest, an episode of faults, healing until all is whole, and again.
+//!
+//! Which episode comes when, how long it lasts and whom it hits follows from the seed alone, whatever the grid does. An episode that has begun is always
+//! healed.
+
+mod fault;
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+use tokio_util::sync::CancellationToken;
+
+pub use fault::{Fault, Faults};
+
+use crate::grid::Grid;
+use crate::history::{Clock, Episode};
+
+/// How long a command of the user's may take.
+const COMMAND_PATIENCE: Duration = Duration::from_secs(120);
+
+/// A kind of episode, for a target of type `T`.
+pub(crate) trait Blow<T> {
+    fn name(&self) -> String;
+
+    /// Breaks something, and returns after `hold`, having told what. `victim` is any number, by which to choose one.
+    async fn strike(
+        &self,
+        target: &mut T,
+        victim: u16,
+        hold: impl Future<Output = ()>,
+        rng: &mut StdRng,
+    ) -> anyhow::Result<String>;
+
+    /// Returns when all is whole again.
+    async fn heal(&self, target: &mut T, victim: u16) -> anyhow::Result<()>;
+}
+
+/// The pace of episodes.
+pub(crate) struct Nemesis {
+    pub(crate) seed: u64,
+    /// The mean length of an episode; a rest is half as long.
+    pub(crate) length: Duration,
+    pub(crate) clock: Clock,
+    /// Once it is cancelled none begins.
+    pub(crate) enough: CancellationToken,
+    /// Once it is cancelled the one under way is healed.
+    pub(crate) interrupted: CancellationToken,
+}
+
+impl Nemesis {
+    /// Strikes with all `blows` in turn, in ever new orders. Fails, and stops, at the first that cannot be struck or healed.
+    pub(crate) async fn rage<T>(
+        &self,
+        target: &mut T,
+        blows: &[impl Blow<T>],
+        episodes: &mut Vec<Episode>,
+    ) -> anyhow::Result<()> {
+        let (mut rng, mut round) = (StdRng::seed_from_u64(self.seed), Vec::new());
+        while self.enough.run_until_cancelled(tokio::time::sleep(self.length / 2)).await.is_some() {
+            if round.is_empty() {
+                round.extend(blows);
+                round.shuffle(&mut rng);
+            }
+            let Some(blow) = round.pop() else { continue };
+            let (name, victim, length) = (blow.name(), rng.random(), self.length.mul_f64(rng.random_range(0.25..1.75)));
+            let begin = self.clock.now();
+            let hold = async {
+                self.interrupted.run_until_cancelled(tokio::time::sleep(length)).await;
+            };
+            let struck = blow.strike(target, victim, hold, &mut StdRng::from_rng(&mut rng)).await;
+            let (end, detail) = (self.clock.now(), struck.as_ref().cloned().unwrap_or_default());
+            crate::run::tell(format_args!("{:7.1} s  {name}: {detail}", crate::history::seconds(begin)));
+            let healed = blow.heal(target, victim).await;
+            episodes.push(Episode {
+                name: name.clone(),
+                detail,
+                begin,
+                end,
+                recovered: healed.is_ok().then(|| self.clock.now()),
+            });
+            struck.with_context(|| format!("{name} could not strike"))?;
+            healed.with_context(|| format!("no recovery from {name}"))?;
+        }
+        Ok(())
+    }
+}
+
+impl Blow<Grid> for Faults {
+    fn name(&self) -> String {
+        self.to_string()
+    }
+
+    async fn strike(
+        &self,
+        grid: &mut Grid,
+        victim: u16,
+        hold: impl Future<Output = ()>,
+        rng: &mut StdRng,
+    ) -> anyhow::Result<String> {
+        let (victim, mut told) = (usize::from(victim) % grid.size() + 1, Vec::new());
+        for fault in self.iter() {
+            told.push(fault.strike(grid, victim, &mut StdRng::from_rng(rng)).await?);
+        }
+        tokio::select! {
+            () = hold => {}
+            () = fault::flap(grid, victim, rng), if self.has(Fault::Flap) => {}
+        }
+        Ok(told.join("; "))
+    }
+
+    async fn heal(&self, grid: &mut Grid, victim: u16) -> anyhow::Result<()> {
+        grid.heal().await?;
+        for fault in self.iter().rev() {
+            fault.mend(grid, usize::from(victim) % grid.size() + 1).await?;
+        }
+        grid.settle().await
+    }
+}
+
+/// A fault of the user's own: its name, and the lines for `sh` that strike and heal.
+impl Blow<()> for [String; 3] {
+    fn name(&self) -> String {
+        self[0].clone()
+    }
+
+    async fn strike(
+        &self,
+        (): &mut (),
+        victim: u16,
+        hold: impl Future<Output = ()>,
+        _: &mut StdRng,
+    ) -> anyhow::Result<String> {
+        shell(&self[1], victim).await?;
+        hold.await;
+        Ok(format!("VICTIM={victim}"))
+    }
+
+    async fn heal(&self, (): &mut (), victim: u16) -> anyhow::Result<()> {
+        shell(&self[2], victim).await
+    }
+}
+
+async fn shell(line: &str, victim: u16) -> anyhow::Result<()> {
+    let mut command = tokio::process::Command::new("sh");
+    // Ctrl-C must not cut a healing short.
+    command
+        .args(["-c", line])
+        .env("VICTIM", victim.to_string())
+        .stdin(std::process::Stdio::null())
+        .process_group(0)
+        .kill_on_drop(true);
+    let status = tokio::time::timeout(COMMAND_PATIENCE, command.status())
+        .await
+        .with_context(|| format!("its command took over {COMMAND_PATIENCE:?}"))??;
+    ensure!(status.success(), "its command ended with {status}");
+    Ok(())
+}

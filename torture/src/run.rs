@@ -1,0 +1,289 @@
+//! One run, from its options to a directory with all that happened.
+
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use clap::ValueEnum as _;
+use clap::builder::PossibleValuesParser;
+use futures::future::{join_all, join3, select_all};
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio_postgres::Config;
+use tokio_util::sync::CancellationToken;
+
+use crate::grid::operator::Operator;
+use crate::grid::{self, Grid};
+use crate::history::{Chronicle, Clock};
+use crate::nemesis::{Fault, Faults, Nemesis};
+use crate::workload::{self, Kind, Stage};
+
+/// Between two looks at who leads.
+const LEADERS_EVERY: Duration = Duration::from_millis(400);
+
+/// What is to be run.
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// Which run side by side [default: all]
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = PossibleValuesParser::new(workload::ALL.iter().map(|kind| kind.name)))]
+    workloads: Vec<String>,
+    /// Which strike in turn; those joined by + strike together; or none [default: all]
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
+    faults: Vec<Faults>,
+    /// For how long faults begin, such as 90s or 10m; then all is healed, read once more and judged. Ctrl-C shortens it
+    #[arg(long, default_value = "3m", value_parser = duration)]
+    time: Duration,
+    /// The mean length of a fault
+    #[arg(long, value_name = "TIME", default_value = "4s", value_parser = duration)]
+    fault_time: Duration,
+    /// Busy clients of each workload; as many others dawdle [default: one for each gateway, and at least 3; up to 9 with few workloads]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=200))]
+    clients: Option<u16>,
+    /// Decides the faults and the choices of clients [default: any]
+    #[arg(long)]
+    seed: Option<u64>,
+    /// What sessions ask for. They are judged by strict serializability all the same
+    #[arg(long, value_name = "LEVEL", default_value = "serializable", value_parser = ["serializable", "repeatable-read", "read-committed"])]
+    isolation: String,
+    /// A new or empty directory for histories, report and instances [default: torture-SEED, numbered if that is taken]
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    #[command(flatten)]
+    grid: grid::Options,
+    /// postgresql://USER@HOST:PORT/DATABASE, once for each gateway. Tables named torture_* are replaced there
+    #[arg(long, value_name = "URL", conflicts_with_all = ["local", "faults"], help_heading = "A grid of your own, or PostgreSQL")]
+    gateway: Vec<Config>,
+    /// A fault, as two lines for sh. Both get the same seeded number in $VICTIM
+    #[arg(long, num_args = 3, value_names = ["NAME", "STRIKE", "HEAL"], requires = "gateway", conflicts_with_all = ["local", "faults"],
+        help_heading = "A grid of your own, or PostgreSQL")]
+    fault: Vec<String>,
+}
+
+fn duration(text: &str) -> anyhow::Result<Duration> {
+    let time = humantime::parse_duration(text)?;
+    ensure!((Duration::from_millis(100)..=Duration::from_hours(24)).contains(&time), "give a time from 100ms to 24h");
+    Ok(time)
+}
+
+/// Says how a run goes. It goes on, and heals, when nobody listens.
+pub(crate) fn tell(line: std::fmt::Arguments<'_>) {
+    drop(writeln!(std::io::stderr(), "{line}"));
+}
+
+impl Options {
+    /// A grid that an older program founds stays at that program's feature level.
+    fn is_old(&self) -> bool {
+        self.grid.old_quorate.is_some()
+    }
+
+    fn workloads(&self) -> anyhow::Result<Vec<&'static Kind>> {
+        let fits = |kind: &Kind| !(kind.needs_indexes && self.is_old());
+        let wanted = |kind: &&Kind| {
+            if self.workloads.is_empty() { fits(kind) } else { self.workloads.iter().any(|name| name == kind.name) }
+        };
+        let kinds: Vec<&Kind> = workload::ALL.iter().filter(wanted).collect();
+        match kinds.iter().find(|kind| !fits(kind)) {
+            Some(kind) => bail!("the workload {} needs indexes: run it without --old-quorate", kind.name),
+            None => Ok(kinds),
+        }
+    }
+
+    fn faults(&self) -> anyhow::Result<Vec<Faults>> {
+        let fits = |fault: &Fault| if self.is_old() { !fault.changes_instances() } else { *fault != Fault::Upgrade };
+        if let Some(fault) = self.faults.iter().flat_map(Faults::iter).find(|fault| !fits(fault)) {
+            bail!("the fault {fault} works only {} --old-quorate", if self.is_old() { "without" } else { "with" });
+        }
+        Ok(match &self.faults[..] {
+            [] => Fault::value_variants().iter().copied().filter(fits).map(Faults::from).collect(),
+            named => named.iter().filter(|faults| faults.iter().next().is_some()).cloned().collect(),
+        })
+    }
+
+    fn make_directory(&self, seed: u64) -> anyhow::Result<PathBuf> {
+        let mut names = (1..).map(|count| {
+            PathBuf::from(if count == 1 { format!("torture-{seed}") } else { format!("torture-{seed}.{count}") })
+        });
+        let directory =
+            self.out.clone().or_else(|| names.find(|name| !name.exists())).context("name a directory by --out")?;
+        std::fs::create_dir_all(&directory).with_context(|| format!("make {}", directory.display()))?;
+        ensure!(
+            directory.read_dir()?.next().is_none(),
+            "{} is not empty: remove it, or name another by --out",
+            directory.display()
+        );
+        Ok(directory)
+    }
+}
+
+/// The line for a shell that repeats a run. Reports are passed on, so addresses, which may hold passwords, are left out.
+fn command(mut arguments: impl Iterator<Item = String>, seed: u64) -> String {
+    let mut words = vec!["quorate-torture".to_owned()];
+    while let Some(word) = arguments.next() {
+        let option = word.split('=').next().unwrap_or_default();
+        if ["--out", "--seed", "--gateway"].contains(&option) {
+            words.extend((option == "--gateway").then(|| "--gateway URL".to_owned()));
+            if option == word {
+                arguments.next();
+            }
+        } else if !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_+=,./".contains(c)) {
+            words.push(word);
+        } else {
+            words.push(format!("'{}'", word.replace('\'', r"'\''")));
+        }
+    }
+    format!("{} --seed {seed}", words.join(" "))
+}
+
+/// Does a run, and gives its directory. Fails only if it cannot begin, or cannot be written down.
+pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
+    let (kinds, faults) = (options.workloads()?, options.faults()?);
+    let seed = options.seed.unwrap_or_else(|| rand::random::<u32>().into());
+    let directory = options.make_directory(seed)?;
+    let mut grid = match options.gateway[..] {
+        [] => Some(Grid::start(&options.grid, &directory, faults.iter().any(|faults| faults.has(Fault::Clock))).await?),
+        _ => None,
+    };
+    let gateways = grid.as_ref().map_or_else(|| watch::channel(options.gateway.clone()).1, Grid::gateways);
+    let count = gateways.borrow().len();
+    let stage = Stage {
+        gateways,
+        isolation: options.isolation.replace('-', " "),
+        has_indexes: !options.is_old(),
+        clients: options.clients.map_or(count.max(9 / kinds.len()).max(3), usize::from),
+        seed,
+        directory,
+        over: CancellationToken::new(),
+    };
+    for number in 0..count {
+        stage
+            .connect(number, false, &mut StdRng::seed_from_u64(seed))
+            .await
+            .with_context(|| format!("connect to gateway {}", number + 1))?;
+    }
+    let mut clients = Vec::new();
+    for kind in &kinds {
+        clients.push((kind.prepare)(&stage).await.with_context(|| format!("prepare {}", kind.name))?);
+    }
+    let mut chronicle = Chronicle {
+        command: command(std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()), seed),
+        faults: match grid {
+            Some(_) => faults.iter().map(Faults::to_string).collect(),
+            None => options.fault.iter().step_by(3).cloned().collect(),
+        },
+        gateways: count.min(stage.clients),
+        ..Chronicle::default()
+    };
+    tell(format_args!("{}", chronicle.command));
+
+    let (clock, operator) = (Clock::default(), grid.as_ref().map(|grid| grid.operator.clone()));
+    let nemesis = Nemesis {
+        seed,
+        length: options.fault_time,
+        clock,
+        enough: stage.over.child_token(),
+        interrupted: CancellationToken::new(),
+    };
+    let raging = async {
+        let raged = match &mut grid {
+            Some(grid) => nemesis.rage(grid, &faults, &mut chronicle.episodes).await,
+            None => nemesis.rage(&mut (), options.fault.as_chunks::<3>().0, &mut chronicle.episodes).await,
+        };
+        chronicle.end = clock.now();
+        stage.over.cancel();
+        raged
+    };
+    let watching = stage.over.run_until_cancelled(watch_leaders(operator, clock, &mut chronicle.leaders));
+    let working = join_all(clients.into_iter().map(|clients| clients(clock)));
+    let (mut whole, worked, _) = tokio::select! {
+        results = join3(raging, working, watching) => results,
+        error = keep_time(options.time, &nemesis) => return error,
+    };
+    if let (Ok(()), Some(grid)) = (&whole, &mut grid) {
+        whole = unless_signalled(grid.verify()).await.flatten();
+    }
+    for kind in kinds {
+        chronicle
+            .workloads
+            .push((kind.name.to_owned(), workload::history_file(&stage.directory, kind.name).metadata()?.len()));
+    }
+    chronicle.troubles =
+        [whole].into_iter().chain(worked).filter_map(Result::err).map(|error| format!("{error:#}")).collect();
+    std::fs::write(stage.directory.join(Chronicle::FILE), serde_json::to_vec_pretty(&chronicle)?)
+        .context("write down the run")?;
+    Ok(stage.directory.clone())
+}
+
+/// Ends at the next Ctrl-C, SIGTERM or hang-up.
+async fn signalled() -> std::io::Result<()> {
+    let mut signals =
+        [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?];
+    select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
+    Ok(())
+}
+
+/// Fails at a signal. Once those were listened to, they no longer end the process by themselves.
+pub async fn unless_signalled<T>(work: impl Future<Output = T>) -> anyhow::Result<T> {
+    tokio::select! {
+        done = work => Ok(done),
+        _ = signalled() => bail!("interrupted"),
+    }
+}
+
+/// Says when it is enough: after `time`, or at a signal. Returns only at a Ctrl-C after that signal.
+async fn keep_time<T>(time: Duration, nemesis: &Nemesis) -> anyhow::Result<T> {
+    let is_over = tokio::time::timeout(time, signalled()).await.is_err();
+    nemesis.enough.cancel();
+    if is_over {
+        signalled().await?;
+    }
+    nemesis.interrupted.cancel();
+    tell(format_args!("Healing, and reading once more. Ctrl-C again leaves everything as it is."));
+    tokio::signal::ctrl_c().await?;
+    bail!("interrupted: nothing was judged, and a fault may not be healed")
+}
+
+async fn watch_leaders(operator: Option<Operator>, clock: Clock, seen: &mut Vec<(u64, Vec<Option<usize>>)>) {
+    let Some(operator) = operator else { return };
+    loop {
+        let sets = tokio::time::timeout(LEADERS_EVERY * 3, operator.holders())
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .unwrap_or_default();
+        let leaders: Vec<_> =
+            sets.iter().map(|holders| holders.iter().find_map(|(number, leads)| leads.then_some(*number))).collect();
+        if seen.last().is_none_or(|(_, known)| *known != leaders) {
+            seen.push((clock.now(), leaders));
+        }
+        tokio::time::sleep(LEADERS_EVERY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_that_repeats_a_run_is_quoted_and_has_no_password() {
+        let words = [
+            "run",
+            "--gateway",
+            "password=a",
+            "--gateway=password=b",
+            "--seed=1",
+            "--out",
+            "here",
+            "--fault",
+            "x",
+            "echo '$A'",
+            "",
+        ];
+        assert_eq!(
+            command(words.into_iter().map(String::from), 7),
+            r"quorate-torture run --gateway URL --gateway URL --fault x 'echo '\''$A'\''' '' --seed 7"
+        );
+    }
+}

@@ -1,0 +1,194 @@
+//! The clients of one workload: each stays with its gateway, whatever happens to that, and every attempt is written down.
+
+use std::cell::RefCell;
+use std::fs::File;
+use std::io::{BufWriter, Write as _};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use futures::future::{LocalBoxFuture, try_join_all};
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use tokio::sync::watch;
+use tokio_postgres::Config;
+use tokio_postgres::error::SqlState;
+use tokio_util::sync::CancellationToken;
+
+use super::{Table, Workload, history_file};
+use crate::client::{Client, Failure};
+use crate::history::{Clock, Operation, Outcome, Record};
+
+/// Before a client tries again where it was not served.
+const PAUSE: Duration = Duration::from_millis(100);
+/// How long each of the last operations is tried.
+const FINISH_PATIENCE: Duration = Duration::from_secs(60);
+
+/// What all workloads of a run share.
+pub struct Stage {
+    /// Those that there are now; never none.
+    pub gateways: watch::Receiver<Vec<Config>>,
+    /// As SQL calls it.
+    pub isolation: String,
+    /// Whether the database has indexes, constraints, sequences and joins.
+    pub has_indexes: bool,
+    /// Busy clients of each workload. As many others dawdle.
+    pub clients: usize,
+    /// Of their choices.
+    pub seed: u64,
+    /// Where the histories go.
+    pub directory: PathBuf,
+    /// Cancelled when all is healed for good.
+    pub over: CancellationToken,
+}
+
+impl Stage {
+    fn gateway_of(&self, client: usize) -> usize {
+        client % self.gateways.borrow().len()
+    }
+
+    /// A session at the gateway of this client.
+    pub async fn connect(&self, client: usize, dawdles: bool, rng: &mut StdRng) -> Result<Client, Failure> {
+        let gateway = self.gateways.borrow()[self.gateway_of(client)].clone();
+        Client::connect(&gateway, &self.isolation, dawdles, StdRng::from_rng(rng)).await
+    }
+}
+
+/// Works until the run is over, and then does the last reads. Fails if those do, or if the history cannot be written.
+pub type Clients<'a> = Box<dyn FnOnce(Clock) -> LocalBoxFuture<'a, anyhow::Result<()>> + 'a>;
+
+pub(super) async fn prepare<W: Workload>(stage: &Stage) -> anyhow::Result<Clients<'_>> {
+    let table = Table::new(W::NAME, stage.has_indexes);
+    let mut rng = StdRng::seed_from_u64(stage.seed);
+    let mut client = stage.connect(0, false, &mut rng).await?;
+    for statement in [format!("DROP TABLE IF EXISTS {table}")].into_iter().chain(W::create(&table)) {
+        client.execute(&statement).await.context(statement)?;
+    }
+    let history = RefCell::new(BufWriter::new(File::create(history_file(&stage.directory, W::NAME))?));
+    Ok(Box::new(move |clock| {
+        Box::pin(async move {
+            let driver = Driver::<W> { stage, clock, table, workload: RefCell::default(), history };
+            try_join_all((0..2 * stage.clients).map(|number| driver.work(number, StdRng::from_rng(&mut rng)))).await?;
+            let finished = driver.finish(rng).await;
+            driver.history.into_inner().flush()?;
+            finished.with_context(|| format!("in the end of {}", W::NAME))
+        })
+    }))
+}
+
+struct Driver<'a, W> {
+    stage: &'a Stage,
+    clock: Clock,
+    table: Table,
+    workload: RefCell<W>,
+    history: RefCell<BufWriter<File>>,
+}
+
+impl<W: Workload> Driver<'_, W> {
+    async fn work(&self, number: usize, mut rng: StdRng) -> anyhow::Result<()> {
+        let stage = self.stage;
+        while !stage.over.is_cancelled() {
+            let gateway = stage.gateway_of(number);
+            let connected = stage.connect(number, number >= stage.clients, &mut rng).await;
+            if let Err(failure @ Failure { state: Some(SqlState::TOO_MANY_CONNECTIONS), .. }) = &connected {
+                crate::run::tell(format_args!(
+                    "a client of {} gives up: {:?}; use fewer --clients",
+                    W::NAME,
+                    failure.text
+                ));
+                break;
+            }
+            if let Ok(mut client) = connected {
+                while stage.over.run_until_cancelled(client.dawdle()).await.is_some()
+                    && gateway == stage.gateway_of(number)
+                {
+                    let action = self.workload.borrow_mut().next(&mut rng);
+                    let Err(failure) = self.attempt(action, &mut client, number, gateway).await? else { continue };
+                    if !client.recover(&failure).await {
+                        break;
+                    }
+                    if failure.state.is_some_and(|state| state.code().starts_with("58")) {
+                        tokio::time::sleep(PAUSE).await;
+                    }
+                }
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// A database that refuses everything shows no anomaly, so every gateway has to write once more. Then all is read.
+    async fn finish(&self, mut rng: StdRng) -> anyhow::Result<()> {
+        let (gateways, mut client) = (self.stage.gateways.borrow().len(), None);
+        for gateway in (0..gateways).rev() {
+            client = None;
+            let next = |rng: &mut StdRng| self.workload.borrow_mut().next(rng);
+            let written = self.insist(gateway, &mut client, &mut rng, next, W::has_written).await;
+            written.with_context(|| format!("gateway {} writes nothing", gateway + 1))?;
+        }
+        let last = self.workload.borrow().last();
+        for action in last {
+            self.insist(0, &mut client, &mut rng, |_| action.clone(), |_| true).await.context("a last read fails")?;
+        }
+        Ok(())
+    }
+
+    /// Tries the `next` operations at a gateway until one is acknowledged that `suffices`.
+    async fn insist(
+        &self,
+        gateway: usize,
+        kept: &mut Option<Client>,
+        rng: &mut StdRng,
+        next: impl Fn(&mut StdRng) -> W::Action,
+        suffices: fn(&W::Action) -> bool,
+    ) -> anyhow::Result<()> {
+        let (began, mut failure) = (Instant::now(), Failure::declined("no statement has an effect"));
+        while began.elapsed() < FINISH_PATIENCE {
+            let result = match kept {
+                Some(client) => self.attempt(next(rng), client, gateway, gateway).await?.map(|done| suffices(&done)),
+                None => {
+                    self.stage.connect(gateway, false, rng).await.map(|client| *kept = Some(client)).map(|()| false)
+                }
+            };
+            match result {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
+                Err(newest) => {
+                    (failure, *kept) = (newest, None);
+                    tokio::time::sleep(PAUSE).await;
+                }
+            }
+        }
+        Err(failure.into())
+    }
+
+    async fn attempt(
+        &self,
+        request: W::Action,
+        client: &mut Client,
+        number: usize,
+        gateway: usize,
+    ) -> anyhow::Result<Result<W::Action, Failure>> {
+        let (mut what, begin, paused) = (request.clone(), self.clock.now(), client.paused);
+        let result = W::perform(&mut what, &self.table, client).await;
+        let (result, statements) = client.conclude(result).await;
+        let failure = result.as_ref().err();
+        let record = Record {
+            operation: Operation {
+                what,
+                begin,
+                end: self.clock.now(),
+                outcome: failure.map_or(Outcome::Ok, |failure| failure.outcome),
+            },
+            request,
+            client: number,
+            gateway: gateway + 1,
+            paused: (client.paused - paused).as_nanos().try_into()?,
+            statements,
+            state: failure.and_then(|failure| Some(failure.state.as_ref()?.code().to_owned())),
+            error: failure.map(Failure::to_string),
+        };
+        writeln!(self.history.borrow_mut(), "{}", serde_json::to_string(&record)?).context("write the history")?;
+        Ok(result.map(|()| record.operation.what))
+    }
+}

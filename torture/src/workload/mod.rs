@@ -1,0 +1,115 @@
+//! What clients do. A workload has tables of its own, thinks of operations, turns them into SQL, and judges their history.
+
+mod bank;
+mod drive;
+mod foreign_key;
+mod queue;
+mod register;
+mod schema;
+mod set;
+mod table;
+mod transactions;
+mod unique;
+
+use std::path::{Path, PathBuf};
+
+use futures::future::LocalBoxFuture;
+use rand::rngs::StdRng;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub use drive::{Clients, Stage};
+
+use crate::check::Anomalies;
+use crate::client::{Client, Failure};
+use crate::history::{self, Operation};
+use table::Table;
+
+/// A workload. Its value is the state from which it thinks of operations.
+trait Workload: Default + 'static {
+    /// As in `--workloads`.
+    const NAME: &str;
+    /// Whether it cannot do without indexes, constraints or sequences.
+    const NEEDS_INDEXES: bool = false;
+
+    /// An operation, with room for what it sees. It is stored as `{"f": …, "value": …}`.
+    type Action: Clone + Serialize + DeserializeOwned;
+
+    /// The statements that make its table, which has been dropped.
+    fn create(table: &Table) -> Vec<String>;
+
+    /// The next operation of any client.
+    fn next(&mut self, rng: &mut StdRng) -> Self::Action;
+
+    /// Whether it has changed a row, if it was acknowledged.
+    fn has_written(action: &Self::Action) -> bool;
+
+    /// What is read when all is healed and the clients have stopped.
+    fn last(&self) -> Vec<Self::Action>;
+
+    /// Does it, in one statement or one block, and fills in what it saw. The caller ends the block.
+    async fn perform(action: &mut Self::Action, table: &Table, client: &mut Client) -> Result<(), Failure>;
+
+    /// Judges a history.
+    fn check(history: &[Operation<Self::Action>], found: &mut Anomalies);
+}
+
+/// A workload, whatever its operations are.
+#[derive(Debug)]
+pub struct Kind {
+    /// As in `--workloads`.
+    pub name: &'static str,
+    /// Whether it needs feature level 2.
+    pub needs_indexes: bool,
+    /// Makes its tables, and gives its clients.
+    pub prepare: for<'a> fn(&'a Stage) -> LocalBoxFuture<'a, anyhow::Result<Clients<'a>>>,
+    /// Judges the history in a file.
+    pub check: fn(&Path) -> anyhow::Result<Anomalies>,
+}
+
+/// All workloads.
+pub const ALL: &[Kind] = &[
+    kind::<register::Registers>(),
+    kind::<transactions::ListAppend>(),
+    kind::<transactions::RwRegister>(),
+    kind::<transactions::LongFork>(),
+    kind::<transactions::WriteSkew>(),
+    kind::<bank::Bank>(),
+    kind::<set::Set>(),
+    kind::<queue::Queue>(),
+    kind::<unique::Unique>(),
+    kind::<foreign_key::ForeignKey>(),
+    kind::<schema::Schema>(),
+];
+
+const fn kind<W: Workload>() -> Kind {
+    Kind {
+        name: W::NAME,
+        needs_indexes: W::NEEDS_INDEXES,
+        prepare: |stage| Box::pin(drive::prepare::<W>(stage)),
+        check: |file| {
+            let mut found = Anomalies::default();
+            W::check(&history::read(file)?.collect::<anyhow::Result<Vec<_>>>()?, &mut found);
+            Ok(found)
+        },
+    }
+}
+
+/// Where the history of a workload is in the directory of a run.
+pub fn history_file(directory: &Path, workload: &str) -> PathBuf {
+    directory.join(format!("{workload}.jsonl"))
+}
+
+/// The names of the anomalies in a history whose operations come one after the other.
+#[cfg(test)]
+fn anomalies<W: Workload>(operations: &[(W::Action, history::Outcome)]) -> String {
+    let timed = operations.iter().cloned().zip(0..).map(|((what, outcome), at)| Operation {
+        what,
+        begin: 2 * at,
+        end: 2 * at + 1,
+        outcome,
+    });
+    let mut found = Anomalies::default();
+    W::check(&timed.collect::<Vec<_>>(), &mut found);
+    found.names()
+}

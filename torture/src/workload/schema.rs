@@ -1,0 +1,133 @@
+//! List-append on a table that is changed meanwhile: columns and indexes come and go, and types change. The lists must not notice, and a new column
+//! has its default in every row.
+
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use serde::{Deserialize, Serialize};
+
+use super::transactions::{self, ListAppend, Pattern as _};
+use super::{Table, Workload};
+use crate::check::Anomalies;
+use crate::check::transactions::{Step, check};
+use crate::client::{Client, Failure};
+use crate::history::{Operation, acknowledged};
+
+/// Rows that no client writes, so that only a change of the table carries them along. A smaller table is not changed online.
+const OLD_ROWS: i64 = 600;
+
+/// Made in turn. Each fits any state of the table, since some fail and some overtake others. `@` stands for the table.
+const CHANGES: [&str; 8] = [
+    "CREATE UNIQUE INDEX IF NOT EXISTS @_n ON @ (n)",
+    "ALTER TABLE @ ALTER l TYPE bigint",
+    "ALTER TABLE @ DROP COLUMN extra, ADD COLUMN extra integer DEFAULT 7",
+    "ALTER TABLE @ ALTER v TYPE varchar(10000)",
+    "DROP INDEX IF EXISTS @_n",
+    "ALTER TABLE @ ALTER l TYPE integer",
+    "REINDEX TABLE @",
+    "ALTER TABLE @ ALTER v TYPE text",
+];
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(tag = "f", content = "value", rename_all = "kebab-case")]
+pub(super) enum Action {
+    Txn(Vec<Step>),
+    Change(usize),
+    /// How many rows lack the default or a copy of their key, or are missing in the table or an index.
+    Audit(i64),
+}
+
+#[derive(Default)]
+pub(super) struct Schema {
+    lists: ListAppend,
+    changes: usize,
+}
+
+impl Workload for Schema {
+    const NAME: &str = "schema";
+    const NEEDS_INDEXES: bool = true;
+    type Action = Action;
+
+    fn create(table: &Table) -> Vec<String> {
+        let more = [
+            format!("ALTER TABLE {table} ADD COLUMN extra integer DEFAULT 7"),
+            format!("INSERT INTO {table} SELECT -i, -i, -i, -i, '0' FROM generate_series(1, {OLD_ROWS}) i"),
+        ];
+        ListAppend::create(table).into_iter().chain(more).collect()
+    }
+
+    fn next(&mut self, rng: &mut StdRng) -> Action {
+        match rng.random_range(0..60) {
+            0 => {
+                self.changes += 1;
+                Action::Change(self.changes % CHANGES.len())
+            }
+            1 => Action::Audit(0),
+            _ => Action::Txn(self.lists.steps(rng)),
+        }
+    }
+
+    fn has_written(action: &Action) -> bool {
+        matches!(action, Action::Txn(steps) if transactions::writes(steps))
+    }
+
+    fn last(&self) -> Vec<Action> {
+        self.lists
+            .last()
+            .into_iter()
+            .map(|transactions::Action::Txn(steps)| Action::Txn(steps))
+            .chain([Action::Change(0), Action::Audit(0)])
+            .collect()
+    }
+
+    async fn perform(action: &mut Action, table: &Table, client: &mut Client) -> Result<(), Failure> {
+        match action {
+            Action::Txn(steps) => transactions::perform(steps, true, table, client).await?,
+            Action::Change(number) => client.execute(CHANGES[*number].replace('@', &table.to_string())).await?,
+            Action::Audit(wrong) => {
+                *wrong = client
+                    .number(format!("SELECT count(*) FROM {table} WHERE (extra = 7 AND l = k AND v > '') IS NOT TRUE"))
+                    .await?;
+                for by in ["k", "l", "g", "n"] {
+                    *wrong +=
+                        (OLD_ROWS - client.number(format!("SELECT count(*) FROM {table} WHERE {by} < 0")).await?).abs();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn check(history: &[Operation<Action>], found: &mut Anomalies) {
+        for (at, action) in acknowledged(history) {
+            if let Action::Audit(wrong @ 1..) = action {
+                found.note(
+                    "half-changed",
+                    format!("{wrong} rows or entries were missing or incomplete after a change of their table."),
+                    [at],
+                );
+            }
+        }
+        let steps =
+            history.iter().map(|done| done.with(if let Action::Txn(steps) = &done.what { &steps[..] } else { &[] }));
+        check(&steps.collect::<Vec<_>>(), found);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::transactions::{Datum, Verb};
+    use crate::history::Outcome::Ok;
+    use crate::workload::anomalies;
+
+    #[test]
+    fn what_a_change_loses_is_found() {
+        let txn = |verb, datum| (Action::Txn(vec![Step(verb, 1, datum)]), Ok);
+        let history = [
+            txn(Verb::Append, Datum::One(1)),
+            (Action::Change(0), Ok),
+            txn(Verb::Read, Datum::Nothing),
+            (Action::Audit(2), Ok),
+        ];
+        assert_eq!(anomalies::<Schema>(&history), "half-changed G-single-realtime");
+    }
+}

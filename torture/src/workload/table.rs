@@ -1,0 +1,103 @@
+//! The table of a workload, and the form that most give it: values under keys, which can be reached by every way that a planner knows.
+//!
+//! A row has its key four times: as the primary key `k`, under a local index (`l`), under a global one (`g`), and under none (`n`).
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use rand::Rng as _;
+use tokio::sync::oneshot;
+
+use crate::client::{Client, Failure};
+
+const MEETING_PATIENCE: Duration = Duration::from_millis(300);
+
+/// Shown as its name.
+pub(super) struct Table {
+    name: String,
+    pub(super) has_indexes: bool,
+    /// Who waits in [`Table::meet`], by place.
+    waiting: RefCell<BTreeMap<i64, oneshot::Sender<()>>>,
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}
+
+impl Table {
+    pub(super) fn new(workload: &str, has_indexes: bool) -> Table {
+        Table { name: format!("torture_{}", workload.replace('-', "_")), has_indexes, waiting: RefCell::default() }
+    }
+
+    /// Waits a while for another client to come to the same place, so that both go on at one moment.
+    pub(super) async fn meet(&self, place: i64, client: &mut Client) {
+        if self.waiting.borrow_mut().remove(&place).is_none() {
+            let ((call, called), began) = (oneshot::channel(), Instant::now());
+            self.waiting.borrow_mut().insert(place, call);
+            drop(tokio::time::timeout(MEETING_PATIENCE, called).await);
+            client.paused += began.elapsed();
+        }
+    }
+
+    /// Makes it with values of this type, in the column `v`.
+    pub(super) fn create(&self, value: &str) -> Vec<String> {
+        let mut statements =
+            vec![format!("CREATE TABLE {self} (k integer PRIMARY KEY, l integer, g integer, n integer, v {value})")];
+        if self.has_indexes {
+            statements.extend([
+                format!("CREATE INDEX ON {self} (l) INCLUDE (v)"),
+                format!("CREATE UNIQUE INDEX ON {self} (g)"),
+            ]);
+        }
+        statements
+    }
+
+    /// The statement that adds a row.
+    pub(super) fn insert(&self, key: i64, value: impl fmt::Display) -> String {
+        format!("INSERT INTO {self} (k, l, g, n, v) VALUES ({key}, {key}, {key}, {key}, '{value}')")
+    }
+
+    /// One of the columns by which a key is found quickly.
+    pub(super) fn column(&self, client: &mut Client) -> &'static str {
+        if self.has_indexes { ["k", "k", "l", "g"][client.rng.random_range(0..4)] } else { "k" }
+    }
+
+    /// The values of some keys, one at least, read in one statement. A key without a row has none.
+    pub(super) async fn read(&self, keys: &[i64], client: &mut Client) -> Result<Vec<Vec<i64>>, Failure> {
+        let list = keys.iter().map(i64::to_string).collect::<Vec<_>>().join(", ");
+        let (low, high) = keys.iter().fold((i64::MAX, i64::MIN), |(low, high), key| (low.min(*key), high.max(*key)));
+        let by = self.column(client);
+        let sql = match client.rng.random_range(0..50) {
+            // Rarely, since the table grows.
+            0 => format!("SELECT n, v FROM {self} WHERE n IN ({list})"),
+            1 | 2 if self.has_indexes => {
+                format!("SELECT b.k, b.v FROM {self} a JOIN {self} b ON b.k = a.n WHERE a.{by} IN ({list})")
+            }
+            3..8 => format!("SELECT k, v FROM {self} WHERE {by} >= {low} AND {by} <= {high} ORDER BY {by} DESC"),
+            8..13 => format!("SELECT {by}, v FROM {self} WHERE {by} >= {low} AND {by} <= {high}"),
+            13..25 => format!("SELECT n, v FROM {self} WHERE {by} IN ({list})"),
+            _ => format!("SELECT {by}, v FROM {self} WHERE {by} IN ({list})"),
+        };
+        let mut found = BTreeMap::new();
+        for row in client.rows(sql).await? {
+            if row.len() < 2 || !(low..=high).contains(&row[0]) || found.insert(row[0], row[1..].to_vec()).is_some() {
+                return Err(Failure::absurd(format!("the row {row:?} came twice, in part, or unasked")));
+            }
+        }
+        Ok(keys.iter().map(|key| found.get(key).cloned().unwrap_or_default()).collect())
+    }
+
+    /// Sets a key to the expression `new`, or adds its row with `first`. Alone in a transaction it needs no block: only one statement has an effect.
+    pub(super) async fn write(&self, key: i64, first: i64, new: &str, client: &mut Client) -> Result<(), Failure> {
+        let (insert, by) = (self.insert(key, first), self.column(client));
+        if self.has_indexes && client.rng.random() {
+            return client.execute(format!("{insert} ON CONFLICT (k) DO UPDATE SET v = {new}")).await;
+        }
+        let changed = client.rows(format!("UPDATE {self} SET v = {new} WHERE {by} = {key} RETURNING k")).await?;
+        if changed.is_empty() { client.execute(insert).await } else { Ok(()) }
+    }
+}

@@ -1,0 +1,217 @@
+//! Transactions of reads and writes over few keys, judged by the cycles among them. The workloads differ only in the transactions that they think of.
+
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
+use serde::{Deserialize, Serialize};
+
+use super::{Table, Workload};
+use crate::check::Anomalies;
+use crate::check::transactions::{self, Datum, Step, Verb};
+use crate::client::{Client, Failure};
+use crate::history::Operation;
+
+/// Keys in use at one time.
+const KEYS: i64 = 6;
+/// After so many writes the oldest key gives way to a new one, so that lists stay short and first inserts keep racing.
+const WRITES_A_KEY: i64 = 24;
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(tag = "f", content = "value", rename_all = "kebab-case")]
+pub(super) enum Action {
+    Txn(Vec<Step>),
+}
+
+/// Thinks of transactions.
+pub(super) trait Pattern: Default + 'static {
+    const NAME: &str;
+    const HAS_LISTS: bool = false;
+
+    fn steps(&mut self, rng: &mut StdRng) -> Vec<Step>;
+
+    /// All keys so far are below it.
+    fn keys(&self) -> i64;
+
+    /// Between the last step and the commit.
+    async fn linger(_: &[Step], _: &Table, _: &mut Client) {}
+}
+
+fn read(key: i64) -> Step {
+    Step(Verb::Read, key, Datum::Nothing)
+}
+
+pub(super) fn writes(steps: &[Step]) -> bool {
+    steps.iter().any(|step| step.0 != Verb::Read)
+}
+
+fn random_steps(verb: Verb, written: &mut i64, rng: &mut StdRng) -> Vec<Step> {
+    let mut steps = Vec::new();
+    for _ in 0..rng.random_range(1..=4) {
+        let (key, writes) = (*written / WRITES_A_KEY + rng.random_range(0..KEYS), rng.random_ratio(2, 5));
+        // Only a read tells which version of a register a write replaces.
+        if !writes || (verb == Verb::Write && rng.random_ratio(4, 5)) {
+            steps.push(read(key));
+        }
+        if writes {
+            *written += 1;
+            steps.push(Step(verb, key, Datum::One(*written)));
+        }
+    }
+    steps
+}
+
+/// Random reads of lists and appends to them: the workload that sees most.
+#[derive(Default)]
+pub(super) struct ListAppend(i64);
+
+impl Pattern for ListAppend {
+    const NAME: &str = "list-append";
+    const HAS_LISTS: bool = true;
+
+    fn steps(&mut self, rng: &mut StdRng) -> Vec<Step> {
+        random_steps(Verb::Append, &mut self.0, rng)
+    }
+
+    fn keys(&self) -> i64 {
+        self.0 / WRITES_A_KEY + KEYS
+    }
+}
+
+/// Random reads and writes of single values.
+#[derive(Default)]
+pub(super) struct RwRegister(i64);
+
+impl Pattern for RwRegister {
+    const NAME: &str = "rw-register";
+
+    fn steps(&mut self, rng: &mut StdRng) -> Vec<Step> {
+        random_steps(Verb::Write, &mut self.0, rng)
+    }
+
+    fn keys(&self) -> i64 {
+        self.0 / WRITES_A_KEY + KEYS
+    }
+}
+
+/// Each key is written once, alone; readers of the newest ones have to agree on their order.
+#[derive(Default)]
+pub(super) struct LongFork(i64);
+
+impl Pattern for LongFork {
+    const NAME: &str = "long-fork";
+
+    fn steps(&mut self, rng: &mut StdRng) -> Vec<Step> {
+        if rng.random_ratio(1, 3) {
+            self.0 += 1;
+            return vec![Step(Verb::Write, self.0 - 1, Datum::One(1))];
+        }
+        let mut steps: Vec<Step> = (self.0 - 3..self.0 + 2).map(read).collect();
+        steps.shuffle(rng);
+        steps
+    }
+
+    fn keys(&self) -> i64 {
+        self.0
+    }
+}
+
+/// Two transactions each look for the row that the other inserts. One of them has to find it.
+#[derive(Default)]
+pub(super) struct WriteSkew(i64);
+
+impl Pattern for WriteSkew {
+    const NAME: &str = "write-skew";
+
+    /// Nobody waits for its lock, so it may dawdle with that. Most pairs commit at one moment, so that their prepares cross.
+    async fn linger(steps: &[Step], table: &Table, client: &mut Client) {
+        if let [Step(_, key, _), _] = steps {
+            if key / 2 % 4 != 0 {
+                table.meet(key / 2, client).await;
+            }
+            client.dawdle().await;
+        }
+    }
+
+    fn steps(&mut self, rng: &mut StdRng) -> Vec<Step> {
+        let own = self.0;
+        self.0 += 1;
+        let mut steps = vec![read(own ^ 1), Step(Verb::Write, own, Datum::One(1))];
+        steps.shuffle(rng);
+        steps
+    }
+
+    fn keys(&self) -> i64 {
+        self.0
+    }
+}
+
+impl<P: Pattern> Workload for P {
+    const NAME: &str = P::NAME;
+    type Action = Action;
+
+    fn create(table: &Table) -> Vec<String> {
+        table.create(if P::HAS_LISTS { "text" } else { "bigint" })
+    }
+
+    fn next(&mut self, rng: &mut StdRng) -> Action {
+        Action::Txn(self.steps(rng))
+    }
+
+    fn has_written(action: &Action) -> bool {
+        matches!(action, Action::Txn(steps) if writes(steps))
+    }
+
+    fn last(&self) -> Vec<Action> {
+        (0..self.keys()).step_by(20).map(|first| Action::Txn((first..first + 20).map(read).collect())).collect()
+    }
+
+    async fn perform(Action::Txn(steps): &mut Action, table: &Table, client: &mut Client) -> Result<(), Failure> {
+        perform(steps, P::HAS_LISTS, table, client).await?;
+        P::linger(steps, table, client).await;
+        Ok(())
+    }
+
+    fn check(history: &[Operation<Action>], found: &mut Anomalies) {
+        let steps = history.iter().map(|done @ Operation { what: Action::Txn(steps), .. }| done.with(&steps[..]));
+        transactions::check(&steps.collect::<Vec<_>>(), found);
+    }
+}
+
+pub(super) async fn perform(
+    steps: &mut [Step],
+    has_lists: bool,
+    table: &Table,
+    client: &mut Client,
+) -> Result<(), Failure> {
+    let only_reads = !writes(steps);
+    let joins_reads = steps.len() > 8 || client.rng.random();
+    let statements: Vec<&mut [Step]> =
+        steps.chunk_by_mut(|one, next| joins_reads && one.0 == Verb::Read && next.0 == Verb::Read).collect();
+    if statements.len() > 1 || client.rng.random_ratio(1, 4) {
+        client.begin(only_reads).await?;
+    }
+    let has_more = statements.len() > 1;
+    for (number, steps) in statements.into_iter().enumerate() {
+        match *steps {
+            [Step(Verb::Append, key, Datum::One(value))] => {
+                table.write(key, value, &format!("{table}.v || ' {value}'"), client).await?
+            }
+            [Step(Verb::Write, key, Datum::One(value))] => table.write(key, value, &value.to_string(), client).await?,
+            _ => {
+                let keys: Vec<i64> = steps.iter().map(|step| step.1).collect();
+                for (step, values) in steps.iter_mut().zip(table.read(&keys, client).await?) {
+                    step.2 = match values[..] {
+                        [] => Datum::Nothing,
+                        [value] if !has_lists => Datum::One(value),
+                        _ => Datum::List(values),
+                    };
+                }
+                // Later it may hold locks, for which all others would wait.
+                if number == 0 && has_more {
+                    client.dawdle().await;
+                }
+            }
+        }
+    }
+    Ok(())
+}
