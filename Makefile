@@ -7,7 +7,8 @@
 #   make bench    pgbench against a grid and against PostgreSQL with synchronous standbys   (ARGS="--short …")
 #   make compare  pgbench and TPC-H against this program and another one, in turn           (ARGS="--baseline PROGRAM …")
 #   make bench-indexes  changes of the schema and the build of an index under pgbench       (ARGS="--scale 10 …")
-#   make build    the two programs, quorate and quorate-admin
+#   make torture  every fault of docs/testing.md for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
+#   make build    the programs quorate, quorate-admin and quorate-torture
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -48,6 +49,18 @@ test:
 		echo "cargo test $(CARGO_SCOPE) $(ARGS)"; \
 		RUST_TEST_THREADS=1 cargo test $(CARGO_SCOPE) --no-fail-fast --all-targets $(ARGS); \
 	fi
+
+# A run that finds something ends it, and keeps its directory.
+TIME ?= 10m
+.PHONY: torture
+torture: build
+	@scripts/install-prerequisites test
+	cargo test $(CARGO_SCOPE) --test it torture:: -- --include-ignored --test-threads 1
+	@for fault in $$("$(BIN)/quorate-torture" run --help | sed '1,/^Faults:/d; /--old-quorate/d' | awk '{print $$1}'); do \
+		out=$$(mktemp -d); \
+		"$(BIN)/quorate-torture" run --faults "$$fault" --time $(TIME) --out "$$out" $(ARGS); \
+		rm -r "$$out"; \
+	done
 
 .PHONY: check
 check:

@@ -36,5 +36,6 @@ mod sql_basics;
 mod staged;
 mod sysbench;
 mod topology;
+mod torture;
 mod tpch;
 mod upgrade;

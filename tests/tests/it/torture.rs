@@ -1,0 +1,180 @@
+//! `quorate-torture` finds nothing in Quorate, finds each rule that is left out, and finds in PostgreSQL what its levels are known for.
+//!
+//! What is ignored here takes long, and is run by `make torture`.
+
+use std::process::Command;
+
+use quorate_tests::instance::program;
+use quorate_tests::postgres::Postgres;
+use quorate_tests::released::Released;
+use serde_json::json;
+
+/// An anomaly needs a race, so runs are repeated until one shows it: at most so many.
+const RUNS_MAX: u32 = 15;
+
+/// The exit code, and all that it said, the verdict first.
+fn torture(arguments: &[&str]) -> (i32, String) {
+    let output = Command::new(program("quorate-torture")).args(arguments).output().unwrap();
+    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+/// The directory of a run stays unless it ends with one of the `expected` codes.
+fn run(line: &str, more: &[&str], expected: &[i32]) -> String {
+    let mut folder = tempfile::Builder::new().prefix("quorate-torture-").tempdir().unwrap();
+    let (code, said) = torture(
+        &[&["run", "--out", folder.path().to_str().unwrap()], &line.split(' ').collect::<Vec<_>>()[..], more].concat(),
+    );
+    folder.disable_cleanup(!expected.contains(&code));
+    assert!(expected.contains(&code), "exit code {code}: {said}");
+    said
+}
+
+/// Runs until each of `wanted` was said, and gives all verdicts.
+fn hunt(line: &str, wanted: &[&str]) -> String {
+    let mut said = String::new();
+    for _ in 0..RUNS_MAX {
+        said += &run(line, &[], &[0, 1]);
+        if wanted.iter().all(|anomaly| said.contains(anomaly)) {
+            return said;
+        }
+    }
+    panic!("not all of {wanted:?} in {said}");
+}
+
+#[test]
+fn nothing_is_found_in_quorate() {
+    let said = run(
+        "--time 40s --fault-time 2s --seed 1 --faults power-cut,clock+partition,sync-error,freeze,slow+flap,replace,drain",
+        &[],
+        &[0],
+    );
+    assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
+}
+
+#[test]
+#[ignore = "takes ten minutes"]
+fn nothing_is_found_while_a_release_is_upgraded() {
+    if let Some(old) = Released::unpack("496a7fb") {
+        run("--time 10m --faults upgrade --old-quorate", &[old.server().to_str().unwrap()], &[0]);
+    }
+}
+
+fn without(rule: &str, line: &str, anomaly: &str) {
+    hunt(&format!("--failpoint rule.{rule}=break {line}"), &[anomaly]);
+}
+
+#[test]
+fn reads_that_are_not_validated_are_found() {
+    without("read_validation", "--time 2s --faults none --workloads write-skew", "G2-item in write-skew");
+}
+
+#[test]
+fn read_locks_that_a_prepare_forgets_are_found() {
+    without("read_locks", "--time 3s --faults none --workloads write-skew --clients 30", "G2-item in write-skew");
+}
+
+#[test]
+fn a_commit_that_a_participant_refused_is_found() {
+    without("all_prepare", "--time 2s --faults none --workloads bank", "wrong-total in bank");
+}
+
+#[test]
+fn a_repetition_that_does_not_read_again_is_found() {
+    without("read_again", "--time 2s --faults none --workloads rw-register", "lost-update in rw-register");
+}
+
+#[test]
+fn an_acknowledgement_before_the_fsync_is_found() {
+    without("fsync", "--time 2s --fault-time 2s --faults power-cut --workloads set", "lost in set");
+}
+
+/// One fault. With this seed it hits the leader, lasts longer than an election, and a clock jumps ahead.
+const AT_THE_LEADER: &str = "--time 3s --fault-time 3s --replica-sets 1 --seed 3 --clients 45";
+
+#[test]
+#[ignore = "needs several changes of leader"]
+fn a_leader_that_does_not_prove_itself_is_found() {
+    without(
+        "proof",
+        &format!("{AT_THE_LEADER} --faults freeze --workloads long-fork"),
+        "G-single-realtime in long-fork",
+    );
+}
+
+#[test]
+#[ignore = "needs several changes of leader"]
+fn a_successor_that_ignores_the_horizon_is_found() {
+    without(
+        "horizon",
+        &format!("{AT_THE_LEADER} --faults clock+partition --workloads write-skew"),
+        "G2-item in write-skew",
+    );
+}
+
+#[tokio::test]
+async fn postgresql_shows_what_its_levels_are_known_for() {
+    let postgres = Postgres::start().await;
+    let at = |level| {
+        format!(
+            "--gateway postgresql://quorate@127.0.0.1:{}/demo --time 3s --isolation {level}",
+            postgres.gateways().ports[0]
+        )
+    };
+    hunt(
+        &at("read-committed"),
+        &["G-single in list-append", "lost-update in rw-register", "wrong-total in bank", "duplicate in queue"],
+    );
+    // Not `schema`: a table that PostgreSQL rewrites looks empty to older snapshots, at every level.
+    let workloads =
+        "--workloads register,list-append,rw-register,long-fork,write-skew,bank,set,queue,unique,foreign-key";
+    let said =
+        hunt(&format!("{} {workloads}", at("repeatable-read")), &["G2-item in list-append", "G2-item in write-skew"]);
+    let mut found = said
+        .lines()
+        .filter_map(|line| line.strip_prefix("Anomalies found: ")?.split(" (").next())
+        .flat_map(|names| names.split(", "));
+    assert!(found.all(|name| name.starts_with("G2-item")), "{said}");
+
+    let own = ["--fault", "own", "echo struck $VICTIM >&2", "echo healed $VICTIM >&2"];
+    let said = run(&format!("{} {workloads} --fault-time 1s", at("serializable")), &own, &[0]);
+    let victims = |done| said.lines().filter_map(|line| line.strip_prefix(done)).collect::<Vec<_>>();
+    assert!(!victims("struck ").is_empty() && victims("struck ") == victims("healed "), "{said}");
+
+    let own = ["--fault", "own", "kill -HUP $PPID", "echo healed >&2"];
+    let said = run(&format!("{} --workloads set", at("serializable").replace("3s", "1h")), &own, &[0]);
+    assert!(said.contains("\nhealed\n"), "a hang-up ends a run in order: {said}");
+}
+
+#[test]
+fn a_stored_run_is_judged_again_and_its_texts_stay_text() {
+    let folder = tempfile::tempdir().unwrap();
+    let (directory, markup) = (folder.path().to_str().unwrap(), "</pre><script>");
+    let episode = json!({"name": markup, "detail": markup, "begin": 0, "end": 1_000_000});
+    let read = json!({"f": "read", "value": [1]});
+    let line = json!({"what": read, "request": read, "begin": 1, "end": 2, "outcome": "ok", "client": 0, "gateway": 1, "statements": [markup],
+        "state": markup, "error": markup});
+    let chronicle = json!({"command": markup, "workloads": [["bank", line.to_string().len()]], "faults": [markup.repeat(2)],
+        "gateways": 1, "end": 9, "episodes": [episode], "leaders": [], "troubles": [markup]});
+    std::fs::write(folder.path().join("run.json"), chronicle.to_string()).unwrap();
+    std::fs::write(folder.path().join("bank.jsonl"), line.to_string()).unwrap();
+    let (code, said) = torture(&["check", directory]);
+    assert!(code == 1 && said.starts_with("Anomalies found: strange-error, wrong-total"), "{said}");
+    let page = std::fs::read_to_string(folder.path().join("report.html")).unwrap();
+    assert!(page.contains("&#60;script") && !page.contains("<script"), "{page}");
+    assert!(said.contains("Not tried"), "{said}");
+
+    std::fs::write(folder.path().join("bank.jsonl"), "").unwrap();
+    assert!(torture(&["check", directory]).1.contains("is not as the run left it"));
+
+    std::fs::write(folder.path().join("bank.jsonl"), format!("{line}\n{{")).unwrap();
+    for (arguments, cause) in [
+        (&["check", directory][..], "line 2 of"),
+        (&["run", "--out", directory], "is not empty"),
+        (&["run", "--faults", "kill+flood"], "there is no fault \"flood\""),
+        (&["run", "--faults", "upgrade"], "only with --old-quorate"),
+        (&["run", "--fault", "own", "true", "true"], "--gateway"),
+    ] {
+        let (code, said) = torture(arguments);
+        assert!(code == 2 && said.contains(cause), "{arguments:?}: {said}");
+    }
+}
