@@ -11,7 +11,7 @@ use quorate_sql::session::{Environment, Session};
 
 use super::database::{Database, Inner};
 
-/// A build that has not moved between two looks is gone on with. That does no harm if its session was only slow.
+/// A build that has not moved between two looks is gone on with. If its session was only held up, it is left to that again.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 fn own_session(database: &Arc<Inner>) -> Result<Session, Error> {
@@ -50,7 +50,8 @@ async fn look(database: &Arc<Inner>, seen: &mut Vec<Build>) -> Result<(), Error>
     let before = std::mem::replace(seen, session.index_builds().await?);
     for build in before.into_iter().filter(|build| seen.contains(build)) {
         match session.continue_build(build).await {
-            Ok(()) => tracing::info!(database = database.name, "an index whose build stood still is complete"),
+            Ok(false) => {}
+            Ok(true) => tracing::info!(database = database.name, "an index whose build stood still is complete"),
             Err(error) => {
                 tracing::info!(database = database.name, error = ?error.message, "an index whose build stood still was not completed")
             }

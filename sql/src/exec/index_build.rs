@@ -29,7 +29,7 @@ pub struct Build {
     pub(crate) table: u32,
     /// The index's id, or the successor's storage id.
     pub(crate) index: u32,
-    /// Of the session that began it.
+    /// Of the session that began it; 0 once a deputy has gone on.
     pub(crate) process_id: i32,
     pub(crate) rows_done: u64,
     /// Where the scan of the table goes on.
@@ -64,10 +64,17 @@ impl Build {
         SystemRow::build(self.index).write(Some(encode(self)), transaction).await
     }
 
-    pub(crate) async fn report(&self, database: &dyn Database) -> Result<(), Error> {
+    /// Stores the progress, unless another is stored than the one `expected`. Whether it did.
+    pub(crate) async fn report(&self, expected: Option<&Build>, database: &dyn Database) -> Result<bool, Error> {
         let mut transaction = begin(database)?;
+        if expected.is_some()
+            && SystemRow::build(self.index).read::<Build>(ReadMode::Snapshot, &mut *transaction).await?.as_ref()
+                != expected
+        {
+            return Ok(false);
+        }
         self.write(&mut *transaction).await?;
-        transaction.commit().await
+        transaction.commit().await.map(|()| true)
     }
 
     fn is_under_way(&self, table: &Table) -> bool {

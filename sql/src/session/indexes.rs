@@ -3,6 +3,8 @@
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+
 use super::Session;
 use super::api::Timer;
 use super::savepoints::ends_transaction;
@@ -10,7 +12,7 @@ use super::statement::interrupted;
 use crate::cancel::{Deadline, interruptible};
 use crate::error::{Error, SqlState};
 use crate::exec::{Build, IndexReport, StatementContext, verify};
-use crate::storage::repeated;
+use crate::storage::{Placement, repeated};
 
 /// Most rows that a build locks at once; their writers wait for one commit of so many entries.
 const ROWS_AT_ONCE: usize = 512;
@@ -19,6 +21,8 @@ const ROWS_AT_FIRST: usize = 32;
 const STEP: Duration = Duration::from_millis(100);
 /// A snapshot costs writers a moment when it is taken, and keeps old versions while it lasts.
 const PAGES_OF_A_SNAPSHOT: usize = 64;
+/// Also within a page, so that a slow build is not taken for one that stands still.
+const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// Before a step that has lost a race is repeated.
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -35,26 +39,41 @@ impl Session {
         repeated(|| Build::all(&*self.database)).await
     }
 
-    /// Brings a build to its end.
+    /// Brings a build to its end as the deputy of its session, or leaves it as soon as somebody else is seen to work on it. Whether it has ended.
     ///
     /// # Errors
     /// 23505 and others of the rows, after which the index is gone; those of transactions, after which the build is left to whoever comes next.
-    pub async fn continue_build(&mut self, build: Build) -> Result<(), Error> {
-        self.build_index(build, None).await
+    pub async fn continue_build(&mut self, build: Build) -> Result<bool, Error> {
+        match fill(
+            Build { process_id: 0, ..build.clone() },
+            Some(build.clone()),
+            &self.own_context(),
+            &*self.environment.timer,
+        )
+        .await
+        {
+            Ok(false) => Ok(false),
+            filled => self.end_build(&build, filled.map(drop)).await.map(|()| true),
+        }
     }
 
-    /// As [`Session::continue_build`]; an interrupt takes the index back too.
+    /// Builds what this session has begun. Errors as of [`Session::continue_build`]; an interrupt takes the index back too.
     pub(super) async fn build_index(&mut self, build: Build, deadline: Option<&mut Deadline>) -> Result<(), Error> {
         let (context, timer) = (self.own_context(), &*self.environment.timer);
         let filled = {
-            let work = pin!(fill(build.clone(), &context, timer));
+            let work = pin!(fill(build.clone(), None, &context, timer));
             interruptible(&self.cancel, deadline, None, work)
                 .await
                 .unwrap_or_else(|interrupt| Err(interrupted(interrupt)))
         };
+        self.end_build(&build, filled.map(drop)).await
+    }
+
+    async fn end_build(&mut self, build: &Build, filled: Result<(), Error>) -> Result<(), Error> {
+        let (database, timer) = (&*self.database, &*self.environment.timer);
         let ended = match &filled {
             Err(error) if ends_transaction(error) => Err(error.clone()),
-            _ => persist(timer, || build.end(filled.is_ok(), &*context.database)).await,
+            _ => persist(timer, || build.end(filled.is_ok(), database)).await,
         };
         match ended {
             Ok(true) => Ok(()),
@@ -74,7 +93,14 @@ impl Session {
     }
 }
 
-async fn fill(mut build: Build, context: &StatementContext, timer: &dyn Timer) -> Result<(), Error> {
+/// A deputy has the progress that it `saw`, and gives `false` if somebody else changes that: builders beside each other only slow each other down.
+async fn fill(
+    mut build: Build,
+    mut saw: Option<Build>,
+    context: &StatementContext,
+    timer: &dyn Timer,
+) -> Result<bool, Error> {
+    let mut reported = Instant::now();
     let mut at_once = ROWS_AT_FIRST;
     while let Some(mut listing) = persist(timer, || build.listing(&*context.database)).await? {
         for _ in 0..PAGES_OF_A_SNAPSHOT {
@@ -82,29 +108,52 @@ async fn fill(mut build: Build, context: &StatementContext, timer: &dyn Timer) -
                 Err(error) if may_be_repeated(&error) => break,
                 listed => listed?,
             };
-            let mut left = &rows[..];
-            while !left.is_empty() {
-                let ((some, rest), began) = (left.split_at(at_once.min(left.len())), Instant::now());
-                match build.add(some, context).await {
-                    Ok(()) if began.elapsed() < STEP => (left, at_once) = (rest, (at_once * 2).min(ROWS_AT_ONCE)),
-                    Ok(()) => (left, at_once) = (rest, (at_once / 2).max(ROWS_AT_FIRST)),
-                    // Down to the one row that is in the way, which is waited for without holding others.
-                    Err(error) if may_be_repeated(&error) => {
-                        at_once = at_once.div_ceil(4);
-                        timer.sleep(PAUSE).await;
-                    }
-                    Err(error) => return Err(error),
+            let (mut left, done_after) = (&rows[..], build.rows_done + rows.len() as u64);
+            loop {
+                while !left.is_empty() && reported.elapsed() < REPORT_EVERY {
+                    left = step(&build, left, &mut at_once, context, timer).await?;
+                }
+                match (left, &from) {
+                    ([], None) => return Ok(true),
+                    ([], Some(_)) => build.from.clone_from(&from),
+                    _ => {}
+                }
+                build.rows_done = done_after - left.len() as u64;
+                if !persist(timer, || build.report(saw.as_ref(), &*context.database)).await? {
+                    return Ok(false);
+                }
+                (saw, reported) = (saw.map(|_| build.clone()), Instant::now());
+                if left.is_empty() {
+                    break;
                 }
             }
-            if from.is_none() {
-                return Ok(());
-            }
-            (build.from, build.rows_done) = (from, build.rows_done + rows.len() as u64);
-            persist(timer, || build.report(&*context.database)).await?;
         }
         timer.sleep(PAUSE).await;
     }
-    Ok(())
+    Ok(true)
+}
+
+/// Tries the first of the rows, and adjusts how many those are. Gives the rows that are left.
+async fn step<'a>(
+    build: &Build,
+    rows: &'a [(Placement, Bytes)],
+    at_once: &mut usize,
+    context: &StatementContext,
+    timer: &dyn Timer,
+) -> Result<&'a [(Placement, Bytes)], Error> {
+    let ((some, rest), began) = (rows.split_at(rows.len().min(*at_once)), Instant::now());
+    match build.add(some, context).await {
+        Ok(()) if began.elapsed() < STEP => *at_once = (*at_once * 2).min(ROWS_AT_ONCE),
+        Ok(()) => *at_once = (*at_once / 2).max(ROWS_AT_FIRST),
+        // Down to the one row that is in the way, which is waited for without holding others.
+        Err(error) if may_be_repeated(&error) => {
+            *at_once = at_once.div_ceil(4);
+            timer.sleep(PAUSE).await;
+            return Ok(rows);
+        }
+        Err(error) => return Err(error),
+    }
+    Ok(rest)
 }
 
 /// Steps of a build may be done twice, so an unknown outcome is as good as a lost race.

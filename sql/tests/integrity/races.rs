@@ -190,3 +190,24 @@ fn every_planted_fault_is_found() {
         assert!(found, "{fault:?} never showed as {shows_as}");
     }
 }
+
+#[test]
+fn a_deputy_leaves_a_build_to_whoever_else_works_on_it() {
+    let memory = MemoryDatabase::new();
+    let mut deputy = session(memory.clone(), NoEngine);
+    block_on(run(&mut deputy, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 900)"))
+        .unwrap();
+    let mut owner = session(Shaky { memory: memory.another_gateway(), fault: None, commits: Arc::default() }, NoEngine);
+    let mut building = Box::pin(run(&mut owner, "CREATE INDEX ON t ((-id))"));
+    let mut seen = Vec::new();
+    while seen.len() < 2 {
+        assert!(building.as_mut().now_or_never().is_none(), "it reports before it ends");
+        seen.extend(block_on(deputy.index_builds()).unwrap());
+        seen.dedup();
+    }
+    drop(building);
+    let ended: Vec<bool> = seen.into_iter().map(|build| block_on(deputy.continue_build(build)).unwrap()).collect();
+    assert_eq!(ended, [false, true]);
+    let reports = block_on(deputy.verify_indexes()).unwrap();
+    assert_eq!((reports[0].entries, reports[0].missing), (900, 0));
+}
