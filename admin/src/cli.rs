@@ -65,7 +65,7 @@ pub enum Command {
     GridCreate {
         /// Name of the grid.
         name: String,
-        /// Copies of every row: 1, 3 or 5.
+        /// Copies of every row: 1, 2 (and a witness), 3 or 5.
         #[arg(short, long, default_value_t = 3)]
         k: u32,
     },
@@ -140,6 +140,15 @@ pub enum Command {
         /// Name of the new one. Default: the same.
         #[arg(long, value_name = "NAME")]
         instance: Option<String>,
+        /// Whether and how it is carried out.
+        #[command(flatten)]
+        apply: ApplyArgs,
+    },
+    /// Write into the model that the grid is to keep another number of copies.
+    GridModify {
+        /// Copies of every row: 1, 2 (and a witness), 3 or 5.
+        #[arg(short, long)]
+        k: u32,
         /// Whether and how it is carried out.
         #[command(flatten)]
         apply: ApplyArgs,

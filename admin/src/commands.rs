@@ -110,6 +110,9 @@ impl Session {
                 )
                 .await
             }
+            &Command::GridModify { k, apply } => {
+                self.model_change(pb::ModelChangeRequest { k: Some(k), ..Default::default() }, apply).await
+            }
             &Command::ModelApply { dry_run, discard, wait } => {
                 let how = ApplyArgs { apply: !discard, dry_run, wait: wait.wait };
                 self.model_change(pb::ModelChangeRequest { discard, ..Default::default() }, how).await

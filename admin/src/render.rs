@@ -136,13 +136,11 @@ fn grouped<'a>(
     table::render(&columns, &rows)
 }
 
-/// The message, and whether the element leads its set.
+/// The message, and whether the element leads its set or is its witness.
 fn note(element: &pb::Element) -> String {
-    match (element.leader, element.message.as_str()) {
-        (false, message) => message.to_owned(),
-        (true, "") => "leader".to_owned(),
-        (true, message) => format!("leader; {message}"),
-    }
+    let parts =
+        [(element.leader, "leader"), (element.witness, "witness"), (!element.message.is_empty(), &element.message)];
+    parts.iter().filter_map(|(holds, part)| holds.then_some(*part)).collect::<Vec<_>>().join("; ")
 }
 
 /// Databases, one a line.

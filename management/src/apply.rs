@@ -12,7 +12,9 @@ use crate::model::{
     InstanceNumber, InstanceSpec, Millis, Model, ReplicaSet, SetId,
 };
 
-use crate::upgrade::{FIRST_LEVEL, FeatureLevel};
+use crate::topology::moves::Post;
+use crate::topology::shape::WITNESSED;
+use crate::upgrade::{FIRST_LEVEL, FeatureLevel, require};
 
 /// Longest name of a grid, database, host or instance, in bytes. PostgreSQL's limit for names.
 pub const NAME_BYTES_MAX: usize = 63;
@@ -96,6 +98,9 @@ impl Model {
             return Err(Refused::GridExists(known.name.clone()));
         }
         check_grid(&grid.name, grid.k)?;
+        if grid.k as usize == WITNESSED {
+            require("k = 2", ERAS_LEVEL, level)?;
+        }
         let at = grid.created_ms;
         // On a copy, so that a refusal half way changes nothing.
         let mut next = self.clone();
@@ -125,7 +130,8 @@ impl Model {
     }
 
     fn register(&mut self, spec: &InstanceSpec, at: Millis) -> Result<Reply, Refused> {
-        let k = self.grid.as_ref().map_or(0, |grid| grid.k);
+        // The instances for a higher k come before it.
+        let k = self.k().max(self.topology.wanted.k.max(self.topology.draft.k).unwrap_or(0));
         check_name("Host", &spec.host)?;
         check_name("Instance", &spec.name)?;
         let known =
@@ -192,7 +198,7 @@ impl Model {
     }
 
     /// The placement class of an instance that leaves the choice to the grid.
-    fn group_for(&self, spec: &InstanceSpec, k: u32) -> u32 {
+    pub(crate) fn group_for(&self, spec: &InstanceSpec, k: u32) -> u32 {
         let data = || self.instances.values().filter(|instance| instance.spec.data);
         if !spec.single_host
             && let Some(neighbour) = data().find(|instance| instance.spec.host == spec.host)
@@ -210,10 +216,15 @@ impl Model {
                 _ => Refused::DatabaseExists(name.to_owned()),
             });
         }
-        let k = self.grid.as_ref().map_or(0, |grid| grid.k);
+        let k = self.k();
         let layout = default_layout(self.staying(), k, replica_sets).or_else(|missing| match self.level {
             FIRST_LEVEL => Err(missing),
             _ => free_layout(self.staying(), k, replica_sets),
+        });
+        let layout = layout.and_then(|layout| {
+            let sets = layout.iter().enumerate();
+            sets.map(|(index, set)| Ok((self.first_posts(&set.instances, index)?, set.preferred)))
+                .collect::<Result<Vec<_>, _>>()
         });
         let layout = layout.map_err(|missing| Refused::NoPlace {
             name: name.to_owned(),
@@ -227,11 +238,11 @@ impl Model {
         let number = self.next.database;
         self.next.database += 1;
         let mut sets = Vec::with_capacity(layout.len());
-        for (index, placement) in layout.iter().enumerate() {
+        for (index, (posts, preferred)) in layout.iter().enumerate() {
             let id = index as SetId + 1;
             let members: Vec<ElementNumber> =
-                placement.instances.iter().map(|instance| self.new_element(number, id, *instance, true, at)).collect();
-            sets.push(ReplicaSet { id, preferred_leader: members[placement.preferred], members, moving: None });
+                posts.iter().map(|post| self.new_element(number, id, *post, true, at)).collect();
+            sets.push(ReplicaSet { id, preferred_leader: members[*preferred], members, moving: None });
         }
         let ids: Vec<SetId> = sets.iter().map(|set| set.id).collect();
         let plural = if sets.len() == 1 { "" } else { "s" };
@@ -265,7 +276,7 @@ impl Model {
         &mut self,
         database: DatabaseNumber,
         set: SetId,
-        instance: InstanceNumber,
+        Post { instance, witness }: Post,
         founder: bool,
         at: Millis,
     ) -> ElementNumber {
@@ -279,7 +290,8 @@ impl Model {
                 database,
                 set,
                 instance,
-                group,
+                group: if witness { 0 } else { group },
+                witness,
                 status: Status::Uncreated,
                 since_ms: at,
                 message: String::new(),
@@ -458,8 +470,8 @@ impl Model {
                 to: Status::Destroying.word().to_owned(),
             });
         }
-        let (database, set, instance) = (old.database, old.set, old.instance);
-        let new = self.new_element(database, set, instance, false, at);
+        let (database, set, post) = (old.database, old.set, old.post());
+        let new = self.new_element(database, set, post, false, at);
         let database = self.databases.get_mut(&database).expect("elements belong to databases");
         let set = database.sets.iter_mut().find(|known| known.id == set).expect("the element is in a set");
         set.substitute(number, new);
@@ -473,7 +485,7 @@ impl Model {
     fn prefer_leader(&mut self, number: ElementNumber, at: Millis) -> Result<Reply, Refused> {
         let element = self.elements.get(&number).ok_or(Refused::NoElementNumber(number))?;
         let (database, set) = (element.database, element.set);
-        if self.set_of(element).is_none() {
+        if self.set_of(element).is_none() || element.witness {
             return Err(Refused::NoElementNumber(number));
         }
         let database = self.databases.get_mut(&database).expect("elements belong to databases");
@@ -556,7 +568,11 @@ impl Model {
 /// Whether a grid may have this name and this many copies.
 pub(crate) fn check_grid(name: &str, k: u32) -> Result<(), Refused> {
     check_name("Grid", name)?;
-    if matches!(k, 1 | 3 | 5) { Ok(()) } else { Err(Refused::WrongK(k)) }
+    check_k(k)
+}
+
+pub(crate) fn check_k(k: u32) -> Result<(), Refused> {
+    if matches!(k, 1 | 2 | 3 | 5) { Ok(()) } else { Err(Refused::WrongK(k)) }
 }
 
 /// Names appear in commands, messages, directories and connection strings, unquoted.

@@ -342,7 +342,7 @@ pub enum Refused {
     #[error("Grid {0} exists already")]
     GridExists(String),
     /// k is not one that can be kept.
-    #[error("k cannot be {0}: it is 1, 3 or 5")]
+    #[error("k cannot be {0}: it is 1, 2, 3 or 5")]
     WrongK(u32),
     /// Not a name.
     #[error("{what} name \"{name}\" is not allowed: {why}")]
@@ -597,14 +597,11 @@ impl Refused {
             Self::NoDatabase(_) => {
                 "Upper and lower case count in names of databases; they are listed by: quorate-admin dbList".to_owned()
             }
-            Self::WrongK(2) => {
-                "Two copies need a witness, which this version does not have; with three instances use -k 3".to_owned()
-            }
             Self::NoPlace { hint, .. } => hint.clone(),
             Self::NeedsLevel { .. } => "quorate-admin gridUpgrade".to_owned(),
             Self::Managers(objection) => objection.hint(),
-Self::Impossible(_) => "Repair that, or add instances, and repeat the command. What is wanted so far is shown by: quorate-admin gridBalance".to_owned(),
-Self::Indispensable { .. } => "Wait until the other instances are up and loaded, or stop it all the same with -force".to_owned(),
+            Self::Impossible(_) => "Repair that, or add instances, and repeat the command. What is wanted so far is shown by: quorate-admin gridBalance".to_owned(),
+            Self::Indispensable { .. } => "Wait until the other instances are up and loaded, or stop it all the same with -force".to_owned(),
             Self::NoInstance(_) | Self::AmbiguousInstance { .. } => {
                 "The names are shown by: quorate-admin gridDisplay".to_owned()
             }

@@ -269,9 +269,10 @@ pub(crate) fn within(mut reply: pb::DbConnectionsReply, most: u32) -> pb::DbConn
 /// What all instances say of their elements of a database, beside what is recorded.
 pub(crate) async fn details<P: Port>(port: &P, model: &Model, name: &str) -> Result<pb::DbDetailsReply, PortError> {
     let database = existing(model, name)?.number;
-    let data = model.instances.values().filter(|instance| instance.spec.data);
+    let witnesses = |number| model.elements_of(database).any(|element| element.instance == number);
+    let hosts = model.instances.values().filter(|instance| instance.spec.data || witnesses(instance.number));
     let asked =
-        data.map(|instance| async move { (instance, ask(port, instance, Question::Elements { database }).await) });
+        hosts.map(|instance| async move { (instance, ask(port, instance, Question::Elements { database }).await) });
     let mut reply = pb::DbDetailsReply { database: name.to_owned(), as_of_ms: port.now_ms(), ..Default::default() };
     let mut told: BTreeMap<u64, pb::ElementDetails> = BTreeMap::new();
     for (instance, answer) in join_all(asked).await {

@@ -59,11 +59,10 @@ pub fn default_layout<'a>(
     }
     let mut columns: BTreeMap<u32, Vec<&Instance>> = (1..=k).map(|group| (group, Vec::new())).collect();
     for instance in &data {
-        assert!((1..=k).contains(&instance.group), "{} was given a data space group", instance.full_name());
         columns.entry(instance.group).or_default().push(instance);
     }
     let rows = columns.values().map(Vec::len).min().unwrap_or(0);
-    if columns.values().any(|column| column.len() != rows) {
+    if columns.len() != k as usize || columns.values().any(|column| column.len() != rows) {
         let sizes: Vec<String> =
             columns.iter().map(|(group, column)| format!("group {group} has {}", column.len())).collect();
         return refuse(

@@ -14,6 +14,7 @@ use crate::lifecycle::{Status, Target};
 use crate::managers::Seats;
 use crate::topology::Topology;
 use crate::topology::moves::Move;
+use crate::topology::shape::WITNESSED;
 use crate::upgrade::{FIRST_LEVEL, FeatureLevel, first_level, is_first_level};
 
 /// Number of an instance in its grid, from 1. Never reused.
@@ -76,7 +77,7 @@ pub struct Instance {
     /// What it said of itself.
     #[serde(flatten)]
     pub spec: InstanceSpec,
-    /// Placement class, 1 to k; 0 when it holds no data.
+    /// Placement class, from 1; above k only if it was told one for another k; 0 when it holds no data.
     pub group: u32,
     /// Newest start that is known; 0 when none is yet.
     pub incarnation: u64,
@@ -94,8 +95,8 @@ pub struct Instance {
 impl Instance {
     /// Whether both may hold copies of the same rows: on different machines and, where both were told one, in different data space groups.
     pub(crate) fn is_apart_from(&self, other: &Self) -> bool {
-        let told = self.spec.data_space_group.is_some() && other.spec.data_space_group.is_some();
-        self.number != other.number && !self.spec.shares_machine(&other.spec) && !(told && self.group == other.group)
+        let grouped = self.spec.data_space_group.is_some() && self.spec.data_space_group == other.spec.data_space_group;
+        self.number != other.number && !self.spec.shares_machine(&other.spec) && !grouped
     }
 
     /// `host.instance`, as operators name it.
@@ -133,7 +134,7 @@ pub struct ReplicaSet {
     pub members: Vec<ElementNumber>,
     /// Which of them should lead while nothing is wrong.
     pub preferred_leader: ElementNumber,
-    /// One of them is on its way to another instance.
+    /// They are changing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moving: Option<Move>,
 }
@@ -180,7 +181,7 @@ pub struct Element {
     pub set: SetId,
     /// Instance that hosts it.
     pub instance: InstanceNumber,
-    /// Placement class of the instance.
+    /// Placement class of the instance; 0 for a witness.
     pub group: u32,
     /// Status.
     pub status: Status,
@@ -197,7 +198,10 @@ pub struct Element {
     pub created: bool,
     /// One of those that found its Raft group together; others join it.
     pub founder: bool,
-    /// The element that took its place; its own files are to be destroyed.
+    /// It votes and keeps the log, but no rows; for life.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
+    /// The element that took its place, or one that goes on without it; its own files are to be destroyed.
     pub replaced_by: Option<ElementNumber>,
 }
 
@@ -294,6 +298,16 @@ impl Model {
         database.sets.iter().find(|set| set.id == element.set && set.members.contains(&element.number))
     }
 
+    /// The elements of a set.
+    pub(crate) fn members<'m>(&'m self, set: &'m ReplicaSet) -> impl Iterator<Item = &'m Element> {
+        set.members.iter().map(|member| &self.elements[member])
+    }
+
+    /// Those of them that hold its rows.
+    pub fn copies<'m>(&'m self, set: &'m ReplicaSet) -> impl Iterator<Item = &'m Element> {
+        self.members(set).filter(|member| !member.witness)
+    }
+
     /// An element's set as operators name it.
     pub(crate) fn set_name(&self, element: &Element) -> String {
         let database = &self.databases[&element.database];
@@ -369,9 +383,6 @@ impl Model {
 
     fn check_set(&self, database: &Database, set: &ReplicaSet, members: &mut BTreeSet<ElementNumber>) {
         let what = format!("database {} set {}", database.number, set.id);
-        let k = self.grid.as_ref().map_or(0, |grid| grid.k);
-        assert_eq!(set.members.len(), k as usize, "{what} has k members");
-        assert!(set.members.contains(&set.preferred_leader), "{what}: its preferred leader is a member");
         let mut instances = BTreeSet::new();
         for number in &set.members {
             let element = self.elements.get(number).unwrap_or_else(|| panic!("{what}: element {number} exists"));
@@ -384,5 +395,13 @@ impl Model {
             assert!(members.insert(*number), "{what}: element {number} is in one set only");
             assert!(element.replaced_by.is_none(), "{what}: element {number} was not replaced");
         }
+        let copies = self.copies(set).count();
+        let changing = self.topology.wanted.k.is_some() || database.target == Target::Destroyed;
+        assert!(changing || copies == self.k() as usize, "{what} has k copies");
+        assert_eq!(set.members.len(), copies + usize::from(copies == WITNESSED), "{what}: two copies have a witness");
+        assert!(
+            self.copies(set).any(|copy| copy.number == set.preferred_leader),
+            "{what}: its preferred leader is a copy"
+        );
     }
 }

@@ -12,7 +12,9 @@ use uuid::Uuid;
 use crate::disconnect::DisconnectMode;
 use crate::era::{ERAS_LEVEL, Era, Position};
 use crate::lifecycle::{Status, Target};
-use crate::model::{DatabaseNumber, DistributionMap, ElementNumber, Instance, InstanceNumber, Model, SetId};
+use crate::model::{
+    DatabaseNumber, DistributionMap, ElementNumber, Instance, InstanceNumber, Model, ReplicaSet, SetId,
+};
 use crate::topology::moves::Steering;
 use crate::upgrade::{FeatureLevel, first_level};
 
@@ -96,7 +98,7 @@ pub struct SetDirectory {
     pub id: SetId,
     /// Number that operators see.
     pub number: u32,
-    /// Its members, and the element that is becoming one.
+    /// Its members, and the elements that are becoming ones.
     pub members: Vec<MemberPlace>,
     /// Which of them should lead.
     pub preferred_leader: ElementNumber,
@@ -191,10 +193,15 @@ pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<ElementOrder> {
                 preferred_leader: set.map_or(0, |set| set.preferred_leader),
                 recorded: element.status,
                 steering: (model.level >= ERAS_LEVEL).then(|| Steering {
-                    moving: set.and_then(|set| set.moving),
+                    moving: set.and_then(|set| set.moving.clone()),
                     paused: model.topology.paused,
                     bandwidth: model.topology.bandwidth,
-
+                    witnesses: set
+                        .iter()
+                        .flat_map(|set| all_places(model, set))
+                        .map(|place| place.element)
+                        .filter(|element| model.elements[element].witness)
+                        .collect(),
                     departed: model.topology.departed.keys().copied().collect(),
                 }),
                 level: model.level,
@@ -255,16 +262,20 @@ pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirecto
                 .map(|(set, number)| SetDirectory {
                     id: set.id,
                     number,
-                    members: places(model, &set.members)
-                        .into_iter()
-                        .chain(set.moving.map(|moving| moving.to))
-                        .collect(),
+                    members: all_places(model, set),
                     preferred_leader: set.preferred_leader,
                 })
                 .collect(),
             map: database.map.clone(),
         })
         .collect()
+}
+
+/// The members of a set, and those that are coming.
+fn all_places(model: &Model, set: &ReplicaSet) -> Vec<MemberPlace> {
+    let mut all = places(model, &set.members);
+    all.extend(set.moving.iter().flat_map(|moving| &moving.to));
+    all
 }
 
 fn places(model: &Model, members: &[ElementNumber]) -> Vec<MemberPlace> {

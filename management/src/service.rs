@@ -11,6 +11,7 @@ mod managers;
 mod refusal;
 mod stop;
 mod topology;
+mod verification;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -677,7 +678,7 @@ impl<P: Port> pb::Admin for AdminService<P> {
                 Target::Destroyed => return Err(PortError::Refused(Refused::BeingDestroyed(name.clone()))),
             }
             let hashes = self.port.verify(&model, database).await?;
-            let mut reply = verification(&model, database, &hashes, self.port.now_ms());
+            let mut reply = verification::verification(&model, database, &hashes, self.port.now_ms());
             if reply.identical {
                 match self.port.verify_indexes(database).await {
                     Ok(indexes) => reply.indexes = indexes,
@@ -688,54 +689,5 @@ impl<P: Port> pb::Admin for AdminService<P> {
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_verify(request).await };
         self.inquire(&request, here, there).await
-    }
-}
-
-/// What the hashes of a database's replicas mean.
-fn verification(model: &Model, database: &Database, hashes: &[SetHashes], now: Millis) -> pb::DbVerifyReply {
-    let replica_sets: Vec<pb::SetVerification> = database
-        .sets
-        .iter()
-        .zip(1..)
-        .map(|(set, number)| {
-            let found = hashes.iter().find(|hashes| hashes.set == set.id);
-            let elements: Vec<pb::ElementVerification> = set
-                .members
-                .iter()
-                .map(|member| {
-                    let instance = &model.instances[&model.elements[member].instance];
-                    let result = found.and_then(|found| found.hashes.get(member));
-                    let (hash, message) = match result {
-                        Some(Ok(hash)) => (hash.clone(), String::new()),
-                        Some(Err(why)) => (String::new(), why.clone()),
-                        // What is said of the whole set is said once.
-                        None => (String::new(), String::new()),
-                    };
-                    pb::ElementVerification {
-                        number: *member,
-                        host: instance.spec.host.clone(),
-                        instance: instance.spec.name.clone(),
-                        hash,
-                        message,
-                    }
-                })
-                .collect();
-            let first = &elements[0].hash;
-            let identical = !first.is_empty() && elements.iter().all(|element| element.hash == *first);
-            pb::SetVerification {
-                number,
-                index: found.map_or(0, |found| found.index),
-                identical,
-                message: found.map_or_else(|| "not compared".to_owned(), |found| found.message.clone()),
-                elements,
-            }
-        })
-        .collect();
-    pb::DbVerifyReply {
-        database: database.name.clone(),
-        as_of_ms: now,
-        identical: replica_sets.iter().all(|set| set.identical),
-        replica_sets,
-        ..Default::default()
     }
 }

@@ -39,6 +39,8 @@ pub struct LiveView {
     pub levels: BTreeMap<InstanceNumber, FeatureLevel>,
     /// Instances that answer, and say that their disk does not.
     pub hanging_disks: BTreeSet<InstanceNumber>,
+    /// Copies that lack entries which their witness has not kept.
+    pub outrun: BTreeSet<ElementNumber>,
 }
 
 /// Why an instance counts as gone although its process is there.
@@ -239,6 +241,7 @@ impl<'a> View<'a> {
             message: seen.message.clone(),
             replica_set: seen.set,
             data_space_group: element.group,
+            witness: element.witness,
             leader: set.is_some() && self.leader(element.set) == Some(element.number),
             preferred_leader: set.is_some_and(|set| set.preferred_leader == element.number),
             instance_up: self.is_up(element.instance),

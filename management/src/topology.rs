@@ -6,25 +6,29 @@
 
 pub mod moves;
 pub mod planner;
+pub(crate) mod shape;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::apply::check_name;
+use crate::apply::{check_k, check_name};
 use crate::command::{Refused, Reply};
 use crate::era::ERAS_LEVEL;
 use crate::lifecycle::{Status, Target};
-use crate::model::{Element, ElementNumber, Instance, InstanceNumber, InstanceSpec, Millis, Model};
+use crate::model::{Element, Instance, InstanceNumber, InstanceSpec, Millis, Model};
 use crate::upgrade::require;
 
-/// Instances that are to come and to go.
+/// Instances that are to come and to go, and another k.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wishes {
     /// By `host.instance`, with what is assumed of them until they say it themselves.
     pub expected: BTreeMap<String, InstanceSpec>,
     /// Their elements and seats go to others.
     pub leaving: BTreeSet<InstanceNumber>,
+    /// Copies of every row.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub k: Option<u32>,
 }
 
 /// The part of the model that is about this.
@@ -75,10 +79,10 @@ pub enum Change {
     Limit(u64),
     /// Takes back all that can still be.
     Cancel,
-    /// An element begins to move to an instance.
-    Move(ElementNumber, InstanceNumber),
-    /// The move that was to make this element is given up.
-    Abandon(ElementNumber),
+    /// A move begins.
+    Move(moves::Step),
+    /// It is given up.
+    Abandon(moves::MoveId),
     /// What the leader of a set says has become of its move.
     Moved(moves::Outcome),
     /// Nobody waits any more for a leaving instance to remove the files of destroyed databases.
@@ -87,6 +91,8 @@ pub enum Change {
     Release(InstanceNumber),
     /// The work is spread evenly.
     Balanced,
+    /// All sets have the wanted k.
+    Reshaped,
 }
 
 impl Model {
@@ -110,15 +116,16 @@ impl Model {
             }
             Change::Cancel => {
                 self.abandon_moves(|_| true);
+                // A grid has one k: sets that have the new one go back.
+                let k = self.topology.wanted.k.map(|_| self.k());
                 let topology = &mut self.topology;
-                topology.wanted = Wishes { leaving: topology.released.clone(), ..Wishes::default() };
+                topology.wanted = Wishes { k, leaving: topology.released.clone(), ..Wishes::default() };
                 (topology.balancing, topology.managers) = (false, 0);
                 Some("moves, and the coming and going of instances, are cancelled".to_owned())
             }
-            Change::Move(element, to) => self.begin_move(*element, *to, at),
-            Change::Abandon(element) => {
-                self.abandon_moves(|to| to == *element).then(|| format!("the move to element {element} is given up"))
-            }
+            Change::Move(step) => self.begin_move(step, at),
+            Change::Reshaped => self.settle_k(),
+            Change::Abandon(id) => self.abandon_moves(|known| known == *id).then(|| format!("move {id} is given up")),
             Change::Moved(outcome) => self.end_move(*outcome),
             Change::WriteOff(instance) => self.write_off(*instance, at),
             Change::Release(instance) => self.release(*instance, at),
@@ -132,6 +139,7 @@ impl Model {
     }
 
     fn check_wishes(&self, wishes: &Wishes) -> Result<(), Refused> {
+        wishes.k.map_or(Ok(()), check_k)?;
         for spec in wishes.expected.values() {
             check_name("Host", &spec.host)?;
             check_name("Instance", &spec.name)?;
@@ -143,7 +151,10 @@ impl Model {
     /// Wishes in a line.
     pub(crate) fn describe(&self, wishes: &Wishes) -> String {
         let leaving = wishes.leaving.iter().map(|number| format!("delete {}", self.instances[number].full_name()));
-        let parts: Vec<String> = leaving.chain(wishes.expected.keys().map(|name| format!("create {name}"))).collect();
+        let parts: Vec<String> = leaving
+            .chain(wishes.expected.keys().map(|name| format!("create {name}")))
+            .chain(wishes.k.map(|k| format!("set k to {k}")))
+            .collect();
         if parts.is_empty() { "no change".to_owned() } else { parts.join(", ") }
     }
 
@@ -154,6 +165,7 @@ impl Model {
             self.topology.managers = seats.len();
         }
         self.topology.wanted.leaving.extend(&wishes.leaving);
+        self.topology.wanted.k = wishes.k.or(self.topology.wanted.k);
         let mut expected = wishes.expected.clone();
         expected.retain(|name, _| {
             !self.staying().any(|instance| instance.full_name() == *name && instance.incarnation > 0)

@@ -87,7 +87,9 @@ pub(crate) struct Inner {
     pub(crate) machine: Arc<dyn StateMachine>,
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) log: GroupLog,
-    host: RaftHost,
+    pub(crate) host: RaftHost,
+    /// The members that keep no state, as far as this element was told.
+    pub(crate) witnesses: Mutex<Vec<ElementId>>,
     pub(crate) incoming: Incoming,
     pub(crate) outgoing: Arc<Outgoing>,
     durable: Durable,
@@ -159,6 +161,7 @@ impl Group {
             leadership,
             log,
             host: host.clone(),
+            witnesses: Mutex::default(),
             incoming: Incoming::new(scratch.join("incoming")),
             outgoing,
             durable,
@@ -304,26 +307,30 @@ impl Group {
             return Ok(());
         }
         let metrics = raft.metrics().borrow_watched().clone();
-        let (Some(replication), Some(heard), true) = (metrics.replication, metrics.heartbeat, self.term().is_some())
-        else {
+        let (Some(replication), true) = (&metrics.replication, self.term().is_some()) else {
             return refuse("this element does not lead");
         };
         if !metrics.membership_config.voter_ids().any(|voter| voter == to) {
             return refuse("it is not a voter");
         }
-        let heard = heard.get(&to).and_then(Option::as_ref).map(|instant| instant.elapsed());
+        if self.knows_as_witness(to) {
+            return refuse("it is a witness");
+        }
         let instance = self.inner.voters().instances.get(&to).copied();
         let unreachable = instance.is_none_or(|instance| self.inner.host.peers().unreachable(instance) == Some(true));
-        if unreachable || heard.is_none_or(|heard| heard > HEARD_LATELY) {
+        if unreachable || !was_heard(&metrics, to) {
             return refuse("it does not answer");
         }
         if let Some(instance) = instance
+            && !self.is_witness()
             && is_retiring(self.inner.host.peers(), instance).await
         {
             return refuse("its instance is stopping");
         }
         let has = replication.get(&to).and_then(|id| id.as_ref().map(|id| id.index + 1)).unwrap_or(0);
-        if has + UP_TO_DATE < metrics.last_log_index.map_or(0, |index| index + 1) {
+        // A witness may not have what the other one lacks, however little that is.
+        let slack = if self.is_witness() { 0 } else { UP_TO_DATE };
+        if has + slack < metrics.last_log_index.map_or(0, |index| index + 1) {
             return refuse("it is not up to date")
                 .map_err(|error| std::io::Error::new(std::io::ErrorKind::WouldBlock, error));
         }
@@ -346,6 +353,7 @@ impl Group {
         }
         let first = id.set as usize % left.len();
         left.rotate_left(first);
+        left.sort_by_key(|voter| self.knows_as_witness(*voter));
         let Some(turn) = left.iter().position(|voter| voter == element) else { return };
         tokio::time::sleep(SUCCESSION_TURN * turn as u32).await;
         let metrics = raft.metrics().borrow_watched().clone();
@@ -395,6 +403,11 @@ impl Group {
     /// Flushes the machine and lets go of log entries that are more than `keep` behind what is durable then. Entries that a copy under way
     /// will need next stay. Returns once the purge is under way; it fails if that takes longer than [`QUORUM_WAIT`].
     pub async fn flush_and_purge(&self, keep: u64) -> Result<(), std::io::Error> {
+        self.flush_and_purge_past(keep, None).await
+    }
+
+    /// The same, and entries up to `needless` go even if they are among those to `keep`.
+    pub async fn flush_and_purge_past(&self, keep: u64, needless: Option<u64>) -> Result<(), std::io::Error> {
         let Inner { id, raft, machine, log, outgoing, durable, purging, .. } = &*self.inner;
         let fail = |e: &dyn std::fmt::Display| std::io::Error::other(format!("flush {id}: {e}"));
         let _alone = purging.lock().await;
@@ -411,7 +424,9 @@ impl Group {
         let replicated = raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
         let matched = |element| replicated.get(&element)?.as_ref().map(|id| id.index);
         let needed = outgoing.needed(last, matched).unwrap_or(u64::MAX);
-        let Some(upto) = last.checked_sub(keep).map(|upto| upto.min(needed)) else { return Ok(()) };
+        let Some(upto) = last.checked_sub(keep).max(needless).map(|upto| upto.min(last).min(needed)) else {
+            return Ok(());
+        };
         if log.purged_index() >= Some(upto) {
             return Ok(());
         }
@@ -459,6 +474,12 @@ impl Inner {
         *known = Some((newest, voters.clone()));
         voters
     }
+}
+
+/// Whether a member has answered its leader lately.
+pub(crate) fn was_heard(metrics: &RaftMetrics<Types>, member: ElementId) -> bool {
+    let heard = metrics.heartbeat.as_ref().and_then(|heard| heard.get(&member)?.as_ref());
+    heard.is_some_and(|heard| heard.elapsed() <= HEARD_LATELY)
 }
 
 /// Makes entries of what waits.

@@ -86,7 +86,9 @@ impl RaftHost {
         peers.run_on(tokio::runtime::Handle::current());
         let groups = Arc::new(Groups::default());
         let prover = Prover::start(&peers, groups.clone());
-        for kind in [service::APPEND, service::VOTE, service::PRE_VOTE, service::TRANSFER, service::SNAPSHOT] {
+        for kind in
+            [service::APPEND, service::VOTE, service::PRE_VOTE, service::TRANSFER, service::SNAPSHOT, service::HELD]
+        {
             peers.register(kind, Arc::new(Receiver { kind, groups: groups.clone() }));
         }
         let retiring = Arc::<Retiring>::default();
@@ -182,6 +184,7 @@ impl Service for Receiver {
             service::VOTE => Box::pin(vote(group, message, false)),
             service::PRE_VOTE => Box::pin(vote(group, message, true)),
             service::TRANSFER => Box::pin(transfer(group, message)),
+            service::HELD => Box::pin(std::future::ready(Ok(codec::to_bytes(&group.held())))),
             _ => Box::pin(install(group, message)),
         }
     }
@@ -227,7 +230,7 @@ async fn install(group: Group, message: Bytes) -> Result<Bytes, String> {
     let inner = group.inner.clone();
     inner
         .incoming
-        .take(message, async |vote, directory, state| {
+        .take(message, group.is_witness(), async |vote, directory, state| {
             tracing::info!(group = %group.id(), element = group.element(), "installing a copy");
             let snapshot = snapshot::received(&vote, directory, state).map_err(|e| e.to_string())?;
             let answer = group.inner.raft.install_full_snapshot(vote.into(), snapshot).await;

@@ -27,6 +27,7 @@ mod succession;
 #[cfg(test)]
 mod suite;
 pub mod types;
+mod witness;
 
 pub use group::{COMMAND_BYTES_MAX, Group, GroupOptions, Lost, NOT_TAKEN, QUORUM_WAIT};
 pub use host::{RaftHost, RaftTimes};

@@ -57,6 +57,10 @@ pub trait StateMachine: Send + Sync + 'static {
     fn became_leader(&self, term: u64);
     /// This element does not lead any more, or may not.
     fn lost_leadership(&self);
+    /// Whether it keeps nothing but `raft_state`. Such a machine is given no commands, and neither makes nor installs copies.
+    fn is_witness(&self) -> bool {
+        false
+    }
 }
 
 /// What openraft passes around as a snapshot: ours is made only when somebody needs it.
@@ -103,8 +107,8 @@ impl Adapter {
             let term = entry.log_id.committed_leader_id().term;
             let index = entry.log_id.index;
             let commands = match entry.payload {
-                EntryPayload::Normal(batch) => batch.commands,
-                EntryPayload::Blank => Vec::new(),
+                EntryPayload::Normal(batch) if !self.machine.is_witness() => batch.commands,
+                EntryPayload::Normal(_) | EntryPayload::Blank => Vec::new(),
                 EntryPayload::Membership(membership) => {
                     self.membership = StoredMembership::new(Some(entry.log_id), membership);
                     Vec::new()
@@ -201,7 +205,12 @@ impl RaftStateMachine<Types> for Adapter {
             return Ok(());
         };
         let machine = self.machine.clone();
-        tokio::task::spawn_blocking(move || machine.install(&directory)).await?.map_err(failed)?;
+        let position = codec::to_bytes(&AppliedForm::new(meta.last_log_id.as_ref(), &meta.last_membership));
+        let install = move || match machine.is_witness() {
+            true => machine.apply(&[], position).and_then(|_| machine.flush()).map(drop),
+            false => machine.install(&directory),
+        };
+        tokio::task::spawn_blocking(install).await?.map_err(failed)?;
         let (applied, membership) = decode(self.machine.raft_state().map_err(failed)?)?;
         if applied < meta.last_log_id {
             return Err(io::Error::other("the copy is older than its leader said"));

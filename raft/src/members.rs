@@ -1,7 +1,8 @@
 //! Bringing a group to the members that are wanted, one step at a time.
 //!
 //! Each step is chosen from the membership as it is, so whoever leads next goes on where another stopped, and what is wanted may change between
-//! two steps. The voters change only once every newcomer has caught up: one that never comes costs no majority.
+//! two steps. The voters change only once every newcomer has caught up: one that never comes costs no majority. They change by one joint
+//! step from those that are to those that are wanted, with no other majority in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,12 +11,13 @@ use futures::future::BoxFuture;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 
-use crate::group::{Group, UP_TO_DATE};
+use crate::group::{Group, UP_TO_DATE, was_heard};
+use crate::retirement::Offer;
 use crate::types::{ElementId, InstanceId, Member};
 
 impl Group {
     /// Takes a step towards these voters and no other members; `true` if they are committed and none is needed. Only on the leader; one that is not among
-    /// them hands over as its last step. Without a majority it waits; it may be given up at any moment.
+    /// them hands over before the voters change if it can, else afterwards. Without a majority it waits; it may be given up at any moment.
     pub fn approach<'a>(&'a self, wanted: &'a BTreeMap<ElementId, Member>) -> BoxFuture<'a, Result<bool, io::Error>> {
         Box::pin(async move {
             let metrics = self.inner.raft.metrics().borrow_watched().clone();
@@ -27,39 +29,48 @@ impl Group {
             let needed = changed_at.max(self.last_index().saturating_sub(UP_TO_DATE));
             let has = |id: &ElementId| Some(metrics.replication.as_ref()?.get(id)?.as_ref()?.index);
             let may_vote = |id: &ElementId| members.voter_ids().any(|voter| voter == *id) || has(id) >= Some(needed);
-            let ready = wanted.keys().all(may_vote);
-            let voters: BTreeSet<ElementId> = wanted.keys().copied().chain([self.element()]).collect();
-            let unwanted: BTreeSet<ElementId> = members.learner_ids().filter(|id| !wanted.contains_key(id)).collect();
+            let own = self.element();
+            let answering = wanted.keys().filter(|id| **id == own || was_heard(&metrics, **id)).count();
+            let (ready, stays) = (wanted.keys().all(may_vote), wanted.contains_key(&own));
+            let voters: BTreeSet<ElementId> = wanted.keys().copied().collect();
+            let unwanted: BTreeSet<ElementId> =
+                members.learner_ids().filter(|id| *id != own && !wanted.contains_key(id)).collect();
             let mut missing = wanted.clone();
             missing.retain(|id, _| members.get_node(id).is_none());
             let change = if ready && members.get_joint_config().iter().ne([&voters]) {
+                // A joint step that the new voters cannot commit would stop the group.
+                if answering * 2 <= wanted.len()
+                    || (!stays && self.offer_lead(|id| voters.contains(&id)).await != Offer::Declined)
+                {
+                    return Ok(false);
+                }
                 ChangeMembers::ReplaceAllVoters(voters)
             } else if !unwanted.is_empty() {
                 ChangeMembers::RemoveNodes(unwanted)
             } else if !missing.is_empty() {
                 ChangeMembers::AddNodes(missing)
             } else {
-                let stays = wanted.contains_key(&self.element());
                 if ready && !stays {
                     self.abdicate().await;
                 }
                 return Ok(ready && stays);
             };
-            let changed = self.inner.raft.change_membership(change, false).await;
+            // A leader that goes stays as a learner, or it would never hear of its successor.
+            let changed = self.inner.raft.change_membership(change, !stays).await;
             changed
                 .map(|_| false)
                 .map_err(|error| io::Error::other(format!("change members of {}: {error}", self.id())))
         })
     }
 
-    /// Whether an element votes in the newest membership, or in either half of one that is a step between two.
+    /// Whether an element votes in the newest membership, or in the one that it leads to if it is a step between two.
     pub fn counts_on(&self, element: ElementId) -> bool {
-        self.voters().configs.iter().any(|voters| voters.contains(&element))
+        self.voters().configs.last().is_some_and(|voters| voters.contains(&element))
     }
 
-    /// Limits the copies that this element sends to a newcomer to so many bytes a second; 0: any.
-    pub fn limit_copies(&self, newcomer: ElementId, bandwidth: u64) {
-        self.inner.outgoing.limit(newcomer, bandwidth);
+    /// Limits the copies that this element sends to newcomers to so many bytes a second together; 0: any.
+    pub fn limit_copies(&self, newcomers: Vec<ElementId>, bandwidth: u64) {
+        self.inner.outgoing.limit(newcomers, bandwidth);
     }
 
     /// Whether this element would fill a newcomer by a copy, rather than by all of its log.

@@ -38,6 +38,7 @@ pub(crate) mod service {
     pub const TRANSFER: u8 = 4;
     pub const PROBE: u8 = 5;
     pub const SNAPSHOT: u8 = 6;
+    pub const HELD: u8 = 7;
 }
 
 /// The first service number that users of this crate may take.

@@ -110,7 +110,7 @@ pub(crate) struct Prover {
 
 impl Prover {
     pub(crate) fn start(peers: &Peers, groups: Arc<Groups>) -> Self {
-        peers.register(service::PROBE, Arc::new(Witness { groups }));
+        peers.register(service::PROBE, Arc::new(Respondent { groups }));
         let (claims, waiting) = mpsc::unbounded_channel();
         peers.tasks().spawn(run(peers.clone(), waiting));
         Self { claims }
@@ -285,11 +285,11 @@ fn settle(slot: &mut Option<Open>) {
 }
 
 /// Answers the questions of other instances.
-struct Witness {
+struct Respondent {
     groups: Arc<Groups>,
 }
 
-impl Witness {
+impl Respondent {
     fn stands(&self, question: &Question) -> bool {
         let groups = self.groups.read();
         let group = groups.get(&question.group);
@@ -299,7 +299,7 @@ impl Witness {
     }
 }
 
-impl Service for Witness {
+impl Service for Respondent {
     fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let answer = codec::from_bytes::<Vec<Question>>(&message, "probe")
             .map(|questions| codec::to_bytes(&questions.iter().map(|q| self.stands(q)).collect::<Vec<bool>>()))

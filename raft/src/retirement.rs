@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 
 use crate::group::Group;
 use crate::peers::{Class, Identity, Peers, Service};
-use crate::types::InstanceId;
+use crate::types::{ElementId, InstanceId};
 
 /// Asks whether an instance is retiring; the answer is one byte.
 pub(crate) const SERVICE: u8 = 49;
@@ -37,12 +37,26 @@ pub(crate) async fn is_retiring(peers: &Peers, instance: InstanceId) -> bool {
     matches!(answer, Ok(Ok(said)) if said[..] == [1])
 }
 
+/// What came of offering leadership.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Offer {
+    Taken,
+    /// One would take it that is only behind.
+    Early,
+    Declined,
+}
+
 impl Group {
     /// Hands leadership to any voter that takes it, and waits a moment for that. `false` if it is worth trying again, because one is only behind.
     pub async fn abdicate(&self) -> bool {
+        self.offer_lead(|_| true).await != Offer::Early
+    }
+
+    /// The same among the voters that are `fit`.
+    pub(crate) async fn offer_lead(&self, fit: impl Fn(ElementId) -> bool) -> Offer {
         let own = self.element();
         let mut others: Vec<_> =
-            self.voters().electorate().map(|(voter, _)| voter).filter(|voter| *voter != own).collect();
+            self.voters().electorate().map(|(voter, _)| voter).filter(|voter| *voter != own && fit(*voter)).collect();
         // So that not all groups go to the same instance.
         let first = self.id().set as usize % others.len().max(1);
         others.rotate_left(first);
@@ -53,11 +67,11 @@ impl Group {
                     tracing::info!(group = %self.id(), to = successor, "handing over leadership");
                     let succeeded = leader.wait_for(|leader| leader.is_some_and(|leader| leader != own));
                     drop(tokio::time::timeout(SUCCESSOR_MAX, succeeded).await);
-                    return true;
+                    return Offer::Taken;
                 }
                 Err(error) => behind |= error.kind() == io::ErrorKind::WouldBlock,
             }
         }
-        !behind
+        if behind { Offer::Early } else { Offer::Declined }
     }
 }

@@ -88,6 +88,8 @@ enum Answer {
     Taken,
     Damaged,
     Installed(VoteForm),
+    /// Ready, and a witness: it wants no files.
+    Witness,
 }
 
 /// Checkpoints kept by a leader while transfers of them are under way, by target.
@@ -96,8 +98,8 @@ pub(crate) struct Outgoing {
     copies: Mutex<HashMap<ElementId, (Arc<Copy>, Instant)>>,
     /// Elements that were sent a copy and do not follow the log yet.
     behind: Mutex<HashMap<ElementId, Behind>>,
-    /// An element, and the most bytes a second that its copy may take.
-    limit: Mutex<Option<(ElementId, u64)>>,
+    /// Elements, and the most bytes a second that their copies may take together; 0: any.
+    limit: Mutex<(Vec<ElementId>, u64)>,
 }
 
 /// Where an element goes on in the log, and when it last got anywhere.
@@ -109,15 +111,16 @@ struct Behind {
 }
 
 impl Outgoing {
-    /// Limits the copy for one element, also one under way; 0: not at all.
-    pub(crate) fn limit(&self, target: ElementId, bandwidth: u64) {
-        *self.limit.lock() = (bandwidth > 0).then_some((target, bandwidth));
+    /// Limits the copies for these elements, also those under way; 0: not at all.
+    pub(crate) fn limit(&self, targets: Vec<ElementId>, bandwidth: u64) {
+        *self.limit.lock() = (targets, bandwidth);
     }
 
     /// How long so many bytes have to take.
     fn time_for(&self, target: ElementId, bytes: u64) -> Option<Duration> {
-        let (_, bandwidth) = self.limit.lock().filter(|(limited, _)| *limited == target)?;
-        Some(Duration::from_secs_f64(bytes as f64 / bandwidth as f64))
+        let (limited, bandwidth) = &*self.limit.lock();
+        (*bandwidth > 0 && limited.contains(&target))
+            .then(|| Duration::from_secs_f64(bytes as f64 * limited.len() as f64 / *bandwidth as f64))
     }
 
     /// The applied state of the oldest copy under way. Lets go of copies whose transfer broke and did not go on.
@@ -191,11 +194,17 @@ impl Drop for Copy {
 }
 
 impl Copy {
-    fn make(network: &Network, target: ElementId) -> Result<Self, io::Error> {
+    fn make(network: &Network, target: ElementId, with_files: bool) -> Result<Self, io::Error> {
         let id = Uuid::new_v4();
         std::fs::create_dir_all(&network.scratch)?;
         let directory = network.scratch.join(format!("checkpoint-{target}-{id}"));
-        let state = match network.machine.checkpoint(&directory) {
+        let state = if with_files {
+            network.machine.checkpoint(&directory)
+        } else {
+            std::fs::create_dir(&directory)?;
+            network.machine.raft_state().map(Option::unwrap_or_default)
+        };
+        let state = match state {
             Ok(state) => state,
             Err(error) => {
                 drop(std::fs::remove_dir_all(&directory));
@@ -222,11 +231,14 @@ pub(crate) async fn send(
     target: ElementId,
     instance: u32,
 ) -> Result<VoteForm, io::Error> {
+    if network.machine.is_witness() {
+        return Err(io::Error::other("a witness has no copy to give"));
+    }
     let receiver = Receiver { network, element: target, instance };
     // Before anything takes time: if the log were purged beyond `least` meanwhile, the target would need another copy. One that is away holds back
     // only what came since the last attempt, as each begins at the newest entry applied.
     network.outgoing.note_place(target, &least);
-    receiver.is_ready().await?;
+    let with_files = receiver.wants_files().await?;
     let token = network.tasks.token();
     let copy = match network.outgoing.kept(target, &least) {
         Some(copy) => copy,
@@ -236,7 +248,7 @@ pub(crate) async fn send(
             let network = network.clone();
             let copy = tokio::task::spawn_blocking(move || {
                 let _token = token;
-                Copy::make(&network, target)
+                Copy::make(&network, target, with_files)
             });
             Arc::new(copy.await??)
         }
@@ -285,9 +297,11 @@ impl Receiver<'_> {
         codec::from_bytes(&bytes, "snapshot answer")
     }
 
-    async fn is_ready(&self) -> Result<(), io::Error> {
+    /// Fails unless it runs.
+    async fn wants_files(&self) -> Result<bool, io::Error> {
         match self.call(&Ask::Ready).await? {
-            Answer::Ready => Ok(()),
+            Answer::Ready => Ok(true),
+            Answer::Witness => Ok(false),
             answer => Err(io::Error::other(format!("unexpected answer to the question for readiness: {answer:?}"))),
         }
     }
@@ -383,7 +397,7 @@ impl Incoming {
     }
 
     /// Handles one message; `install` is given the complete copy.
-    pub(crate) async fn take<I, F>(&self, message: Bytes, install: I) -> Result<Bytes, String>
+    pub(crate) async fn take<I, F>(&self, message: Bytes, witness: bool, install: I) -> Result<Bytes, String>
     where
         I: FnOnce(VoteForm, PathBuf, Bytes) -> F,
         F: Future<Output = Result<VoteForm, String>>,
@@ -393,6 +407,7 @@ impl Incoming {
         let step = tokio::task::spawn_blocking(move || shared.step(&message)).await.map_err(|e| e.to_string())?;
         let step = step.map_err(|e| format!("{}: {e}", self.shared.directory.display()))?;
         let answer = match step {
+            Step::Answer(Answer::Ready) if witness => Answer::Witness,
             Step::Answer(answer) => answer,
             Step::Install { directory, vote, state } => {
                 let answer = install(vote, directory.clone(), state).await;

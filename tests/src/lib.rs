@@ -2,6 +2,7 @@
 //!
 //! - [`grid`] starts a grid in a temporary directory, kills and restarts its instances, and shows their logs when a test fails
 //! - [`proxy`] is the network between them, with links to cut and slow down
+//! - [`namespaces`] are hosts with addresses of their own
 //! - [`sql`] is a careful SQL client; [`admin`] runs `quorate-admin`
 //! - [`history`] records what clients did, [`check`] judges it
 //! - [`postgres`] is a PostgreSQL server to compare with, [`random_query`] thinks of what to ask both
@@ -15,6 +16,7 @@ pub mod check;
 pub mod grid;
 pub mod history;
 pub mod instance;
+pub mod namespaces;
 pub mod postgres;
 pub mod random_query;
 pub mod released;

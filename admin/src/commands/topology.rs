@@ -74,6 +74,9 @@ impl Session {
                 plain::text(&wish.name)
             )));
         }
+        if now.k != began.k {
+            return Err(Failure::Other(format!("Another k was wanted meanwhile: it is {}", now.k)));
+        }
         if !self.json {
             show(&format!("{command} complete\n"))?;
         }

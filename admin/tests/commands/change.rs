@@ -18,7 +18,10 @@ fn nothing_works_before_the_grid_is_made() {
 #[test]
 fn grid_is_made_once() {
     let grid = Grid::waiting();
-    assert_eq!(grid.run("gridCreate grid1 -k 2").err.lines().next(), Some("Error 4: k cannot be 2: it is 1, 3 or 5"));
+    assert_eq!(
+        grid.run("gridCreate grid1 -k 4").err.lines().next(),
+        Some("Error 4: k cannot be 4: it is 1, 2, 3 or 5")
+    );
     let made = grid.run("GRIDCREATE grid1 -k 3");
     assert_eq!((made.code, made.err.as_str()), (0, ""));
     assert_eq!(

@@ -72,7 +72,12 @@ fn a_grid_is_refused_as_a_whole() {
         level: 1,
         at_ms: THEN,
     };
-    for k in [0, 2, 4, 6] {
+    assert_eq!(
+        refused(&mut Model::default(), create(2, vec![spec(1)])).number(),
+        32,
+        "older programs know no witnesses"
+    );
+    for k in [0, 4, 6] {
         assert_eq!(refused(&mut Model::default(), create(k, vec![spec(1)])), Refused::WrongK(k));
     }
     let mut wrong = spec(2);
@@ -365,7 +370,7 @@ fn every_refusal_has_a_number_of_its_own() {
         Refused::NoGrid,
         Refused::NoDatabase(name()),
         Refused::GridExists(name()),
-        Refused::WrongK(2),
+        Refused::WrongK(4),
         Refused::WrongName { what: name(), name: name(), why: name() },
         Refused::DatabaseExists(name()),
         Refused::NoPlace { name: name(), why: name(), hint: name() },

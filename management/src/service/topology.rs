@@ -126,6 +126,8 @@ fn edit(model: &Model, wish: &pb::ModelChangeRequest) -> Result<(Wishes, Vec<Str
     };
     draft.leaving.extend(old.map(|old| old.number));
     let mut written: Vec<String> = old.iter().map(|old| line(&old.spec, "deleted from")).collect();
+    draft.k = wish.k.or(draft.k);
+    written.extend(wish.k.map(|k| format!("K set to {k} in Model")));
     if let Some(newcomer) = &wish.create {
         let like = old.map(|old| &old.spec);
         let host = newcomer.host.clone().or(like.map(|like| like.host.clone())).unwrap_or_default();
@@ -181,8 +183,8 @@ fn progress(model: &Model, live: &LiveView) -> pb::TopologyReply {
         status: "expected".to_owned(),
         ..Default::default()
     });
-    let note = model.moves().filter(|_| !topology.paused).find_map(|(_, moving)| {
-        let new = &model.elements[&moving.to.element];
+    let note = model.moves().filter(|_| !topology.paused).flat_map(|(_, moving)| &moving.to).find_map(|to| {
+        let new = &model.elements[&to.element];
         let failure = new.status.is_failed().then(|| format!("{}: {}; see dbStatus", new.status.word(), new.message));
         failure.or_else(|| live.notes.get(&new.number).cloned())
     });
@@ -196,6 +198,7 @@ fn progress(model: &Model, live: &LiveView) -> pb::TopologyReply {
         },
         instances: known.chain(expected).collect(),
         paused: topology.paused,
+        k: topology.wanted.k.unwrap_or(model.k()),
         bandwidth: topology.bandwidth >> 20,
         ..Default::default()
     }

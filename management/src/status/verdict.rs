@@ -3,6 +3,8 @@
 //! The sentence names the worst that is the case. Something that goes on by itself is called by its name (`is being created`), not by
 //! what is still missing; a step is advised only where something waits for an operator.
 
+use std::collections::BTreeMap;
+
 use quorate_proto::admin as pb;
 
 use super::{LiveView, SILENT, Seen, View};
@@ -54,7 +56,29 @@ impl View<'_> {
                 None => ("DatabaseImpeded", "all data is loaded; some elements are not closed yet".to_owned()),
             },
         };
-        Verdict { health, text, next_steps }
+        Verdict { health, text: text + &self.of_pairs(seen), next_steps }
+    }
+
+    /// What there is to know about sets of which one of two copies is loaded.
+    fn of_pairs(&self, seen: &[Seen]) -> String {
+        let mut notes: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for witness in
+            seen.iter().filter(|seen| seen.element.witness && seen.set != 0 && self.database.target >= Target::Loaded)
+        {
+            let copies = seen.iter().filter(|seen| seen.set == witness.set && !seen.element.witness);
+            let (loaded, away): (Vec<_>, Vec<_>) = copies.partition(|copy| copy.status.is_loaded());
+            let ([last], [away]) = (&loaded[..], &away[..]) else { continue };
+            let name = self.model.instances[&last.element.instance].full_name();
+            let note = if self.waits(witness) {
+                format!("has a copy on {name}, which needs the other one or the witness")
+            } else if self.live.outrun.contains(&away.element.number) {
+                format!("no longer tolerates the loss of {name}")
+            } else {
+                continue;
+            };
+            notes.entry(note).or_default().push(witness.set.to_string());
+        }
+        notes.iter().map(|(note, sets)| format!("; replica set {} {note}", sets.join(", "))).collect()
     }
 
     /// What is wrong with a database that should be in memory, apart from being open or not.

@@ -1,7 +1,7 @@
-//! How an element gets to another instance: a new one is made there, the set's leader gives it the old one's vote, and the old one is destroyed.
+//! How the members of a set change: new elements are made, the set's leader changes the voters in one step, and those that lost their vote are destroyed.
 //!
-//! The set's own log decides. The model only asks for a move, or for giving it up, and keeps both elements until the leader has said which of them
-//! votes ([`Outcome`]). A move whose new element has a vote is finished whatever is wished: the old one may be dead, and could never get its vote back.
+//! The set's own log decides. The model only asks for a move, or for giving it up, and keeps all elements until the leader has said which of them
+//! vote ([`Outcome`]). Once the voters have begun to change, a move is finished whatever is wished: who goes may be dead, and could never get its vote back.
 //!
 //! A leader acts only on orders that management has confirmed since it leads. Older ones could undo what the leader before it has reported.
 
@@ -10,15 +10,46 @@ use serde::{Deserialize, Serialize};
 use crate::model::{Element, ElementNumber, Instance, InstanceNumber, Millis, Model, ReplicaSet};
 use crate::orders::{ElementOrder, MemberPlace};
 
-/// The move that is under way in a replica set.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Tells a move from all others of its grid: the sequence of the model at its beginning.
+pub type MoveId = u64;
+
+/// The move that is under way in a replica set. As many come as go, unless k changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    /// The member that goes.
-    pub from: ElementNumber,
-    /// The element that takes its place; not in the map until then.
-    pub to: MemberPlace,
+    /// Which.
+    pub id: MoveId,
+    /// The members that go.
+    pub from: Vec<ElementNumber>,
+    /// The elements that come; not in the map until they vote.
+    pub to: Vec<MemberPlace>,
     /// It is to be given up.
     pub abandoned: bool,
+}
+
+/// Where a member is, or is to be made, and of which kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Post {
+    /// Its instance.
+    pub instance: InstanceNumber,
+    /// It keeps no rows.
+    pub witness: bool,
+}
+
+impl Element {
+    pub(crate) fn post(&self) -> Post {
+        Post { instance: self.instance, witness: self.witness }
+    }
+}
+
+/// A move that is to begin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Step {
+    /// The members of the set, as the planner saw them.
+    pub members: Vec<ElementNumber>,
+    /// Those of them that go.
+    pub from: Vec<ElementNumber>,
+    /// What comes.
+    pub to: Vec<Post>,
 }
 
 /// What a leader is told about the members of its set, from feature level 2 on.
@@ -32,56 +63,82 @@ pub struct Steering {
     pub bandwidth: u64,
     /// Instances whose transactions have ended for ever.
     pub departed: Vec<InstanceNumber>,
+    /// The elements of the set that keep no rows.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub witnesses: Vec<ElementNumber>,
 }
 
 /// What became of a move, by a committed membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// The new element.
-    pub element: ElementNumber,
-    /// It votes and the old one is no member; else the other way round.
+    /// The move.
+    pub id: MoveId,
+    /// Those that were to come vote, and those that were to go are no members; else the other way round.
     pub arrived: bool,
 }
 
 impl ElementOrder {
     /// The move under way in its set.
     #[must_use]
-    pub fn moving(&self) -> Option<Move> {
-        self.steering.as_ref()?.moving
+    pub fn moving(&self) -> Option<&Move> {
+        self.steering.as_ref()?.moving.as_ref()
     }
 
-    /// The voters that a leader is to bring about, and what it reports when it has.
+    /// The elements of its set that keep no rows.
+    #[must_use]
+    pub fn witnesses(&self) -> &[ElementNumber] {
+        self.steering.as_ref().map_or(&[], |steering| &steering.witnesses)
+    }
+
+    /// The voters that a leader is to bring about, and what it reports when it has. During a joint change, `votes` speaks of where that leads.
     pub fn aim(&self, votes: impl Fn(ElementNumber) -> bool) -> (Vec<MemberPlace>, Option<Outcome>) {
         let mut members = self.members.clone();
-        let Some(Steering { moving: Some(Move { from, to, abandoned }), paused, .. }) = self.steering else {
+        let Some(Steering { moving: Some(Move { id, ref from, ref to, abandoned }), paused, .. }) = self.steering
+        else {
             return (members, None);
         };
-        let arrived = votes(to.element) || !(abandoned || paused);
+        let begun = to.first().map_or_else(|| !from.iter().any(|old| votes(*old)), |new| votes(new.element));
+        let arrived = begun || !(abandoned || paused);
         if arrived {
-            members.retain(|member| member.element != from);
-            members.push(to);
+            members.retain(|member| !from.contains(&member.element));
+            members.extend(to);
         }
-        (members, (arrived || abandoned).then_some(Outcome { element: to.element, arrived }))
+        (members, (arrived || abandoned).then_some(Outcome { id, arrived }))
     }
 }
 
 impl Model {
     /// The moves under way, with their sets.
-    pub fn moves(&self) -> impl Iterator<Item = (&ReplicaSet, Move)> {
-        self.databases.values().flat_map(|database| &database.sets).filter_map(|set| Some((set, set.moving?)))
+    pub fn moves(&self) -> impl Iterator<Item = (&ReplicaSet, &Move)> {
+        self.databases.values().flat_map(|database| &database.sets).filter_map(|set| Some((set, set.moving.as_ref()?)))
     }
 
     /// Whether an element is being moved away.
     pub(crate) fn is_moving(&self, element: &Element) -> bool {
-        self.set_of(element).and_then(|set| set.moving).is_some_and(|moving| moving.from == element.number)
+        self.set_of(element)
+            .and_then(|set| set.moving.as_ref())
+            .is_some_and(|moving| moving.from.contains(&element.number))
     }
 
-    /// Whether the copies of a set would be far enough apart with `element` on `target`.
+    /// The members of a set but those that go.
+    pub(super) fn posts(&self, set: &ReplicaSet, going: &[ElementNumber]) -> Vec<Post> {
+        self.members(set).filter(|member| !going.contains(&member.number)).map(Element::post).collect()
+    }
+
+    /// Whether a member may be there beside the others. Data space groups are for copies: with two of them, a witness has none of its own.
+    pub(crate) fn suits(&self, post: Post, others: &[Post]) -> bool {
+        let target = &self.instances[&post.instance];
+        let apart = |other: &Post| match (&self.instances[&other.instance], post.witness || other.witness) {
+            (other, true) => other.number != target.number && !other.spec.shares_machine(&target.spec),
+            (other, false) => other.is_apart_from(target),
+        };
+        (post.witness || target.spec.data) && others.iter().all(apart)
+    }
+
+    /// Whether the members of a set would be far enough apart with `element` on `target`.
     pub(super) fn fits(&self, set: &ReplicaSet, element: &Element, target: &Instance) -> bool {
-        let mut others = set.members.iter().filter(|member| **member != element.number);
-        target.spec.data
-            && target.number != element.instance
-            && others.all(|other| self.instances[&self.elements[other].instance].is_apart_from(target))
+        target.number != element.instance
+            && self.suits(Post { instance: target.number, ..element.post() }, &self.posts(set, &[element.number]))
     }
 
     /// Whether an instance has anything of an element's set: there is one log for a set on an instance.
@@ -93,36 +150,93 @@ impl Model {
         self.databases.values_mut().flat_map(|database| &mut database.sets)
     }
 
-    /// Does nothing if what the planner saw has changed since.
-    pub(super) fn begin_move(&mut self, from: ElementNumber, instance: InstanceNumber, at: Millis) -> Option<String> {
-        let (old, target) = (self.elements.get(&from)?, self.staying().find(|known| known.number == instance)?);
-        let set = self.set_of(old).filter(|set| set.moving.is_none())?;
-        let wanted = self.topology.balancing || self.is_leaving(old.instance);
-        if !wanted || !self.fits(set, old, target) || self.has_any_of(instance, old) {
-            return None;
-        }
-        let name = target.full_name();
-        let element = self.new_element(old.database, old.set, instance, false, at);
-        self.sets_mut().find(|set| set.members.contains(&from))?.moving =
-            Some(Move { from, to: MemberPlace { element, instance }, abandoned: false });
-        Some(format!("element {from} moves to {name}, as element {element}"))
+    /// Whether a step puts one member in the place of another of its kind.
+    fn keeps_shape(&self, step: &Step) -> bool {
+        matches!((&step.from[..], &step.to[..]), ([from], [to]) if self.elements[from].witness == to.witness)
     }
 
-    /// Gives up the moves to the elements that are chosen; whether there were any.
-    pub(super) fn abandon_moves(&mut self, chosen: impl Fn(ElementNumber) -> bool) -> bool {
+    /// A step for people.
+    pub(super) fn describe_step(&self, step: &Step) -> String {
+        let (set, name) =
+            (self.set_name(&self.elements[&step.members[0]]), |post: Post| self.instances[&post.instance].full_name());
+        let from: Vec<Post> = step.from.iter().map(|old| self.elements[old].post()).collect();
+        if self.keeps_shape(step) {
+            let kind = if from[0].witness { "the witness of " } else { "" };
+            return format!("move {kind}{set} from {} to {}", name(from[0]), name(step.to[0]));
+        }
+        let part =
+            |verb, post: &Post| format!("{verb} {} on {}", if post.witness { "witness" } else { "copy" }, name(*post));
+        let parts: Vec<_> = step
+            .to
+            .iter()
+            .map(|post| part("add a", post))
+            .chain(from.iter().map(|post| part("drop the", post)))
+            .collect();
+        format!("change {set}: {}", parts.join(", "))
+    }
+
+    /// Does nothing if what the planner saw has changed since.
+    pub(super) fn begin_move(&mut self, step: &Step, at: Millis) -> Option<String> {
+        let any = self.elements.get(step.members.first()?)?;
+        let set = self.set_of(any).filter(|set| set.moving.is_none() && set.members == step.members)?;
+        let mut posts = self.posts(set, &step.from);
+        for post in &step.to {
+            self.staying().find(|known| known.number == post.instance)?;
+            if !self.suits(*post, &posts) || self.has_any_of(post.instance, any) {
+                return None;
+            }
+            posts.push(*post);
+        }
+        let wanted = match self.keeps_shape(step) {
+            true => self.topology.balancing || self.is_leaving(self.elements[&step.from[0]].instance),
+            false => self.next_shape(set) == Some(posts.iter().filter(|post| !post.witness).count()),
+        };
+        if !wanted {
+            return None;
+        }
+        let (text, database, set) = (self.describe_step(step), any.database, any.set);
+        let to = step
+            .to
+            .iter()
+            .map(|post| MemberPlace {
+                element: self.new_element(database, set, *post, false, at),
+                instance: post.instance,
+            })
+            .collect();
+        let moving = Move { id: self.sequence, from: step.from.clone(), to, abandoned: false };
+        self.sets_mut().find(|set| set.members == step.members)?.moving = Some(moving);
+        Some(format!("move {} begins: {text}", self.sequence))
+    }
+
+    /// Gives up the moves that are chosen; whether there were any.
+    pub(super) fn abandon_moves(&mut self, chosen: impl Fn(MoveId) -> bool) -> bool {
         let mut any = false;
-        for moving in self.sets_mut().filter_map(|set| set.moving.as_mut()).filter(|moving| chosen(moving.to.element)) {
+        for moving in self.sets_mut().filter_map(|set| set.moving.as_mut()).filter(|moving| chosen(moving.id)) {
             any |= !std::mem::replace(&mut moving.abandoned, true);
         }
         any
     }
 
-    pub(super) fn end_move(&mut self, Outcome { element, arrived }: Outcome) -> Option<String> {
-        let set = self.sets_mut().find(|set| set.moving.is_some_and(|moving| moving.to.element == element))?;
-        let from = set.moving.take()?.from;
-        let (goes, stays) = if arrived { (from, element) } else { (element, from) };
-        set.substitute(goes, stays);
-        self.elements.get_mut(&goes)?.replaced_by = Some(stays);
-        Some(format!("element {stays} has the vote; element {goes} is to be destroyed"))
+    pub(super) fn end_move(&mut self, Outcome { id, arrived }: Outcome) -> Option<String> {
+        let mut sets = self.databases.values_mut().flat_map(|database| &mut database.sets);
+        let set = sets.find(|set| set.moving.as_ref().is_some_and(|moving| moving.id == id))?;
+        let Move { from, to, .. } = set.moving.take()?;
+        let to: Vec<ElementNumber> = to.iter().map(|place| place.element).collect();
+        if arrived {
+            from.iter().zip(&to).for_each(|(old, new)| set.substitute(*old, *new));
+            set.members.retain(|member| !from.contains(member));
+            set.members.extend(to.iter().skip(from.len()));
+            let copies = set.members.iter().filter(|member| !self.elements[member].witness);
+            set.preferred_leader = *copies.min_by_key(|copy| **copy != set.preferred_leader)?;
+            // What is left of the founders must not found the set again among themselves.
+            for member in &set.members {
+                self.elements.get_mut(member)?.founder = false;
+            }
+        }
+        let (go, stay) = if arrived { (from, to) } else { (to, from) };
+        for element in &go {
+            self.elements.get_mut(element)?.replaced_by = Some(*stay.first().unwrap_or(&set.preferred_leader));
+        }
+        Some(format!("move {id} has ended: elements {:?} vote, {go:?} are to be destroyed", set.members))
     }
 }

@@ -1,22 +1,23 @@
 //! What is to be done next about the topology, and all that will be: pure functions of the model.
 //!
 //! No plan is stored. [`next`] looks at what is, so a new active manager goes on by itself and a failure merely changes the answer; [`foresee`] asks it
-//! again and again on a copy. One element moves at a time in the whole grid, which leaves the machines to the clients.
+//! again and again on a copy. One set changes at a time in the whole grid, which leaves the machines to the clients.
 //!
 //! Balancing ends: each move makes a database more even, or leaves it as even and makes the whole grid more so.
 
+mod foresight;
+mod reshaping;
+
 use std::collections::BTreeMap;
 
-use uuid::Uuid;
+pub use foresight::{Plan, foresee};
 
 use super::Change;
-use super::moves::Outcome;
-use crate::command::{Command, Refused};
-use crate::lifecycle::{Status, Target};
+use super::moves::{Move, Post, Step};
+use crate::command::Command;
+use crate::lifecycle::Target;
 use crate::managers::{MANAGERS_MAX, Stage};
-use crate::model::{
-    Database, Element, ElementNumber, Instance, InstanceNumber, InstanceSpec, Millis, Model, ReplicaSet,
-};
+use crate::model::{Database, Element, ElementNumber, Instance, InstanceNumber, Millis, Model, ReplicaSet};
 
 /// What the active manager does about the topology.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +50,11 @@ pub fn next(model: &Model, now: Millis) -> Next {
     let instances = planner.reseat().or_else(|| planner.release());
     let elements = planner
         .moving(true)
-        .or_else(|| planner.evacuate())
+        .or_else(|| {
+            first_possible(
+                [Planner::reshape, Planner::evacuate, Planner::relieve].iter().filter_map(|step| step(&planner)),
+            )
+        })
         .or_else(|| planner.moving(false))
         .or_else(|| planner.balance());
     first_possible(elements.into_iter().chain(instances)).unwrap_or(Next::Done)
@@ -67,14 +72,14 @@ fn first_possible(steps: impl Iterator<Item = Next>) -> Option<Next> {
     waiting
 }
 
-/// Elements by instance.
+/// Copies by instance.
 struct Load(BTreeMap<InstanceNumber, usize>);
 
 impl Load {
     fn of<'a>(elements: impl Iterator<Item = &'a Element>) -> Self {
         let mut counts = BTreeMap::new();
         elements
-            .filter(|element| element.replaced_by.is_none())
+            .filter(|element| element.replaced_by.is_none() && !element.witness)
             .for_each(|element| *counts.entry(element.instance).or_default() += 1);
         Self(counts)
     }
@@ -127,35 +132,72 @@ impl Planner<'_> {
     /// Gives up a move that cannot arrive.
     fn abandon(&self) -> Option<Next> {
         let model = self.model;
-        let mut targets = model
-            .moves()
-            .filter(|(_, moving)| !moving.abandoned)
-            .map(|(_, moving)| &model.elements[&moving.to.element]);
-        let lost = targets
-            .find(|to| !model.instances[&to.instance].up || model.is_leaving(to.instance) || to.has_lost_files())?;
-        Some(self.change(Change::Abandon(lost.number)))
+        let lost =
+            |to: &Element| !model.instances[&to.instance].up || model.is_leaving(to.instance) || to.has_lost_files();
+        let stuck = |set, moving: &Move| {
+            moving.to.iter().any(|to| lost(&model.elements[&to.element]))
+                || (moving.to.is_empty() && !self.others_are_loaded(set, &moving.from))
+        };
+        let (_, moving) = model.moves().find(|(set, moving)| !moving.abandoned && stuck(*set, moving))?;
+        Some(self.change(Change::Abandon(moving.id)))
+    }
+
+    fn others_are_loaded(&self, set: &ReplicaSet, going: &[ElementNumber]) -> bool {
+        self.model.members(set).all(|member| going.contains(&member.number) || member.status.is_loaded())
+    }
+
+    fn name(&self, set: &ReplicaSet) -> String {
+        self.model.set_name(&self.model.elements[&set.preferred_leader])
     }
 
     /// A move under way that can go on, or one that cannot; that is in the way of no other set's repair.
     fn moving(&self, going_on: bool) -> Option<Next> {
         let (set, moving) = self.model.moves().find(|(set, _)| self.hindrance(set).is_none() == going_on)?;
-        let (name, to) = (
-            self.model.set_name(&self.model.elements[&moving.from]),
-            self.model.instances[&moving.to.instance].full_name(),
-        );
-        let verb = if moving.abandoned { "is giving up its move" } else { "is moving a copy" };
-        self.hindrance(set).or_else(|| Some(Next::Wait(format!("{name} {verb} to {to}"))))
+        let to: Vec<_> = moving.to.iter().map(|to| self.model.instances[&to.instance].full_name()).collect();
+        let what = match (moving.abandoned, &to[..]) {
+            (true, _) => "is giving up its move".to_owned(),
+            (false, []) => "is dropping elements".to_owned(),
+            (false, [to]) => format!("is moving an element to {to}"),
+            (false, _) => format!("is getting elements on {}", to.join(" and ")),
+        };
+        self.hindrance(set).or_else(|| Some(Next::Wait(format!("{} {what}", self.name(set)))))
     }
 
-    fn begin(&self, element: &Element, target: &Instance) -> Next {
-        if self.model.has_any_of(target.number, element) {
+    fn begin(&self, set: &ReplicaSet, from: Vec<ElementNumber>, to: Vec<Post>) -> Next {
+        let (model, name) = (self.model, self.name(set));
+        if let Some(busy) = to.iter().find(|to| model.has_any_of(to.instance, &model.elements[&set.preferred_leader])) {
             return Next::Wait(format!(
-                "{} still removes files of {}",
-                target.full_name(),
-                self.model.set_name(element)
+                "{} still removes files of {name}",
+                model.instances[&busy.instance].full_name()
             ));
         }
-        self.change(Change::Move(element.number, target.number))
+        // Those that go may hold what a copy that is away lacks, and a new witness begins at the end of the log.
+        if to.iter().all(|to| to.witness) && !self.others_are_loaded(set, &from) {
+            return Next::Wait(format!("not all elements of {name} are loaded"));
+        }
+        self.change(Change::Move(Step { members: set.members.clone(), from, to }))
+    }
+
+    fn shift(&self, set: &ReplicaSet, element: &Element, target: &Instance) -> Next {
+        self.begin(set, vec![element.number], vec![Post { instance: target.number, ..element.post() }])
+    }
+
+    /// The best instance for one more member beside `others`, or what is waited for.
+    fn target(&self, set: &ReplicaSet, others: &[Post], witness: bool) -> Result<&Instance, String> {
+        let model = self.model;
+        let database = model.elements[&set.preferred_leader].database;
+        let (own, all) = (Load::of(model.elements_of(database)), Load::of(model.elements.values()));
+        let free = model
+            .staying()
+            .filter(|target| target.up && model.members(set).all(|member| member.instance != target.number));
+        let targets = free.filter(|target| model.suits(Post { instance: target.number, witness }, others));
+        targets.min_by_key(|target| (target.spec.data, own.on(target.number), all.on(target.number))).ok_or_else(|| {
+            let what = match witness {
+                true => "instance for its witness, on another host than the copies that stay",
+                false => "data instance, in another host and data space group than its other copies",
+            };
+            format!("{} needs one more running {what}", self.name(set))
+        })
     }
 
     /// Moves an element off a leaving instance: first those that are missed.
@@ -170,16 +212,8 @@ impl Planner<'_> {
     }
 
     fn place(&self, set: &ReplicaSet, element: &Element) -> Next {
-        let model = self.model;
-        let (own, all) = (Load::of(model.elements_of(element.database)), Load::of(model.elements.values()));
-        let targets = model.staying().filter(|target| target.up && model.fits(set, element, target));
-        match targets.min_by_key(|target| (own.on(target.number), all.on(target.number))) {
-            Some(target) => self.begin(element, target),
-            None => Next::Wait(format!(
-                "{} needs one more running data instance, in another host and data space group than its other copies",
-                model.set_name(element)
-            )),
-        }
+        let target = self.target(set, &self.model.posts(set, &[element.number]), element.witness);
+        target.map_or_else(Next::Wait, |target| self.shift(set, element, target))
     }
 
     fn balance(&self) -> Option<Next> {
@@ -199,11 +233,11 @@ impl Planner<'_> {
         pairs.retain(|(from, to)| gain(*from, to.number) >= (1, 2));
         pairs.sort_by_key(|(from, to)| std::cmp::Reverse(gain(*from, to.number)));
         let moves = pairs.into_iter().flat_map(|(from, to)| {
-            let fitting = self
-                .members(database)
-                .filter(move |(set, element)| element.instance == from && model.fits(set, element, to));
+            let fitting = self.members(database).filter(move |(set, element)| {
+                element.instance == from && !element.witness && model.fits(set, element, to)
+            });
             fitting.map(move |(set, element)| match (to.up, self.loaded(set) == set.members.len()) {
-                (true, true) => self.begin(element, to),
+                (true, true) => self.shift(set, element, to),
                 (false, _) => Next::Wait(format!("instance {} is down", to.full_name())),
                 (_, false) => Next::Wait(format!("not all elements of {} are loaded", model.set_name(element))),
             })
@@ -214,8 +248,9 @@ impl Planner<'_> {
     fn spread_leaders(&self, database: &Database) -> Option<Next> {
         let leader = |set: &ReplicaSet| &self.model.elements[&set.preferred_leader];
         let led = Load::of(database.sets.iter().map(leader));
-        let (_, better) =
-            self.members(database).find(|(set, element)| led.slope(leader(set).instance, element.instance) >= 2)?;
+        let (_, better) = self
+            .members(database)
+            .find(|(set, element)| !element.witness && led.slope(leader(set).instance, element.instance) >= 2)?;
         Some(Next::Do(Command::PreferLeader { element: better.number, at_ms: self.now }))
     }
 
@@ -260,89 +295,4 @@ impl Planner<'_> {
             }
         }))
     }
-}
-
-/// What will be done if the expected instances come and nothing fails.
-#[derive(Debug, Default)]
-pub struct Plan {
-    /// For people, in order.
-    pub steps: Vec<String>,
-    /// The copies that will be sent: an element of today that has the same rows, and where to.
-    pub copies: Vec<(ElementNumber, InstanceNumber)>,
-    /// Why a leaving instance will not get rid of what it has.
-    pub obstacle: Option<String>,
-}
-
-/// Carries out on a copy of the model all that is wanted.
-///
-/// # Errors
-/// When an expected instance could not join.
-pub fn foresee(today: &Model) -> Result<Plan, Refused> {
-    let (mut model, mut plan) = (today.clone(), Plan::default());
-    model.topology.paused = false;
-    for (index, (name, spec)) in (0..).zip(&today.topology.wanted.expected) {
-        plan.steps.push(format!("wait for instance {name}"));
-        let joined = model.staying().find(|known| known.full_name() == *name).map(|known| known.number);
-        let instance = joined.unwrap_or(model.next.instance);
-        if joined.is_none() {
-            let spec = InstanceSpec {
-                identity: Uuid::from_u128(u128::MAX - index),
-                peer_address: name.clone(),
-                ..spec.clone()
-            };
-            model.apply(&Command::RegisterInstance { spec, at_ms: 0 })?;
-        }
-        model.instance_up(instance, 1, None, 0)?;
-    }
-    loop {
-        assume_success(&mut model)?;
-        let command = match next(&model, 0) {
-            Next::Do(command) => command,
-            Next::Wait(why) if !model.topology.wanted.leaving.is_empty() => {
-                return Ok(Plan { obstacle: Some(why), ..plan });
-            }
-            Next::Wait(_) | Next::Done => return Ok(plan),
-        };
-        let name = |instance| model.instances[instance].full_name();
-        plan.steps.extend(match &command {
-            Command::Topology { change: Change::Move(element, to), .. } => {
-                let element = &model.elements[element];
-                let same = today.elements_of(element.database).filter(|same| same.set == element.set);
-                plan.copies.extend(same.min_by_key(|same| !same.status.is_loaded()).map(|same| (same.number, *to)));
-                Some(format!("move {} from {} to {}", model.set_name(element), name(&element.instance), name(to)))
-            }
-            Command::Topology { change: Change::Release(instance), .. } if !model.instances[instance].up => {
-                Some(format!("delete instance {}", name(instance)))
-            }
-            Command::AddManager { instance, .. } => Some(format!("make {} a management instance", name(instance))),
-            Command::RemoveManager { instance, .. } => {
-                Some(format!("take {} out of the management instances", name(instance)))
-            }
-            _ => None,
-        });
-        model.apply(&command)?;
-    }
-}
-
-/// Ends what is under way as instances would.
-fn assume_success(model: &mut Model) -> Result<(), Refused> {
-    for moving in model.moves().map(|(_, moving)| moving).collect::<Vec<_>>() {
-        model.end_move(Outcome { element: moving.to.element, arrived: !moving.abandoned });
-    }
-    model.elements.retain(|_, element| element.replaced_by.is_none());
-    for element in model.elements.values_mut().filter(|element| model.instances[&element.instance].up) {
-        if model.databases[&element.database].target == Target::Destroyed {
-            element.status = Status::Destroyed;
-        } else if !element.founder && !element.status.is_failed() {
-            (element.status, element.created) = (Status::Loaded, true);
-        }
-    }
-    model.forget_destroyed(0);
-    model.seats_taken(&model.seats(), 0);
-    model
-        .topology
-        .released
-        .clone()
-        .into_iter()
-        .try_for_each(|instance| model.instance_down(instance, u64::MAX, "", 0).map(drop))
 }

@@ -4,6 +4,7 @@ use super::moves::Outcome;
 use super::planner::{Next, foresee, next};
 use super::*;
 use crate::command::Command;
+use crate::model::ElementNumber;
 use crate::orders::{ElementOrder, Goal, reconcile};
 use crate::testing::{self, THEN, accept, dice, instance_down, spec};
 
@@ -71,11 +72,59 @@ fn the_only_copy_is_not_deleted_with_its_instance_unless_its_database_is_destroy
     assert_eq!(foresee(&model).unwrap().obstacle, None);
 }
 
+fn set_k(model: &mut Model, k: u32) {
+    change(model, Change::Apply(Wishes { k: Some(k), ..Wishes::default() }));
+}
+
+#[test]
+fn two_copies_come_at_once_and_only_where_hosts_suffice() {
+    let mut model = grid(1, 1);
+    set_k(&mut model, 3);
+    assert_eq!(
+        foresee(&model).unwrap().steps,
+        ["change replica set 1 of database demo: add a copy on host2.instance1, add a copy on host3.instance1"]
+    );
+    set_k(&mut model, 5);
+    assert!(foresee(&model).unwrap().obstacle.unwrap().contains("one more running data instance"));
+    join(&mut model, InstanceSpec { data_space_group: Some(5), ..spec(4) });
+    change(&mut model, Change::Cancel);
+    assert!(foresee(&model).unwrap().steps.is_empty());
+    accept(&mut model, Command::CreateDatabase { name: "other".into(), replica_sets: None, at_ms: THEN });
+}
+
+#[test]
+fn a_witness_takes_the_place_of_a_copy_on_an_instance_of_its_own() {
+    let mut model = grid(3, 1);
+    set_k(&mut model, 2);
+    assert!(foresee(&model).unwrap().obstacle.unwrap().contains("for its witness"));
+    join(
+        &mut model,
+        InstanceSpec { host: "host3".into(), name: "small".into(), data: false, management: true, ..spec(4) },
+    );
+    let plan = foresee(&model).unwrap();
+    assert_eq!(
+        plan.steps,
+        ["change replica set 1 of database demo: add a witness on host3.small, drop the copy on host3.instance1"]
+    );
+    assert_eq!(plan.copies, []);
+}
+
+#[test]
+fn t142_a_host_goes_with_its_last_instance() {
+    let mut model = grid(3, 1);
+    delete(&mut model, 3);
+    assert!(foresee(&model).unwrap().obstacle.is_some(), "its copy has nowhere to go");
+    let mut world = World::new(model);
+    world.heal();
+    assert!(world.model.instances_named("host3").is_empty());
+}
+
 /// The model, and what it only hears of: the orders that each instance has, and the voters in each set's own log.
 struct World {
     model: Model,
     orders: BTreeMap<InstanceNumber, Vec<ElementOrder>>,
-    voters: BTreeMap<u32, BTreeSet<ElementNumber>>,
+    /// Two sets of them during a joint change.
+    voters: BTreeMap<u32, Vec<BTreeSet<ElementNumber>>>,
     /// Where each set is led, and whether that instance has had orders since.
     leaders: BTreeMap<u32, (InstanceNumber, bool)>,
     destroyed: BTreeSet<ElementNumber>,
@@ -86,7 +135,7 @@ struct World {
 impl World {
     fn new(model: Model) -> Self {
         let voters =
-            model.databases[&1].sets.iter().map(|set| (set.id, set.members.iter().copied().collect())).collect();
+            model.databases[&1].sets.iter().map(|set| (set.id, vec![set.members.iter().copied().collect()])).collect();
         Self {
             model,
             voters,
@@ -125,21 +174,22 @@ impl World {
         };
         for order in self.orders.get(&instance).into_iter().flatten() {
             let voters = self.voters.get_mut(&order.set).unwrap();
-            if !voters.contains(&order.element) || voters.iter().filter(|voter| runs(voter)).count() * 2 <= voters.len()
-            {
+            let decides = |half: &BTreeSet<_>| half.iter().filter(|voter| runs(voter)).count() * 2 > half.len();
+            if !voters.iter().any(|half| half.contains(&order.element)) || !voters.iter().all(decides) {
                 continue;
             }
             let (leader, confirmed) = self.leaders.entry(order.set).or_default();
             *confirmed &= std::mem::replace(leader, instance) == instance;
-            if !*confirmed {
+            if !*confirmed || order.witnesses().contains(&order.element) {
                 continue;
             }
-            let (wanted, outcome) = order.aim(|element| voters.contains(&element));
+            let last = voters.last().unwrap().clone();
+            let (wanted, outcome) = order.aim(|element| last.contains(&element));
             let wanted: BTreeSet<_> = wanted.iter().map(|place| place.element).collect();
-            if wanted == *voters {
+            if voters.iter().eq([&wanted]) {
                 self.outcomes.extend(outcome);
-            } else if wanted.difference(voters).all(runs) {
-                *voters = wanted.into_iter().chain([order.element]).collect();
+            } else if wanted.difference(&last).all(runs) && decides(&wanted) {
+                *voters = if voters.contains(&wanted) { vec![wanted] } else { vec![last, wanted] };
             }
         }
     }
@@ -153,6 +203,10 @@ impl World {
     /// Everybody runs and hears everything, until nothing is left to do.
     fn heal(&mut self) {
         change(&mut self.model, Change::Pause(false));
+        while self.model.staying().filter(|instance| instance.spec.data).count() < 5 {
+            let spec = spec(self.model.next.instance);
+            join(&mut self.model, spec);
+        }
         for _ in 0..200 {
             self.manage();
             for instance in self.model.instances.keys().copied().collect::<Vec<_>>() {
@@ -173,14 +227,16 @@ impl World {
 
 #[test]
 fn no_vote_is_destroyed_and_every_change_ends_whatever_is_interrupted() {
-    let (mut moved, mut departed) = (0, 0);
+    let (mut moved, mut departed, mut reached) = (0, 0, BTreeSet::new());
     for seed in 0..300 {
         let (mut below, mut world) = (dice(seed), World::new(grid(if seed % 3 == 0 { 1 } else { 3 }, 3)));
         for _ in 0..1500 {
             let model = &mut world.model;
             let Instance { number, up, .. } = *model.instances.values().nth(below(model.instances.len())).unwrap();
             match (below(60), up) {
-                (0, _) if model.instances.len() < 6 => join(model, spec(model.next.instance)),
+                (0, _) if model.instances.len() < 7 => {
+                    join(model, InstanceSpec { data: below(6) > 0, management: true, ..spec(model.next.instance) })
+                }
                 (1, _) if model.staying().count() > 3 => delete(model, number),
                 (2, _) => {
                     change(model, [Change::Cancel, Change::Pause(true), Change::Pause(false)][below(6).min(2)].clone())
@@ -189,12 +245,14 @@ fn no_vote_is_destroyed_and_every_change_ends_whatever_is_interrupted() {
                 (5..15, _) => world.manage(),
                 (15..20, _) => world.hear(),
                 (20, _) => world.outcomes.clear(),
+                (21, _) if below(3) == 0 => set_k(model, [1, 2, 3, 5][below(4)]),
                 (21..38, true) => world.obey(number),
                 (38.., true) => world.lead(number),
                 (38.., false) => start(model, number),
                 _ => {}
             }
-            for voters in world.voters.values() {
+            for voters in world.voters.values().flatten() {
+                assert!(voters.len() % 2 == 1 && voters.is_disjoint(&world.destroyed), "seed {seed}: {voters:?}");
                 let left = voters.iter().filter(|voter| world.model.elements.contains_key(voter)).count();
                 assert_eq!(left, voters.len(), "seed {seed}: {voters:?}");
             }
@@ -203,11 +261,18 @@ fn no_vote_is_destroyed_and_every_change_ends_whatever_is_interrupted() {
         let model = &world.model;
         assert_eq!(next(model, THEN), Next::Done, "seed {seed}");
         for set in &model.databases[&1].sets {
-            assert_eq!(world.voters[&set.id], set.members.iter().copied().collect(), "seed {seed}");
+            assert_eq!(world.voters[&set.id], [set.members.iter().copied().collect()], "seed {seed}");
         }
-        let loads = model.instances.keys().map(|instance| reconcile(model, *instance).len());
-        assert!(loads.clone().max().unwrap() <= loads.min().unwrap() + 1, "seed {seed}");
+        let loads = model
+            .instances
+            .values()
+            .filter(|instance| instance.spec.data)
+            .map(|instance| reconcile(model, instance.number).len());
+        reached.insert(model.k());
+        // A witness may be in the way of a copy.
+        assert!(model.k() == 2 || loads.clone().max().unwrap() <= loads.min().unwrap() + 1, "seed {seed}");
         (moved, departed) = (moved + world.destroyed.len(), departed + model.topology.departed.len());
     }
+    assert_eq!(reached, [1, 2, 3, 5].into());
     assert!(moved > 1000 && departed > 300, "the runs do something: {moved} moves, {departed} instances deleted");
 }

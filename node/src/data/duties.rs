@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use quorate_management::ElementNumber;
 use quorate_management::orders::ElementOrder;
 use quorate_management::upgrade::FIRST_LEVEL;
 use quorate_raft::Group;
@@ -16,6 +17,7 @@ use super::element::Element;
 use super::elements::Surroundings;
 use super::membership::Membership;
 use super::retention::Retention;
+use super::witness::Holdings;
 
 /// How often what lasts is complained of.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
@@ -47,6 +49,9 @@ pub(super) struct Duties {
     flushed_at: Option<Instant>,
     flushing: Option<AbortOnDropHandle<()>>,
     warned_at: Option<Instant>,
+    /// Only a witness has them.
+    holdings: Option<Holdings>,
+    asking: Option<AbortOnDropHandle<()>>,
 }
 
 fn due(at: &mut Option<Instant>, interval: Duration) -> bool {
@@ -82,35 +87,78 @@ impl Duties {
         confirmed: Option<Instant>,
         surroundings: &Surroundings,
     ) {
-        element.replica().raise_level(order.level);
-        element.replica().tick();
         let Some(group) = element.group() else { return };
+        group.set_witnesses(order.witnesses());
+        if group.is_witness() {
+            self.witness(&group, surroundings).await;
+        } else {
+            element.replica().raise_level(order.level);
+            element.replica().tick();
+            self.steer(element, &group, order, confirmed, surroundings).await;
+        }
+        self.flush(group, order, surroundings);
+    }
+
+    /// The copies that this element, if it is a witness, cannot bring up to date.
+    pub(super) fn outrun(&self, element: &Element) -> Vec<ElementNumber> {
+        self.holdings
+            .as_ref()
+            .and_then(|holdings| Some(holdings.outrun(element.group()?.purged_index())))
+            .unwrap_or_default()
+    }
+
+    /// A witness watches the copies, and leads only until one of them can.
+    async fn witness(&mut self, group: &Group, surroundings: &Surroundings) {
+        let holdings =
+            self.holdings.get_or_insert_with(|| Holdings::recall(&surroundings.directory.element(group.element())));
+        if due(&mut self.leadership_at, LEADERSHIP_INTERVAL) {
+            self.asking = Some(AbortOnDropHandle::new(tokio::spawn(holdings.clone().refresh(group.clone()))));
+        }
+        if group.term().is_some() {
+            group.abdicate().await;
+        }
+    }
+
+    /// What a copy does about the members of its set, and about who leads.
+    async fn steer(
+        &mut self,
+        element: &Element,
+        group: &Group,
+        order: &ElementOrder,
+        confirmed: Option<Instant>,
+        surroundings: &Surroundings,
+    ) {
         if std::mem::replace(&mut self.term, group.term()) != self.term {
             self.leading_since = self.term.map(|_| Instant::now());
             self.membership.stop();
         }
         let confirmed = self.term.filter(|_| confirmed > self.leading_since);
-        self.membership.prepare(&group, order, &surroundings.raft_runtime);
+        self.membership.prepare(group, order, &surroundings.raft_runtime);
         let is_due = due(&mut self.leadership_at, LEADERSHIP_INTERVAL);
         if is_due && self.leading_since.is_some() {
             end_departed(element, order).await;
-            self.hand_over(element, &group, order, surroundings).await;
+            self.hand_over(element, group, order, surroundings).await;
         }
         if self.leading_since.is_some() && (is_due || order.moving().is_some()) {
-            let goes = order.moving().is_some_and(|moving| moving.from == order.element && !moving.abandoned);
+            let goes = order.moving().is_some_and(|moving| moving.from.contains(&order.element) && !moving.abandoned);
             // Large transactions would have to begin anew under the next leader.
             let staged = goes && element.replica().status().staged > 0;
             self.staged_since = staged.then(|| self.staged_since.unwrap_or_else(Instant::now));
             match self.staged_since {
                 Some(since) if since.elapsed() < STAGED_PATIENCE => self.membership.stop(),
-                _ => self.membership.look(&group, order, confirmed, &surroundings.raft_runtime),
+                _ => self.membership.look(group, order, confirmed, &surroundings.raft_runtime),
             }
         }
+    }
+
+    fn flush(&mut self, group: Group, order: &ElementOrder, surroundings: &Surroundings) {
         let flushing = self.flushing.as_ref().is_some_and(|flushing| !flushing.is_finished());
         if !flushing && due(&mut self.flushed_at, FLUSH_INTERVAL.min(surroundings.log_retention_time)) {
             let (element, directory) = (order.element, surroundings.directory.element(order.element));
             let retention = self.retention.get_or_insert_with(|| Retention::recall(&directory));
-            let limits = (surroundings.log_retention, surroundings.log_retention_time);
+            let holdings = self.holdings.clone();
+            let time = if group.is_witness() { Duration::MAX } else { surroundings.log_retention_time };
+            let limits = (surroundings.log_retention, time);
             let keep = retention.entries(
                 SystemTime::now(),
                 group.last_index(),
@@ -123,7 +171,13 @@ impl Duties {
                 if let Some(Err(error)) = marks.map(|marks| tokio::task::block_in_place(|| marks.keep(&directory))) {
                     tracing::warn!(element, %error, "cannot note how old the log is");
                 }
-                if let Err(error) = group.flush_and_purge(keep).await {
+                let needless = holdings.as_ref().and_then(Holdings::needless);
+                if let Some(Err(error)) =
+                    holdings.map(|holdings| tokio::task::block_in_place(|| holdings.keep(&directory)))
+                {
+                    tracing::warn!(element, %error, "cannot note what the copies hold");
+                }
+                if let Err(error) = group.flush_and_purge_past(keep, needless).await {
                     tracing::warn!(element, %error, "cannot flush");
                 }
             };

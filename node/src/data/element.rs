@@ -60,6 +60,8 @@ pub struct Element {
     clock: Arc<Clock>,
     memory: StoreMemory,
     patience: Patience,
+    /// Its store holds nothing but the position in the log, and serves nobody.
+    witness: bool,
     replica: RwLock<Arc<ReplicaSet>>,
     /// The running group, which holds this element as its machine: taken out when the element is unloaded, or neither would ever be dropped.
     group: RwLock<Option<Group>>,
@@ -77,6 +79,7 @@ impl Element {
         memory: StoreMemory,
         patience: Patience,
         existed: bool,
+        witness: bool,
     ) -> Result<Arc<Self>, OpenError> {
         match std::fs::read_to_string(directory.join(DAMAGED)) {
             Ok(found) => return Err(OpenError::Lost(found.trim().to_owned())),
@@ -96,7 +99,7 @@ impl Element {
                 replica.flush().map_err(|e| describe(&e))?;
                 failpoint::hit("element.while_creating");
                 replace_file(&directory.join(CURRENT), b"1\n").map_err(|e| describe(&format!("{e:#}")))?;
-                return Ok(Self::with(directory, set, clock, memory, patience, replica));
+                return Ok(Self::with(directory, set, clock, memory, patience, witness, replica));
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 return Err(OpenError::Lost(format!("{} is missing", directory.join(CURRENT).display())));
@@ -105,7 +108,7 @@ impl Element {
         };
         let replica = open_replica(&directory.join(generation.to_string()), set, &clock, &memory, patience, false)?;
         remove_others(directory, generation);
-        Ok(Self::with(directory, set, clock, memory, patience, replica))
+        Ok(Self::with(directory, set, clock, memory, patience, witness, replica))
     }
 
     fn with(
@@ -114,6 +117,7 @@ impl Element {
         clock: Arc<Clock>,
         memory: StoreMemory,
         patience: Patience,
+        witness: bool,
         replica: Arc<ReplicaSet>,
     ) -> Arc<Self> {
         let applied = watch::channel(replica.applied()).0;
@@ -123,6 +127,7 @@ impl Element {
             clock,
             memory,
             patience,
+            witness,
             replica: RwLock::new(replica),
             group: RwLock::new(None),
             me: me.clone(),
@@ -139,7 +144,10 @@ impl Element {
     }
 
     fn join(&self, replica: &Arc<ReplicaSet>) {
-        if let Some(sets) = self.sets.get().and_then(Weak::upgrade) {
+        // With a way into the log, the empty store of a witness that leads would propose upkeep.
+        if !self.witness
+            && let Some(sets) = self.sets.get().and_then(Weak::upgrade)
+        {
             replica.attach(Arc::new(Log { element: self.me.clone() }), sets);
         }
     }
@@ -357,7 +365,13 @@ impl StateMachine for Element {
     }
 
     fn became_leader(&self, term: u64) {
-        self.replica().became_leader(term);
+        if !self.witness {
+            self.replica().became_leader(term);
+        }
+    }
+
+    fn is_witness(&self) -> bool {
+        self.witness
     }
 
     fn lost_leadership(&self) {
@@ -428,7 +442,7 @@ mod tests {
     fn open(directory: &Path, existed: bool) -> Result<Arc<Element>, OpenError> {
         let clock = Arc::new(Clock::new(Arc::new(SystemTimeSource::new())));
         let patience = Patience { deadlock_timeout: Duration::from_secs(1), in_doubt: Duration::from_secs(1) };
-        Element::open(directory, 1, clock, StoreMemory::new(4 << 20, 4 << 20, 1), patience, existed)
+        Element::open(directory, 1, clock, StoreMemory::new(4 << 20, 4 << 20, 1), patience, existed, false)
     }
 
     #[tokio::test]

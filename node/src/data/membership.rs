@@ -52,8 +52,9 @@ pub(super) struct Membership {
 impl Membership {
     /// Sees to it that a move is made by a copy within its bandwidth. On every member: a new leader goes on filling the newcomer before it is asked.
     pub(super) fn prepare(&mut self, group: &Group, order: &ElementOrder, runtime: &tokio::runtime::Handle) {
-        let Some(Steering { moving: Some(moving), bandwidth, .. }) = order.steering else { return };
-        group.limit_copies(moving.to.element, bandwidth);
+        let Some(Steering { moving: Some(ref moving), bandwidth, .. }) = order.steering else { return };
+        let copies = moving.to.iter().map(|to| to.element).filter(|new| !order.witnesses().contains(new));
+        group.limit_copies(copies.collect(), bandwidth);
         if group.is_voter()
             && !group.fills_by_copy()
             && self.preparing.as_ref().is_none_or(AbortOnDropHandle::is_finished)
@@ -124,9 +125,8 @@ impl Membership {
             self.outcome = ended.now_or_never().and_then(Result::ok).flatten();
         }
         self.approach.take_if(|(followed, _)| followed != order);
-        let unreported = order
-            .moving()
-            .is_some_and(|moving| self.outcome.is_none_or(|outcome| outcome.element != moving.to.element));
+        let unreported =
+            order.moving().is_some_and(|moving| self.outcome.is_none_or(|outcome| outcome.id != moving.id));
         let reached =
             group.members().len() == wanted.len() && wanted.iter().all(|place| group.counts_on(place.element));
         if self.approach.is_none() && (unreported || !reached) {

@@ -13,3 +13,4 @@ mod program;
 mod retention;
 pub mod router;
 pub mod transaction;
+mod witness;

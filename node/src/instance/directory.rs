@@ -91,7 +91,7 @@ pub struct Membership {
     pub uuid: Uuid,
     /// Its name.
     pub name: String,
-    /// Copies of every row.
+    /// Copies of every row when the grid was founded.
     pub k: u32,
     /// Number of this instance.
     pub instance: u32,

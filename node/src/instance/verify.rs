@@ -81,14 +81,14 @@ async fn verify_set(
         Err(message) => return failed(message),
     };
     let until = Instant::now() + HASH_MAX;
-    let asked = set.members.iter().map(|element| async move {
-        let instance = model.elements[element].instance;
+    let asked = model.copies(set).map(|element| async move {
+        let instance = element.instance;
         let known = &model.instances[&instance];
         let found = match known.up {
             true => ask(running, instance, database, set.id, nonce, until).await,
             false => Err("its instance is down".to_owned()),
         };
-        (*element, found)
+        (element.number, found)
     });
     let answers: BTreeMap<ElementNumber, Result<Found, String>> = join_all(asked).await.into_iter().collect();
     let index = answers.values().flatten().map(|(index, _)| *index).max().unwrap_or(0);

@@ -155,6 +155,9 @@ pub struct Report {
     /// What has become of moves in the sets that it leads.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub moves: Vec<Outcome>,
+    /// Copies that lack entries which its witnesses have not kept.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outrun: Vec<ElementNumber>,
     /// Where it is, if its orders say otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved_to: Option<Location>,
@@ -263,6 +266,7 @@ impl Agent {
             known_sequence: known.sequence,
             era: known.era,
             moves: self.elements.moved(),
+            outrun: self.elements.outrun(),
             moved_to: self.seat.unrecorded_move(),
             disk_hangs: self.seat.surroundings.raft.log().writing_for() >= Some(DISK_MAX),
         };

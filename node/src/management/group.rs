@@ -189,8 +189,7 @@ impl ManagementGroup {
         if let Some(to) = report.moved_to.clone().filter(|to| model.would_relocate(instance, to) != Ok(false)) {
             news.insert(0, Command::Relocate { instance, to, at_ms: now_ms() });
         }
-        let awaited =
-            report.moves.iter().filter(|outcome| model.moves().any(|(_, moving)| moving.to.element == outcome.element));
+        let awaited = report.moves.iter().filter(|outcome| model.moves().any(|(_, moving)| moving.id == outcome.id));
         news.extend(awaited.map(|outcome| Command::Topology { change: Change::Moved(*outcome), at_ms: now_ms() }));
         news.extend(report.disconnected.iter().filter_map(|(database, wish, sessions)| {
             let pending = model.databases.get(database)?.disconnect.as_ref()?;
@@ -315,6 +314,11 @@ impl ManagementGroup {
             sessions,
             heard_sequence: heard_sequence.unwrap_or(0),
             levels: self.levels(),
+            outrun: heard
+                .values()
+                .filter(|heard| heard.at.elapsed() < SILENCE_MAX)
+                .flat_map(|heard| heard.report.outrun.clone())
+                .collect(),
             hanging_disks: heard
                 .iter()
                 .filter(|(_, heard)| heard.report.disk_hangs && heard.at.elapsed() < SILENCE_MAX)

@@ -103,6 +103,11 @@ impl GroupLog {
         self.state.tail.lock().last.as_ref().map(|id| id.index)
     }
 
+    /// Index of the last entry that is on disk.
+    pub(crate) fn flushed_index(&self) -> Option<u64> {
+        self.state.tail.lock().flushed
+    }
+
     /// Index of the last purged entry, if any was purged.
     pub fn purged_index(&self) -> Option<u64> {
         self.state.tail.lock().purged.as_ref().map(|id| id.index)

@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
 /// A demo with what it printed until `ready`.
-struct Demo {
+pub(super) struct Demo {
     process: Child,
     lines: Lines<BufReader<ChildStdout>>,
     said: Vec<String>,
@@ -30,7 +30,7 @@ async fn demo(folder: &Path, arguments: &[&str]) -> Demo {
     ready(command(folder, arguments)).await
 }
 
-async fn ready(mut command: Command) -> Demo {
+pub(super) async fn ready(mut command: Command) -> Demo {
     let mut process = command.spawn().unwrap();
     let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
     let mut said = Vec::new();
@@ -59,7 +59,7 @@ impl Demo {
     }
 
     /// Ctrl-C, and the end.
-    async fn interrupt(mut self) -> Vec<String> {
+    pub(super) async fn interrupt(mut self) -> Vec<String> {
         let pid = self.process.id().unwrap().to_string();
         assert!(std::process::Command::new("kill").args(["-INT", &pid]).status().unwrap().success());
         let mut rest = Vec::new();

@@ -6,7 +6,7 @@ use quorate_tests::check::bank::Bank;
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::wait::eventually;
 
-async fn shown(grid: &Grid, what: &str, holds: impl Fn(&TopologyReply) -> bool) -> TopologyReply {
+pub(super) async fn shown(grid: &Grid, what: &str, holds: impl Fn(&TopologyReply) -> bool) -> TopologyReply {
     eventually(what, SETTLE, async || {
         let reply = serde_json::from_str(&grid.admin().run(&["--json", "gridBalance"]).await.done()?)?;
         ensure!(holds(&reply), "{reply:?}");
@@ -16,18 +16,27 @@ async fn shown(grid: &Grid, what: &str, holds: impl Fn(&TopologyReply) -> bool) 
 }
 
 /// The elements of each instance, once nothing moves any more.
-async fn loads(grid: &Grid) -> Vec<u64> {
+pub(super) async fn loads(grid: &Grid) -> Vec<u64> {
     let done =
         shown(grid, "all is done", |reply| reply.done && reply.instances.iter().all(|is| is.status == "up")).await;
     done.instances.iter().map(|instance| instance.elements).collect()
 }
 
-async fn copying(grid: &Grid) {
+pub(super) async fn copying(grid: &Grid) {
     shown(grid, "a copy is under way", |reply| reply.state.contains("receiving a copy")).await;
 }
 
+/// Makes a table with rows of nearly a KiB that cannot be compressed.
+pub(super) async fn fill(grid: &Grid, table: &str, rows: u32) {
+    let noise = ["md5(random()::text)"; 30].join(" || ");
+    let sql = format!(
+        "CREATE TABLE {table} (id int PRIMARY KEY, v text); INSERT INTO {table} SELECT i, {noise} FROM generate_series(1, {rows}) AS g(i)"
+    );
+    grid.session(1).batch(&sql).await.unwrap();
+}
+
 /// Waits until a deleted instance has ended by itself.
-async fn leaves(grid: &mut Grid, number: usize) {
+pub(super) async fn leaves(grid: &mut Grid, number: usize) {
     grid.instance(number).ended(SETTLE).await;
     assert!(grid.log_text(number).contains("was deleted from its grid"));
     grid.lose(number);
@@ -114,12 +123,7 @@ async fn the_only_instance_of_a_grid_is_replaced_while_it_runs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn t54_a_move_is_limited_paused_and_cancelled_and_survives_kills() {
     let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
-    // Some 15 MiB that cannot be compressed: as many seconds.
-    let noise = ["md5(random()::text)"; 30].join(" || ");
-    let rows = format!(
-        "CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t SELECT i, {noise} FROM generate_series(1, 16000) AS g(i)"
-    );
-    grid.session(1).batch(&rows).await.unwrap();
+    fill(&grid, "t", 16000).await;
     grid.admin().must("gridBalance -bandwidth 1").await;
     grid.add(&[1]).await;
     let replace = "instanceReplace localhost.instance1 -instance instance4 -apply";

@@ -1,0 +1,54 @@
+//! The planner's steps towards another k, and for witnesses. Each is one move, after which a set has one, three or five members.
+
+use super::{Next, Planner, first_possible};
+use crate::model::{Element, ReplicaSet};
+use crate::topology::Change;
+use crate::topology::moves::Post;
+use crate::topology::shape::WITNESSED;
+
+impl Planner<'_> {
+    /// Brings a set nearer to the wanted k.
+    pub(super) fn reshape(&self) -> Option<Next> {
+        let model = self.model;
+        model.topology.wanted.k?;
+        let steps = model.databases.values().flat_map(|database| &database.sets).filter_map(|set| {
+            let copies = model.next_shape(set)?;
+            Some(self.hindrance(set).unwrap_or_else(|| self.give_shape(set, copies)))
+        });
+        first_possible(steps).or_else(|| model.moves().next().is_none().then(|| self.change(Change::Reshaped)))
+    }
+
+    fn give_shape(&self, set: &ReplicaSet, copies: usize) -> Next {
+        let model = self.model;
+        let mut kept: Vec<&Element> = model.copies(set).collect();
+        kept.sort_by_key(|copy| {
+            (!copy.status.is_loaded(), model.is_leaving(copy.instance), copy.number != set.preferred_leader)
+        });
+        kept.truncate(copies);
+        let from: Vec<_> =
+            model.members(set).filter(|member| !kept.contains(member)).map(|member| member.number).collect();
+        let mut posts = model.posts(set, &from);
+        for witness in (kept.len()..copies).map(|_| false).chain((copies == WITNESSED).then_some(true)) {
+            match self.target(set, &posts, witness) {
+                Ok(target) => posts.push(Post { instance: target.number, witness }),
+                Err(why) => return Next::Wait(why),
+            }
+        }
+        self.begin(set, from, posts.split_off(kept.len()))
+    }
+
+    /// Moves a witness from a data instance, where it may be in the way of a copy, to one without data. Nothing waits for that.
+    pub(super) fn relieve(&self) -> Option<Next> {
+        let model = self.model;
+        let small = model.topology.balancing && model.staying().any(|instance| !instance.spec.data);
+        let all = model.databases.values().filter(|_| small).flat_map(|database| self.members(database));
+        all.filter(|(set, member)| {
+            member.witness && model.instances[&member.instance].spec.data && self.hindrance(set).is_none()
+        })
+        .filter_map(|(set, witness)| {
+            let target = self.target(set, &model.posts(set, &[witness.number]), true).ok()?;
+            (!target.spec.data).then(|| self.shift(set, witness, target))
+        })
+        .find(|step| matches!(step, Next::Do(_)))
+    }
+}
