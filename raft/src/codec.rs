@@ -17,6 +17,7 @@ use openraft::vote::RaftLeaderIdExt;
 use openraft::{EntryPayload, Membership};
 use serde::{Deserialize, Serialize};
 
+use crate::peers::marks::Mark;
 use crate::types::{Batch, ElementId, Member, RaftEntry, RaftLogId, RaftVote, StoredMembership, Types};
 
 const ENTRY_VERSION: u8 = 1;
@@ -125,6 +126,16 @@ pub(crate) fn from_bytes<'a, T: Deserialize<'a>>(bytes: &'a [u8], what: &str) ->
     postcard::from_bytes(bytes).map_err(|e| invalid(format!("decode {what}: {e}")))
 }
 
+/// A form, and behind it the mark of its sender if there is one.
+pub(crate) fn to_marked<T: Serialize>(mark: Option<Mark>, value: &T) -> Bytes {
+    mark.map_or_else(|| to_bytes(value), |mark| to_bytes(&(value, mark)))
+}
+
+pub(crate) fn from_marked<'a, T: Deserialize<'a>>(bytes: &'a [u8], what: &str) -> Result<(T, Option<Mark>), io::Error> {
+    let (value, rest) = postcard::take_from_bytes(bytes).map_err(|e| invalid(format!("decode {what}: {e}")))?;
+    Ok((value, (!rest.is_empty()).then(|| from_bytes(rest, what)).transpose()?))
+}
+
 fn invalid(message: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
@@ -228,12 +239,15 @@ fn append_size(request: &AppendEntriesRequest<Types>) -> usize {
 }
 
 /// Request form: length of the head (4), head, then per entry its length (4) and form.
-pub(crate) fn put_append(request: &AppendEntriesRequest<Types>, out: &mut BytesMut) {
-    let head = to_bytes(&AppendHead {
-        vote: (&request.vote).into(),
-        prev: request.prev_log_id.as_ref().map(Into::into),
-        commit: request.leader_commit.as_ref().map(Into::into),
-    });
+pub(crate) fn put_append(request: &AppendEntriesRequest<Types>, mark: Option<Mark>, out: &mut BytesMut) {
+    let head = to_marked(
+        mark,
+        &AppendHead {
+            vote: (&request.vote).into(),
+            prev: request.prev_log_id.as_ref().map(Into::into),
+            commit: request.leader_commit.as_ref().map(Into::into),
+        },
+    );
     out.reserve(append_size(request));
     out.put_u32(head.len() as u32);
     out.put_slice(&head);
@@ -246,19 +260,20 @@ pub(crate) fn put_append(request: &AppendEntriesRequest<Types>, out: &mut BytesM
     }
 }
 
-pub(crate) fn get_append(mut bytes: Bytes) -> Result<AppendEntriesRequest<Types>, io::Error> {
+pub(crate) fn get_append(mut bytes: Bytes) -> Result<(AppendEntriesRequest<Types>, Option<Mark>), io::Error> {
     let head_bytes = take_block(&mut bytes)?;
-    let head: AppendHead = from_bytes(&head_bytes, "append request")?;
+    let (head, mark) = from_marked::<AppendHead>(&head_bytes, "append request")?;
     let mut entries = Vec::new();
     while bytes.has_remaining() {
         entries.push(get_entry(take_block(&mut bytes)?)?);
     }
-    Ok(AppendEntriesRequest {
+    let request = AppendEntriesRequest {
         vote: head.vote.into(),
         prev_log_id: head.prev.map(Into::into),
         leader_commit: head.commit.map(Into::into),
         entries,
-    })
+    };
+    Ok((request, mark))
 }
 
 fn take_block(bytes: &mut Bytes) -> Result<Bytes, io::Error> {
@@ -378,9 +393,9 @@ mod tests {
             leader_commit: None,
         };
         let mut form = BytesMut::new();
-        put_append(&request, &mut form);
+        put_append(&request, None, &mut form);
         assert!(form.len() <= append_size(&request));
-        let back = get_append(form.freeze()).expect("what was encoded decodes");
+        let (back, _) = get_append(form.freeze()).expect("what was encoded decodes");
         assert_eq!(back.vote, request.vote);
         assert_eq!(back.prev_log_id, request.prev_log_id);
         assert_eq!(back.entries, request.entries);

@@ -1,7 +1,7 @@
 //! Everything of Raft on one instance: the shared log, the peers, the groups that run here, and the services through which
 //! peers reach them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,12 +17,12 @@ use crate::codec::{self, AppendAnswer, VoteAnswer, VoteAsk};
 use crate::group::{Group, GroupOptions};
 use crate::log::LogStore;
 use crate::network::{TransferAsk, service};
-use crate::peers::{Identity, Peers, Service};
+use crate::peers::{Identity, Peers, Service, marks};
 use crate::proof::Prover;
 use crate::retirement::{self, Retiring};
 use crate::snapshot;
 use crate::succession;
-use crate::types::{GroupId, Types};
+use crate::types::{GroupId, InstanceId, Types};
 
 /// Times of the protocol.
 #[derive(Clone, Debug)]
@@ -93,6 +93,9 @@ impl RaftHost {
         }
         let retiring = Arc::<Retiring>::default();
         peers.register(retirement::SERVICE, retiring.clone());
+        peers.register(marks::SERVICE, peers.marks().clone());
+        let running = groups.clone();
+        peers.run(marks::spread(peers.clone(), move || fellows(&running)));
         peers.run(succession::succeed(peers.clone(), groups.clone()));
         peers.run(succession::make_way(peers.clone(), groups.clone()));
         Ok(Self {
@@ -159,6 +162,11 @@ impl RaftHost {
     }
 }
 
+/// The instances that vote in any of the groups.
+fn fellows(groups: &Groups) -> BTreeSet<InstanceId> {
+    groups.read().values().flat_map(Group::electorates).flatten().collect()
+}
+
 /// Hands messages of peers to the element they are for.
 struct Receiver {
     kind: u8,
@@ -166,7 +174,7 @@ struct Receiver {
 }
 
 impl Service for Receiver {
-    fn call(&self, _from: Identity, mut message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn call(&self, from: Identity, mut message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         if message.remaining() < 16 {
             return refuse("message is cut short".into());
         }
@@ -180,7 +188,7 @@ impl Service for Receiver {
             return refuse(format!("{id} has element {} here, not {element}", group.element()));
         }
         match self.kind {
-            service::APPEND => Box::pin(append(group, message)),
+            service::APPEND => Box::pin(append(group, from.instance, message)),
             service::VOTE => Box::pin(vote(group, message, false)),
             service::PRE_VOTE => Box::pin(vote(group, message, true)),
             service::TRANSFER => Box::pin(transfer(group, message)),
@@ -194,13 +202,15 @@ fn refuse(text: String) -> BoxFuture<'static, Result<Bytes, String>> {
     Box::pin(futures::future::ready(Err(text)))
 }
 
-async fn append(group: Group, message: Bytes) -> Result<Bytes, String> {
-    let request = codec::get_append(message).map_err(|e| e.to_string())?;
+async fn append(group: Group, from: InstanceId, message: Bytes) -> Result<Bytes, String> {
+    let (request, mark) = codec::get_append(message).map_err(|e| e.to_string())?;
+    let marks = group.inner.host.peers().marks();
+    marks.note(from, mark);
     if let Some(committed) = committed_by(&request) {
         group.inner.hears(committed);
     }
     let response = group.inner.raft.append_entries(request).await.map_err(|e| e.to_string())?;
-    Ok(codec::to_bytes(&AppendAnswer::from(response)))
+    Ok(codec::to_marked(marks.own(), &AppendAnswer::from(response)))
 }
 
 /// Up to where everything was committed when the sender became leader, or further. It knows that once it has committed an entry of its own term;
@@ -216,7 +226,10 @@ async fn vote(group: Group, message: Bytes, pre: bool) -> Result<Bytes, String> 
         true => group.inner.raft.pre_vote(ask.into()).await,
         false => group.inner.raft.vote(ask.into()).await,
     };
-    Ok(codec::to_bytes(&VoteAnswer::from(&response.map_err(|e| e.to_string())?)))
+    Ok(codec::to_marked(
+        group.inner.host.peers().marks().own(),
+        &VoteAnswer::from(&response.map_err(|e| e.to_string())?),
+    ))
 }
 
 async fn transfer(group: Group, message: Bytes) -> Result<Bytes, String> {

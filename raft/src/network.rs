@@ -29,7 +29,7 @@ use crate::peers::{Call, CallError, Class, Peers};
 use crate::snapshot;
 use crate::types::{ElementId, GroupId, Member, RaftLogId, RaftVote, Types};
 
-/// Service numbers of this crate, besides those of the connections themselves (14 and 15); the server's own begin at
+/// Service numbers of this crate, besides those of the connections themselves (8, 14 and 15); the server's own begin at
 /// [`FIRST_FREE_SERVICE`].
 pub(crate) mod service {
     pub const APPEND: u8 = 1;
@@ -111,7 +111,7 @@ impl Client {
     /// Sends an append; answers with the length of its message too.
     fn send_append(&self, request: &AppendEntriesRequest<Types>) -> (Call, usize) {
         let mut message = begin(self.network.group, self.target, 0);
-        codec::put_append(request, &mut message);
+        codec::put_append(request, self.network.peers.marks().own(), &mut message);
         let bytes = message.len();
         (self.network.peers.send(self.instance, Class::Consensus, service::APPEND, message.freeze()), bytes)
     }
@@ -127,7 +127,14 @@ impl Client {
             .await
             .map_err(|e| network(&e))?
             .map_err(|e| unreachable(&e))?;
-        codec::from_bytes(&bytes, "answer of a peer").map_err(|e| network(&e))
+        self.decode(&bytes)
+    }
+
+    /// An answer; its mark is noted before anybody counts on it.
+    fn decode<A: for<'de> Deserialize<'de>>(&self, bytes: &[u8]) -> Result<A, RPCError<Types>> {
+        let (answer, mark) = codec::from_marked(bytes, "answer of a peer").map_err(|e| network(&e))?;
+        self.network.peers.marks().note(self.instance, mark);
+        Ok(answer)
     }
 }
 
@@ -144,12 +151,13 @@ fn network(error: &(impl std::error::Error + 'static)) -> RPCError<Types> {
 }
 
 fn append_answer(
+    client: &Client,
     result: Result<Bytes, CallError>,
     previous: Option<RaftLogId>,
     last: Option<RaftLogId>,
 ) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
     let bytes = result.map_err(|e| unreachable(&e))?;
-    let answer: AppendAnswer = codec::from_bytes(&bytes, "append answer").map_err(|e| network(&e))?;
+    let answer: AppendAnswer = client.decode(&bytes)?;
     Ok(AppendEntriesResponse::from(answer).into_stream_result(previous, last))
 }
 
@@ -195,7 +203,7 @@ where
             return if self.input.is_none() { Poll::Ready(None) } else { Poll::Pending };
         };
         let Poll::Ready(answer) = first.answer.poll_unpin(context) else { return Poll::Pending };
-        let result = self.sent.pop_front().map(|sent| append_answer(answer, sent.previous, sent.last));
+        let result = self.sent.pop_front().map(|sent| append_answer(self.client, answer, sent.previous, sent.last));
         if !matches!(result, Some(Ok(Ok(_)))) {
             self.input = None;
             self.sent.clear();
@@ -216,7 +224,7 @@ impl RaftNetworkV2<Types> for Client {
             .await
             .map_err(|e| network(&e))?
             .map_err(|e| unreachable(&e))?;
-        let answer: AppendAnswer = codec::from_bytes(&bytes, "append answer").map_err(|e| network(&e))?;
+        let answer: AppendAnswer = self.decode(&bytes)?;
         Ok(answer.into())
     }
 

@@ -301,10 +301,10 @@ impl Instance {
             self.peers.set_address(number, address);
         }
         let member = PeerIdentity { grid: membership.uuid, instance: membership.instance, incarnation };
-        agent::enter(&self.peers, &self.directory, identity, member)
+        let log = agent::enter(&self.peers, &self.directory, identity, member, self.open_log())
             .await
             .with_context(|| self.config.data.display().to_string())?;
-        let raft = self.start_raft().await?;
+        let raft = self.start_raft(log).await?;
         if !identity.logs {
             // Before anything is in it on which others rely.
             identity.logs = true;
@@ -357,10 +357,15 @@ impl Instance {
         })
     }
 
-    async fn start_raft(&self) -> anyhow::Result<RaftHost> {
+    async fn open_log(&self) -> anyhow::Result<Arc<LogStore>> {
         let path = self.directory.log();
         let options = LogOptions { skips_sync: failpoint::breaks("rule.fsync"), ..LogOptions::default() };
         let log = tokio::task::spawn_blocking(move || LogStore::open(&path, options)).await??;
+        self.peers.answer_for(&log)?;
+        Ok(log)
+    }
+
+    async fn start_raft(&self, log: Arc<LogStore>) -> anyhow::Result<RaftHost> {
         let times = RaftTimes {
             heartbeat: self.config.heartbeat,
             election_min: self.config.election_min,

@@ -50,8 +50,8 @@ pub fn is_superseded(directory: &DataDirectory, identity: &DirectoryIdentity) ->
         .is_some_and(|orders| newest_start(&orders, grid.instance) >= u64::from(identity.incarnation)))
 }
 
-/// Why an instance ends that management knows a newer start of.
-pub const SUPERSEDED: &str = "this instance has been started on another copy of its data directory since: what the grid counts on is there and \
+/// Why an instance ends of which others know a newer start, or a longer log.
+pub const SUPERSEDED: &str = "this instance has been started on another copy of its data directory since, or has run on after this copy was made: what the grid counts on is \
      missing here, so this copy is not used any more. Start the instance on the newest copy of the directory, and remove this one. If there is none, \
      empty the directory, and before the next start: quorate-admin instanceReplace HOST.INSTANCE -apply";
 
@@ -98,25 +98,28 @@ pub fn introduce(orders: &Orders, peers: &Peers) {
 }
 
 /// Makes this instance a member of its grid for others, unless one of them knows a newer copy of its data directory. Then this one is never started
-/// again.
-pub async fn enter(
+/// again. They are asked once `open_log` is done, whose result is handed on.
+pub async fn enter<T>(
     peers: &Peers,
     directory: &DataDirectory,
     identity: &mut DirectoryIdentity,
     member: Identity,
-) -> anyhow::Result<()> {
+    open_log: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
     peers.require_level(identity.level());
     if let Some(orders) = kept::read(directory)? {
         anyhow::ensure!(!is_deleted(&orders, member.instance), DELETED);
         anyhow::ensure!(!is_forgotten(&orders, member.instance, identity.identity), FORGOTTEN);
         introduce(&orders, peers);
     }
+    peers.announce(member);
+    let log = open_log.await?;
     if !peers.enter(member).await {
         identity.superseded = true;
         directory.write_identity(identity)?;
         anyhow::bail!(SUPERSEDED);
     }
-    Ok(())
+    Ok(log)
 }
 
 /// The same for a newer copy that somebody only knows whom this instance could not ask when it started: ends the process then.
@@ -342,11 +345,13 @@ mod tests {
             }
         });
         first.set_address(1, &address);
-        enter(&first, &directory, &mut identity, member(4)).await.expect("nobody knows anything");
+        enter(&first, &directory, &mut identity, member(4), async { Ok(()) }).await.expect("nobody knows anything");
         assert!(!is_superseded(&directory, &identity).expect("readable"));
         peer.know_start(4, 1, Some(0));
         second.set_address(1, &address);
-        let refused = enter(&second, &directory, &mut identity, member(4)).await.expect_err("there is another copy");
+        let refused = enter(&second, &directory, &mut identity, member(4), async { Ok(()) })
+            .await
+            .expect_err("there is another copy");
         assert_eq!(refused.to_string(), SUPERSEDED);
         drop(directory);
         let (directory, identity) = DataDirectory::open(folder.path()).expect("opened again");

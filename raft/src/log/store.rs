@@ -1,6 +1,7 @@
 //! Opening the shared log, its keys, and reads of it.
 //!
-//! Keys: group (8 bytes), kind (1), index (8, entries only), all big-endian, so that a group's entries are one range; the key `format` holds the format.
+//! Keys: group (8 bytes), kind (1), index (8, entries only), all big-endian, so that a group's entries are one range; the key `format` holds the format,
+//! `marks` how far the logs of other instances were.
 //! Kind 1: vote, kind 2: last purged log id, kind 3: entry.
 
 use std::collections::HashMap;
@@ -24,6 +25,7 @@ use crate::types::{GroupId, RaftEntry, RaftLogId};
 
 const FORMAT: &[u8] = b"quorate log 1";
 const FORMAT_KEY: &[u8] = b"format";
+const MARKS_KEY: &[u8] = b"marks";
 
 const KIND_VOTE: u8 = 1;
 const KIND_PURGED: u8 = 2;
@@ -162,6 +164,21 @@ impl LogStore {
         let done = Box::new(move |result| drop(done.send(result)));
         self.writer.submit(Operation { puts: Vec::new(), deletes: Vec::new(), done });
         written.recv().map_err(|_| io::Error::other("the log writer has ended"))?
+    }
+
+    /// Keys put and deleted since the log was made, all of them durably; `None` for a log that promises nothing.
+    pub(crate) fn written(&self) -> Option<u64> {
+        (!self.options.skips_sync).then(|| self.db.latest_sequence_number())
+    }
+
+    /// What was last kept by [`LogStore::keep_marks`].
+    pub(crate) fn marks(&self) -> Result<Option<Vec<u8>>, io::Error> {
+        self.db.get(MARKS_KEY).map_err(|e| other(&self.path, "read the log", e))
+    }
+
+    /// Keeps the marks of other instances with the next write, at no fsync of their own.
+    pub(crate) fn keep_marks(&self, marks: Bytes) {
+        self.writer.add_to_next(MARKS_KEY, marks);
     }
 
     /// Writes made since the log was opened, each with one fsync.

@@ -45,6 +45,8 @@ struct Progress {
     syncs: AtomicU64,
     /// When the write began that is under way.
     writing_since: Mutex<Option<Instant>>,
+    /// A key and its value that wait for the next write.
+    rider: Mutex<Option<(&'static [u8], Bytes)>>,
 }
 
 impl Writer {
@@ -66,6 +68,11 @@ impl Writer {
 
     pub(super) fn writing_for(&self) -> Option<Duration> {
         self.progress.writing_since.lock().map(|since| since.elapsed())
+    }
+
+    /// Has a key put with the next write, whenever that is, in place of one that still waits.
+    pub(super) fn add_to_next(&self, key: &'static [u8], value: Bytes) {
+        *self.progress.rider.lock() = Some((key, value));
     }
 
     /// Queues an operation. After the store was closed the operation is refused through its callback.
@@ -111,6 +118,9 @@ fn run(
             }
         }
         let mut batch = WriteBatch::default();
+        if let Some((key, value)) = progress.rider.lock().take() {
+            batch.put(key, value);
+        }
         for operation in &waiting {
             for key in &operation.deletes {
                 batch.delete(key);

@@ -8,6 +8,7 @@
 //! an old copy of its data directory, in which votes and entries are missing that the others count on. An instance counts its starts, but a
 //! copy goes on counting from where it was made; so each start also draws a random number. Everybody remembers the newest start of each other,
 //! and says it. A process that is told of a start that its own directory has not seen is *overtaken*, and ends before anything else is exchanged.
+//! So is one whose log has gone back within a start ([`marks`]).
 //!
 //! A start is remembered only when its process goes on after it was told what is known of it, and a process asks everybody before it does
 //! anything else ([`Peers::enter`](super::Peers::enter)). Else a copy that ends in a moment would be remembered, and the right directory refused in its place.
@@ -15,6 +16,7 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
+use std::sync::{Arc, atomic};
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
@@ -25,6 +27,7 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::frame::{Frame, Kind, fill};
+use super::marks::{self, Mark, Marks};
 use super::{FEATURE_LEVEL, Identity, SILENCE_MAX, ServiceId, Shared};
 use crate::types::InstanceId;
 
@@ -70,6 +73,9 @@ struct Introduction {
     start: Option<u64>,
     /// The newest start of the other that is known here.
     knows: Option<Start>,
+    /// How far the log of the other is known to have been written.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mark: Option<Mark>,
     /// Who speaks still asks around whether it may start at all: nothing is served yet.
     asks: bool,
     /// Why nothing else will be served.
@@ -84,6 +90,7 @@ impl Default for Introduction {
             incarnation: 0,
             start: None,
             knows: None,
+            mark: None,
             asks: false,
             refusal: None,
         }
@@ -141,6 +148,7 @@ pub(super) struct Acquaintances {
     starts: BTreeMap<u32, u64>,
     state: Mutex<State>,
     overtaken: watch::Sender<bool>,
+    pub(super) marks: Arc<Marks>,
 }
 
 #[derive(Default)]
@@ -174,6 +182,7 @@ impl Acquaintances {
             own: Start { incarnation, number: Some(number) },
             starts,
             state: Mutex::default(),
+            marks: Arc::default(),
             overtaken: watch::channel(false).0,
         }
     }
@@ -194,6 +203,7 @@ impl Acquaintances {
     pub(super) fn require(&self, level: u32) {
         let mut state = self.state.lock();
         state.required = state.required.max(level);
+        self.marks.are_sent.store(state.required >= marks::LEVEL, atomic::Ordering::Relaxed);
     }
 
     pub(super) fn levels(&self) -> HashMap<InstanceId, u32> {
@@ -201,8 +211,10 @@ impl Acquaintances {
     }
 
     /// Takes note of what others know of this instance; `false` if it is overtaken.
-    pub(super) fn hear(&self, newest: Option<Start>) -> bool {
-        if newest.is_some_and(|newest| is_overtaken(self.own.incarnation, &self.starts, newest)) {
+    pub(super) fn hear(&self, newest: Option<Start>, mark: Option<Mark>) -> bool {
+        if mark.is_some_and(|mark| self.marks.falls_short_of(mark))
+            || newest.is_some_and(|newest| is_overtaken(self.own.incarnation, &self.starts, newest))
+        {
             self.overtaken.send_replace(true);
         }
         !*self.overtaken.borrow()
@@ -262,6 +274,7 @@ impl Acquaintances {
             incarnation: self.own.incarnation,
             start: self.own.number,
             knows: state.peers.get(&to).and_then(|known| known.newest),
+            mark: self.marks.of(to),
             asks: state.asks,
             refusal,
         }
@@ -320,7 +333,7 @@ pub(super) async fn introduce(
     let answer = Frame::read(stream, buffer, BYTES_MAX).await?;
     let peer = if answer.kind == Kind::Answer {
         let told = Introduction::decode(&answer.message)?;
-        shared.hear(told.knows);
+        shared.hear(told.knows, told.mark);
         if let Some(refusal) = told.refusal {
             return Err(Apart::Refused(refusal));
         }
@@ -366,7 +379,7 @@ async fn speak(shared: &Shared, stream: &mut TcpStream, buffer: &mut BytesMut, f
     }
     let request = Frame::read(stream, buffer, BYTES_MAX).await?;
     let told = Introduction::decode(&request.message)?;
-    shared.hear(told.knows);
+    shared.hear(told.knows, told.mark);
     let start = Start { incarnation: from.incarnation, number: told.start };
     let peer = Peer { instance: from.instance, start: Some(start), level: told.level };
     known.note_level(&peer);
@@ -406,7 +419,7 @@ mod tests {
             others.know(3, newest);
         }
         let peer = Peer { instance: 3, start: Some(own.own()), level: FEATURE_LEVEL };
-        (!own.hear(newest), others.objection(&peer).is_some())
+        (!own.hear(newest, None), others.objection(&peer).is_some())
     }
 
     #[test]

@@ -15,6 +15,7 @@ mod complaints;
 mod frame;
 mod introduction;
 mod link;
+pub(crate) mod marks;
 mod relay;
 mod server;
 mod strangers;
@@ -161,8 +162,8 @@ impl Shared {
     }
 
     /// Takes note of what a peer knows of this instance.
-    fn hear(&self, newest: Option<Start>) {
-        if !self.acquaintances.hear(newest) {
+    fn hear(&self, newest: Option<Start>, mark: Option<marks::Mark>) {
+        if !self.acquaintances.hear(newest, mark) {
             self.review();
         }
     }
@@ -223,11 +224,16 @@ impl Peers {
         self.shared.links.lock().clear();
     }
 
+    /// Lets callers know that this instance is being started, for as long as it takes to get to [`Peers::enter`].
+    pub fn announce(&self, identity: Identity) {
+        self.shared.acquaintances.set_asks(true);
+        self.set_identity(identity);
+    }
+
     /// Sets who we are as [`Peers::set_identity`] does, but asks all peers with an address first whether this start is the newest one that
     /// they know; nothing else is served or called meanwhile. It takes a second at most. `false` if the instance must end, see [`Peers::overtaken`].
     pub async fn enter(&self, identity: Identity) -> bool {
-        self.shared.acquaintances.set_asks(true);
-        self.set_identity(identity);
+        self.announce(identity);
         let others = self.addresses().into_iter().filter(|(to, _)| *to != identity.instance);
         let asked = join_all(others.map(|(to, address)| async move {
             let hello = Hello { class: Hello::class(Class::Consensus), from: identity, to };
@@ -261,7 +267,7 @@ impl Peers {
     pub fn know_start(&self, instance: InstanceId, incarnation: u32, number: Option<u64>) {
         let start = Start { incarnation, number };
         if instance == self.identity().instance {
-            self.shared.hear(Some(start));
+            self.shared.hear(Some(start), None);
         } else if self.shared.acquaintances.know(instance, start) {
             self.shared.review();
         }

@@ -3,7 +3,10 @@
 use std::process::Command;
 use std::time::Duration;
 
-use quorate_tests::grid::{Grid, Options};
+use quorate_tests::grid::{Grid, Options, SETTLE};
+use quorate_tests::wait::eventually;
+
+use crate::topology::replace_in_place;
 
 async fn stop(grid: &mut Grid, number: usize) {
     grid.instance(number).signal("TERM");
@@ -66,5 +69,47 @@ async fn s07_instances_move_to_other_names_and_addresses_with_data_and_role() {
     // A newcomer finds the managers where they are now, and the next start needs no flag.
     grid.add(&[3]).await;
     grid.kill(1);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_that_was_set_back_within_one_start_does_not_vote() {
+    let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
+    grid.expect_error("has run on after this copy was made");
+    let data = grid.instance(3).data();
+    let old = data.with_file_name("old");
+    grid.instance(3).signal("STOP");
+    eventually("it stands still and is copied", SETTLE, async || {
+        anyhow::ensure!(Command::new("cp").arg("-aT").args([&data, &old]).status()?.success(), "a file went");
+        Ok(())
+    })
+    .await;
+    grid.instance(3).signal("CONT");
+    grid.kill(2);
+    grid.session(1).batch("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await.unwrap();
+    grid.kill(3);
+    let set_back = || {
+        std::fs::remove_dir_all(&data).unwrap();
+        assert!(Command::new("cp").arg("-a").args([&old, &data]).status().unwrap().success());
+    };
+    set_back();
+    grid.restart(3);
+    assert!(!grid.instance(3).ended(SETTLE).await.success());
+
+    // The others remember it beyond their own end, and say it to one that started alone.
+    grid.restart(2);
+    eventually("they write", SETTLE, async || Ok(grid.session(2).batch("UPDATE t SET id = 1").await?)).await;
+    stop(&mut grid, 1).await;
+    grid.kill(2);
+    set_back();
+    grid.restart(3);
+    eventually("it runs", SETTLE, async || Ok(grid.session(3).batch("").await?)).await;
+    grid.restart(1);
+    assert!(!grid.instance(3).ended(SETTLE).await.success());
+    assert_eq!(grid.log_text(3).matches("has run on after this copy was made").count(), 2);
+
+    grid.restart(2);
+    replace_in_place(&mut grid, 3).await;
+    assert_eq!(grid.session(3).number("SELECT count(*) FROM t").await.unwrap(), 1);
     grid.finish().await;
 }

@@ -35,6 +35,18 @@ pub(super) async fn fill(grid: &Grid, table: &str, rows: u32) {
     grid.session(1).batch(&sql).await.unwrap();
 }
 
+/// The manual's cure for an instance that cannot start on its directory any more.
+pub(super) async fn replace_in_place(grid: &mut Grid, number: usize) {
+    let name = format!("localhost.instance{number}");
+    eventually("it is missed and replaced", SETTLE, async || {
+        grid.admin().run(&["instanceReplace", &name, "-apply"]).await.done()
+    })
+    .await;
+    std::fs::remove_dir_all(grid.instance(number).data()).unwrap();
+    grid.restart(number);
+    loads(grid).await;
+}
+
 /// Waits until a deleted instance has ended by itself.
 pub(super) async fn leaves(grid: &mut Grid, number: usize) {
     grid.instance(number).ended(SETTLE).await;

@@ -1,0 +1,113 @@
+//! How far the log of each instance has been written, as the others remember it: what tells a disk that was set back within one start.
+//!
+//! A [`Mark`] counts what is durable in an instance's log, so it never falls. It travels with appends and with the answers to them and to votes, so
+//! whoever counts on an instance knows what for; those who only share a group with it are told a little later. An introduction hands it back, and a
+//! process whose log was shorter when it started is *overtaken* before anything else is exchanged. So every majority that it is part of has confirmed
+//! its log. Marks of others ride along with the next write of the own log: losing one loses a check, and never accuses anybody.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::{Class, Identity, Peers, Service, ServiceId};
+use crate::codec;
+use crate::log::LogStore;
+use crate::types::InstanceId;
+
+/// Tells a mark.
+pub(crate) const SERVICE: ServiceId = 8;
+
+/// The feature level from which marks are sent.
+pub(super) const LEVEL: u32 = 2;
+
+/// Between two rounds of telling and keeping.
+const ROUND: Duration = Duration::from_millis(250);
+
+/// How much one start of an instance had in its log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Mark {
+    incarnation: u32,
+    written: u64,
+}
+
+/// The marks of this instance and of the others.
+#[derive(Default)]
+pub(crate) struct Marks {
+    /// The log, and its mark when it was opened.
+    log: OnceLock<(Weak<LogStore>, Mark)>,
+    pub(super) are_sent: AtomicBool,
+    others: Mutex<BTreeMap<InstanceId, Mark>>,
+}
+
+impl Marks {
+    /// This instance's, to be sent.
+    pub(crate) fn own(&self) -> Option<Mark> {
+        let (log, opened) = self.log.get().filter(|_| self.are_sent.load(Ordering::Relaxed))?;
+        Some(Mark { written: log.upgrade()?.written()?, ..*opened })
+    }
+
+    /// The highest that an instance has sent.
+    pub(super) fn of(&self, instance: InstanceId) -> Option<Mark> {
+        self.others.lock().get(&instance).copied()
+    }
+
+    /// Takes note of what came with a message.
+    pub(crate) fn note(&self, instance: InstanceId, mark: Option<Mark>) {
+        if let Some(mark) = mark {
+            self.others.lock().entry(instance).and_modify(|known| *known = mark.max(*known)).or_insert(mark);
+        }
+    }
+
+    /// Whether an earlier start had written more than this one found.
+    pub(super) fn falls_short_of(&self, told: Mark) -> bool {
+        self.log.get().is_some_and(|(_, opened)| told.incarnation < opened.incarnation && told.written > opened.written)
+    }
+}
+
+impl Service for Marks {
+    fn call(&self, from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let noted = codec::from_bytes(&message, "mark").map(|mark| self.note(from.instance, Some(mark)));
+        Box::pin(std::future::ready(noted.map(|()| Bytes::new()).map_err(|error| error.to_string())))
+    }
+}
+
+impl Peers {
+    /// Has others confirm that this log has not gone back, and recalls from it how far theirs were. Before [`Peers::enter`], and before it is written.
+    pub fn answer_for(&self, log: &Arc<LogStore>) -> Result<(), std::io::Error> {
+        if let Some(kept) = log.marks()? {
+            *self.marks().others.lock() = codec::from_bytes(&kept, "the marks in the log")?;
+        }
+        if let Some(written) = log.written() {
+            self.marks()
+                .log
+                .get_or_init(|| (Arc::downgrade(log), Mark { incarnation: self.start().incarnation, written }));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn marks(&self) -> &Arc<Marks> {
+        &self.shared.acquaintances.marks
+    }
+}
+
+/// Tells this instance's mark to its `fellows` and keeps theirs, until it is dropped. Followers exchange nothing else before they elect one of them.
+pub(crate) async fn spread(peers: Peers, fellows: impl Fn() -> BTreeSet<InstanceId>) {
+    let marks = peers.marks();
+    loop {
+        tokio::time::sleep(ROUND).await;
+        let Some(mark) = marks.own() else { continue };
+        if let Some(log) = marks.log.get().and_then(|(log, _)| log.upgrade()) {
+            log.keep_marks(codec::to_bytes(&*marks.others.lock()));
+        }
+        let others = fellows().into_iter().filter(|fellow| *fellow != peers.identity().instance);
+        let told = join_all(others.map(|other| peers.send(other, Class::Consensus, SERVICE, codec::to_bytes(&mark))));
+        // Whoever misses it gets the next one.
+        drop(tokio::time::timeout(ROUND, told).await);
+    }
+}
