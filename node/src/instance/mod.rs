@@ -400,7 +400,9 @@ impl Instance {
         );
         self.peers.register(survey::SERVICE, Arc::new(survey::Receiver { seat: Arc::downgrade(&seat), runtime }));
         self.managing.spawn(quorate_raft::vital("management panicked", seat.clone().run(self.stop.now.clone())));
-        let looking = self.stop.now.clone().run_until_cancelled_owned(seat.clone().look_out());
+        let configured = self.config.management_peers.iter().map(ToString::to_string).collect();
+        let looking = futures::future::join(seat.clone().look_out(), seat.clone().look_around(configured));
+        let looking = self.stop.now.clone().run_until_cancelled_owned(looking);
         self.managing.spawn(quorate_raft::vital("the search for newer orders panicked", looking));
         Ok(seat)
     }

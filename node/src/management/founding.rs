@@ -51,6 +51,8 @@ enum Ask {
     Found(Membership),
     /// Let me in.
     Join(Newcomer),
+    /// Which instance of which grid are you? Asked from feature level 2 on.
+    Place,
 }
 
 /// An instance that wants to be let in.
@@ -81,6 +83,10 @@ enum Answer {
     },
     Done,
     Joined(Membership),
+    Place {
+        grid: Uuid,
+        instance: u32,
+    },
     /// The active manager, who lets instances in, has this address. Not said to programs of feature level 1.
     Elsewhere(String),
     /// The grid does not take this instance as it is.
@@ -216,6 +222,10 @@ impl Founding {
                 }
                 Ok(hello(self.greeting()))
             }
+            Ask::Place => match &*self.state.lock() {
+                State::Member(known, _) => Ok(Answer::Place { grid: known.uuid, instance: known.instance }),
+                State::Waiting(_) => Err("this instance belongs to no grid yet".into()),
+            },
             Ask::Found(membership) => self.found(membership).map(|()| Answer::Done),
             Ask::Join(Newcomer { spec, level }) => {
                 let (mut membership, seat) = match &*self.state.lock() {
@@ -328,6 +338,14 @@ pub async fn wait_with(peers: &Peers, address: &str, own: &InstanceSpec) -> anyh
         // An older instance answers, and does not know the question.
         Err(error) if format!("{error:#}").contains(NOT_UNDERSTOOD) => hello(peers, address).await,
         greeting => greeting,
+    }
+}
+
+/// The number of the instance at an address, if one of this grid answers there.
+pub async fn member_at(peers: &Peers, address: &str) -> Option<u32> {
+    match ask(peers, address, &Ask::Place).await {
+        Ok(Answer::Place { grid, instance }) if grid == peers.identity().grid => Some(instance),
+        _ => None,
     }
 }
 

@@ -20,6 +20,7 @@ use quorate_raft::peers::{CallError, Class, Identity, Service};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::founding;
 use super::group::now_ms;
 use super::seat::Seat;
 
@@ -137,7 +138,7 @@ impl Seat {
     /// The other instances whose programs can pass orders on.
     fn informants(&self) -> Vec<InstanceNumber> {
         let levels = self.surroundings.raft.peers().levels();
-        let level = self.surroundings.orders.newest().map_or(self.surroundings.membership.level, |orders| orders.level);
+        let level = self.level();
         let mut others: Vec<_> = self.surroundings.raft.peers().addresses().into_keys().collect();
         // The upgrade may have been finalised while this instance was away.
         others.retain(|other| {
@@ -182,6 +183,28 @@ impl Seat {
             let some = asked.chunks(ASKED_AT_ONCE).nth(round % asked.len().div_ceil(ASKED_AT_ONCE).max(1));
             join_all(some.into_iter().flatten().map(|other| self.learn_from(*other, known))).await;
         }
+    }
+
+    /// While no manager answers, finds out who is at the `configured` addresses: all that the orders name may have been replaced, or have moved.
+    /// Runs until it is dropped.
+    pub async fn look_around(self: Arc<Self>, configured: Vec<String>) {
+        let peers = self.surroundings.raft.peers();
+        let watch = async |address: String| loop {
+            tokio::time::sleep(LOOK).await;
+            if self.reports_to.lock().is_none()
+                && self.level() >= ERAS_LEVEL
+                && let Some(instance) = founding::member_at(peers, &address).await
+                && (!peers.addresses().contains_key(&instance) || peers.unreachable(instance) == Some(true))
+            {
+                peers.set_address(instance, &address);
+            }
+        };
+        join_all(configured.into_iter().map(watch)).await;
+    }
+
+    /// The feature level of the grid, as far as it is known here.
+    fn level(&self) -> u32 {
+        self.surroundings.orders.newest().map_or(self.surroundings.membership.level, |orders| orders.level)
     }
 
     async fn hear(&self, instance: InstanceNumber) -> Heard {

@@ -168,3 +168,20 @@ async fn t54_a_move_is_limited_paused_and_cancelled_and_survives_kills() {
     assert_eq!(grid.session(4).number("SELECT count(*) FROM t").await.unwrap(), 16000);
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_instance_that_knows_nobody_any_more_finds_the_grid_by_its_configuration() {
+    let mut grid =
+        Grid::start_with(Options { instances: 2, managers: Some(1), k: 1, replica_sets: 1, ..Options::default() })
+            .await;
+    grid.kill(2);
+    grid.admin().must("instanceReplace localhost.instance1 -instance instance3 -apply").await;
+    grid.add(&[1]).await;
+    leaves(&mut grid, 1).await;
+    let mut command = grid.instance(2).command();
+    command.arg(format!("--management-peers=127.0.0.1:{}", grid.instance(3).peer_port));
+    grid.instance(2).start_as(command);
+    assert_eq!(loads(&grid).await, [0, 1]);
+    grid.session(2).batch("CREATE TABLE t (id int)").await.unwrap();
+    grid.finish().await;
+}
