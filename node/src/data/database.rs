@@ -271,7 +271,8 @@ impl storage::Database for Database {
         }
         // A transaction of a living process may still write its record; one of a process that has ended is refused for good by asking.
         let own = txn.gateway().instance() == self.inner.gateway.instance();
-        let ended = own && txn.gateway().incarnation() < self.inner.gateway.incarnation();
+        let ended = (own && txn.gateway().incarnation() < self.inner.gateway.incarnation())
+            || self.inner.router.has_departed(txn.gateway().instance());
         match self.inner.coordinator.inquire(set, txn, ended).await.map_err(fail)? {
             TxnStatus::Ended(Outcome::Committed(_)) => Ok(Some("committed")),
             TxnStatus::Ended(Outcome::Aborted) => Ok(Some("aborted")),

@@ -45,6 +45,8 @@ pub struct Router {
     peers: Peers,
     elements: Weak<Elements>,
     sets: RwLock<HashMap<SetId, Members>>,
+    /// Instances that were deleted from the grid.
+    departed: RwLock<Vec<InstanceId>>,
 }
 
 struct Members {
@@ -58,7 +60,14 @@ impl Router {
     /// A router that knows no set yet.
     pub fn new(database: u32, peers: Peers, elements: &Arc<Elements>) -> Self {
         let own = peers.identity().instance;
-        Self { database, own, peers, elements: Arc::downgrade(elements), sets: RwLock::default() }
+        Self {
+            database,
+            own,
+            peers,
+            elements: Arc::downgrade(elements),
+            sets: RwLock::default(),
+            departed: RwLock::default(),
+        }
     }
 
     /// Takes over which sets there are and where their members live.
@@ -70,6 +79,16 @@ impl Router {
             let leader = sets.get(&set.id).and_then(|known| known.leader).filter(|leader| instances.contains(leader));
             sets.insert(set.id, Members { instances, preferred, leader });
         }
+    }
+
+    /// Takes over which instances were deleted from the grid.
+    pub fn set_departed(&self, departed: impl Iterator<Item = InstanceId>) {
+        *self.departed.write() = departed.collect();
+    }
+
+    /// Whether an instance will never run again.
+    pub fn has_departed(&self, instance: InstanceId) -> bool {
+        self.departed.read().contains(&instance)
     }
 
     /// Whether this instance's own element leads the set, as far as it knows.

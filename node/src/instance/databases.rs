@@ -187,6 +187,7 @@ impl KnownDatabases {
         for directory in &orders.databases {
             let router = state.router(directory.number);
             router.set_directory(&directory.sets);
+            router.set_departed(orders.model.iter().flat_map(|model| model.topology.departed.keys().copied()));
             if let Some(known) = state.by_name.get_mut(&directory.name).filter(|known| known.number == directory.number)
             {
                 (known.open, known.loaded) = (directory.open, directory.loaded);

@@ -185,3 +185,35 @@ async fn an_instance_that_knows_nobody_any_more_finds_the_grid_by_its_configurat
     grid.session(2).batch("CREATE TABLE t (id int)").await.unwrap();
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_set_ends_the_transactions_of_a_deleted_instance() {
+    // Only the news of its end can resolve them.
+    let config = "in_doubt_patience = '1h'".to_owned();
+    let failpoints = vec![(4, "gateway.after_prepares=exit".to_owned())];
+    let mut grid =
+        Grid::start_with(Options { managers: Some(1), k: 1, config, failpoints, ..Options::default() }).await;
+    fill(&grid, "t", 60).await;
+    grid.add(&[1]).await;
+    grid.settled().await;
+    let mut open = grid.session(4);
+    open.batch("BEGIN").await.unwrap();
+    let status = format!("SELECT txid_status({})", open.number("SELECT txid_current()").await.unwrap());
+    grid.session(4).batch("DELETE FROM t").await.unwrap_err();
+    grid.lose(4);
+    let prepared = async |count: u64| {
+        eventually("all sets have so many prepared", SETTLE, async || {
+            let shown: serde_json::Value =
+                serde_json::from_str(&grid.admin().must("--json dbStatus demo -details").await)?;
+            ensure!((0..3).all(|set| shown["details"][0]["elements"][set]["prepared"] == count), "{shown}");
+            Ok(())
+        })
+        .await;
+    };
+    prepared(1).await;
+    grid.admin().must("instanceDelete localhost.instance4 -apply -wait").await;
+    prepared(0).await;
+    assert_eq!(grid.session(1).number("SELECT count(*) FROM t").await.unwrap(), 0);
+    assert_eq!(grid.session(1).value(&status).await.unwrap(), "aborted");
+    grid.finish().await;
+}
