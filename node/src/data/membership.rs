@@ -37,6 +37,19 @@ fn next(wanted: &[MemberPlace], members: &BTreeMap<ElementNumber, Member>) -> Op
     })
 }
 
+/// The voters that a move brings about. A successor that has no vote yet leaves its place to the lost element, so that no move waits for it: its
+/// host may be gone for good, and only another move could cure that.
+fn without_successors(
+    wanted: &[MemberPlace],
+    voters: &BTreeMap<ElementNumber, Member>,
+) -> BTreeMap<ElementNumber, Member> {
+    let holder = |place: &MemberPlace| {
+        let there = voters.iter().find(|(_, voter)| voter.instance == place.instance);
+        there.filter(|_| !voters.contains_key(&place.element)).map_or(place.element, |(lost, _)| *lost)
+    };
+    wanted.iter().map(|place| (holder(place), Member { instance: place.instance })).collect()
+}
+
 /// The leader's work on the membership of its set.
 #[derive(Default)]
 pub(super) struct Membership {
@@ -78,13 +91,14 @@ impl Membership {
         confirmed: Option<u64>,
         runtime: &tokio::runtime::Handle,
     ) {
+        let (wanted, outcome) = order.aim(|element| group.counts_on(element));
         if let Some((replacement, change)) = &self.change
             && !change.is_finished()
         {
-            if order.members.contains(&replacement.add) {
+            if order.members.contains(&replacement.add) && outcome.is_none() {
                 return;
             }
-            // The new element was lost as well: it would be waited for without end.
+            // A move goes first, or the new element was lost as well and would be waited for without end.
             self.stop();
         }
         if order.steering.is_some() && confirmed.is_none() {
@@ -93,8 +107,7 @@ impl Membership {
         if order.moving().is_some() && !group.fills_by_copy() {
             return;
         }
-        let (wanted, _) = order.aim(|element| group.counts_on(element));
-        let Some(replacement) = next(&wanted, &group.members()) else {
+        let Some(replacement) = next(&wanted, &group.members()).filter(|_| outcome.is_none()) else {
             if let (Some(term), Some(_)) = (confirmed, &order.steering) {
                 self.steer(group, order, term, &wanted, runtime);
             }
@@ -145,8 +158,12 @@ impl Membership {
 async fn approach(group: Group, order: ElementOrder, term: u64) -> Option<Outcome> {
     while group.term() == Some(term) {
         let (wanted, outcome) = order.aim(|element| group.counts_on(element));
-        let wanted = wanted.iter().map(|place| (place.element, Member { instance: place.instance })).collect();
-        match group.approach(&wanted).await {
+        let mut voters = group.members();
+        // Only members have predecessors: nothing stands in for what the move brings.
+        voters.retain(|element, at| {
+            group.counts_on(*element) && order.members.iter().any(|member| member.instance == at.instance)
+        });
+        match group.approach(&without_successors(&wanted, &voters)).await {
             // A leader that was deposed unawares knows an old membership.
             Ok(true) if outcome.is_none() || group.prove(term).await => return outcome,
             Ok(_) => {}
@@ -181,6 +198,14 @@ mod tests {
             next(&WANTED, &learner),
             Some(Replacement { remove: 8, add: WANTED[1] }),
             "it was lost while it caught up"
+        );
+    }
+
+    #[test]
+    fn a_move_does_not_wait_for_a_successor() {
+        assert_eq!(
+            without_successors(&WANTED, &members(&[(4, 1), (5, 2), (3, 7)])),
+            members(&[(4, 1), (5, 2), (6, 3)])
         );
     }
 

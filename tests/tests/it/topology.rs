@@ -217,3 +217,23 @@ async fn every_set_ends_the_transactions_of_a_deleted_instance() {
     assert_eq!(grid.session(1).value(&status).await.unwrap(), "aborted");
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_is_replaced_that_died_while_an_element_of_it_was_rebuilt() {
+    let mut grid = Grid::start_with(Options { replica_sets: 1, managers: Some(1), ..Options::default() }).await;
+    grid.expect_error("load failed");
+    grid.kill(3);
+    std::fs::remove_dir_all(grid.instance(3).data().join("elements")).unwrap();
+    grid.restart_with(3, &["element.while_creating=exit".to_owned()]);
+    grid.instance(3).ended(SETTLE).await;
+    eventually("the leader waits for the successor", SETTLE, async || {
+        ensure!(grid.log_text(1).contains("replacing a member"), "not yet");
+        Ok(())
+    })
+    .await;
+    grid.lose(3);
+    grid.admin().must("instanceReplace localhost.instance3 -instance instance4 -apply").await;
+    grid.add(&[1]).await;
+    assert_eq!(loads(&grid).await, [1; 3]);
+    grid.finish().await;
+}
