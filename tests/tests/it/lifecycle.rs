@@ -14,7 +14,12 @@ use tokio::sync::Mutex;
 const CUT_OFF: Duration = Duration::from_secs(8);
 
 /// Waits until the status satisfies a condition.
-async fn until(grid: &Grid, database: &str, what: &str, condition: impl Fn(&DatabaseStatus) -> bool) -> DatabaseStatus {
+pub(super) async fn until(
+    grid: &Grid,
+    database: &str,
+    what: &str,
+    condition: impl Fn(&DatabaseStatus) -> bool,
+) -> DatabaseStatus {
     eventually(what, SETTLE, async || {
         let status = grid.admin().status(database).await?;
         anyhow::ensure!(condition(&status), "{},{},{}: {:?}", status.create, status.load, status.open, rows(&status));
@@ -28,7 +33,7 @@ fn rows(status: &DatabaseStatus) -> Vec<(&str, &str)> {
     status.elements.iter().map(|element| (element.instance.as_str(), element.status.as_str())).collect()
 }
 
-fn count(status: &DatabaseStatus, word: &str) -> usize {
+pub(super) fn count(status: &DatabaseStatus, word: &str) -> usize {
     status.elements.iter().filter(|element| element.status == word).count()
 }
 
@@ -129,7 +134,7 @@ async fn t01_t02_t03_t04_t53_a_second_database_goes_up_and_down_step_by_step() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t11_a_failed_creation_shows_when_and_why_and_is_repeated_on_request() {
+async fn t11_t44_a_failed_creation_shows_when_and_why_and_is_repeated_on_request() {
     let mut grid = Grid::start().await;
     let last = grid.status().await.unwrap().elements.iter().map(|element| element.number).max().unwrap();
     // Where instance 2 wants to make the directory of its element there is a file.

@@ -5,6 +5,7 @@
 mod admin;
 mod configuration;
 mod copies;
+mod cures;
 mod demo;
 mod differential;
 mod directories;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use quorate_tests::grid::{DATABASE, Grid, Options, SETTLE};
+use quorate_tests::proxy::Link;
 use quorate_tests::sql::Session;
 use quorate_tests::wait::{Stalls, eventually};
 use tokio_postgres::SimpleQueryMessage;
@@ -123,5 +124,38 @@ async fn t65_t66_t68_t69_t70_a_replica_set_that_is_gone_takes_only_its_own_rows_
     assert_eq!(readable(&grid, here[1]).await.len(), ROWS as usize);
     assert_eq!(session.number("SELECT sum(v) FROM t").await.unwrap(), ROWS * (ROWS + 1) / 2 * 10);
     grid.admin().run(&["dbVerify", DATABASE]).await.done().unwrap();
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t143_a_host_that_swallows_connections_holds_up_only_those_who_need_it() {
+    let config = "replica_set_timeout = '1s'".to_owned();
+    let grid = Grid::start_with(Options {
+        instances: 2,
+        managers: Some(1),
+        k: 1,
+        replica_sets: 2,
+        proxied: true,
+        config,
+        ..Options::default()
+    })
+    .await;
+    crate::topology::fill(&grid, "t", ROWS as u32).await;
+    grid.network().break_all(&[(1, 2)]).await;
+    grid.link_all(2, Link::Silent);
+    let stalls = Stalls::watch();
+    let reads = (1..=ROWS).map(|id| {
+        let mut session = grid.session(1);
+        async move {
+            let start = Instant::now();
+            let found =
+                attempted(&mut session, &format!("SELECT id FROM t WHERE id = {id}"), Duration::from_secs(4)).await;
+            found.map(|_| start.elapsed())
+        }
+    });
+    let served: Vec<Duration> =
+        reads.collect::<tokio::task::JoinSet<_>>().join_all().await.into_iter().flatten().collect();
+    assert!((1..ROWS as usize).contains(&served.len()), "{served:?}");
+    assert!(served.iter().all(|took| *took < SAID_WITHIN / 2 + stalls.total()), "{served:?}");
     grid.finish().await;
 }

@@ -7,7 +7,7 @@ use quorate_tests::wait::eventually;
 
 use crate::topology::{fill, leaves, loads};
 
-async fn verdict(grid: &Grid, text: &str) {
+pub(super) async fn verdict(grid: &Grid, text: &str) {
     eventually(text, SETTLE, async || {
         let verdict = grid.status().await?.verdict;
         ensure!(verdict.contains(text), "{verdict}");

@@ -1,0 +1,11 @@
+// Preloaded into an instance: its disk hangs while there is a file `hangs` in its working directory, and is full while there is one called `full`.
+
+#include <errno.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+int fdatasync(int fd) {
+    while (access("hangs", F_OK) == 0) usleep(10 * 1000);
+    if (access("full", F_OK) == 0) return errno = ENOSPC, -1;
+    return syscall(SYS_fdatasync, fd);
+}

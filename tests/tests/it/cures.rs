@@ -1,0 +1,192 @@
+//! What `docs/operations.md` tells operators to do about a failure cures it. [`SHOWN_BY`] names the test of each; those that have no other place are here.
+
+use std::fs;
+use std::process::Command;
+
+use quorate_tests::grid::{DATABASE, Grid, Options, SETTLE};
+use quorate_tests::instance::Instance;
+use quorate_tests::ports::Ports;
+
+use crate::lifecycle::{count, until};
+use crate::topology::{fill, replace_in_place};
+use crate::witnesses::verdict;
+
+/// Words from each row of the manual's table of failures, in its order, and from the name of its test; `None` where nothing is left to be cured.
+const SHOWN_BY: &[(&str, Option<&str>)] = &[
+    ("is killed", Some("each_instance_killed_once_under_transfers")),
+    ("network is cut", Some("heals_without_an_operator")),
+    ("serves nothing", Some("leads_and_serves_nobody_ends")),
+    ("cannot reach each other", Some("serve_by_way_of_the_third")),
+    ("majority of a replica set", Some("takes_only_its_own_rows_with_it")),
+    ("all instances", Some("killed_at_once_lose_nothing_acknowledged")),
+    ("during COMMIT", Some("how_a_commit_ended_whose_gateway_died")),
+    ("loses sight of a commit", None),
+    ("management has no majority", Some("repairs_the_loss_of_most_managers_and_of_all")),
+    ("files of an element", Some("is_replaced_without_an_operator")),
+    ("damaged block", Some("only_reading_finds_costs_one_more_start")),
+    ("the log (`log/`)", Some("without_a_sound_log_or_identity_is_replaced")),
+    ("`identity`", Some("without_a_sound_log_or_identity_is_replaced")),
+    ("cannot be read", Some("what_could_not_be_read_is_loaded_once_it_can")),
+    ("whoever reads the log", Some("the_reader_of_the_log_or_misses_it")),
+    ("the configuration's", Some("a_start_by_mistake_costs_nothing")),
+    ("runs twice", Some("a_start_by_mistake_costs_nothing")),
+    ("before its last start", Some("that_is_older_than_its_last_start")),
+    ("while it last ran", Some("set_back_within_one_start_does_not_vote")),
+    ("too old for the grid", Some("is_upgraded_under_load_and_back")),
+    ("whole data directory", Some("is_cured_by_the_command_that_it_names")),
+    ("clocks jump", None),
+    ("disk hangs", Some("a_disk_that_hung_or_was_full_serves_again")),
+    ("disk full", Some("a_disk_that_hung_or_was_full_serves_again")),
+];
+
+#[test]
+fn every_failure_of_the_manual_has_its_test() {
+    let manual = fs::read_to_string("../docs/operations.md").unwrap();
+    let rows: Vec<_> = manual
+        .lines()
+        .skip_while(|line| !line.starts_with("| What fails"))
+        .skip(2)
+        .map_while(|row| row.split('|').nth(1))
+        .collect();
+    assert_eq!(rows.len(), SHOWN_BY.len(), "{rows:#?}");
+    let tests: String =
+        fs::read_dir("tests/it").unwrap().filter_map(|file| fs::read_to_string(file.unwrap().path()).ok()).collect();
+    for (row, (failure, test)) in rows.iter().zip(SHOWN_BY) {
+        assert!(
+            row.contains(failure) && test.is_none_or(|test| tests.contains(&format!("{test}() {{"))),
+            "{row}: {test:?}"
+        );
+    }
+}
+
+/// One set with rows, whose third instance is down. All are founders, so that elements have the numbers of their instances.
+async fn patient() -> Grid {
+    let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
+    fill(&grid, "t", 10).await;
+    grid.kill(3);
+    grid
+}
+
+async fn refuses(grid: &mut Grid, flags: &[&str], saying: &str) {
+    let (before, mut command) = (grid.log_text(3).len(), grid.instance(3).command());
+    command.args(flags);
+    grid.instance(3).start_as(command);
+    assert_eq!(grid.instance(3).ended(SETTLE).await.code(), Some(1));
+    assert!(grid.log_text(3)[before..].contains(saying), "it does not say {saying}");
+}
+
+/// The third instance has the rows, and is good for a majority.
+async fn is_cured(mut grid: Grid) {
+    grid.settled().await;
+    grid.kill(2);
+    assert_eq!(grid.session(3).rows("UPDATE t SET v = '' RETURNING id").await.unwrap().len(), 10);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_instance_without_a_sound_log_or_identity_is_replaced() {
+    let mut grid = patient().await;
+    let data = grid.instance(3).data();
+    fs::write(data.join("log/CURRENT"), "damaged").unwrap();
+    refuses(&mut grid, &[], "open the log: Corruption").await;
+    fs::remove_dir_all(data.join("log")).unwrap();
+    refuses(&mut grid, &[], "instanceReplace").await;
+    fs::write(data.join("identity"), "damaged").unwrap();
+    refuses(&mut grid, &[], "identity").await;
+    replace_in_place(&mut grid, 3).await;
+    is_cured(grid).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t24_t63_what_could_not_be_read_is_loaded_once_it_can() {
+    let mut grid = patient().await;
+    grid.expect_error("load failed");
+    // Root may read everything; a link to itself nobody can follow.
+    let [identity, store] = ["identity", "elements/3/CURRENT"].map(|name| {
+        let file = grid.instance(3).data().join(name);
+        fs::rename(&file, file.with_extension("aside")).unwrap();
+        std::os::unix::fs::symlink(&file, &file).unwrap();
+        file
+    });
+    refuses(&mut grid, &[], "identity").await;
+    fs::rename(identity.with_extension("aside"), identity).unwrap();
+    grid.restart(3);
+    let failed = until(&grid, DATABASE, "loading fails", |status| count(status, "load failed") == 1).await;
+    assert!(failed.elements[2].message.contains("elements/3/CURRENT"), "{failed:?}");
+    fs::rename(store.with_extension("aside"), store).unwrap();
+    grid.admin().must(failed.next_steps[0].split_once("quorate-admin ").unwrap().1).await;
+    let whole = until(&grid, DATABASE, "all are open", |status| count(status, "opened") == 3).await;
+    assert_eq!((whole.load.as_str(), whole.elements[2].number), ("loaded-complete", 3));
+    is_cured(grid).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t47_an_element_whose_destruction_failed_gives_up_its_room_on_request() {
+    let mut grid = patient().await;
+    grid.expect_error("load failed");
+    grid.expect_error("destroy failed");
+    let files = grid.instance(3).data().join("elements/3");
+    fs::remove_file(files.join("CURRENT")).unwrap();
+    grid.restart_with(3, &["element.destroy=fail".to_owned()]);
+    until(&grid, DATABASE, "destroying fails", |status| count(status, "destroy failed") == 1).await;
+    assert!(files.exists());
+    grid.admin().must("dbDestroy demo -instance localhost.instance3").await;
+    grid.settled().await;
+    assert!(!files.exists());
+    is_cured(grid).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_by_mistake_costs_nothing() {
+    let mut grid = patient().await;
+    refuses(&mut grid, &["--host", "other"], "host: is other, was localhost").await;
+    let (data, mut ports) = (grid.instance(3).data(), Ports::reserve());
+    let config = fs::read_to_string(data.with_file_name("quorate.toml")).unwrap();
+    let mut twin = Instance::new(3, ports.take(), ports.take(), data.with_file_name("twin"), &config);
+    assert!(Command::new("cp").arg("-a").args([data, twin.data()]).status().unwrap().success());
+    grid.restart(3);
+    grid.settled().await;
+    let mut command = twin.command();
+    command.arg("--data").arg(twin.data());
+    for (key, port) in
+        [("sql-listen", twin.sql_port), ("peer-listen", twin.peer_port), ("sql-address", grid.instance(3).sql_port)]
+    {
+        command.arg(format!("--{key}=127.0.0.1:{port}"));
+    }
+    twin.start_as(command);
+    twin.ended(SETTLE).await;
+    assert!(twin.log_text().contains("remove this one"), "{}", twin.log_text());
+    is_cured(grid).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_that_hung_or_was_full_serves_again() {
+    let mut grid = patient().await;
+    let folder = tempfile::tempdir().unwrap();
+    let [library, hangs, full] = ["disk.so", "hangs", "full"].map(|name| folder.path().join(name));
+    assert!(
+        Command::new("cc")
+            .args(["-shared", "-fPIC", "tests/it/ailing_disk.c", "-o"])
+            .arg(&library)
+            .status()
+            .unwrap()
+            .success()
+    );
+    let mut command = grid.instance(3).command();
+    command.env("LD_PRELOAD", library).current_dir(&folder);
+    grid.instance(3).start_as(command);
+    grid.settled().await;
+
+    fs::write(&hangs, "").unwrap();
+    fill(&grid, "u", 1).await;
+    verdict(&grid, "the disk of instance localhost.instance3 hangs").await;
+    fs::remove_file(hangs).unwrap();
+    grid.settled().await;
+
+    grid.expect_error("No space left");
+    fs::write(full, "").unwrap();
+    fill(&grid, "v", 1).await;
+    assert!(!grid.instance(3).ended(SETTLE).await.success() && grid.log_text(3).contains("No space left"));
+    grid.restart(3);
+    is_cured(grid).await;
+}
