@@ -195,8 +195,9 @@ fn every_planted_fault_is_found() {
 fn a_deputy_leaves_a_build_to_whoever_else_works_on_it() {
     let memory = MemoryDatabase::new();
     let mut deputy = session(memory.clone(), NoEngine);
-    block_on(run(&mut deputy, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 900)"))
-        .unwrap();
+    let rows = (1..=900).map(|id| format!("({id})")).collect::<Vec<_>>().join(", ");
+    block_on(run(&mut deputy, &format!("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES {rows}"))).unwrap();
+
     let mut owner = session(Shaky { memory: memory.another_gateway(), fault: None, commits: Arc::default() }, NoEngine);
     let mut building = Box::pin(run(&mut owner, "CREATE INDEX ON t ((-id))"));
     let mut seen = Vec::new();
