@@ -30,11 +30,11 @@ async fn wrong_statements_get_postgresqls_sqlstates() {
         ("SELECT id, count(*) FROM t", "42803"),
         ("UPDATE t SET id = NULL", "23502"),
         ("COMMIT PREPARED 'x'", "0A000"),
-        ("CREATE INDEX i ON t (name)", "0A000"),
+        ("CREATE INDEX i ON t (nothing_here)", "42703"),
         ("SAVEPOINT s", "25P01"),
         ("ROLLBACK TO s", "25P01"),
         ("RELEASE s", "25P01"),
-        ("INSERT INTO t VALUES (1, 'b', 1, NULL) ON CONFLICT DO NOTHING", "0A000"),
+        ("INSERT INTO t VALUES (1, 'b', 1, NULL) ON CONFLICT (name) DO NOTHING", "42P10"),
         ("LISTEN channel", "0A000"),
     ];
     for (sql, expected) in cases {
