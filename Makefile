@@ -55,7 +55,9 @@ TIME ?= 10m
 .PHONY: torture
 torture: build
 	@scripts/install-prerequisites test
-	cargo test $(CARGO_SCOPE) --test it torture:: -- --include-ignored --test-threads 1
+	cargo test $(CARGO_SCOPE) --test it torture:: -- --test-threads 1
+	scripts/torture-leaders "$(BIN)/quorate-torture"
+
 	@for fault in $$("$(BIN)/quorate-torture" run --help | sed '1,/^Faults:/d; /--old-quorate/d' | awk '{print $$1}'); do \
 		out=$$(mktemp -d); \
 		"$(BIN)/quorate-torture" run --faults "$$fault" --time $(TIME) --out "$$out" $(ARGS); \

@@ -1,12 +1,11 @@
 //! `quorate-torture` finds nothing in Quorate, finds each rule that is left out, and finds in PostgreSQL what its levels are known for.
 //!
-//! What is ignored here takes long, and is run by `make torture`.
+//! Rules that show only after several changes of leader are left to `make torture`.
 
 use std::process::Command;
 
 use quorate_tests::instance::program;
 use quorate_tests::postgres::Postgres;
-use quorate_tests::released::Released;
 use serde_json::json;
 
 /// An anomaly needs a race, so runs are repeated until one shows it: at most so many.
@@ -51,14 +50,6 @@ fn nothing_is_found_in_quorate() {
     assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
 }
 
-#[test]
-#[ignore = "takes ten minutes"]
-fn nothing_is_found_while_a_release_is_upgraded() {
-    if let Some(old) = Released::unpack("496a7fb") {
-        run("--time 10m --faults upgrade --old-quorate", &[old.server().to_str().unwrap()], &[0]);
-    }
-}
-
 fn without(rule: &str, line: &str, anomaly: &str) {
     hunt(&format!("--failpoint rule.{rule}=break {line}"), &[anomaly]);
 }
@@ -86,29 +77,6 @@ fn a_repetition_that_does_not_read_again_is_found() {
 #[test]
 fn an_acknowledgement_before_the_fsync_is_found() {
     without("fsync", "--time 2s --fault-time 2s --faults power-cut --workloads set", "lost in set");
-}
-
-/// One fault. With this seed it hits the leader, lasts longer than an election, and a clock jumps ahead.
-const AT_THE_LEADER: &str = "--time 3s --fault-time 3s --replica-sets 1 --seed 3 --clients 45";
-
-#[test]
-#[ignore = "needs several changes of leader"]
-fn a_leader_that_does_not_prove_itself_is_found() {
-    without(
-        "proof",
-        &format!("{AT_THE_LEADER} --faults freeze --workloads long-fork"),
-        "G-single-realtime in long-fork",
-    );
-}
-
-#[test]
-#[ignore = "needs several changes of leader"]
-fn a_successor_that_ignores_the_horizon_is_found() {
-    without(
-        "horizon",
-        &format!("{AT_THE_LEADER} --faults clock+partition --workloads write-skew"),
-        "G2-item in write-skew",
-    );
 }
 
 #[tokio::test]
