@@ -52,7 +52,8 @@ pub fn is_superseded(directory: &DataDirectory, identity: &DirectoryIdentity) ->
 
 /// Why an instance ends of which others know a newer start, or a longer log.
 pub const SUPERSEDED: &str = "this instance has been started on another copy of its data directory since, or has run on after this copy was made: what the grid counts on is \
-     missing here, so this copy is not used any more. Start the instance on the newest copy of the directory, and remove this one. If there is none, \
+     missing here, so this copy is not used any more. Start the instance on the newest copy of the directory, and remove this one. If there is none \
+     and k is 1, keep the directory: it has the only rows of its replica sets. If other instances have copies of all of them, \
      empty the directory, and before the next start: quorate-admin instanceReplace HOST.INSTANCE -apply";
 
 /// Why an instance ends that an operator has taken out.
