@@ -6,19 +6,34 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
-use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
+use openraft::{ChangeMembers, RaftMetrics};
 
 use crate::group::{Group, UP_TO_DATE, was_heard};
 use crate::retirement::Offer;
-use crate::types::{ElementId, InstanceId, Member};
+use crate::types::{ElementId, InstanceId, Member, Types};
+
+/// How long a member that keeps up may take for an entry.
+const KEEP_UP_MAX: Duration = Duration::from_secs(1);
+
+/// The last entry that a leader knows to be on a member's disk.
+fn matched(metrics: &RaftMetrics<Types>, member: ElementId) -> Option<u64> {
+    Some(metrics.replication.as_ref()?.get(&member)?.as_ref()?.index)
+}
 
 impl Group {
     /// Takes a step towards these voters and no other members; `true` if they are committed and none is needed. Only on the leader; one that is not among
     /// them hands over before the voters change if it can, else afterwards. Without a majority it waits; it may be given up at any moment.
-    pub fn approach<'a>(&'a self, wanted: &'a BTreeMap<ElementId, Member>) -> BoxFuture<'a, Result<bool, io::Error>> {
+    ///
+    /// `needs_all`: no newcomer makes up for what those that go hold, so the voters that stay have to be up to date too.
+    pub fn approach<'a>(
+        &'a self,
+        wanted: &'a BTreeMap<ElementId, Member>,
+        needs_all: bool,
+    ) -> BoxFuture<'a, Result<bool, io::Error>> {
         Box::pin(async move {
             let metrics = self.inner.raft.metrics().borrow_watched().clone();
             let members = metrics.membership_config.membership();
@@ -27,8 +42,9 @@ impl Group {
                 return Ok(false);
             }
             let needed = changed_at.max(self.last_index().saturating_sub(UP_TO_DATE));
-            let has = |id: &ElementId| Some(metrics.replication.as_ref()?.get(id)?.as_ref()?.index);
-            let may_vote = |id: &ElementId| members.voter_ids().any(|voter| voter == *id) || has(id) >= Some(needed);
+            let may_vote = |id: &ElementId| {
+                members.voter_ids().any(|voter| voter == *id) || matched(&metrics, *id) >= Some(needed)
+            };
             let own = self.element();
             let answering = wanted.keys().filter(|id| **id == own || was_heard(&metrics, **id)).count();
             let (ready, stays) = (wanted.keys().all(may_vote), wanted.contains_key(&own));
@@ -40,6 +56,7 @@ impl Group {
             let change = if ready && members.get_joint_config().iter().ne([&voters]) {
                 // A joint step that the new voters cannot commit would stop the group.
                 if answering * 2 <= wanted.len()
+                    || (needs_all && members.get_joint_config().len() == 1 && !self.keep_up(&voters).await)
                     || (!stays && self.offer_lead(|id| voters.contains(&id)).await != Offer::Declined)
                 {
                     return Ok(false);
@@ -61,6 +78,13 @@ impl Group {
                 .map(|_| false)
                 .map_err(|error| io::Error::other(format!("change members of {}: {error}", self.id())))
         })
+    }
+
+    /// Whether all that is committed now is soon on the disks of these members. One whose disk hangs still answers.
+    async fn keep_up(&self, members: &BTreeSet<ElementId>) -> bool {
+        let committed = Some(*self.watch_applied().borrow());
+        let have_it = |metrics: &RaftMetrics<Types>| members.iter().all(|id| matched(metrics, *id) >= committed);
+        self.inner.raft.wait(Some(KEEP_UP_MAX)).metrics(have_it, "those that stay are up to date").await.is_ok()
     }
 
     /// Whether an element votes in the newest membership, or in the one that it leads to if it is a step between two.

@@ -129,14 +129,14 @@ impl Planner<'_> {
         }))
     }
 
-    /// Gives up a move that cannot arrive.
+    /// Gives up a move that cannot arrive, or that brings no copy while one that stays has failed.
     fn abandon(&self) -> Option<Next> {
         let model = self.model;
         let lost =
             |to: &Element| !model.instances[&to.instance].up || model.is_leaving(to.instance) || to.has_lost_files();
         let stuck = |set, moving: &Move| {
             moving.to.iter().any(|to| lost(&model.elements[&to.element]))
-                || (moving.to.is_empty() && !self.others_are_loaded(set, &moving.from))
+                || (moving.to.iter().all(|to| model.elements[&to.element].witness) && !self.others_are_loaded(set, &moving.from))
         };
         let (_, moving) = model.moves().find(|(set, moving)| !moving.abandoned && stuck(*set, moving))?;
         Some(self.change(Change::Abandon(moving.id)))

@@ -110,6 +110,18 @@ fn a_witness_takes_the_place_of_a_copy_on_an_instance_of_its_own() {
 }
 
 #[test]
+fn no_copy_gives_way_to_a_witness_once_another_has_failed() {
+    let mut world = World::new(grid(3, 1));
+    join(&mut world.model, spec(4));
+    set_k(&mut world.model, 2);
+    world.manage();
+    instance_down(&mut world.model, 2);
+    world.manage();
+    let (_, moving) = world.model.moves().next().unwrap();
+    assert_eq!((&moving.from[..], moving.abandoned), (&[3][..], true));
+}
+
+#[test]
 fn t142_a_host_goes_with_its_last_instance() {
     let mut model = grid(3, 1);
     delete(&mut model, 3);

@@ -156,6 +156,8 @@ impl Membership {
 
 /// Brings the group to the members of an order, for as long as this element leads in `term`.
 async fn approach(group: Group, order: ElementOrder, term: u64) -> Option<Outcome> {
+    let brings_no_copy =
+        order.moving().is_some_and(|moving| moving.to.iter().all(|to| order.witnesses().contains(&to.element)));
     while group.term() == Some(term) {
         let (wanted, outcome) = order.aim(|element| group.counts_on(element));
         let mut voters = group.members();
@@ -163,7 +165,7 @@ async fn approach(group: Group, order: ElementOrder, term: u64) -> Option<Outcom
         voters.retain(|element, at| {
             group.counts_on(*element) && order.members.iter().any(|member| member.instance == at.instance)
         });
-        match group.approach(&without_successors(&wanted, &voters)).await {
+        match group.approach(&without_successors(&wanted, &voters), brings_no_copy).await {
             // A leader that was deposed unawares knows an old membership.
             Ok(true) if outcome.is_none() || group.prove(term).await => return outcome,
             Ok(_) => {}

@@ -5,6 +5,7 @@
 mod copies;
 mod elections;
 mod introductions;
+mod members;
 mod peers;
 mod replication;
 mod stress;

@@ -77,7 +77,7 @@ impl ManagementGroup {
                 // The first command is still to come.
                 continue;
             }
-            match timeout(QUORUM_WAIT, self.group.approach(&wanted)).await {
+            match timeout(QUORUM_WAIT, self.group.approach(&wanted, false)).await {
                 Ok(Ok(true)) if seats.values().any(|seat| seat.stage != Stage::Voting) => {
                     if let Err(error) = self.propose(Command::SeatsTaken { seats, at_ms: now_ms() }).await {
                         tracing::debug!(%error, "the new management instances are not recorded yet");
