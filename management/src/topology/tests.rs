@@ -94,7 +94,7 @@ fn two_copies_come_at_once_and_only_where_hosts_suffice() {
 
 #[test]
 fn a_witness_takes_the_place_of_a_copy_on_an_instance_of_its_own() {
-    let mut model = grid(3, 1);
+    let mut model = grid(3, 3);
     set_k(&mut model, 2);
     assert!(foresee(&model).unwrap().obstacle.unwrap().contains("for its witness"));
     join(
@@ -104,9 +104,9 @@ fn a_witness_takes_the_place_of_a_copy_on_an_instance_of_its_own() {
     let plan = foresee(&model).unwrap();
     assert_eq!(
         plan.steps,
-        ["change replica set 1 of database demo: add a witness on host3.small, drop the copy on host3.instance1"]
+        [1, 2, 3].map(|set| format!("change replica set {set} of database demo: add a witness on host3.small, drop the copy on host3.instance1"))
     );
-    assert_eq!(plan.copies, []);
+    assert_eq!((plan.copies, plan.obstacle), (vec![], None));
 }
 
 #[test]

@@ -18,13 +18,24 @@ impl Planner<'_> {
         first_possible(steps).or_else(|| model.moves().next().is_none().then(|| self.change(Change::Reshaped)))
     }
 
+    /// The healthiest copies stay, and the preferred leader among equals, unless only another choice leaves a host for the witness.
     fn give_shape(&self, set: &ReplicaSet, copies: usize) -> Next {
-        let model = self.model;
-        let mut kept: Vec<&Element> = model.copies(set).collect();
-        kept.sort_by_key(|copy| {
-            (!copy.status.is_loaded(), model.is_leaving(copy.instance), copy.number != set.preferred_leader)
+        let ailments = |copy: &Element| (!copy.status.is_loaded(), self.model.is_leaving(copy.instance));
+        let mut best: Vec<&Element> = self.model.copies(set).collect();
+        best.sort_by_key(|copy| (ailments(copy), copy.number != set.preferred_leader));
+        let spare = best.get(copies).copied();
+        best.truncate(copies);
+        let others = (0..best.len()).rev().filter_map(|goes| {
+            let mut kept = best.clone();
+            kept[goes] = spare.filter(|spare| ailments(spare) == ailments(best[goes]))?;
+            Some(kept)
         });
-        kept.truncate(copies);
+        first_possible([best.clone()].into_iter().chain(others).map(|kept| self.shape_around(set, &kept, copies)))
+            .expect("the best choice is always tried")
+    }
+
+    fn shape_around(&self, set: &ReplicaSet, kept: &[&Element], copies: usize) -> Next {
+        let model = self.model;
         let from: Vec<_> =
             model.members(set).filter(|member| !kept.contains(member)).map(|member| member.number).collect();
         let mut posts = model.posts(set, &from);
