@@ -136,7 +136,8 @@ impl Planner<'_> {
             |to: &Element| !model.instances[&to.instance].up || model.is_leaving(to.instance) || to.has_lost_files();
         let stuck = |set, moving: &Move| {
             moving.to.iter().any(|to| lost(&model.elements[&to.element]))
-                || (moving.to.iter().all(|to| model.elements[&to.element].witness) && !self.others_are_loaded(set, &moving.from))
+                || (moving.to.iter().all(|to| model.elements[&to.element].witness)
+                    && !self.others_are_loaded(set, &moving.from))
         };
         let (_, moving) = model.moves().find(|(set, moving)| !moving.abandoned && stuck(*set, moving))?;
         Some(self.change(Change::Abandon(moving.id)))
@@ -212,8 +213,12 @@ impl Planner<'_> {
     }
 
     fn place(&self, set: &ReplicaSet, element: &Element) -> Next {
-        let target = self.target(set, &self.model.posts(set, &[element.number]), element.witness);
-        target.map_or_else(Next::Wait, |target| self.shift(set, element, target))
+        let others = self.model.posts(set, &[element.number]);
+        match self.target(set, &others, element.witness) {
+            Ok(target) => self.shift(set, element, target),
+            Err(why) if element.witness => Next::Wait(why),
+            Err(why) => self.make_way(set, &others, why),
+        }
     }
 
     fn balance(&self) -> Option<Next> {

@@ -122,6 +122,34 @@ fn no_copy_gives_way_to_a_witness_once_another_has_failed() {
 }
 
 #[test]
+fn a_witness_makes_way_for_a_copy_while_both_copies_are_there() {
+    let mut model = Model { level: 2, ..testing::grid(3, 1) };
+    model.grid.as_mut().unwrap().k = 2;
+    accept(&mut model, Command::CreateDatabase { name: "demo".into(), replica_sets: Some(1), at_ms: THEN });
+    testing::all_report(&mut model, Status::Loaded);
+    join(&mut model, spec(4));
+    let planned = |groups: [u32; 4], wish: &dyn Fn(&mut Model)| {
+        let mut model = model.clone();
+        model.instances.values_mut().zip(groups).for_each(|(known, group)| known.spec.data_space_group = Some(group));
+        wish(&mut model);
+        foresee(&model).unwrap()
+    };
+    for plan in [planned([1, 2, 1, 2], &|model| delete(model, 1)), planned([1, 2, 3, 2], &|model| set_k(model, 3))] {
+        assert_eq!(plan.obstacle, None);
+        assert_eq!(plan.steps[0], "move the witness of replica set 1 of database demo from host3.instance1 to host4.instance1");
+    }
+    let without_first = |k| {
+        planned([1, 2, 1, 2], &|model| {
+            instance_down(model, 1);
+            delete(model, 1);
+            set_k(model, k);
+        })
+    };
+    assert!(without_first(2).obstacle.unwrap().contains("cannot make way without the copy on host1.instance1"));
+    assert_eq!(without_first(1).obstacle, None);
+}
+
+#[test]
 fn t142_a_host_goes_with_its_last_instance() {
     let mut model = grid(3, 1);
     delete(&mut model, 3);

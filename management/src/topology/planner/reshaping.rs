@@ -42,10 +42,31 @@ impl Planner<'_> {
         for witness in (kept.len()..copies).map(|_| false).chain((copies == WITNESSED).then_some(true)) {
             match self.target(set, &posts, witness) {
                 Ok(target) => posts.push(Post { instance: target.number, witness }),
-                Err(why) => return Next::Wait(why),
+                Err(why) => return self.make_way(set, &posts, why),
             }
         }
         self.begin(set, from, posts.split_off(kept.len()))
+    }
+
+    /// Moves the set's witness if only that keeps a new copy from a place beside `others`. Else the set waits, for the reason `why`.
+    pub(super) fn make_way(&self, set: &ReplicaSet, others: &[Post], why: String) -> Next {
+        let model = self.model;
+        let Some(witness) = model.members(set).find(|member| member.witness) else { return Next::Wait(why) };
+        let staying: Vec<Post> = others.iter().copied().filter(|post| !post.witness).collect();
+        let places = model.staying().filter(|host| host.up).map(|host| Post { instance: host.number, witness: false });
+        let refuge = places.filter(|place| model.suits(*place, &staying)).find_map(|place| {
+            self.target(set, &[model.posts(set, &[witness.number]), vec![place]].concat(), true).ok()
+        });
+        let name = |element: &Element| model.instances[&element.instance].full_name();
+        match (refuge, model.copies(set).find(|copy| !copy.status.is_loaded())) {
+            (None, _) => Next::Wait(why),
+            (Some(refuge), None) => self.shift(set, witness, refuge),
+            (Some(_), Some(away)) => Next::Wait(format!(
+                "{why}; its witness on {} cannot make way without the copy on {}, unless k is set to 1 and back",
+                name(witness),
+                name(away)
+            )),
+        }
     }
 
     /// Moves a witness from a data instance, where it may be in the way of a copy, to one without data. Nothing waits for that.
@@ -56,6 +77,8 @@ impl Planner<'_> {
         all.filter(|(set, member)| {
             member.witness && model.instances[&member.instance].spec.data && self.hindrance(set).is_none()
         })
+        // It may just have made way.
+        .filter(|(set, _)| !model.copies(set).any(|copy| model.is_leaving(copy.instance)))
         .filter_map(|(set, witness)| {
             let target = self.target(set, &model.posts(set, &[witness.number]), true).ok()?;
             (!target.spec.data).then(|| self.shift(set, witness, target))
