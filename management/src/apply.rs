@@ -154,6 +154,8 @@ impl Model {
             (false, _) => 0,
             (true, None) => self.group_for(spec, k),
             (true, Some(asked)) if (1..=k).contains(&asked) => asked,
+            // A group that is left from a higher k: its instances have to be replaceable.
+            (true, Some(asked)) if asked > k && self.instances.values().any(|known| known.group == asked) => asked,
             // On one host every instance counts as a machine of its own: they fill the groups in turn.
             (true, Some(asked)) if spec.single_host && asked > k => (asked - 1) % k + 1,
             (true, Some(asked)) => return unfit(format!("data_space_group is from 1 to k = {k}, not {asked}")),

@@ -150,6 +150,21 @@ fn a_witness_makes_way_for_a_copy_while_both_copies_are_there() {
 }
 
 #[test]
+fn an_instance_of_a_group_that_is_left_from_a_higher_k_is_replaced() {
+    let mut world = World::new(grid(3, 1));
+    world.model.instances.get_mut(&3).unwrap().spec.data_space_group = Some(3);
+    set_k(&mut world.model, 1);
+    world.heal();
+    let successor = InstanceSpec { data_space_group: Some(3), ..spec(6) };
+    let expected = [("host6.instance1".to_owned(), successor.clone())].into();
+    change(&mut world.model, Change::Apply(Wishes { expected, leaving: [3].into(), k: None }));
+    assert_eq!(foresee(&world.model).unwrap().obstacle, None);
+    join(&mut world.model, successor);
+    world.heal();
+    assert!(world.model.topology.is_over(3));
+}
+
+#[test]
 fn t142_a_host_goes_with_its_last_instance() {
     let mut model = grid(3, 1);
     delete(&mut model, 3);
