@@ -168,11 +168,13 @@ impl<'a> Advice<'a> {
         }
     }
 
-    /// A manager if there is one, for it has the events too; the newest state is fetched from wherever it is.
+    /// One that stays, and a manager if there is one, for it has the events too; the newest state is fetched from wherever it is.
     fn best_informed(&self) -> Option<&'a Surveyed> {
         let answering =
             self.survey.instances.iter().rev().filter_map(|instance| Some((instance, instance.standing()?)));
-        answering.max_by_key(|(instance, said)| (instance.seat.is_some(), said.position)).map(|(instance, _)| instance)
+        answering
+            .max_by_key(|(instance, said)| (!instance.leaving, instance.seat.is_some(), said.position))
+            .map(|(instance, _)| instance)
     }
 
     /// Says which managers to start; whether the grid could do without them.
@@ -202,11 +204,9 @@ impl<'a> Advice<'a> {
     ) {
         let before = managers.len();
         while managers.len() < wanted.min(MANAGERS_MAX) {
-            let free = self
-                .survey
-                .instances
-                .iter()
-                .filter(|other| other.standing().is_some() && fits(other) && !managers.contains(other));
+            let free = self.survey.instances.iter().filter(|other| {
+                other.standing().is_some() && !other.leaving && fits(other) && !managers.contains(other)
+            });
             let shares_host = |other: &Surveyed| managers.iter().any(|manager| manager.names().0 == other.names().0);
             let Some(next) =
                 free.min_by_key(|other| (other.seat.is_none(), shares_host(other), !other.meant_to_manage))

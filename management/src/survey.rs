@@ -73,6 +73,8 @@ pub struct Surveyed {
     pub seat: Option<Stage>,
     /// Its configuration has the management role.
     pub meant_to_manage: bool,
+    /// It is being deleted from the grid.
+    pub leaving: bool,
     /// What it said.
     pub heard: Heard,
 }

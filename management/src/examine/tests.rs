@@ -20,6 +20,7 @@ fn survey(letters: &str) -> Survey {
             address: format!("h{number}:1"),
             seat: seated.then_some(if letter == 'J' { Stage::Joining } else { Stage::Voting }),
             meant_to_manage: seated,
+            leaving: false,
             heard: match letter {
                 'D' => Heard::Silent,
                 'O' => Heard::Alive,
@@ -96,4 +97,15 @@ fn the_active_one_comes_first_and_lag_counts_from_the_furthest() {
         rows.iter().map(|row| (row.host.as_str(), row.lag)).collect::<Vec<_>>(),
         [("h2", 1), ("h1", 0), ("h3", 2)]
     );
+}
+
+#[test]
+fn an_instance_that_is_being_deleted_is_given_no_role() {
+    for letters in ["AS-", "ASD-", "DD---", "DD-S"] {
+        let mut survey = survey(letters);
+        let last = survey.instances.last_mut().unwrap();
+        (last.leaving, last.meant_to_manage) = (true, true);
+        let advice = commands(&survey).join("; ");
+        assert!(!advice.contains(&format!("h{}", letters.len())), "{letters}: {advice}");
+    }
 }

@@ -252,6 +252,7 @@ impl Seat {
             meant_to_manage: model
                 .and_then(|model| model.instances.get(&known.number))
                 .is_some_and(|known| known.spec.management),
+            leaving: model.is_some_and(|model| model.topology.wanted.leaving.contains(&known.number)),
             heard: heard.remove(&known.number).unwrap_or(Heard::Silent),
         });
         Ok(Survey { position: orders.position(), level: orders.level, instances: instances.collect() })
