@@ -45,7 +45,7 @@ pub struct Options {
     pub proxied: bool,
     /// Further configuration keys, as TOML, for every instance.
     pub config: String,
-    /// Another program than this build's `quorate`, for all instances.
+    /// Another program than this build's `quorate`, for the instances that found the grid.
     pub program: Option<PathBuf>,
     /// Failpoints to arm at the first start: instance and `name=action`.
     pub failpoints: Vec<(usize, String)>,
@@ -159,6 +159,7 @@ impl Grid {
 
     /// Starts one more instance with these `management_peers`, and gives its number. It has the management role if that is among them.
     pub async fn add(&mut self, managers: &[usize]) -> usize {
+        self.options.program = None;
         let place = self.take_place();
         self.launch(place, managers).await;
         self.size()

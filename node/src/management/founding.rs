@@ -51,7 +51,7 @@ enum Ask {
     Found(Membership),
     /// Let me in.
     Join(Newcomer),
-    /// Which instance of which grid are you? Asked from feature level 2 on.
+    /// Which instance of which grid are you? Older instances refuse the question.
     Place,
 }
 

@@ -135,14 +135,14 @@ impl Seat {
         }
     }
 
-    /// The other instances whose programs can pass orders on.
+    /// The other instances whose programs may be able to pass orders on.
     fn informants(&self) -> Vec<InstanceNumber> {
         let levels = self.surroundings.raft.peers().levels();
-        let level = self.level();
         let mut others: Vec<_> = self.surroundings.raft.peers().addresses().into_keys().collect();
         // The upgrade may have been finalised while this instance was away.
         others.retain(|other| {
-            *other != self.surroundings.membership.instance && *levels.get(other).unwrap_or(&level) >= ERAS_LEVEL
+            *other != self.surroundings.membership.instance
+                && levels.get(other).is_none_or(|level| *level >= ERAS_LEVEL)
         });
         others.sort_unstable();
         others
@@ -186,13 +186,12 @@ impl Seat {
     }
 
     /// While no manager answers, finds out who is at the `configured` addresses: all that the orders name may have been replaced, or have moved.
-    /// Runs until it is dropped.
+    /// Whatever level is known here, since the upgrade may have been finalised meanwhile. Runs until it is dropped.
     pub async fn look_around(self: Arc<Self>, configured: Vec<String>) {
         let peers = self.surroundings.raft.peers();
         let watch = async |address: String| loop {
             tokio::time::sleep(LOOK).await;
             if self.reports_to.lock().is_none()
-                && self.level() >= ERAS_LEVEL
                 && let Some(instance) = founding::member_at(peers, &address).await
                 && (!peers.addresses().contains_key(&instance) || peers.unreachable(instance) == Some(true))
             {
@@ -200,11 +199,6 @@ impl Seat {
             }
         };
         join_all(configured.into_iter().map(watch)).await;
-    }
-
-    /// The feature level of the grid, as far as it is known here.
-    fn level(&self) -> u32 {
-        self.surroundings.orders.newest().map_or(self.surroundings.membership.level, |orders| orders.level)
     }
 
     async fn hear(&self, instance: InstanceNumber) -> Heard {

@@ -175,6 +175,11 @@ async fn an_instance_that_knows_nobody_any_more_finds_the_grid_by_its_configurat
         Grid::start_with(Options { instances: 2, managers: Some(1), k: 1, replica_sets: 1, ..Options::default() })
             .await;
     grid.kill(2);
+    second_returns_among_strangers(grid).await;
+}
+
+/// Replaces the first of two instances while the second is down, which then has to find its successor.
+pub(super) async fn second_returns_among_strangers(mut grid: Grid) {
     grid.admin().must("instanceReplace localhost.instance1 -instance instance3 -apply").await;
     grid.add(&[1]).await;
     leaves(&mut grid, 1).await;

@@ -7,6 +7,8 @@ use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::released::Released;
 use quorate_tests::wait::eventually;
 
+use crate::topology::second_returns_among_strangers;
+
 /// The first release; it knows no feature levels.
 const FIRST: &str = "496a7fb";
 const ACCOUNTS: i64 = 60;
@@ -151,4 +153,25 @@ async fn operators_tools_of_both_versions_understand_both_grids() {
     let refused = grid.admin().run(&["mgmtStandbyStop", "localhost.instance1"]).await;
     assert!(refused.err.starts_with("Error 32: mgmtStandbyStop needs feature level 2"), "{refused:?}");
     grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_instance_that_missed_the_end_of_the_upgrade_finds_the_grid_by_its_configuration() {
+    let Some(released) = Released::unpack(FIRST) else { return };
+    let program = Some(released.server());
+    let mut grid = Grid::start_with(Options {
+        instances: 2,
+        managers: Some(1),
+        k: 1,
+        replica_sets: 1,
+        program,
+        ..Options::default()
+    })
+    .await;
+    for number in [2, 1] {
+        change_program(&mut grid, number, None).await;
+    }
+    grid.kill(2);
+    eventually("it is finalised", SETTLE, async || grid.admin().run(&["gridUpgrade", "-finalize"]).await.done()).await;
+    second_returns_among_strangers(grid).await;
 }
