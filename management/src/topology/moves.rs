@@ -90,6 +90,12 @@ impl ElementOrder {
         self.steering.as_ref().map_or(&[], |steering| &steering.witnesses)
     }
 
+    /// Whether an element of its set could serve the rows in its place.
+    #[must_use]
+    pub fn is_another_copy(&self, element: ElementNumber) -> bool {
+        element != self.element && !self.witnesses().contains(&element)
+    }
+
     /// The voters that a leader is to bring about, and what it reports when it has. During a joint change, `votes` speaks of where that leads.
     pub fn aim(&self, votes: impl Fn(ElementNumber) -> bool) -> (Vec<MemberPlace>, Option<Outcome>) {
         let mut members = self.members.clone();

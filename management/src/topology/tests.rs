@@ -104,7 +104,9 @@ fn a_witness_takes_the_place_of_a_copy_on_an_instance_of_its_own() {
     let plan = foresee(&model).unwrap();
     assert_eq!(
         plan.steps,
-        [1, 2, 3].map(|set| format!("change replica set {set} of database demo: add a witness on host3.small, drop the copy on host3.instance1"))
+        [1, 2, 3].map(|set| format!(
+            "change replica set {set} of database demo: add a witness on host3.small, drop the copy on host3.instance1"
+        ))
     );
     assert_eq!((plan.copies, plan.obstacle), (vec![], None));
 }
@@ -136,7 +138,10 @@ fn a_witness_makes_way_for_a_copy_while_both_copies_are_there() {
     };
     for plan in [planned([1, 2, 1, 2], &|model| delete(model, 1)), planned([1, 2, 3, 2], &|model| set_k(model, 3))] {
         assert_eq!(plan.obstacle, None);
-        assert_eq!(plan.steps[0], "move the witness of replica set 1 of database demo from host3.instance1 to host4.instance1");
+        assert_eq!(
+            plan.steps[0],
+            "move the witness of replica set 1 of database demo from host3.instance1 to host4.instance1"
+        );
     }
     let without_first = |k| {
         planned([1, 2, 1, 2], &|model| {
@@ -162,6 +167,15 @@ fn an_instance_of_a_group_that_is_left_from_a_higher_k_is_replaced() {
     join(&mut world.model, successor);
     world.heal();
     assert!(world.model.topology.is_over(3));
+}
+
+#[test]
+fn a_witness_stands_in_for_no_copy() {
+    let mut world = World::new(grid(1, 1));
+    set_k(&mut world.model, 2);
+    world.heal();
+    let order = &reconcile(&world.model, 1)[0];
+    assert!(order.members.iter().map(|member| order.is_another_copy(member.element)).eq([false, true, false]));
 }
 
 #[test]

@@ -281,13 +281,13 @@ async fn found(elements: &Elements, group: &Group, order: &ElementOrder) -> bool
     })
 }
 
-/// Whether another element leads: nobody notices then that this one is closed. Files that were removed while it ran live on as long as it holds them
-/// open, and without a leader elsewhere they are the best copy that there is.
+/// Whether another copy leads: nobody notices then that this one is closed. Files that were removed while it ran live on as long as it holds them
+/// open, and without a leader elsewhere they are the best copy that there is. A witness that leads has no rows, and may need this copy to take over.
 async fn give_up_leading(element: &Element, order: &ElementOrder) -> bool {
     let Some(group) = element.group() else { return false };
-    let others = order.members.iter().filter(|member| member.element != order.element);
+    let others = order.members.iter().filter(|member| order.is_another_copy(member.element));
     if group.term().is_none() {
-        return group.leader_hint().is_some_and(|(leader, _)| leader != order.element);
+        return group.leader_hint().is_some_and(|(leader, _)| order.is_another_copy(leader));
     }
     let mut leader = group.watch_leader();
     for member in others {
