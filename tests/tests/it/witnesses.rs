@@ -5,7 +5,7 @@ use quorate_tests::check::bank::Bank;
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::wait::eventually;
 
-use crate::topology::{fill, leaves, loads};
+use crate::topology::{copying, fill, leaves, loads};
 
 pub(super) async fn verdict(grid: &Grid, text: &str) {
     eventually(text, SETTLE, async || {
@@ -94,5 +94,34 @@ async fn a_witness_keeps_what_a_copy_lacks_up_to_its_limit_and_is_replaced_witho
     assert!(witness["role"] == "witness" && witness["bytes"].as_u64().unwrap() < 1 << 20, "{details}");
     grid.kill(2);
     assert_eq!(grid.session(4).number("SELECT count(*) FROM few").await.unwrap(), 100);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_of_k_that_bring_and_drop_a_witness_survive_kills() {
+    let mut grid =
+        Grid::start_with(Options { instances: 4, managers: Some(1), k: 1, replica_sets: 1, ..Options::default() })
+            .await;
+    fill(&grid, "t", 6000).await;
+    // The witness that comes; then the one that goes, with the leader and manager.
+    for (k, others) in [(2, None), (3, Some(1))] {
+        grid.admin().must("gridBalance -bandwidth 1").await;
+        grid.admin().must(&format!("gridModify -k {k} -apply")).await;
+        copying(&grid).await;
+        grid.session(1).batch(&format!("DELETE FROM t WHERE id = {k}")).await.unwrap();
+        let elements = grid.status().await.unwrap().elements;
+        let witness = &elements.iter().rfind(|element| element.witness).unwrap().instance;
+        for victim in others.into_iter().chain([witness["instance".len()..].parse().unwrap()]) {
+            grid.kill(victim);
+            grid.restart(victim);
+        }
+        eventually("the limit is lifted", SETTLE, async || {
+            grid.admin().run(&["gridBalance", "-bandwidth", "0"]).await.done()
+        })
+        .await;
+        assert_eq!(loads(&grid).await.iter().sum::<u64>(), 3);
+        grid.settled().await;
+    }
+    assert_eq!(rows(&grid, "t").await, 5998);
     grid.finish().await;
 }
