@@ -49,6 +49,9 @@ pub struct Identity {
     /// The random numbers of the last starts, by incarnation: a copy of the directory has others from where it was made.
     #[serde(default)]
     pub starts: BTreeMap<u32, u64>,
+    /// How long the log was at each of them: others know how long it had been before.
+    #[serde(default)]
+    pub log_lengths: BTreeMap<u32, u64>,
     /// Another copy of the directory has been in use since: this one is never started again.
     #[serde(default)]
     pub superseded: bool,
@@ -210,6 +213,7 @@ impl DataDirectory {
         while identity.starts.len() > STARTS_KEPT {
             identity.starts.pop_first();
         }
+        identity.log_lengths.retain(|start, _| identity.starts.contains_key(start));
         Ok((directory, identity))
     }
 
@@ -267,6 +271,7 @@ impl DataDirectory {
                     spec: None,
                     logs: false,
                     starts: BTreeMap::new(),
+                    log_lengths: BTreeMap::new(),
                     superseded: false,
                     moved: false,
                     seat: None,

@@ -21,6 +21,7 @@ mod watchdog;
 pub use drain::Stop;
 pub use watchdog::SERVING_THREADS;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -301,15 +302,14 @@ impl Instance {
             self.peers.set_address(number, address);
         }
         let member = PeerIdentity { grid: membership.uuid, instance: membership.instance, incarnation };
-        let log = agent::enter(&self.peers, &self.directory, identity, member, self.open_log())
+        let mut lengths = identity.log_lengths.clone();
+        let log = agent::enter(&self.peers, &self.directory, identity, member, self.open_log(&mut lengths))
             .await
             .with_context(|| self.config.data.display().to_string())?;
+        // Before anything more is in it on which others rely.
+        (identity.logs, identity.log_lengths) = (true, lengths);
+        self.directory.write_identity(identity)?;
         let raft = self.start_raft(log).await?;
-        if !identity.logs {
-            // Before anything is in it on which others rely.
-            identity.logs = true;
-            self.directory.write_identity(identity)?;
-        }
         let superseded = agent::end_if_superseded(self.peers.clone(), self.directory.clone());
         let stop = self.stop.now.clone();
         self.tasks.spawn(async move { stop.run_until_cancelled(superseded).await });
@@ -357,11 +357,11 @@ impl Instance {
         })
     }
 
-    async fn open_log(&self) -> anyhow::Result<Arc<LogStore>> {
+    async fn open_log(&self, lengths: &mut BTreeMap<u32, u64>) -> anyhow::Result<Arc<LogStore>> {
         let path = self.directory.log();
         let options = LogOptions { skips_sync: failpoint::breaks("rule.fsync"), ..LogOptions::default() };
         let log = tokio::task::spawn_blocking(move || LogStore::open(&path, options)).await??;
-        self.peers.answer_for(&log)?;
+        self.peers.answer_for(&log, lengths)?;
         Ok(log)
     }
 

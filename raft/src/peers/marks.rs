@@ -2,7 +2,7 @@
 //!
 //! A [`Mark`] counts what is durable in an instance's log, so it never falls. It travels with appends and with the answers to them and to votes, so
 //! whoever counts on an instance knows what for; those who only share a group with it are told a little later. An introduction hands it back, and a
-//! process whose log was shorter when it started is *overtaken* before anything else is exchanged. So every majority that it is part of has confirmed
+//! process whose log was shorter at the next start after that mark is *overtaken* before anything else is exchanged. So every majority that it is part of has confirmed
 //! its log. Marks of others ride along with the next write of the own log: losing one loses a check, and never accuses anybody.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,8 +39,10 @@ pub(crate) struct Mark {
 /// The marks of this instance and of the others.
 #[derive(Default)]
 pub(crate) struct Marks {
-    /// The log, and its mark when it was opened.
-    log: OnceLock<(Weak<LogStore>, Mark)>,
+    /// The log, and the incarnation that writes it.
+    log: OnceLock<(Weak<LogStore>, u32)>,
+    /// How much each start found in it, by incarnation.
+    found: OnceLock<BTreeMap<u32, u64>>,
     pub(super) are_sent: AtomicBool,
     others: Mutex<BTreeMap<InstanceId, Mark>>,
 }
@@ -48,8 +50,8 @@ pub(crate) struct Marks {
 impl Marks {
     /// This instance's, to be sent.
     pub(crate) fn own(&self) -> Option<Mark> {
-        let (log, opened) = self.log.get().filter(|_| self.are_sent.load(Ordering::Relaxed))?;
-        Some(Mark { written: log.upgrade()?.written()?, ..*opened })
+        let (log, incarnation) = self.log.get().filter(|_| self.are_sent.load(Ordering::Relaxed))?;
+        Some(Mark { written: log.upgrade()?.written()?, incarnation: *incarnation })
     }
 
     /// The highest that an instance has sent.
@@ -64,9 +66,10 @@ impl Marks {
         }
     }
 
-    /// Whether an earlier start had written more than this one found.
+    /// Whether a start had written more than the next one found. Later ones tell nothing: the log may have grown again.
     pub(super) fn falls_short_of(&self, told: Mark) -> bool {
-        self.log.get().is_some_and(|(_, opened)| told.incarnation < opened.incarnation && told.written > opened.written)
+        let next = self.found.get().and_then(|found| found.iter().find(|(start, _)| **start > told.incarnation));
+        next.is_some_and(|(_, found)| told.written > *found)
     }
 }
 
@@ -79,14 +82,16 @@ impl Service for Marks {
 
 impl Peers {
     /// Has others confirm that this log has not gone back, and recalls from it how far theirs were. Before [`Peers::enter`], and before it is written.
-    pub fn answer_for(&self, log: &Arc<LogStore>) -> Result<(), std::io::Error> {
+    /// `found` is how long it was at each start; this one is added, and has to be durable before the log is written too.
+    pub fn answer_for(&self, log: &Arc<LogStore>, found: &mut BTreeMap<u32, u64>) -> Result<(), std::io::Error> {
         if let Some(kept) = log.marks()? {
             *self.marks().others.lock() = codec::from_bytes(&kept, "the marks in the log")?;
         }
         if let Some(written) = log.written() {
-            self.marks()
-                .log
-                .get_or_init(|| (Arc::downgrade(log), Mark { incarnation: self.start().incarnation, written }));
+            let incarnation = self.start().incarnation;
+            found.entry(incarnation).or_insert(written);
+            self.marks().found.get_or_init(|| found.clone());
+            self.marks().log.get_or_init(|| (Arc::downgrade(log), incarnation));
         }
         Ok(())
     }
@@ -109,5 +114,18 @@ pub(crate) async fn spread(peers: Peers, fellows: impl Fn() -> BTreeSet<Instance
         let told = join_all(others.map(|other| peers.send(other, Class::Consensus, SERVICE, codec::to_bytes(&mark))));
         // Whoever misses it gets the next one.
         drop(tokio::time::timeout(ROUND, told).await);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_further_start_does_not_hide_that_the_log_went_back() {
+        let marks = Marks { found: BTreeMap::from([(1, 0), (3, 50), (4, 200)]).into(), ..Marks::default() };
+        let told = [(1, 50), (1, 51), (3, 200), (3, 201), (4, 999)];
+        let short = told.map(|(incarnation, written)| marks.falls_short_of(Mark { incarnation, written }));
+        assert_eq!(short, [false, true, false, true, false]);
     }
 }
