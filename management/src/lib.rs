@@ -36,6 +36,7 @@ pub mod layout;
 pub mod lifecycle;
 pub mod managers;
 pub mod model;
+pub mod old_copy;
 pub mod orders;
 pub mod relocation;
 pub mod repair;

@@ -78,6 +78,8 @@ pub struct Config {
     pub insecure: bool,
     /// `host` and addresses may differ from those that the grid knows.
     pub moved: bool,
+    /// The data directory is an old copy, and is to be used all the same.
+    pub old_copy: bool,
     /// 1: a commit is on the disks of a majority before it is acknowledged.
     pub durability: u32,
     /// Bytes of memory, of which caches and large queries get fixed shares.
@@ -345,6 +347,7 @@ pub struct Draft {
     single_host: bool,
     insecure: bool,
     moved: bool,
+    old_copy: bool,
     durability: u32,
     memory_limit: u64,
     transaction_memory: u64,
@@ -398,6 +401,7 @@ impl Draft {
             single_host: self.single_host,
             insecure: self.insecure,
             moved: self.moved,
+            old_copy: self.old_copy,
             durability: self.durability,
             memory_limit: self.memory_limit,
             transaction_memory: self.transaction_memory,

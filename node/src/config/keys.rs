@@ -151,6 +151,14 @@ pub const KEYS: &[Key] = &[
         set: |draft, value| value.boolean().map(|on| draft.moved = on),
     },
     Key {
+        name: "old_copy",
+        flag: "old-copy",
+        value: "BOOLEAN",
+        default: Some("false"),
+        help: "With k = 1: go on with an old copy of the data directory, and give up what was written since",
+        set: |draft, value| value.boolean().map(|on| draft.old_copy = on),
+    },
+    Key {
         name: "durability",
         flag: "durability",
         value: "N",

@@ -62,6 +62,7 @@ fn every_key_can_be_given() {
         deadlock_timeout = '50ms'
         in_doubt_patience = '1s'
         moved = true
+        old_copy = true
         drain_timeout = '1min'
         heartbeat = '50ms'
         election_min = '100ms'

@@ -52,7 +52,7 @@ pub struct Identity {
     /// How long the log was at each of them: others know how long it had been before.
     #[serde(default)]
     pub log_lengths: BTreeMap<u32, u64>,
-    /// Another copy of the directory has been in use since: this one is never started again.
+    /// Another copy of the directory has been in use since: this one is not started again, unless an operator says so.
     #[serde(default)]
     pub superseded: bool,
     /// `spec` was changed on purpose: where the grid knows another location, it is told this one.
@@ -252,7 +252,7 @@ impl DataDirectory {
                 anyhow::ensure!(
                     !identity.logs || is_there(&self.log().join(LOG_CURRENT))?,
                     "{} is missing or empty, and with it votes and entries that the other instances count on: nothing here can be used without it. \
-                     Bring back the whole directory as it was when the instance ended; it is not made anew. If it is lost, empty the directory, and before the next start: quorate-admin instanceReplace HOST.INSTANCE -apply",
+                     Bring back the whole directory as it was when the instance ended; it is not made anew. If it is lost, empty the directory only once this was accepted, which shows that others have its rows: quorate-admin instanceReplace HOST.INSTANCE -apply",
                     self.log().display()
                 );
                 Ok(identity)
@@ -260,7 +260,7 @@ impl DataDirectory {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 anyhow::ensure!(
                     !is_there(&self.log())?,
-                    "{} has a log but no identity file: this is not a whole data directory; restore it, or start with an empty one",
+                    "{} has a log but no identity file: this is not a whole data directory; restore it, or keep it aside and start with an empty one",
                     self.path.display()
                 );
                 Ok(Identity {

@@ -14,6 +14,7 @@ mod drain;
 mod inquiry;
 mod joining;
 mod listener;
+mod old_copy;
 mod port;
 mod verify;
 mod watchdog;
@@ -115,6 +116,7 @@ async fn run_in(
 ) -> anyhow::Result<()> {
     description::accept_move(&config, &directory, &mut identity)?;
     description::unchanged(&config, &identity)?;
+    old_copy::accept(&config, &directory, &mut identity).await?;
     anyhow::ensure!(!agent::is_superseded(&directory, &identity)?, "{}: {}", config.data.display(), agent::SUPERSEDED);
     directory.write_identity(&identity)?;
     let descriptors = Descriptors::claim();

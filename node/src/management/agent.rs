@@ -52,9 +52,9 @@ pub fn is_superseded(directory: &DataDirectory, identity: &DirectoryIdentity) ->
 
 /// Why an instance ends of which others know a newer start, or a longer log.
 pub const SUPERSEDED: &str = "this instance has been started on another copy of its data directory since, or has run on after this copy was made: what the grid counts on is \
-     missing here, so this copy is not used any more. Start the instance on the newest copy of the directory, and remove this one. If there is none \
-     and k is 1, keep the directory: it has the only rows of its replica sets. If other instances have copies of all of them, \
-     empty the directory, and before the next start: quorate-admin instanceReplace HOST.INSTANCE -apply";
+     missing here, so this copy is not used any more. Start the instance on the newest copy of the directory, and remove this one. If there is none, \
+     keep this one: with k = 1 nobody else has its rows, and a start with --old-copy goes on with them as they are here. Otherwise empty it only \
+     once this was accepted: quorate-admin instanceReplace HOST.INSTANCE -apply";
 
 /// Why an instance ends that an operator has taken out.
 pub const DELETED: &str = "this instance was deleted from its grid, or replaced, and others hold what it had: remove its data directory. \
@@ -133,7 +133,7 @@ pub async fn end_if_superseded(peers: Peers, directory: Arc<DataDirectory>) {
 }
 
 /// The newest start of an instance that management knows; 0 if it knows none.
-fn newest_start(orders: &Orders, instance: InstanceNumber) -> u64 {
+pub fn newest_start(orders: &Orders, instance: InstanceNumber) -> u64 {
     orders.instances.iter().find(|known| known.number == instance).map_or(0, |known| known.incarnation)
 }
 

@@ -11,6 +11,8 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use quorate_management::era::ERAS_LEVEL;
+use quorate_management::old_copy::Obstacle;
+use quorate_management::orders::{Orders, orders};
 use quorate_management::upgrade::FIRST_LEVEL;
 use quorate_management::{Command, FeatureLevel, InstanceSpec, Refused, Reply};
 use quorate_raft::FIRST_FREE_SERVICE;
@@ -53,6 +55,8 @@ enum Ask {
     Join(Newcomer),
     /// Which instance of which grid are you? Older instances refuse the question.
     Place,
+    /// May the instance with this data directory go on with an old copy of it? Only the active manager answers.
+    GoBack(Uuid),
 }
 
 /// An instance that wants to be let in.
@@ -89,6 +93,8 @@ enum Answer {
     },
     /// The active manager, who lets instances in, has this address. Not said to programs of feature level 1.
     Elsewhere(String),
+    /// The newest orders for an old copy.
+    GoBack(Result<Box<Orders>, Obstacle>),
     /// The grid does not take this instance as it is.
     Refused(Refused),
 }
@@ -226,6 +232,20 @@ impl Founding {
                 State::Member(known, _) => Ok(Answer::Place { grid: known.uuid, instance: known.instance }),
                 State::Waiting(_) => Err("this instance belongs to no grid yet".into()),
             },
+            Ask::GoBack(directory) => {
+                let seat = match &*self.state.lock() {
+                    State::Member(_, seat) => seat.upgrade(),
+                    State::Waiting(_) => None,
+                };
+                let seat = seat.ok_or("this instance runs in no grid")?;
+                if let Some(active) = seat.active_elsewhere() {
+                    return Ok(Answer::Elsewhere(active));
+                }
+                let group = seat.member().ok_or("this instance is no management instance")?;
+                let model = group.read().await.map_err(|error| error.to_string())?;
+                let instance = model.may_go_back(directory);
+                Ok(Answer::GoBack(instance.and_then(|own| orders(&model, own).map(Box::new).ok_or(Obstacle::Unknown))))
+            }
             Ask::Found(membership) => self.found(membership).map(|()| Answer::Done),
             Ask::Join(Newcomer { spec, level }) => {
                 let (mut membership, seat) = match &*self.state.lock() {
@@ -318,6 +338,13 @@ async fn ask(peers: &Peers, address: &str, ask: &Ask) -> anyhow::Result<Answer> 
     serde_json::from_slice(&bytes).with_context(|| format!("understand the instance at {address}"))
 }
 
+async fn ask_active(peers: &Peers, address: &str, wish: &Ask) -> anyhow::Result<Answer> {
+    match ask(peers, address, wish).await? {
+        Answer::Elsewhere(active) => ask(peers, &active, wish).await,
+        answer => Ok(answer),
+    }
+}
+
 async fn greet(peers: &Peers, address: &str, with: &Ask) -> anyhow::Result<Greeting> {
     match ask(peers, address, with).await? {
         Answer::Hello { spec, grid, wants, level, management_peers } => {
@@ -349,6 +376,14 @@ pub async fn member_at(peers: &Peers, address: &str) -> Option<u32> {
     }
 }
 
+/// The orders with which an old copy of a data directory may go on; `None` if no active manager is reached by this address.
+pub async fn go_back(peers: &Peers, address: &str, directory: Uuid) -> Option<Result<Box<Orders>, Obstacle>> {
+    match ask_active(peers, address, &Ask::GoBack(directory)).await {
+        Ok(Answer::GoBack(verdict)) => Some(verdict),
+        _ => None,
+    }
+}
+
 /// Takes the instance at an address into a grid.
 pub async fn found(peers: &Peers, address: &str, membership: Membership) -> anyhow::Result<()> {
     match ask(peers, address, &Ask::Found(membership)).await? {
@@ -360,11 +395,7 @@ pub async fn found(peers: &Peers, address: &str, membership: Membership) -> anyh
 /// Asks the instance at an address to be let into its grid; the inner error is the grid's final word.
 pub async fn join(peers: &Peers, address: &str, spec: &InstanceSpec) -> anyhow::Result<Result<Membership, Refused>> {
     let wish = Ask::Join(Newcomer { spec: spec.clone(), level: FEATURE_LEVEL });
-    let answer = match ask(peers, address, &wish).await? {
-        Answer::Elsewhere(active) => ask(peers, &active, &wish).await?,
-        answer => answer,
-    };
-    match answer {
+    match ask_active(peers, address, &wish).await? {
         Answer::Joined(membership) => Ok(Ok(membership)),
         Answer::Refused(refused) => Ok(Err(refused)),
         answer => anyhow::bail!("unexpected answer of the instance at {address}: {answer:?}"),

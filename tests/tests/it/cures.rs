@@ -8,7 +8,7 @@ use quorate_tests::instance::Instance;
 use quorate_tests::ports::Ports;
 
 use crate::lifecycle::{count, until};
-use crate::topology::{fill, replace_in_place};
+use crate::topology::{fill, replace_in_place, shown};
 use crate::witnesses::verdict;
 
 /// Words from each row of the manual's table of failures, in its order, and from the name of its test; `None` where nothing is left to be cured.
@@ -32,6 +32,7 @@ const SHOWN_BY: &[(&str, Option<&str>)] = &[
     ("runs twice", Some("a_start_by_mistake_costs_nothing")),
     ("before its last start", Some("that_is_older_than_its_last_start")),
     ("while it last ran", Some("set_back_within_one_start_does_not_vote")),
+    ("only an old copy", Some("the_only_copy_goes_on_from_a_snapshot_on_request")),
     ("too old for the grid", Some("is_upgraded_under_load_and_back")),
     ("whole data directory", Some("is_cured_by_the_command_that_it_names")),
     ("clocks jump", None),
@@ -189,4 +190,39 @@ async fn a_disk_that_hung_or_was_full_serves_again() {
     assert!(!grid.instance(3).ended(SETTLE).await.success() && grid.log_text(3).contains("No space left"));
     grid.restart(3);
     is_cured(grid).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_copy_goes_on_from_a_snapshot_on_request() {
+    let mut grid = Grid::start_with(Options { k: 1, ..Options::default() }).await;
+    fill(&grid, "t", 30).await;
+    // A reader waits until the outcome is in every set.
+    assert_eq!(grid.session(1).number("SELECT count(*) FROM t").await.unwrap(), 30);
+    grid.kill(3);
+    let data = grid.instance(3).data();
+    let old = data.with_file_name("old");
+    assert!(Command::new("cp").arg("-a").args([&data, &old]).status().unwrap().success());
+    grid.restart(3);
+    grid.settled().await;
+    grid.admin().must("mgmtActiveSwitch localhost.instance1").await;
+    grid.kill(3);
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(old, data).unwrap();
+
+    refuses(&mut grid, &[], "keep this one").await;
+    refuses(&mut grid, &["--old-copy"], "mgmtStandbyStop localhost.instance3").await;
+    shown(&grid, "it is missed", |reply| reply.instances[2].status == "down").await;
+    grid.admin().must("mgmtStandbyStop localhost.instance3").await;
+    let mut command = grid.instance(3).command();
+    command.arg("--old-copy");
+    grid.instance(3).start_as(command);
+    grid.settled().await;
+    for number in 1..=3 {
+        grid.kill(number);
+        grid.restart(number);
+    }
+    grid.settled().await;
+    grid.admin().must("mgmtStandbyStart localhost.instance3").await;
+    assert_eq!(grid.session(1).rows("UPDATE t SET v = '' RETURNING id").await.unwrap().len(), 30);
+    grid.finish().await;
 }

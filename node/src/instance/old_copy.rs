@@ -1,0 +1,38 @@
+//! A start with `old_copy`: makes an old copy of a data directory the newest one, if the active manager has nothing against it.
+//!
+//! Today's orders are written before the identity, so nothing ever runs here by those of the copy. A start that is refused changes nothing.
+
+use anyhow::Context as _;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use quorate_raft::peers::{Identity as PeerIdentity, Peers, draw_start};
+
+use super::directory::{DataDirectory, Identity, replace_file};
+use crate::config::Config;
+use crate::management::{agent, founding, kept};
+
+/// Starts that are left out: peers may have seen some that never reached management.
+const UNRECORDED_STARTS: u32 = 100;
+
+/// Changes `identity` so that nobody knows a newer start or a longer log; the caller writes it.
+pub(super) async fn accept(config: &Config, directory: &DataDirectory, identity: &mut Identity) -> anyhow::Result<()> {
+    let (true, Some(membership)) = (config.old_copy, &identity.grid) else { return Ok(()) };
+    let known = kept::read(directory)?.into_iter().flat_map(|orders| orders.instances).map(|other| other.peer_address);
+    let mut addresses: Vec<String> = known.chain(config.management_peers.iter().map(ToString::to_string)).collect();
+    addresses.retain(|address| *address != config.peer_address.to_string());
+    let stranger = Peers::new(PeerIdentity { grid: uuid::Uuid::nil(), instance: 0, incarnation: identity.incarnation });
+    let asked: FuturesUnordered<_> =
+        addresses.iter().map(|at| founding::go_back(&stranger, at, identity.identity)).collect();
+    let verdict = asked.filter_map(std::future::ready).next().await;
+    let orders = verdict
+        .context("--old-copy needs another instance to manage the grid, and none does: see quorate-admin mgmtExamine")?
+        .context("--old-copy is refused")?;
+    replace_file(&directory.orders(), &serde_json::to_vec(&orders)?)?;
+    let recorded = u32::try_from(agent::newest_start(&orders, membership.instance)).context("count the starts")?;
+    identity.incarnation = identity.incarnation.max(recorded) + UNRECORDED_STARTS;
+    identity.starts = [(identity.incarnation, draw_start())].into();
+    identity.log_lengths = [(identity.incarnation, u64::MAX)].into();
+    identity.superseded = false;
+    tracing::warn!("going on with an old copy of the data directory: what was written to this instance since is lost");
+    Ok(())
+}
