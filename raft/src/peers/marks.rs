@@ -26,7 +26,7 @@ pub(crate) const SERVICE: ServiceId = 8;
 /// The feature level from which marks are sent.
 pub(super) const LEVEL: u32 = 2;
 
-/// Between two rounds of telling and keeping.
+/// Between two rounds of telling.
 const ROUND: Duration = Duration::from_millis(250);
 
 /// How much one start of an instance had in its log.
@@ -59,10 +59,16 @@ impl Marks {
         self.others.lock().get(&instance).copied()
     }
 
-    /// Takes note of what came with a message.
+    /// Takes note of what came with a message. It is durable with the next write of the log.
     pub(crate) fn note(&self, instance: InstanceId, mark: Option<Mark>) {
-        if let Some(mark) = mark {
-            self.others.lock().entry(instance).and_modify(|known| *known = mark.max(*known)).or_insert(mark);
+        let Some(mark) = mark else { return };
+        let log = self.log.get().and_then(|(log, _)| log.upgrade());
+        let mut others = self.others.lock();
+        if others.get(&instance) < Some(&mark) {
+            others.insert(instance, mark);
+            if let Some(log) = &log {
+                log.keep_marks(codec::to_bytes(&*others));
+            }
         }
     }
 
@@ -101,15 +107,12 @@ impl Peers {
     }
 }
 
-/// Tells this instance's mark to its `fellows` and keeps theirs, until it is dropped. Followers exchange nothing else before they elect one of them.
+/// Tells this instance's mark to its `fellows` until it is dropped. Followers exchange nothing else before they elect one of them.
 pub(crate) async fn spread(peers: Peers, fellows: impl Fn() -> BTreeSet<InstanceId>) {
     let marks = peers.marks();
     loop {
         tokio::time::sleep(ROUND).await;
         let Some(mark) = marks.own() else { continue };
-        if let Some(log) = marks.log.get().and_then(|(log, _)| log.upgrade()) {
-            log.keep_marks(codec::to_bytes(&*marks.others.lock()));
-        }
         let others = fellows().into_iter().filter(|fellow| *fellow != peers.identity().instance);
         let told = join_all(others.map(|other| peers.send(other, Class::Consensus, SERVICE, codec::to_bytes(&mark))));
         // Whoever misses it gets the next one.
@@ -120,6 +123,21 @@ pub(crate) async fn spread(peers: Peers, fellows: impl Fn() -> BTreeSet<Instance
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::log::LogOptions;
+    use crate::types::GroupId;
+
+    #[test]
+    fn the_highest_mark_that_was_heard_is_kept_with_the_very_next_write() {
+        let folder = tempfile::tempdir().unwrap();
+        let log = LogStore::open(folder.path(), LogOptions::default()).unwrap();
+        let marks = Marks { log: (Arc::downgrade(&log), 1).into(), ..Marks::default() };
+        for written in [7, 9, 8] {
+            marks.note(3, Some(Mark { incarnation: 1, written }));
+        }
+        log.remove_group(GroupId::MANAGEMENT).unwrap();
+        let kept: BTreeMap<InstanceId, Mark> = codec::from_bytes(&log.marks().unwrap().unwrap(), "marks").unwrap();
+        assert_eq!(kept, [(3, Mark { incarnation: 1, written: 9 })].into());
+    }
 
     #[test]
     fn a_further_start_does_not_hide_that_the_log_went_back() {
