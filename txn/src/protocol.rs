@@ -543,7 +543,7 @@ pub enum Refusal {
     /// The message was addressed to another term, or is a duplicate whose first copy was refused or lost. Whether a first copy was
     /// executed is not said: inquire before calling it failed.
     WrongTerm,
-    /// The transaction was already refused here while it was in doubt, or its gateway process has ended (40001).
+    /// The transaction was already refused here while it was in doubt, what it staged is not all here, or its gateway process has ended (40001).
     Aborted,
     /// Its outcome was forgotten, or it lies below the gateway's watermark (40003).
     Forgotten,

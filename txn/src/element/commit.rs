@@ -191,7 +191,7 @@ impl ReplicaSet {
     fn check_staged(&self, state: &mut State, txn: TxnId, batches: u32) -> Result<(), Failure> {
         let staged = state.staged.get(&txn);
         if staged.map_or(0, |staged| staged.batches) != batches {
-            return Err(Failure::Refused(Refusal::Limit("not all staged writes have arrived".to_owned())));
+            return Err(Failure::Refused(Refusal::Aborted));
         }
         let Some(staged) = staged else { return Ok(()) };
         let leader = state.leader.as_ref().expect("only a leader validates");

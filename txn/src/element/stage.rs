@@ -52,8 +52,7 @@ impl ReplicaSet {
                 return Err(Failure::Refused(refusal));
             }
             if state.staged.get(&txn).map_or(0, |staged| staged.batches) != batch {
-                let refusal = format!("batch {batch} does not follow the batches staged before");
-                return Err(Failure::Refused(Refusal::Limit(refusal)));
+                return Err(Failure::Refused(Refusal::Aborted));
             }
             let log = self.log()?;
             let leader = leader(state);

@@ -222,11 +222,11 @@ async fn a_prepare_that_misses_a_batch_is_refused_and_a_repeated_batch_does_noth
     set.ask(stage(1, 3, 0, writes(&[("k", Some("2"))]))).await.unwrap();
     assert!(matches!(
         set.ask(stage(1, 3, 2, writes(&[("m", Some("1"))]))).await,
-        Err(Failure::Refused(Refusal::Limit(_)))
+        Err(Failure::Refused(Refusal::Aborted))
     ));
     set.settle().await;
     set.ask(stage(1, 4, 0, writes(&[("k", Some("4"))]))).await.unwrap();
-    assert!(matches!(set.ask(close(1, 4, 2)).await, Err(Failure::Refused(Refusal::Limit(_)))));
+    assert!(matches!(set.ask(close(1, 4, 2)).await, Err(Failure::Refused(Refusal::Aborted))));
     set.settle().await;
     assert_eq!(set.element.status().staged, 0);
     assert_eq!(set.get("k").await, None);
