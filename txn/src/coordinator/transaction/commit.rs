@@ -188,7 +188,7 @@ impl Transaction {
                     (Some(first), Some(next)) if is_answer(&first) => Some(next),
                     (first, next) => first.or(next),
                 };
-                if failed.as_ref().is_some_and(|e| !is_answer(e)) {
+                if failed.as_ref().is_some_and(|e| !is_answer(e)) && !shared_breaks(&shared).early_ack {
                     break;
                 }
             }
