@@ -83,6 +83,8 @@ impl LogStore {
         db_options.set_max_background_jobs(2);
         db_options.set_keep_log_file_num(2);
         db_options.set_max_open_files(OPEN_FILES);
+        // With several shards, a file is opened anew for each read once its own shard is full.
+        db_options.set_table_cache_num_shard_bits(0);
         // What the end may lack is looked at before. (This rules out recycling WAL files, which would save the file's growth in each fsync: in a recycled
         // file the end cannot be told from damage.)
         db_options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);

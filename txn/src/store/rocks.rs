@@ -17,7 +17,7 @@ use rocksdb::compaction_filter::{CompactionFilter, Decision};
 use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
-    CompactOptions, DB, DBCompressionType, FlushOptions, LogLevel, Options, ReadOptions, WriteBatch,
+    CompactOptions, DB, DBCompactionStyle, DBCompressionType, FlushOptions, LogLevel, Options, ReadOptions, WriteBatch,
     WriteBufferManager, WriteOptions,
 };
 
@@ -161,6 +161,8 @@ impl RocksKv {
         options.set_write_buffer_manager(&memory.write_buffers);
         options.set_max_background_jobs(2);
         options.set_max_open_files(memory.open_files);
+        // Shared out among RocksDB's 64 shards, a few files fill one for good, and any further file there is opened anew for each look-up.
+        options.set_table_cache_num_shard_bits(0);
         options.set_keep_log_file_num(2);
         options.set_max_log_file_size(1 << 20);
         options.set_log_level(LogLevel::Warn);
@@ -225,6 +227,10 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
         // Most look-ups in these are for keys that are not there: inserts, and transactions never heard of.
         options.set_memtable_prefix_bloom_ratio(0.1);
         options.set_memtable_whole_key_filtering(true);
+    }
+    if matches!(family, Family::Outcomes | Family::Prepared) {
+        // Transaction ids ascend, so files rarely overlap, and leveled compaction would keep each of them with its garbage.
+        options.set_compaction_style(DBCompactionStyle::Universal);
     }
     if let Some(name) = filter_name(family) {
         options.set_compaction_filter_factory(Factory { family, name, thresholds: thresholds.clone() });
@@ -374,5 +380,51 @@ impl Kv for RocksKv {
             done(iterator.status().map_err(|e| self.damaged(&e)));
         });
         wait.recv().expect("the thread answers before it does anything that can fail");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+
+    use super::*;
+
+    const FLUSHES: u8 = 40;
+
+    /// A store that was flushed after each of some ascending keys.
+    fn flushed_often(folder: &Path, family: Family) -> RocksKv {
+        let memory = StoreMemory::default().with_open_files(64);
+        let kv = RocksKv::open(&folder.join("store"), &memory, &Arc::default(), Some(&|_| Ok(()))).unwrap();
+        for key in 0..FLUSHES {
+            let mut batch = Batch::default();
+            batch.put(family, vec![key], vec![key]);
+            kv.write(batch).unwrap();
+            kv.flush().unwrap();
+        }
+        kv.db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
+        kv
+    }
+
+    #[test]
+    fn no_file_is_opened_again_while_there_are_fewer_than_may_be_open() {
+        let folder = tempfile::tempdir().unwrap();
+        let kv = flushed_often(folder.path(), Family::Rows);
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        let mut counters = PerfContext::default();
+        let [cold, warm] = [(); 2].map(|()| {
+            counters.reset();
+            assert!((0..FLUSHES).all(|key| kv.get(Family::Rows, &[key], &mut |_| {}).unwrap()));
+            counters.metric(PerfMetric::BlockReadCount)
+        });
+        assert!(cold >= FLUSHES.into() && warm == 0, "{cold} blocks were read, and then {warm}");
+    }
+
+    #[test]
+    fn files_of_transactions_do_not_pile_up() {
+        for family in [Family::Prepared, Family::Outcomes] {
+            let folder = tempfile::tempdir().unwrap();
+            let files = flushed_often(folder.path(), family).db.live_files().unwrap().len();
+            assert!(files < 8, "{files} files of {family:?}");
+        }
     }
 }
