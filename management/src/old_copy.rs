@@ -8,6 +8,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use crate::model::{InstanceNumber, Model};
+use crate::orders::ElementOrder;
 
 /// Why it may not. Instances are named as `host.instance`.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
@@ -21,6 +22,16 @@ pub enum Obstacle {
     /// Others count on its votes in a replica set.
     #[error("{0} shares replica sets with others, which have newer rows: quorate-admin instanceReplace {0} -apply")]
     Shares(String),
+    /// Newcomers may have later entries of a replica set.
+    #[error(
+        "a replica set of {0} was being copied to other instances, which may have newer rows: only its newest data directory can go on"
+    )]
+    Moving(String),
+    /// Its log names voters that are gone, so it would never lead.
+    #[error(
+        "replica sets had other members when this copy was made, and would wait for them for ever: use a later copy"
+    )]
+    OtherMembers,
     /// Others count on its votes in management.
     #[error("{0} manages, and has forgotten its votes. First: quorate-admin mgmtStandbyStop {0}")]
     Manages(String),
@@ -38,8 +49,10 @@ impl Model {
             .elements
             .values()
             .filter(|element| element.instance == instance.number && element.replaced_by.is_none());
-        if hosted.any(|element| self.set_of(element).is_none_or(|set| set.members.len() > 1)) {
+        if hosted.clone().any(|element| self.set_of(element).is_none_or(|set| set.members.len() > 1)) {
             Err(Obstacle::Shares(instance.full_name()))
+        } else if hosted.any(|element| self.set_of(element).is_some_and(|set| set.moving.is_some())) {
+            Err(Obstacle::Moving(instance.full_name()))
         } else if self.manages(instance) {
             Err(Obstacle::Manages(instance.full_name()))
         } else if instance.up {
@@ -50,10 +63,25 @@ impl Model {
     }
 }
 
+/// Whether the elements that a copy had `then`, and is to run `now`, voted alone then too.
+///
+/// # Errors
+/// [`Obstacle::OtherMembers`].
+pub fn voted_alone(then: &[ElementOrder], now: &[ElementOrder]) -> Result<(), Obstacle> {
+    let mut kept = then.iter().filter(|old| now.iter().any(|order| order.element == old.element));
+    kept.all(|old| old.members.len() == 1 && old.moving().is_none()).then_some(()).ok_or(Obstacle::OtherMembers)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::testing::{instance_down, loaded, spec};
+
+    #[test]
+    fn a_copy_from_before_k_fell_is_refused() {
+        let [shared, alone] = [3, 1].map(|k| crate::orders::reconcile(&loaded(3, k, Some(1)), 1));
+        assert_eq!((voted_alone(&shared, &alone), voted_alone(&alone, &alone)), (Err(Obstacle::OtherMembers), Ok(())));
+    }
 
     #[test]
     fn only_who_votes_alone_and_is_down_may_go_back() {

@@ -41,6 +41,8 @@ impl<P: Port> AdminService<P> {
     }
 
     pub(super) async fn balance(&self, wish: &pb::GridBalanceRequest) -> Result<pb::TopologyReply, PortError> {
+        // A cancel takes back wishes on which another operator's plan is being checked.
+        let _one_at_a_time = if wish.cancel { Some(self.sparing.lock().await) } else { None };
         let mut model = Model::clone(&*self.port.read().await?);
         model.grid.as_ref().ok_or(Refused::NoGrid)?;
         let steering =

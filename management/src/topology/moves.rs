@@ -194,7 +194,11 @@ impl Model {
             posts.push(*post);
         }
         let wanted = match self.keeps_shape(step) {
-            true => self.topology.balancing || self.is_leaving(self.elements[&step.from[0]].instance),
+            true => {
+                let source = &self.elements[&step.from[0]];
+                let makes_way = source.witness && self.next_shape(set).is_some();
+                self.topology.balancing || self.is_leaving(source.instance) || makes_way
+            }
             false => self.next_shape(set) == Some(posts.iter().filter(|post| !post.witness).count()),
         };
         if !wanted {

@@ -72,6 +72,19 @@ fn the_only_copy_is_not_deleted_with_its_instance_unless_its_database_is_destroy
     assert_eq!(foresee(&model).unwrap().obstacle, None);
 }
 
+#[test]
+fn copies_that_are_still_on_their_way_replace_no_instance() {
+    let mut world = World::new(grid(1, 1));
+    join(&mut world.model, spec(4));
+    set_k(&mut world.model, 3);
+    world.manage();
+    let model = &mut world.model;
+    instance_down(model, 1);
+    assert!(matches!(model.may_go_back(spec(1).identity), Err(crate::old_copy::Obstacle::Moving(_))));
+    delete(model, 1);
+    assert_eq!(foresee(model).unwrap().obstacle.unwrap(), "replica set 1 of database demo has no majority");
+}
+
 fn set_k(model: &mut Model, k: u32) {
     change(model, Change::Apply(Wishes { k: Some(k), ..Wishes::default() }));
 }
@@ -143,6 +156,12 @@ fn a_witness_makes_way_for_a_copy_while_both_copies_are_there() {
             "move the witness of replica set 1 of database demo from host3.instance1 to host4.instance1"
         );
     }
+    let after_a_cancel = planned([1, 2, 3, 2], &|model| {
+        set_k(model, 3);
+        model.topology.balancing = false;
+        World::new(model.clone()).manage();
+    });
+    assert_eq!(after_a_cancel.obstacle, None);
     let without_first = |k| {
         planned([1, 2, 1, 2], &|model| {
             instance_down(model, 1);

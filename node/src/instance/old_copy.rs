@@ -5,6 +5,7 @@
 use anyhow::Context as _;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use quorate_management::old_copy::voted_alone;
 use quorate_raft::peers::{Identity as PeerIdentity, Peers, draw_start};
 
 use super::directory::{DataDirectory, Identity, replace_file};
@@ -17,7 +18,8 @@ const UNRECORDED_STARTS: u32 = 100;
 /// Changes `identity` so that nobody knows a newer start or a longer log; the caller writes it.
 pub(super) async fn accept(config: &Config, directory: &DataDirectory, identity: &mut Identity) -> anyhow::Result<()> {
     let (true, Some(membership)) = (config.old_copy, &identity.grid) else { return Ok(()) };
-    let known = kept::read(directory)?.into_iter().flat_map(|orders| orders.instances).map(|other| other.peer_address);
+    let (instances, elements) = kept::read(directory)?.map(|then| (then.instances, then.elements)).unwrap_or_default();
+    let known = instances.into_iter().map(|other| other.peer_address);
     let mut addresses: Vec<String> = known.chain(config.management_peers.iter().map(ToString::to_string)).collect();
     addresses.retain(|address| *address != config.peer_address.to_string());
     let stranger = Peers::new(PeerIdentity { grid: uuid::Uuid::nil(), instance: 0, incarnation: identity.incarnation });
@@ -26,6 +28,7 @@ pub(super) async fn accept(config: &Config, directory: &DataDirectory, identity:
     let verdict = asked.filter_map(std::future::ready).next().await;
     let orders = verdict
         .context("--old-copy needs another instance to manage the grid, and none does: see quorate-admin mgmtExamine")?
+        .and_then(|now| voted_alone(&elements, &now.elements).map(|()| now))
         .context("--old-copy is refused")?;
     replace_file(&directory.orders(), &serde_json::to_vec(&orders)?)?;
     let recorded = u32::try_from(agent::newest_start(&orders, membership.instance)).context("count the starts")?;

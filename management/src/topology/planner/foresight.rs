@@ -2,7 +2,7 @@
 
 use uuid::Uuid;
 
-use super::{Next, next};
+use super::{Next, Planner, next};
 use crate::command::{Command, Refused};
 use crate::lifecycle::{Status, Target};
 use crate::model::{ElementNumber, InstanceNumber, InstanceSpec, Model};
@@ -25,6 +25,9 @@ pub struct Plan {
 /// # Errors
 /// When an expected instance could not join.
 pub fn foresee(today: &Model) -> Result<Plan, Refused> {
+    if let Some(Next::Wait(why)) = stranded(today) {
+        return Ok(Plan { obstacle: Some(why), ..Plan::default() });
+    }
     let (mut model, mut plan) = (today.clone(), Plan::default());
     model.topology.paused = false;
     for (index, (name, spec)) in (0..).zip(&today.topology.wanted.expected) {
@@ -71,6 +74,16 @@ pub fn foresee(today: &Model) -> Result<Plan, Refused> {
         });
         model.apply(&command)?;
     }
+}
+
+/// A set that cannot do without a leaving instance which is down. No success is assumed for it: operators empty the directory of an instance whose
+/// replacement was accepted.
+fn stranded(model: &Model) -> Option<Next> {
+    let planner = Planner { model, now: 0 };
+    let kept = model.databases.values().filter(|database| database.target != Target::Destroyed);
+    kept.flat_map(|database| planner.members(database))
+        .filter(|(_, member)| model.is_leaving(member.instance) && !model.instances[&member.instance].up)
+        .find_map(|(set, _)| planner.hindrance(set))
 }
 
 /// Ends what is under way as instances would.
