@@ -204,12 +204,18 @@ async fn the_only_copy_goes_on_from_a_snapshot_on_request() {
     assert!(Command::new("cp").arg("-a").args([&data, &old]).status().unwrap().success());
     grid.restart(3);
     grid.settled().await;
+    let later = "SELECT count(*) FROM t WHERE v = 'later'";
+    grid.session(1).batch("UPDATE t SET v = 'later'").await.unwrap();
+    assert_eq!(grid.session(1).number(later).await.unwrap(), 30);
     grid.admin().must("mgmtActiveSwitch localhost.instance1").await;
     grid.kill(3);
     fs::remove_dir_all(&data).unwrap();
     fs::rename(old, data).unwrap();
 
-    refuses(&mut grid, &[], "keep this one").await;
+    // By force if its peers take their time to say what they know.
+    grid.expect_error("keep this one");
+    grid.restart(3);
+    assert!(!grid.instance(3).ended(SETTLE).await.success() && grid.log_text(3).contains("keep this one"));
     refuses(&mut grid, &["--old-copy"], "mgmtStandbyStop localhost.instance3").await;
     shown(&grid, "it is missed", |reply| reply.instances[2].status == "down").await;
     grid.admin().must("mgmtStandbyStop localhost.instance3").await;
@@ -220,8 +226,9 @@ async fn the_only_copy_goes_on_from_a_snapshot_on_request() {
     for number in 1..=3 {
         grid.kill(number);
         grid.restart(number);
+        grid.settled().await;
     }
-    grid.settled().await;
+    assert!((1..30).contains(&grid.session(1).number(later).await.unwrap()), "only its own rows are as they were");
     grid.admin().must("mgmtStandbyStart localhost.instance3").await;
     assert_eq!(grid.session(1).rows("UPDATE t SET v = '' RETURNING id").await.unwrap().len(), 30);
     grid.finish().await;

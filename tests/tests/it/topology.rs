@@ -242,3 +242,18 @@ async fn a_host_is_replaced_that_died_while_an_element_of_it_was_rebuilt() {
     assert_eq!(loads(&grid).await, [1; 3]);
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_two_operators_at_once_only_one_gets_the_instance_that_can_be_spared() {
+    let mut grid =
+        Grid::start_with(Options { instances: 4, managers: Some(1), replica_sets: 1, ..Options::default() }).await;
+    let delete = async |number| {
+        grid.admin_at(1).run(&["instanceDelete", &format!("localhost.instance{number}"), "-apply"]).await
+    };
+    let (second, third) = tokio::join!(delete(2), delete(3));
+    let (gone, refused) = if second.code == 0 { (2, third) } else { (3, second) };
+    assert!(refused.err.starts_with("Error 43"), "{refused:?}");
+    leaves(&mut grid, gone).await;
+    assert_eq!(loads(&grid).await, [1; 3]);
+    grid.finish().await;
+}

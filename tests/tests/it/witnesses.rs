@@ -105,11 +105,12 @@ async fn changes_of_k_that_bring_and_drop_a_witness_survive_kills() {
     fill(&grid, "t", 6000).await;
     // The witness that comes; then the one that goes, with the leader and manager.
     for (k, others) in [(2, None), (3, Some(1))] {
+        let mut elements = grid.status().await.unwrap().elements;
         grid.admin().must("gridBalance -bandwidth 1").await;
         grid.admin().must(&format!("gridModify -k {k} -apply")).await;
         copying(&grid).await;
         grid.session(1).batch(&format!("DELETE FROM t WHERE id = {k}")).await.unwrap();
-        let elements = grid.status().await.unwrap().elements;
+        elements.extend(grid.status().await.unwrap().elements);
         let witness = &elements.iter().rfind(|element| element.witness).unwrap().instance;
         for victim in others.into_iter().chain([witness["instance".len()..].parse().unwrap()]) {
             grid.kill(victim);
