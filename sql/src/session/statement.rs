@@ -341,8 +341,10 @@ async fn work(
 
 /// An error that depends on data is an answer: if what was read does not hold any more, that is the error.
 pub(super) async fn valid(error: Error, transaction: &mut dyn Transaction) -> Error {
-    // Errors of the transaction itself, of the system and of limits say nothing about data.
-    if matches!(error.code.class(), "53" | "57") || ends_transaction(&error) {
+    // Errors of the transaction itself, of the system and of limits say nothing about data. But a row that is newer than the plan's
+    // table looks damaged.
+    if matches!(error.code.class(), "53" | "57") || (ends_transaction(&error) && error.code != SqlState::DATA_CORRUPTED)
+    {
         return error;
     }
     match transaction.validate().await {

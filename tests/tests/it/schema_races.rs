@@ -153,3 +153,26 @@ async fn statements_that_come_to_no_row_see_what_another_gateway_made_of_their_t
     }
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_with_a_column_that_the_plan_lacks_is_a_lost_race_and_no_damage() {
+    let grid = Grid::start().await;
+    let (mut late, mut other) = (grid.session(1), grid.session(1));
+    late.batch("CREATE TABLE t (id int PRIMARY KEY, v int); CREATE TABLE u (id int); INSERT INTO t VALUES (1, 0)")
+        .await
+        .unwrap();
+    let locking = [
+        "UPDATE t SET v = v + 1 WHERE id = 1",
+        "INSERT INTO t VALUES (1, 0) ON CONFLICT (id) DO UPDATE SET v = t.v + 1",
+        "SELECT v FROM t WHERE id = 1 FOR UPDATE",
+        "DELETE FROM t WHERE id = 1 RETURNING v",
+    ];
+    for (number, statement) in locking.into_iter().enumerate() {
+        late.batch("BEGIN; INSERT INTO u VALUES (1)").await.unwrap();
+        other.batch(&format!("ALTER TABLE t ADD more{number} int")).await.unwrap();
+        other.batch(&format!("UPDATE t SET more{number} = 1")).await.unwrap();
+        assert_eq!(late.refused(statement).await, "40001", "{statement}");
+        late.batch("ROLLBACK").await.unwrap();
+    }
+    grid.finish().await;
+}
