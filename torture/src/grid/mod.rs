@@ -5,6 +5,7 @@
 pub mod disk;
 mod host;
 pub mod operator;
+mod owner;
 pub mod ports;
 pub mod proxy;
 

@@ -6,7 +6,7 @@
 //! retransmission), refused (connections broken and refused), or slowed.
 //!
 //! All instances dial from 127.0.0.1, so the proxy asks the kernel which instance owns the other end of a connection
-//! (`/proc/net/tcp`, then the sockets of the instances' processes). The instances know nothing of all this.
+//! (see `owner`). The instances know nothing of all this.
 
 use std::collections::HashMap;
 use std::io;
@@ -19,6 +19,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+
+use super::owner::owner;
 
 /// What happens to bytes on a directed link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -233,34 +235,6 @@ where
     }
 }
 
-/// The instance whose process has a socket from the first port to the second. One alone does not tell: the kernel gives the same local port to
-/// connections that lead to different places.
-fn owner(ports: (u16, u16), pids: &HashMap<usize, u32>) -> Option<usize> {
-    let inode = ["/proc/net/tcp", "/proc/net/tcp6"]
-        .iter()
-        .find_map(|table| inode_of(&std::fs::read_to_string(table).ok()?, ports))?;
-    let wanted = format!("socket:[{inode}]");
-    pids.iter().find_map(|(instance, pid)| {
-        let open = std::fs::read_dir(format!("/proc/{pid}/fd")).ok()?;
-        let owns = open
-            .flatten()
-            .any(|fd| std::fs::read_link(fd.path()).is_ok_and(|target| target.to_string_lossy() == wanted));
-        owns.then_some(*instance)
-    })
-}
-
-/// The inode of the connected socket with these ports, its own one first, in the kernel's table.
-fn inode_of(table: &str, (own, other): (u16, u16)) -> Option<String> {
-    let (own, other) = (format!(":{own:04X}"), format!(":{other:04X}"));
-    table.lines().skip(1).find_map(|line| {
-        let mut fields = line.split_whitespace().skip(1);
-        let (local, remote, state) = (fields.next()?, fields.next()?, fields.next()?);
-        let inode = fields.nth(5)?;
-        // 01 is ESTABLISHED: a listener on the same port is not the connection.
-        (local.ends_with(&own) && remote.ends_with(&other) && state == "01").then(|| inode.to_owned())
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -301,17 +275,6 @@ mod tests {
         let mut buffer = [0; 5];
         tokio::time::timeout(Duration::from_secs(5), stream.read_exact(&mut buffer)).await.unwrap().unwrap();
         assert_eq!(&buffer, b"hello");
-    }
-
-    #[test]
-    fn connections_from_the_same_port_to_different_places_are_kept_apart() {
-        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
-   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 11 1 0 100 0 0 10 0
-   1: 0100007F:C001 0100007F:1F91 01 00000000:00000000 00:00000000 00000000     0        0 12 1 0 20 4 30 10 -1
-   2: 0100007F:C001 0100007F:1F90 01 00000000:00000000 00:00000000 00000000     0        0 13 1 0 20 4 30 10 -1
-";
-        assert_eq!(inode_of(table, (0xc001, 0x1f90)).as_deref(), Some("13"));
-        assert_eq!(inode_of(table, (0x1f90, 0)), None, "it listens only");
     }
 
     #[tokio::test]
