@@ -66,7 +66,7 @@ fn read_locks_that_a_prepare_forgets_are_found() {
 
 #[test]
 fn a_commit_that_a_participant_refused_is_found() {
-    without("all_prepare", "--time 2s --faults none --workloads bank", "wrong-total in bank");
+    without("all_prepare", "--time 2s --faults none --workloads bank --clients 10", "wrong-total in bank");
 }
 
 #[test]
