@@ -167,6 +167,10 @@ pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
     for kind in &kinds {
         clients.push((kind.prepare)(&stage).await.with_context(|| format!("prepare {}", kind.name))?);
     }
+    if let Some(grid) = &grid {
+        // Without its tables a grid could not show which commits it has lost.
+        grid.write_back().await?;
+    }
     let mut chronicle = Chronicle {
         command: command(std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()), seed),
         faults: match grid {

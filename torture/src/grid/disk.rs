@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::fs::{self, File, Metadata};
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
@@ -57,13 +57,12 @@ impl Disk<'_> {
             fs::read(self.0.join("synced"))?.as_chunks().0.iter().copied().map(u64::from_ne_bytes).collect();
         let mut synced = HashMap::new();
         for &[inode, born, length, _] in words.as_chunks().0 {
-            let most = synced.entry((inode, u128::from(born))).or_default();
+            let most = synced.entry((inode, born)).or_default();
             *most = length.max(*most);
         }
         let mut lost = 0;
         for (path, file) in files(&self.0.join("data"))? {
-            let born = file.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
-            let safe = synced.get(&(file.ino(), born.as_nanos())).copied().unwrap_or(0);
+            let safe = synced.get(&(file.ino(), birth(&file))).copied().unwrap_or(0);
             if safe < file.len() {
                 let left = if rng.random() { safe } else { rng.random_range(safe..file.len()) };
                 File::options().write(true).open(path)?.set_len(left)?;
@@ -71,6 +70,14 @@ impl Disk<'_> {
             }
         }
         Ok(lost)
+    }
+
+    /// Counts all that was written so far as synced, as a kernel makes it in time. Fails if a file goes meanwhile.
+    pub fn write_back(&self) -> io::Result<()> {
+        let mut notes = File::options().append(true).open(self.0.join("synced"))?;
+        files(&self.0.join("data"))?.iter().try_for_each(|(_, file)| {
+            notes.write_all([file.ino(), birth(file), file.len(), 0].map(u64::to_ne_bytes).as_flattened())
+        })
     }
 
     /// With the instance dead: flips a bit in one of the files that hold rows or log entries. Says where.
@@ -87,6 +94,12 @@ impl Disk<'_> {
         file.write_all_at(&[byte[0] ^ 1 << rng.random_range(0..8)], at)?;
         Ok(format!("byte {at} of {} in {}", metadata.len(), path.strip_prefix(self.0).unwrap_or(path).display()))
     }
+}
+
+/// In nanoseconds; it tells files apart that got the same inode. 0 where the file system does not know.
+fn birth(file: &fs::Metadata) -> u64 {
+    let born = file.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    born.and_then(|born| born.as_nanos().try_into().ok()).unwrap_or(0)
 }
 
 /// All below a folder, by name.

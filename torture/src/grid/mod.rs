@@ -147,6 +147,11 @@ impl Grid {
         self.gateways.subscribe()
     }
 
+    /// Puts what was written so far beyond the reach of a power cut.
+    pub async fn write_back(&self) -> anyhow::Result<()> {
+        patiently(async || Ok(self.hosts[..self.size()].iter().try_for_each(|host| host.disk().write_back())?)).await
+    }
+
     /// Kills these at one moment.
     pub async fn kill(&mut self, numbers: &[usize]) -> anyhow::Result<()> {
         let doomed = self.hosts.iter_mut().zip(1..).filter(|(_, number)| numbers.contains(number));
