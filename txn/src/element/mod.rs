@@ -346,8 +346,8 @@ impl ReplicaSet {
 
     /// Tells whether the store is open still, also when this is gone: rows may be hashed.
     pub fn in_use(&self) -> impl Fn() -> bool + Send + use<> {
-        let kv = Arc::downgrade(self.store.kv());
-        move || kv.strong_count() > 0
+        let (kv, files) = (Arc::downgrade(self.store.kv()), self.store.kv().open_files());
+        move || kv.strong_count() > 0 || files.strong_count() > 0
     }
 
     /// This element leads now; it notices by itself too. `term` is the one that [`ReplicaLog::term`] says.

@@ -123,6 +123,11 @@ pub(crate) trait Kv: Send + Sync {
 
     /// Takes a consistent picture of a family now and visits it, now or later on a thread of its own; `done` is called at the end.
     fn visit_snapshot(self: Arc<Self>, family: Family, visit: EntryVisitor, done: Completion);
+
+    /// Lives until its files are closed, if it has any. That is some time after the last reference to it went.
+    fn open_files(&self) -> std::sync::Weak<()> {
+        std::sync::Weak::new()
+    }
 }
 
 type Families = BTreeMap<Family, BTreeMap<Bytes, Bytes>>;

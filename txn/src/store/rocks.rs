@@ -9,7 +9,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Weak, mpsc};
 use std::thread;
 
 use rocksdb::checkpoint::Checkpoint;
@@ -77,6 +77,8 @@ impl Default for StoreMemory {
 pub(crate) struct RocksKv {
     db: DB,
     path: PathBuf,
+    /// Dropped after `db`.
+    open_files: Arc<()>,
 }
 
 impl RocksKv {
@@ -173,7 +175,7 @@ impl RocksKv {
             ColumnFamilyDescriptor::new(family.name(), options)
         }));
         let db = DB::open_cf_descriptors(&options, path, families).map_err(|e| damaged(path, &e))?;
-        Ok(RocksKv { db, path: path.to_owned() })
+        Ok(RocksKv { db, path: path.to_owned(), open_files: Arc::default() })
     }
 
     fn family(&self, family: Family) -> &ColumnFamily {
@@ -282,6 +284,10 @@ impl CompactionFilter for Filter {
 }
 
 impl Kv for RocksKv {
+    fn open_files(&self) -> Weak<()> {
+        Arc::downgrade(&self.open_files)
+    }
+
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError> {
         let value = self.db.get_pinned_cf(self.family(family), key).map_err(|e| self.damaged(&e))?;
         if let Some(value) = &value {

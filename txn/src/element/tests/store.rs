@@ -290,3 +290,21 @@ fn missing_foreign_and_damaged_stores_are_named() {
     let name = file.file_name().unwrap().to_str().unwrap().to_owned();
     assert!(error.contains("damaged") && error.contains(&name), "{error}");
 }
+
+#[test]
+fn a_store_is_in_use_until_another_thread_has_closed_its_files() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = location(&folder.path().join("store"), true);
+    std::thread::scope(|scope| {
+        for index in 1..=10 {
+            let open = element(&place).unwrap();
+            apply(&open, &[put(index, index, "unflushed", Some("so closing takes time"))]);
+            let in_use = open.in_use();
+            let closing = scope.spawn(move || drop(open));
+            while in_use() && !closing.is_finished() {
+                std::thread::yield_now();
+            }
+            assert!(!in_use());
+        }
+    });
+}
