@@ -236,7 +236,8 @@ impl State {
         self.intents.remove(txn);
         if matches!(outcome, Outcome::Committed(_)) {
             self.written = self.written.max(at);
-            if staged {
+            // Only a leader validates; a new one asks the store about what came before its time.
+            if staged || self.leader.is_none() {
                 self.recent.reset(at);
             } else {
                 for key in keys {
