@@ -74,6 +74,11 @@ impl Claims {
         self.owners.contains_key(&txn)
     }
 
+    /// The timestamp under which a transaction claims, if it does.
+    pub(crate) fn since(&self, txn: TxnId) -> Option<Timestamp> {
+        self.owners.get(&txn).map(|claim| claim.at)
+    }
+
     /// A key of the span that another transaction is about to write.
     pub(crate) fn writer_in(&self, span: &Span, except: Option<TxnId>) -> Option<Owned> {
         self.writers_in(span).find(|owned| Some(owned.txn) != except)

@@ -164,7 +164,7 @@ impl ReplicaSet {
         };
         // While the set is frozen for a cut nothing gets a timestamp; what was validated before has to be again.
         let proposal = loop {
-            match self.validate_then(Some(term), &claim, stamp) {
+            match self.validate_past_stragglers(Some(term), &claim, stamp).await {
                 Ok(None) => self.wait_for_thaw().await?,
                 Ok(Some(proposal)) => break Ok(proposal),
                 Err(failure) => break Err(failure),

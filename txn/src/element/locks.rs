@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::protocol::{GatewayId, Patience, Span, TxnId};
+use crate::protocol::{GatewayId, Patience, Span, TxnId, is_system_key};
 
 /// How long whoever holds locks waits for the outcome of a transaction that only needs to be told: longer than it takes under load, and than it
 /// takes to find out what became of one whose gateway has gone; short enough not to hold others up when a set is down.
@@ -123,6 +123,11 @@ impl LockTable {
     /// Who has locked a key for itself.
     pub(crate) fn holder(&self, key: &Bytes) -> Option<TxnId> {
         self.keys.get(key).and_then(|lock| lock.holder).map(|(holder, _)| holder)
+    }
+
+    /// Whether a transaction has locked one of the system's keys, which come before all others.
+    pub(crate) fn holds_system_key(&self, txn: TxnId) -> bool {
+        self.owners.get(&txn).and_then(|owner| owner.keys.first()).is_some_and(|key| is_system_key(key))
     }
 
     /// Another transaction whose lock forbids writing a key.

@@ -19,6 +19,7 @@ mod recent;
 mod seen;
 mod stage;
 mod state;
+mod stragglers;
 #[cfg(test)]
 mod tests;
 mod upkeep;

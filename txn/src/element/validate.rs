@@ -229,7 +229,7 @@ impl ReplicaSet {
             self.safe_snapshot(Some(raise_to)).await?;
         }
         let claim = Claim { txn, snapshot, reads: spans, writes: &[], purpose: Purpose::Reading };
-        let (term, index) = self.validate_then(None, &claim, |state| {
+        let promise = |state: &mut State| {
             if let Some(raise_to) = raise_to {
                 // Nothing can be assigned at or below it any more, and nothing in flight lies there: the spans stay as they are.
                 let horizon = state.horizon;
@@ -240,7 +240,8 @@ impl ReplicaSet {
                 }
             }
             Ok((leader(state).term, state.covering))
-        })?;
+        };
+        let (term, index) = self.validate_past_stragglers(None, &claim, promise).await?;
         if proof {
             self.prove(term).await?;
         }

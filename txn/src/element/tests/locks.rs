@@ -1,6 +1,9 @@
 //! Locks through the leader: newest values, silent gateways, ends of transactions.
 
 use super::*;
+use crate::protocol::Outcome;
+
+const SYSTEM: &str = "\0\0\0table";
 
 fn lock(txn: u64, keys: &[&'static str]) -> Operation {
     Operation::Lock { patience: patience(Some(txn)), keys: keys.iter().map(|key| b(key)).collect() }
@@ -129,7 +132,6 @@ async fn who_waits_for_a_lock_is_told_when_leadership_is_lost() {
 
 #[tokio::test]
 async fn the_lock_of_a_system_key_waits_for_its_readers_and_keeps_new_ones_back() {
-    const SYSTEM: &str = "\0\0\0table";
     let set = TestSet::new();
     let (snapshot, _) = set.snapshot().await;
     set.hold(true);
@@ -144,4 +146,52 @@ async fn the_lock_of_a_system_key_waits_for_its_readers_and_keeps_new_ones_back(
     assert!(reader.await.unwrap().result.is_ok() && waiting.await.unwrap().result.is_ok());
     set.ask(commit(1, 4, snapshot, &["row"], &[("c", Some("1"))])).await.expect("other locks keep no reader back");
     set.ask(commit(1, 2, snapshot, &[SYSTEM], &[(SYSTEM, Some("new"))])).await.expect("nobody is in its way");
+}
+
+/// Transaction 1 has locked the system key and read "row"; the prepare of 2, which writes "row", is in flight.
+async fn holder_and_straggler() -> (TestSet, Timestamp) {
+    let set = TestSet::new();
+    set.ask(lock(1, &[SYSTEM])).await.unwrap();
+    let (snapshot, _) = set.snapshot().await;
+    set.hold(true);
+    set.send(prepare(1, 2, snapshot, &[], &[("row", Some("2"))]));
+    set.settle().await;
+    set.hold(false);
+    (set, snapshot)
+}
+
+#[tokio::test]
+async fn the_holder_of_a_system_key_loses_only_against_what_commits() {
+    for (validates, commits) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (set, snapshot) = holder_and_straggler().await;
+        let validate =
+            Operation::Validate { txn: Some(id(1)), snapshot, spans: spans(&["row"]), raise_to: None, proof: false };
+        if validates {
+            // What is only in flight is not in the way of a validation.
+            set.settle().await;
+        }
+        let holder = set.send(if validates { validate } else { prepare(1, 1, snapshot, &["row"], &[(SYSTEM, None)]) });
+        set.settle().await;
+        assert!(!holder.is_finished());
+        assert!(is_conflict(&set.ask(prepare(1, 3, snapshot, &["row"], &[("b", None)])).await), "others never wait");
+        let TxnStatus::Prepared(at) = set.status(2, false).await else { panic!("it is prepared") };
+        let outcome = if commits { Outcome::Committed(at) } else { Outcome::Aborted };
+        set.ask(Operation::Resolve { txn: id(2), outcome }).await.unwrap();
+        set.settle().await;
+        let result = holder.await.unwrap().result;
+        assert!(if commits { is_conflict(&result) } else { result.is_ok() }, "{result:?} after {outcome:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_holder_of_a_system_key_waits_a_second_at_most() {
+    let (set, snapshot) = holder_and_straggler().await;
+    let holder = set.send(prepare(1, 1, snapshot, &["row"], &[(SYSTEM, None)]));
+    for _ in 0..4 {
+        set.ask(Operation::Heartbeat).await.unwrap();
+        assert!(!holder.is_finished());
+        set.advance(250);
+    }
+    set.settle().await;
+    assert!(holder.is_finished() && is_conflict(&holder.await.unwrap().result));
 }
