@@ -69,6 +69,11 @@ impl Postgres {
     /// # Panics
     /// When PostgreSQL is not installed, or does not come up.
     pub async fn start() -> Postgres {
+        Postgres::start_with(&[]).await
+    }
+
+    /// [`Postgres::start`] with settings, each `name=value`.
+    pub async fn start_with(settings: &[&str]) -> Postgres {
         let folder = tempfile::Builder::new().prefix("quorate-postgres-").tempdir().expect("a directory can be made");
         if let Some((user, group)) = account() {
             std::os::unix::fs::chown(folder.path(), Some(user), Some(group)).expect("root may give it away");
@@ -83,6 +88,7 @@ impl Postgres {
         let server = command("postgres", folder.path())
             .args(["-D", "data", "-p", &port.to_string(), "-k", "", "-c", "listen_addresses=127.0.0.1"])
             .args(["-c", "fsync=off", "-c", "timezone=UTC"])
+            .args(settings.iter().flat_map(|setting| ["-c", setting]))
             .spawn()
             .expect("the server can be started");
         let postgres = Postgres { server, port, _folder: folder, _ports: ports };
