@@ -14,6 +14,7 @@ mod index_reader;
 mod integrity;
 mod old_rows;
 mod pushdown;
+mod referential_actions;
 pub mod relational;
 mod row_writer;
 mod select;

@@ -1,27 +1,25 @@
 //! Constraints that are about several rows: foreign keys, and unique ones that are DEFERRABLE.
 //!
-//! While a statement writes, it notes its [`Obligations`]; at its end it carries out the actions and looks whether all is well. Nothing is locked for
+//! While a statement writes, it notes its [`Obligations`]; at its end it carries out the [actions](super::referential_actions) and looks whether all is well. Nothing is locked for
 //! that: what was read is validated with the transaction. A child reads its parent's entry in a unique index, which only deleting the parent or
 //! changing its key writes; a parent reads the range where children would be.
 //!
 //! What is not well and may wait becomes a [`Doubt`] of the transaction. A doubt names values, not rows, so it stays right whatever is done next.
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 
 use super::StatementContext;
 use super::index_reader::{Entries, rows_named};
-use super::row_writer::{KeyCheck, RowWriter};
+use super::referential_actions::{Actions, Step};
 use super::source::{Found, KEYS_AT_ONCE, fetch};
-use crate::cast::{CastContext, resolve_cast};
 use crate::catalog::definition::column_list;
 use crate::catalog::{Constraint, ForeignKey, Index, Link, Role, Table, show_values};
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::parse::ddl::Action;
 use crate::plan::access::Access;
-use crate::plan::expression::Scope;
 use crate::plan::index_path::Span;
 use crate::storage::{Placement, ReadMode, Scan, Transaction};
 use crate::value::{Row, Value};
@@ -129,30 +127,32 @@ impl Obligations {
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        let (mut queue, mut doubts, mut acted) = (VecDeque::from([(table, self)]), Vec::new(), false);
-        while let Some((table, mut obligations)) = queue.pop_front() {
-            doubts.extend(obligations.doubts(table));
-            for ((constraint, child), gone) in obligations.gone {
-                let link = context.catalog.link(child, constraint)?;
-                // A statement either deletes rows of a table or updates them.
-                let action = if gone[0].1.is_some() { link.key.on_update } else { link.key.on_delete };
-                let (values, new): (Vec<Row>, Vec<Option<Row>>) = gone.into_iter().unzip();
-                match action {
-                    Action::Refuse => {}
-                    Action::Restrict => refuse_children(link, &values, true, context, transaction).await?,
-                    Action::Cascade | Action::SetNull | Action::SetDefault => {
-                        let children = children(link, &values, usize::MAX, context, transaction).await?;
-                        if !children.is_empty() {
-                            queue.push_back((child, act(link, action, &children, &new, context, transaction).await?));
-                            acted = true;
+        let (mut changed, mut doubts, mut acted) = (vec![(table, self)], Vec::new(), false);
+        while !changed.is_empty() {
+            let mut actions: BTreeMap<u32, Actions<'_>> = BTreeMap::new();
+            for (table, mut obligations) in std::mem::take(&mut changed) {
+                doubts.extend(obligations.doubts(table));
+                for ((constraint, child), gone) in obligations.gone {
+                    let link = context.catalog.link(child, constraint)?;
+                    let (updated, deleted): (Vec<Gone>, _) = gone.into_iter().partition(|(_, new)| new.is_some());
+                    let steps = [(link.key.on_delete, deleted), (link.key.on_update, updated)];
+                    for (action, gone) in steps.into_iter().filter(|(_, gone)| !gone.is_empty()) {
+                        let (old, new): (Vec<Row>, _) = gone.into_iter().unzip();
+                        // The default may be the very key that has gone.
+                        if matches!(action, Action::Refuse | Action::SetDefault) {
+                            doubts.push(Doubt { table: child, constraint, values: old.clone(), of_parent: true });
+                        }
+                        if action != Action::Refuse {
+                            let step = Step { link, action, old, new };
+                            actions.entry(child).or_default().add(step, context, transaction).await?;
                         }
                     }
                 }
-                // The default may be the very key that has gone.
-                if matches!(action, Action::Refuse | Action::SetDefault) {
-                    doubts.push(Doubt { table: child, constraint, values, of_parent: true });
-                }
             }
+            for (child, actions) in actions {
+                changed.extend(actions.carry_out(context, transaction).await?.map(|follows| (child, follows)));
+            }
+            acted |= !changed.is_empty();
         }
         for mut doubt in doubts {
             doubt.narrow(context, transaction).await?;
@@ -273,13 +273,13 @@ pub(super) async fn without_parent(
     Ok(missing)
 }
 
-fn whole_rows(table: &Table, context: &StatementContext) -> Result<Access, Error> {
+pub(super) fn whole_rows(table: &Table, context: &StatementContext) -> Result<Access, Error> {
     let shared = context.catalog.table_by_id(table.id).ok_or_else(|| Error::internal("a table of another catalog"))?;
     Ok(Access::whole_rows(shared.clone()))
 }
 
 /// The keys of the rows that refer to any of `parents`, each with the place of that one. It stops when it has `enough`.
-async fn children(
+pub(super) async fn children(
     link: Link<'_>,
     parents: &[Row],
     enough: usize,
@@ -342,56 +342,6 @@ async fn refuse_children(
     }
 }
 
-/// Deletes or changes `children`; `new` has the key that each parent has now. What follows from that is given back.
-async fn act(
-    link: Link<'_>,
-    action: Action,
-    children: &[(Bytes, usize)],
-    new: &[Option<Row>],
-    context: &StatementContext,
-    transaction: &mut dyn Transaction,
-) -> Result<Obligations, Error> {
-    let (table, key) = (link.child, link.key);
-    let access = whole_rows(table, context)?;
-    let deleted = new[0].is_none();
-    if action == Action::SetDefault {
-        context.remembered.numbers.forget_epochs();
-    }
-    let mut changed = Vec::new();
-    for (at, id) in key.columns.iter().enumerate() {
-        if !deleted || key.set_on_delete.is_empty() || key.set_on_delete.contains(id) {
-            let cast =
-                resolve_cast(&link.parent.layout[key.referenced[at]], &table.layout[*id], CastContext::Assignment)?;
-            changed.push((at, table.position(*id), cast, context.binder().default_of(table, table.position(*id))?));
-        }
-    }
-    let mut writer = RowWriter::new(context.binder().target(access.table.clone())?, KeyCheck::Statement);
-    for chunk in children.chunks(KEYS_AT_ONCE) {
-        let keys = chunk
-            .iter()
-            .map(|(key, _)| Ok((Placement::of_key(table, key)?, key.clone())))
-            .collect::<Result<Vec<_>, Error>>()?;
-        let locked = fetch(&access, &keys, ReadMode::Lock, transaction).await?;
-        if locked.len() != chunk.len() {
-            return Err(Error::retry("could not serialize access due to concurrent delete"));
-        }
-        for (old, (_, parent)) in locked.iter().zip(chunk) {
-            let mut row = old.row.clone();
-            for (at, position, cast, default) in &changed {
-                row[*position] = match (action, &new[*parent]) {
-                    (Action::Cascade, Some(new)) => cast.apply(context, new[*at].clone())?,
-                    (Action::SetDefault, _) => default.eval(&Scope::of(context), &[])?,
-                    _ => Value::Null,
-                };
-            }
-            let stays = !(deleted && action == Action::Cascade);
-            writer.change(Some(old), stays.then_some(&mut row[..]), context, transaction).await?;
-        }
-        crate::cancel::yield_now().await;
-    }
-    writer.flush(transaction).await
-}
-
 fn of_child(child: &Table, key: &ForeignKey) -> Error {
     let message =
         format!("insert or update on table \"{}\" violates foreign key constraint \"{}\"", child.name, key.name);
@@ -403,7 +353,7 @@ pub(super) fn orphan(Link { child, key, parent, .. }: Link<'_>, values: &[Value]
     of_child(child, key).with_detail(format!("Key ({columns})=({values}) is not present in table \"{}\".", parent.name))
 }
 
-fn still_referenced(Link { child, key, parent, .. }: Link<'_>, values: &[Value]) -> Error {
+pub(super) fn still_referenced(Link { child, key, parent, .. }: Link<'_>, values: &[Value]) -> Error {
     let (columns, values) = (column_list(parent, &key.referenced), show_values(values));
     let message = format!(
         "update or delete on table \"{}\" violates foreign key constraint \"{}\" on table \"{}\"",

@@ -88,6 +88,35 @@ UPDATE tree SET id = id + 1000
 DELETE FROM tree WHERE id = 1002
 SELECT count(*), sum(id), sum(up) FROM tree
 
+-- Foreign keys that share a column, to one table and to two.
+CREATE TABLE site (tenant int, id int, PRIMARY KEY (tenant, id))
+CREATE TABLE route (name text, tenant int, a int, b int, PRIMARY KEY (tenant, name), FOREIGN KEY (tenant, a) REFERENCES site ON UPDATE CASCADE, FOREIGN KEY (tenant, b) REFERENCES site ON UPDATE CASCADE)
+CREATE TABLE depot (tenant int, site int, PRIMARY KEY (tenant, site), FOREIGN KEY (tenant, site) REFERENCES site ON UPDATE CASCADE)
+CREATE TABLE tour (driver text, tenant int, route text, depot int, FOREIGN KEY (tenant, route) REFERENCES route ON UPDATE CASCADE, FOREIGN KEY (tenant, depot) REFERENCES depot ON UPDATE CASCADE)
+INSERT INTO site VALUES (2, 1), (3, 1)
+INSERT INTO route VALUES ('two', 2, 1, 1), ('three', 3, 1, 1)
+INSERT INTO depot VALUES (2, 1), (3, 1)
+INSERT INTO tour VALUES ('ann', 2, 'two', 1), ('bob', 3, 'three', 1)
+UPDATE site SET tenant = tenant - 1
+SELECT name, tenant FROM route ORDER BY 1
+SELECT driver, tenant FROM tour ORDER BY 1
+
+-- Several actions for one row, which has children of its own.
+CREATE TABLE port (id int PRIMARY KEY)
+CREATE TABLE leg (a int REFERENCES port ON UPDATE CASCADE ON DELETE CASCADE, b int REFERENCES port ON UPDATE CASCADE ON DELETE SET NULL, via int REFERENCES port ON UPDATE SET NULL ON DELETE RESTRICT, UNIQUE (a, b))
+CREATE TABLE fare (a int, b int, price int, FOREIGN KEY (a, b) REFERENCES leg (a, b) ON UPDATE CASCADE ON DELETE CASCADE)
+INSERT INTO port VALUES (1), (2), (3), (4)
+INSERT INTO leg VALUES (1, 2, 3), (2, 1, 3), (3, 4, 1)
+INSERT INTO fare VALUES (1, 2, 12), (2, 1, 21), (3, 4, 34)
+UPDATE port SET id = id + 10
+SELECT * FROM fare ORDER BY price
+UPDATE leg SET via = 11 WHERE a <> 12
+DELETE FROM port WHERE id = 11
+UPDATE leg SET via = NULL WHERE a = 13
+DELETE FROM port WHERE id = 11
+SELECT * FROM leg ORDER BY a
+SELECT * FROM fare ORDER BY price
+
 -- Deferred, and added later.
 CREATE TABLE late (id int PRIMARY KEY, parent int)
 INSERT INTO late VALUES (1, 404)
