@@ -77,9 +77,12 @@ impl Session {
         };
         match ended {
             Ok(true) => Ok(()),
-            Ok(false) => {
-                filled.and(Err(Error::new(SqlState::UNDEFINED_OBJECT, "what was being built has been dropped")))
-            }
+            Ok(false) => filled.and(Err(Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "what was being built is not there any more",
+            )
+            .with_detail("Another session has dropped or changed it, or another instance went on and took it back.")
+            .with_hint("Look at the table, and run the statement again if need be."))),
             Err(error) => Err(error.with_hint("The build goes on by itself; pg_stat_progress_create_index shows it.")),
         }
     }
