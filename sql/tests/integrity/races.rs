@@ -183,6 +183,7 @@ fn every_planted_fault_is_found() {
         (Fault::ChildrenAreNotValidated, "an orphan"),
         (Fault::TablesAreNotCompared, "a wrong entry"),
         (Fault::BuilderDoesNotLock, "a wrong entry"),
+        (Fault::EntriesOfOthersAreRemoved, "a wrong entry"),
         (Fault::CountersAreNotLocked, "a number twice"),
         (Fault::EpochsAreNotCompared, "an outdated number"),
     ] {

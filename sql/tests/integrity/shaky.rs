@@ -15,6 +15,9 @@ use quorate_sql::storage::{
     Database, Placement, ReadMode, Scan, ScanCursor, ScanPage, SequenceBlocks, Transaction, TransactionOptions,
 };
 
+/// The storage id of the rows that tell of builds under way (`docs/data.md`).
+const BUILDS: u32 = 18;
+
 /// One of the things that constraints rest on, left out.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Fault {
@@ -23,6 +26,7 @@ pub enum Fault {
     ChildrenAreNotValidated,
     TablesAreNotCompared,
     BuilderDoesNotLock,
+    EntriesOfOthersAreRemoved,
     CountersAreNotLocked,
     EpochsAreNotCompared,
 }
@@ -77,6 +81,22 @@ impl Shaken {
         self.gateway.fault == Some(fault)
     }
 
+    /// A writer looks at an entry of an unfinished index to see whose it is. Here it goes, whoever's it is.
+    async fn get_and_remove_unfinished(
+        &mut self,
+        keys: &[(Placement, Bytes)],
+        mode: ReadMode,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        let found = self.inner.get(keys, mode).await?;
+        for (placement, key) in keys {
+            let build = (Placement::Slot(0), [&BUILDS.to_be_bytes(), &key[..4]].concat().into());
+            if self.aside()?.get(&[build], ReadMode::Snapshot).await? != [None] {
+                self.inner.put(*placement, key.clone(), None, false).await?;
+            }
+        }
+        Ok(found)
+    }
+
     /// What is read in it is neither locked nor validated.
     fn aside(&self) -> Result<Box<dyn Transaction>, Error> {
         self.gateway.memory.begin(&TransactionOptions::default())
@@ -88,6 +108,9 @@ impl Transaction for Shaken {
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
         turn().await;
         let of_system = keys.iter().any(|(_, key)| key.starts_with(&[0; 3]));
+        if self.has(Fault::EntriesOfOthersAreRemoved) && self.age() != u64::MAX {
+            return self.get_and_remove_unfinished(keys, mode).await;
+        }
         let faulty = match mode {
             ReadMode::Snapshot => self.has(Fault::ParentsAreNotValidated),
             ReadMode::Lock if of_system => self.has(Fault::CountersAreNotLocked),
