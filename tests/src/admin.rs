@@ -12,6 +12,8 @@ use crate::instance::program;
 
 /// No command that does not wait for the grid takes longer.
 const LIMIT: Duration = Duration::from_secs(30);
+/// But `dbVerify`, which goes through all rows and entries.
+pub const VERIFY_LIMIT: Duration = Duration::from_secs(180);
 
 /// How a command ended.
 #[derive(Clone, Debug)]
@@ -58,11 +60,15 @@ impl Admin {
     /// # Panics
     /// When it does not end in time.
     pub async fn run(&self, arguments: &[&str]) -> Ended {
+        self.run_within(LIMIT, arguments).await
+    }
+
+    async fn run_within(&self, limit: Duration, arguments: &[&str]) -> Ended {
         let mut command = tokio::process::Command::new(&self.program);
         command.arg("--at").arg(&self.at).args(arguments).stdin(Stdio::null()).kill_on_drop(true);
-        let output = tokio::time::timeout(LIMIT, command.output())
+        let output = tokio::time::timeout(limit, command.output())
             .await
-            .unwrap_or_else(|_| panic!("quorate-admin {arguments:?} did not end within {LIMIT:?}"))
+            .unwrap_or_else(|_| panic!("quorate-admin {arguments:?} did not end within {limit:?}"))
             .expect("the program can be run");
         Ended {
             code: output.status.code().unwrap_or(-1),
@@ -122,7 +128,7 @@ impl Admin {
 
     /// Compares all replicas of a database.
     pub async fn verify(&self, database: &str) -> anyhow::Result<DbVerifyReply> {
-        let ended = self.run(&["--json", "dbVerify", database]).await;
+        let ended = self.run_within(VERIFY_LIMIT, &["--json", "dbVerify", database]).await;
         serde_json::from_str(&ended.out).with_context(|| format!("understand {ended:?}"))
     }
 }

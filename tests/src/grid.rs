@@ -14,7 +14,7 @@ use quorate_node::demo::config_file::InstanceConfig;
 use quorate_proto::admin::DatabaseStatus;
 use tempfile::TempDir;
 
-use crate::admin::Admin;
+use crate::admin::{Admin, VERIFY_LIMIT};
 use crate::instance::Instance;
 use crate::ports::Ports;
 use crate::proxy::{Link, Network};
@@ -373,12 +373,12 @@ impl Grid {
         .await;
     }
 
-    /// Compares all replicas.
+    /// Compares all replicas, and all indexes with their tables.
     ///
     /// # Panics
-    /// When two replicas of a set differ, or do not answer in time.
+    /// When any of them differ, or do not answer in time.
     pub async fn verify(&self) {
-        eventually("all replicas are identical", SETTLE, async || {
+        eventually("all replicas are identical", VERIFY_LIMIT, async || {
             let verified = self.admin.verify(DATABASE).await?;
             for set in &verified.replica_sets {
                 let hashes: Vec<&str> =
@@ -386,6 +386,10 @@ impl Grid {
                 assert!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "replicas differ: {set:?}");
             }
             ensure!(verified.identical && !verified.replica_sets.is_empty(), "not compared yet: {verified:?}");
+            ensure!(verified.indexes_message.is_empty(), "indexes not compared yet: {}", verified.indexes_message);
+            for index in &verified.indexes {
+                assert!(index.missing == 0 && index.surplus == 0, "an index contradicts its table: {index:?}");
+            }
             Ok(())
         })
         .await;
