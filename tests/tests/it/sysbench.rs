@@ -29,14 +29,17 @@ async fn the_oltp_scripts_of_sysbench_run() {
     let grid = Grid::start().await;
     let ports = grid.gateways().ports;
     sysbench(ports[0], "read_write", "prepare").await;
-    for (script, port) in
-        ["point_select", "read_only", "read_write", "write_only", "update_index", "update_non_index", "insert"]
-            .iter()
-            .zip(ports.iter().cycle())
+    for (script, port) in ["point_select", "read_only", "read_write", "write_only", "update_index", "update_non_index"]
+        .iter()
+        .zip(ports.iter().cycle())
     {
         sysbench(*port, script, "run").await;
     }
-    assert_eq!(grid.session(1).number("SELECT count(*) FROM sbtest1").await.unwrap(), 10_060);
+    // Serial keys may have gaps, which the scripts that delete and insert fill.
+    let rows = async || grid.session(1).number("SELECT count(*) FROM sbtest1").await.unwrap();
+    let before = rows().await;
+    sysbench(ports[0], "insert", "run").await;
+    assert!(before >= 10_000 && rows().await == before + 60, "{before} rows before");
     sysbench(ports[0], "delete", "run").await;
     grid.finish().await;
 }
