@@ -63,6 +63,7 @@ torture: build
 		"$(BIN)/quorate-torture" run --faults "$$fault" --time $(TIME) --out "$$out" $(ARGS); \
 		rm -r "$$out"; \
 	done
+	$(if $(OLD),"$(BIN)/quorate-torture" run --faults upgrade --old-quorate "$(OLD)" --time $(TIME) $(ARGS))
 
 .PHONY: check
 check:
