@@ -241,6 +241,12 @@ impl Column {
         matches!(self.generated, Some(Generated::IdentityAlways | Generated::IdentityByDefault))
     }
 
+    /// Its default or generation expression as the catalog tells it: not that of an identity, nor a NULL that needs no fitting to its type.
+    pub(crate) fn shown_default(&self) -> Option<&str> {
+        let is_none = |text: &str| self.generated.is_none() && text == "NULL" && self.ty == self.ty.base();
+        self.default.as_deref().filter(|text| !self.is_identity() && !is_none(text))
+    }
+
     /// What it is worked out by, if it is GENERATED … STORED.
     pub(crate) fn generation(&self) -> Option<&str> {
         self.default.as_deref().filter(|_| self.generated == Some(Generated::Stored))

@@ -10,6 +10,7 @@
 mod alter;
 mod check;
 mod clause;
+mod column_name;
 mod command;
 mod constraint;
 mod copy;
@@ -33,6 +34,7 @@ use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
 
 pub use clause::refuse_clauses;
+pub(crate) use column_name::column_name;
 pub use copy::{Copy, CopyRelation};
 pub use data_type::data_type;
 pub use ddl::Ddl;

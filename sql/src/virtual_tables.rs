@@ -82,10 +82,8 @@ impl Sources<'_> {
         self.context.deparse(table, text, None, false)
     }
 
-    /// A column's default or generation expression; that of an identity is not shown.
     fn default_of(&self, table: &Table, column: &Column) -> Option<String> {
-        let text = column.default.as_ref().filter(|_| !column.is_identity())?;
-        Some(self.context.deparse(table, text, Some(&column.ty), false))
+        Some(self.context.deparse(table, column.shown_default()?, Some(&column.ty), false))
     }
 }
 

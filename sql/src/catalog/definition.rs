@@ -17,7 +17,7 @@ pub(crate) fn column_list(table: &Table, ids: &[usize]) -> String {
 pub(crate) fn index_columns(table: &Table, index: &Index, show: Show<'_>) -> Vec<String> {
     let parts = index.keys.iter().map(|part| match &part.indexed {
         Indexed::Column(id) => column_list(table, &[*id]),
-        Indexed::Expression(text) if stored::column_name(text) == "expr" => format!("({})", show(text)),
+        Indexed::Expression(text) if !stored::is_call(text) => format!("({})", show(text)),
         Indexed::Expression(text) => show(text),
     });
     parts.chain(index.include.iter().map(|id| column_list(table, &[*id]))).collect()

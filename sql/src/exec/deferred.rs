@@ -53,6 +53,11 @@ impl Deferred {
         self.cleared < self.doubts.len()
     }
 
+    /// Whether a constraint is still to be checked.
+    pub(super) fn doubts(&self, constraint: u32) -> bool {
+        self.doubts[self.cleared..].iter().any(|doubt| doubt.constraint == constraint)
+    }
+
     pub(crate) fn mark(&self) -> DeferredMark {
         DeferredMark { modes: self.modes.clone(), doubts: self.doubts.len(), kept: self.kept, cleared: self.cleared }
     }

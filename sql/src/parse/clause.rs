@@ -4,8 +4,6 @@ use sqlparser::ast::{GroupByExpr, LimitClause, Query, Select, SelectFlavor, SetE
 
 use crate::error::Error;
 
-const SEPARATE: &str = "Run the queries as statements of their own.";
-
 fn first(refused: &[(bool, &str, &str)]) -> Result<(), Error> {
     match refused.iter().find(|(present, ..)| *present) {
         Some((_, feature, hint)) => Err(Error::unsupported(feature, *hint)),
@@ -34,7 +32,8 @@ pub fn refuse_clauses(query: &Query) -> Result<(), Error> {
         SetExpr::Select(select) => refuse_select_clauses(select),
         SetExpr::SetOperation { .. } | SetExpr::Values(_) | SetExpr::Query(_) | SetExpr::Table(_) => Ok(()),
         SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_) => {
-            Err(Error::unsupported("a row change inside a query", SEPARATE))
+            let hint = "Run it as a statement of its own, and write WITH where its query or subquery begins.";
+            Err(Error::unsupported("a row change inside a query or behind WITH", hint))
         }
     }
 }

@@ -93,10 +93,14 @@ pub(crate) fn with_constants(stored: &str, other: &dyn Fn(u32) -> Option<String>
     })
 }
 
-/// What the column of an index over it is called: as the function that it calls, else `expr`.
+/// What the column of an index over it is called.
 pub(crate) fn column_name(stored: &str) -> String {
-    let Ok(ast::Expr::Function(call)) = parse_expression(stored) else { return "expr".to_owned() };
-    function_name(&call).unwrap_or_default()
+    parse_expression(stored).ok().and_then(|expr| super::column_name(&expr)).unwrap_or_else(|| "expr".to_owned())
+}
+
+/// Whether it is the call of a function, which needs no parentheses in an index.
+pub(crate) fn is_call(stored: &str) -> bool {
+    matches!(parse_expression(stored), Ok(ast::Expr::Function(_)))
 }
 
 fn function_name(call: &ast::Function) -> Option<String> {

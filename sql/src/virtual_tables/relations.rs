@@ -182,7 +182,7 @@ system_table! {
         "attstorage" "char" = types::storage(&attribute.ty);
         "attcompression" "char" = "";
         "attnotnull" "bool" = attribute.column.is_some_and(|column| column.not_null);
-        "atthasdef" "bool" = attribute.column.is_some_and(|column| column.default.is_some() && !column.is_identity());
+        "atthasdef" "bool" = attribute.column.is_some_and(|column| column.shown_default().is_some());
         "atthasmissing" "bool" = attribute.column.and_then(|column| column.missing.as_deref()).is_some();
         "attidentity" "char" = match attribute.column.and_then(|column| column.generated) {
             Some(Generated::IdentityAlways) => "a",

@@ -87,3 +87,23 @@ ALTER TABLE several ALTER a TYPE text, ALTER b TYPE text, ALTER up TYPE text, AL
 ALTER TABLE several ALTER yes TYPE int USING 1, ALTER yes TYPE text
 ALTER TABLE several ADD low int CHECK (low < high), ADD high int
 SELECT * FROM several
+
+-- A change of type leaves the deferred checks of other columns waiting.
+CREATE TABLE shelf (id int PRIMARY KEY, label int DEFAULT NULL, code varchar(5) DEFAULT NULL)
+CREATE TABLE crate (shelf int REFERENCES shelf INITIALLY DEFERRED)
+CREATE TABLE aside (n int)
+BEGIN
+INSERT INTO crate VALUES (1)
+ALTER TABLE aside ALTER n TYPE text
+INSERT INTO shelf VALUES (1)
+COMMIT
+BEGIN
+INSERT INTO crate VALUES (2)
+ALTER TABLE crate ALTER shelf TYPE bigint
+ROLLBACK
+
+-- What the catalog makes of defaults that are none, and of indexes without names.
+SELECT column_name, column_default FROM information_schema.columns WHERE table_name = 'shelf' ORDER BY 1
+CREATE INDEX ON shelf ((label::text))
+CREATE INDEX ON shelf ((CASE WHEN label > 0 THEN 1 END), (label + 1), lower(code))
+SELECT indexrelid::regclass::text FROM pg_index WHERE indrelid = 'shelf'::regclass ORDER BY 1

@@ -3,7 +3,6 @@
 use super::Editor;
 use crate::catalog::{Column, Table, admit_key};
 use crate::error::{Error, SqlState};
-use crate::exec::deferred::clear_doubts;
 use crate::keywords::quote_ident;
 use crate::parse::ddl::{SequenceOptions, Timing, TypeChange};
 use crate::parse::stored;
@@ -82,14 +81,25 @@ impl Editor<'_> {
                 .await?;
             }
         }
-        // Doubts name values of the old types.
-        clear_doubts(true, &self.context, self.transaction).await?;
-        self.rewrite(table, &converted).await?;
         let touched = |ids: &[usize]| converted.iter().any(|(position, _)| ids.contains(&old.columns[*position].id));
         let as_child = old.foreign_keys.iter().filter(|key| touched(&key.columns)).map(|key| (old.id, key.id));
         let as_parent =
             old.references.iter().filter(|key| touched(&key.referenced)).map(|key| (key.child, key.foreign_key));
         let keys: Vec<_> = as_child.chain(as_parent).collect();
+        let indexes = old.indexes.iter().filter(|index| converted.iter().any(|(at, _)| index.uses(&old, *at)));
+        // Doubts name values of the old types.
+        if keys
+            .iter()
+            .map(|(_, key)| *key)
+            .chain(indexes.map(|index| index.id))
+            .any(|id| self.context.deferred().doubts(id))
+        {
+            let message = format!("cannot ALTER TABLE \"{}\" because it has pending trigger events", old.name);
+            return Err(
+                Error::new(SqlState::OBJECT_IN_USE, message).with_hint("Run SET CONSTRAINTS ALL IMMEDIATE first.")
+            );
+        }
+        self.rewrite(table, &converted).await?;
         for (child, key) in keys {
             self.check_foreign_key(child, key).await?;
         }
