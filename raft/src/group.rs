@@ -240,6 +240,18 @@ impl Group {
         host.prover().prove(*id, *element, term, self.inner.voters(), leadership.clone()).await
     }
 
+    /// The vote that this element holds now: for whom, and in which term.
+    pub fn vote(&self) -> Option<(ElementId, u64)> {
+        self.inner.leadership.vote()
+    }
+
+    /// Whether this element led in `term` at a moment when `voter` is known to have held its [vote](Group::vote) for it in that term. Asks nobody, and so
+    /// says yes only where two votes are a quorum.
+    pub fn is_proved_by(&self, term: u64, voter: ElementId) -> bool {
+        let both = BTreeSet::from([self.inner.element, voter]);
+        self.inner.voters().is_quorum(&both) && self.inner.leadership.votes_for_itself(term)
+    }
+
     /// Index of the last entry applied here, with changes.
     pub fn watch_applied(&self) -> watch::Receiver<u64> {
         self.inner.leadership.watch_applied()

@@ -47,7 +47,12 @@ impl Leadership {
 
     /// Whether the vote issued last is for `leader` in `term`.
     pub(crate) fn votes_for(&self, leader: ElementId, term: u64) -> bool {
-        self.log.issued_vote().is_some_and(|vote| vote.term == term && vote.leader == leader)
+        self.vote() == Some((leader, term))
+    }
+
+    /// Whom the vote issued last is for, and in which term.
+    pub(crate) fn vote(&self) -> Option<(ElementId, u64)> {
+        self.log.issued_vote().map(|vote| (vote.leader, vote.term))
     }
 
     pub(crate) fn watch_applied(&self) -> watch::Receiver<u64> {

@@ -11,6 +11,8 @@
 //! This is ReadIndex (Ongaro, "Consensus: Bridging Theory and Practice", 6.4) with the heartbeat round replaced by a question about the
 //! vote: openraft's own heartbeats wait behind the follower's flush and are one per group.
 //!
+//! A reader's own instance can answer the question before it is put, with its request ([`crate::Group::is_proved_by`]).
+//!
 //! A question names the element that it asks: another element of the group may have taken its place on the same instance, and that one knows
 //! nothing of the votes that the first has given. The voters are those of the newest membership in this element's log; a leader's log is never
 //! more than one step of a change of membership behind what another leader can have been elected by, and neighbouring steps share their quorums.

@@ -139,6 +139,28 @@ pub struct Request {
     pub clock: Timestamp,
     /// What is asked for.
     pub operation: Operation,
+    /// With an operation that [asks for proof](Operation::asks_for_proof), where the sender has an element of the set. It travels behind the
+    /// request, where programs that know nothing of it do not look.
+    #[serde(skip)]
+    pub voucher: Option<Voucher>,
+}
+
+impl Request {
+    /// One without a voucher.
+    pub fn new(sender: Sender, clock: Timestamp, operation: Operation) -> Request {
+        Request { sender, clock, operation, voucher: None }
+    }
+}
+
+/// The vote that an element held when a request left its instance, and so after all that the request is to prove something about (rule 7).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Voucher {
+    /// The element that held it.
+    pub voter: u64,
+    /// The element that it was for.
+    pub leader: u64,
+    /// In this term.
+    pub term: Term,
 }
 
 /// Who sends a request.
@@ -330,6 +352,18 @@ pub enum Operation {
         /// Names the hash at each replica.
         nonce: u64,
     },
+}
+
+impl Operation {
+    /// Whether the sender wants proof that the receiver led at some moment after it was sent.
+    pub fn asks_for_proof(&self) -> bool {
+        matches!(
+            self,
+            Operation::Snapshot { proof: true, .. }
+                | Operation::Read { proof: true, .. }
+                | Operation::Validate { proof: true, .. }
+        )
+    }
 }
 
 /// The most bytes of keys and values in one staged batch.

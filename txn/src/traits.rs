@@ -13,7 +13,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use crate::clock::Timestamp;
-use crate::protocol::{LogIndex, ReadAnswer, ReadOp, Request, Response, SetId, Term};
+use crate::protocol::{LogIndex, ReadAnswer, ReadOp, Request, Response, SetId, Term, Voucher};
 
 /// The replicated log of one replica set, as the element beside it sees it.
 #[async_trait]
@@ -28,6 +28,9 @@ pub trait ReplicaLog: Send + Sync {
 
     /// Whether this element still led in `term` at some moment after the call began. Cheap: callers that wait share one round.
     async fn prove(&self, term: Term) -> bool;
+
+    /// Whether this element led in `term` when the voucher was read: that vote and its own are a quorum. Asks nobody.
+    fn is_proved_by(&self, term: Term, voucher: Voucher) -> bool;
 }
 
 /// Why a proposal has no reply.
@@ -102,6 +105,12 @@ pub trait Sets: Send + Sync {
     /// What was answered with [`Failure::NotLeader`](crate::protocol::Failure::NotLeader), or not sent, is not executed later
     /// either: no copy of it is left under way.
     async fn call(&self, set: SetId, request: Request) -> Result<Response, CallError>;
+
+    /// The vote that this instance's own element of a set holds now, if it has one.
+    fn voucher(&self, set: SetId) -> Option<Voucher> {
+        let _ = set;
+        None
+    }
 
     /// This instance's own element of a set, if it has one that is loaded: the gateway reads there what the leader has made safe.
     fn local(&self, set: SetId) -> Option<Arc<dyn LocalReads>> {

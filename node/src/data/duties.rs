@@ -69,7 +69,7 @@ async fn end_departed(element: &Element, order: &ElementOrder) {
         let gateway = GatewayId::new(*instance, GatewayId(u32::MAX).incarnation());
         let sender =
             Sender::Gateway(GatewayStatus { gateway, finished_below: TxnId::new(gateway, 0), oldest_snapshot: None });
-        element.replica().serve(Request { sender, clock: Timestamp::ZERO, operation: Operation::Heartbeat }).await;
+        element.replica().serve(Request::new(sender, Timestamp::ZERO, Operation::Heartbeat)).await;
     }
 }
 

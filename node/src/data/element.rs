@@ -17,7 +17,7 @@ use quorate_raft::{Committed, Group, MachineFailed, StateMachine};
 use quorate_txn::clock::{Clock, Timestamp};
 use quorate_txn::element::{Fatal, Options, ReplicaSet};
 use quorate_txn::failpoint;
-use quorate_txn::protocol::{LogIndex, ReadAnswer, ReadOp, SetId, Term};
+use quorate_txn::protocol::{LogIndex, ReadAnswer, ReadOp, SetId, Term, Voucher};
 use quorate_txn::store::{StoreError, StoreLocation, StoreMemory};
 use quorate_txn::traits::{LocalReads, Proposal, ReplicaLog, Sets};
 use tokio::sync::watch;
@@ -410,6 +410,12 @@ impl ReplicaLog for Log {
             Some(group) => group.prove(term).await,
             None => false,
         }
+    }
+
+    fn is_proved_by(&self, term: Term, voucher: Voucher) -> bool {
+        self.group().is_some_and(|group| {
+            (voucher.leader, voucher.term) == (group.element(), term) && group.is_proved_by(term, voucher.voter)
+        })
     }
 }
 

@@ -8,13 +8,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes};
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use quorate_management::orders::SetDirectory;
 use quorate_raft::peers::{self, Identity, MESSAGE_BYTES_MAX, Peers, Service};
 use quorate_raft::{FIRST_FREE_SERVICE, InstanceId, vital};
-use quorate_txn::protocol::{Failure, Operation, Refusal, Request, Response, SetId};
+use quorate_txn::protocol::{Failure, Operation, Refusal, Request, Response, SetId, Voucher};
 use quorate_txn::traits::{CallError, LocalReads, Sets};
 use tokio::time::Instant;
 
@@ -197,18 +197,27 @@ impl Sets for Router {
         }
     }
 
+    fn voucher(&self, set: SetId) -> Option<Voucher> {
+        let group = self.element(set)?.group()?;
+        let (leader, term) = group.vote()?;
+        Some(Voucher { voter: group.element(), leader, term })
+    }
+
     fn local(&self, set: SetId) -> Option<Arc<dyn LocalReads>> {
         self.element(set).map(|element| element as Arc<dyn LocalReads>)
     }
 }
 
-/// Database and set, then the request in postcard.
+/// Database and set, then the request and, if there is one, its voucher in postcard.
 fn encode(database: u32, set: SetId, request: &Request) -> Bytes {
-    let mut head = BytesMut::with_capacity(256);
+    let mut head = Vec::with_capacity(256);
     head.put_u32(database);
     head.put_u32(set);
-    let bytes = postcard::to_extend(request, head.to_vec()).expect("a request has no unserialisable parts");
-    bytes.into()
+    let bytes = match &request.voucher {
+        Some(voucher) => postcard::to_extend(&(request, voucher), head),
+        None => postcard::to_extend(request, head),
+    };
+    bytes.expect("a request has no unserialisable parts").into()
 }
 
 /// What is too large to be sent is an answer too: a refused message would say that nothing was done.
@@ -254,10 +263,33 @@ impl Service for Receiver {
 }
 
 fn decode(message: &[u8]) -> Result<Request, String> {
-    postcard::from_bytes(message).map_err(|e| format!("decode a request: {e}"))
+    let decoded = postcard::take_from_bytes::<Request>(message).and_then(|(request, rest)| {
+        let voucher = (!rest.is_empty()).then(|| postcard::from_bytes(rest)).transpose()?;
+        Ok(Request { voucher, ..request })
+    });
+    decoded.map_err(|e| format!("decode a request: {e}"))
 }
 
 async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String> {
     let response = vital(SERVING, element.replica().serve(request)).await;
     encode_answer(response).map_err(|e| e.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_txn::clock::Timestamp;
+    use quorate_txn::protocol::Sender;
+
+    use super::*;
+
+    #[test]
+    fn a_voucher_arrives_and_is_passed_over_by_who_knows_none() {
+        let plain = Request::new(Sender::Set(2), Timestamp::ZERO, Operation::Snapshot { at: None, proof: true });
+        let vouched = Request { voucher: Some(Voucher { voter: u64::MAX, leader: 4, term: 7 }), ..plain.clone() };
+        for request in [&plain, &vouched] {
+            let message = &encode(1, 2, request)[8..];
+            assert_eq!(decode(message).as_ref(), Ok(request));
+            assert_eq!(postcard::from_bytes(message).as_ref(), Ok(&plain));
+        }
+    }
 }

@@ -108,7 +108,7 @@ async fn mark(router: &Arc<Router>, set: SetId) -> Result<u64, String> {
         // Each attempt has a number of its own: the one before may be in the log too.
         let nonce = rand::random::<u64>();
         let operation = Operation::Checkpoint { nonce };
-        let request = Request { sender: Sender::Set(set), clock: Timestamp::ZERO, operation };
+        let request = Request::new(Sender::Set(set), Timestamp::ZERO, operation);
         let failure = match router.call(set, request).await.map(|response| response.result) {
             Ok(Ok(Reply::Checkpoint)) => return Ok(nonce),
             Err(error @ SetError::Unavailable(_)) => return Err(error.to_string()),

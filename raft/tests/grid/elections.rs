@@ -31,6 +31,8 @@ async fn a_deposed_leader_that_knows_nothing_cannot_prove_itself() {
         assert_eq!(group.term(), Some(term), "it still believes that it leads");
         assert!(!group.prove(term).await, "but nobody confirms it");
         assert!(grid.group(new, SET).prove(new_term).await);
+        let third = grid.group(6 - old - new, SET);
+        assert_eq!(third.vote(), Some((element(1, new), new_term)), "nor can anybody vouch for it");
         assert!(!grid.group(new, SET).prove(term).await, "nor does a proof hold for another term");
         // Everybody is back: what it was told meanwhile, and never acknowledged, is gone.
         isolate(&grid, old, Mode::Open);

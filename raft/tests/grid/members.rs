@@ -30,3 +30,27 @@ async fn no_voter_is_dropped_while_one_that_stays_lacks_a_commit() {
     .await;
     grid.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_vote_proves_a_leader_only_where_two_are_a_quorum() {
+    let mut grid = Grid::start(5).await;
+    for instance in 1..=5 {
+        grid.start_element(instance, SET, element(1, instance)).await;
+    }
+    grid.group(1, SET).initialize(first(5)).await.unwrap();
+    grid.agreed(SET).await;
+    let (leader, term) = grid.leader(SET).await;
+    assert!(!grid.group(leader, SET).is_proved_by(term, element(1, leader % 5 + 1)), "two of five");
+    eventually("three are left, and another of them proves the leader", async || {
+        let (leader, term) = grid.leader(SET).await;
+        let group = grid.group(leader, SET);
+        (group.approach(&first(3), true).await.ok()? && group.is_proved_by(term, element(1, leader % 3 + 1)))
+            .then_some(())?;
+        assert!(!group.is_proved_by(term, element(1, leader)), "its own vote counts once");
+        assert!(!group.is_proved_by(term, element(1, 5)), "who has left has none");
+        assert!(!group.is_proved_by(term - 1, element(1, leader % 3 + 1)), "that term is over");
+        Some(())
+    })
+    .await;
+    grid.stop().await;
+}

@@ -159,6 +159,8 @@ impl Shared {
                 oldest_snapshot: self.open.oldest(),
             }),
             clock: self.clock.now(),
+            // No earlier: all who share this message have joined it, and all reads that it validates were answered.
+            voucher: operation.asks_for_proof().then(|| self.sets.voucher(link.set)).flatten(),
             operation,
         };
         let answer = tokio::time::timeout(limit, self.sets.call(link.set, request)).await;

@@ -146,7 +146,7 @@ impl ReplicaSet {
     }
 
     fn request(&self, operation: Operation) -> Request {
-        Request { sender: Sender::Set(self.set), clock: self.clock.last(), operation }
+        Request::new(Sender::Set(self.set), self.clock.last(), operation)
     }
 
     /// Starts the resolution of a prepared transaction.

@@ -14,6 +14,7 @@ mod cut;
 mod doubt;
 pub mod holdings;
 mod locks;
+mod proof;
 mod read;
 mod recent;
 mod seen;
@@ -39,11 +40,12 @@ pub use crate::apply::{AppliedEntry, Fatal};
 use crate::apply::{Applier, Effect};
 use crate::clock::{Clock, Timestamp};
 use crate::failpoint::breaks;
-use crate::protocol::{Failure, LogIndex, Operation, Reply, Request, Response, Sender, SetId, Term, TxnId};
+use crate::protocol::{Failure, LogIndex, Operation, Reply, Request, Response, Sender, SetId, Term, TxnId, Voucher};
 use crate::store::kv::Family;
 use crate::store::record::VersionHead;
 use crate::store::{Opened, Replicated, Store, StoreError, StoreLocation};
 use crate::traits::{NoPrograms, Programs, ReplicaLog, Sets};
+use proof::Proof;
 use state::{Heard, Leader, State, Wait, Woken};
 
 /// Checkpoints whose hashes are kept.
@@ -396,7 +398,7 @@ impl ReplicaSet {
     pub async fn serve(self: &Arc<Self>, request: Request) -> Response {
         self.clock.merge(request.clock);
         let result = match self.note_sender(&request.sender) {
-            Ok(()) => self.operate(request.operation).await,
+            Ok(()) => self.operate(request.operation, request.voucher).await,
             Err(failure) => Err(failure),
         };
         let term = self.state.lock().leader.as_ref().map(|leader| leader.term);
@@ -404,11 +406,12 @@ impl ReplicaSet {
         Response { clock: self.clock.last(), term, result }
     }
 
-    async fn operate(self: &Arc<Self>, operation: Operation) -> Result<Reply, Failure> {
+    async fn operate(self: &Arc<Self>, operation: Operation, voucher: Option<Voucher>) -> Result<Reply, Failure> {
+        let asked = |proof| if proof { Proof::Wanted(voucher) } else { Proof::Unwanted };
         match operation {
             Operation::Heartbeat => Ok(Reply::Done),
-            Operation::Snapshot { at, proof } => self.snapshot(at, proof).await,
-            Operation::Read { at, proof, patience, reads } => self.read(at, proof, &patience, &reads).await,
+            Operation::Snapshot { at, proof } => self.snapshot(at, asked(proof)).await,
+            Operation::Read { at, proof, patience, reads } => self.read(at, asked(proof), &patience, &reads).await,
             Operation::ReadCut { at, index, patience, reads } => self.read_cut(at, index, &patience, &reads).await,
             Operation::Freeze { first } => self.freeze(first).await,
             Operation::Cut { term, freeze, at } => self.cut(term, freeze, at).await,
@@ -426,7 +429,7 @@ impl ReplicaSet {
             Operation::Resolve { txn, outcome } => self.resolve(txn, outcome).await,
             Operation::Inquire { txn, refuse } => self.inquire(txn, refuse).await,
             Operation::Validate { txn, snapshot, spans, raise_to, proof } => {
-                self.validate(txn, snapshot, &spans, raise_to, proof).await
+                self.validate(txn, snapshot, &spans, raise_to, asked(proof)).await
             }
             Operation::Checkpoint { nonce } => self.mark_checkpoint(nonce).await,
         }
@@ -568,15 +571,6 @@ impl ReplicaSet {
     fn leading(&self) -> Result<MappedMutexGuard<'_, Leader>, Failure> {
         let state = self.leading_state()?;
         Ok(MutexGuard::map(state, |state| state.leader.as_mut().expect("checked by leading_state")))
-    }
-
-    /// Proof that this element led in the term at some moment after the call began.
-    async fn prove(&self, term: Term) -> Result<(), Failure> {
-        if self.options.breaks.proof || self.log()?.prove(term).await {
-            Ok(())
-        } else {
-            Err(Failure::NotLeader { hint: None })
-        }
     }
 
     /// Waits; an error when leadership is lost meanwhile, else how the wait ended.

@@ -11,6 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use super::locks::OUTCOME_PATIENCE;
+use super::proof::Proof;
 use super::state::{State, Wait, Woken};
 use super::{Leader, ReplicaSet};
 use crate::clock::{PHYSICAL_MS_MAX, Timestamp};
@@ -37,29 +38,23 @@ pub(super) struct Obstacle {
 }
 
 impl ReplicaSet {
-    pub(super) async fn snapshot(&self, at: Option<Timestamp>, proof: bool) -> Result<Reply, Failure> {
+    pub(super) async fn snapshot(&self, at: Option<Timestamp>, proof: Proof) -> Result<Reply, Failure> {
         let safe = self.safe_snapshot(at).await?;
-        if proof {
-            self.prove(safe.term).await?;
-        }
+        self.give(proof, safe.term).await?;
         Ok(Reply::Snapshot { snapshot: safe.snapshot, index: safe.index })
     }
 
     pub(super) async fn read(
         &self,
         at: Option<Timestamp>,
-        proof: bool,
+        mut proof: Proof,
         patience: &Patience,
         reads: &[ReadOp],
     ) -> Result<Reply, Failure> {
         let mut wanted = at;
-        let mut proven = !proof;
         loop {
             let safe = self.safe_snapshot(wanted).await?;
-            if !proven {
-                self.prove(safe.term).await?;
-                proven = true;
-            }
+            self.give(std::mem::replace(&mut proof, Proof::Unwanted), safe.term).await?;
             match self.read_safe(safe.snapshot, false, patience, reads).await? {
                 ReadAnswer::Rows(results) => {
                     return Ok(Reply::Read { snapshot: safe.snapshot, index: safe.index, results });

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::ReplicaSet;
 use super::claims::Claims;
+use super::proof::Proof;
 use super::read::{Obstacle, check_reasonable, leader};
 use super::state::{State, Wait, Woken};
 use crate::clock::Timestamp;
@@ -221,7 +222,7 @@ impl ReplicaSet {
         snapshot: Timestamp,
         spans: &[Span],
         raise_to: Option<Timestamp>,
-        proof: bool,
+        proof: Proof,
     ) -> Result<Reply, Failure> {
         check_reasonable(snapshot)?;
         if let Some(raise_to) = raise_to {
@@ -242,9 +243,7 @@ impl ReplicaSet {
             Ok((leader(state).term, state.covering))
         };
         let (term, index) = self.validate_past_stragglers(None, &claim, promise).await?;
-        if proof {
-            self.prove(term).await?;
-        }
+        self.give(proof, term).await?;
         Ok(Reply::Valid { index })
     }
 

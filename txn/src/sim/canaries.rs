@@ -25,6 +25,7 @@ fn canaries() -> Vec<Canary> {
     }
     let false_proofs = Broken { false_proofs: true, ..Broken::default() };
     let ignore_index = Broken { ignore_index: true, ..Broken::default() };
+    let early_vouchers = Broken { early_vouchers: true, ..Broken::default() };
     let canary = |rule, seed, features, broken| Canary { rule, broken, features, seed };
     vec![
         canary("1: S is a safe time", 16, &[Straddle], element(|b| b.safe_time = true)),
@@ -35,6 +36,7 @@ fn canaries() -> Vec<Canary> {
         canary("5: a snapshot from elsewhere", 12, &[Slow], element(|b| b.foreign_snapshot = true)),
         canary("6: unknown is not failed", 2, &[Lossy, Deposed, Stall], coordinator(|b| b.unknown = true)),
         canary("7: proof of leadership", 26, &[Deposed, Straddle], false_proofs),
+        canary("7: a vote is read when its request leaves", 200, &[Follower, Deposed, Straddle], early_vouchers),
         canary("7: the leader's index", 1, &[Follower], ignore_index),
         canary("8: at most once", 67, &[Twice, Slow], element(|b| b.at_most_once = true)),
         canary("8: the first prepare wins", 4, &[Twice, Slow], element(|b| b.first_prepare = true)),

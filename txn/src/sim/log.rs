@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use super::rng::Rng;
 use crate::apply::AppliedEntry;
 use crate::element::ReplicaSet;
-use crate::protocol::{SetId, Term};
+use crate::protocol::{SetId, Term, Voucher};
 use crate::traits::{Proposal, ProposalSender, ReplicaLog};
 
 pub(crate) struct SimSet {
@@ -285,6 +285,13 @@ impl SimSet {
         }
     }
 
+    /// The vote that a replica holds: for itself while it believes to lead, else for the newest leader.
+    pub(crate) fn voucher(&self, seat: usize) -> Voucher {
+        let state = self.state.lock();
+        let (leader, term) = state.seats[seat].leads.map_or((state.leader, state.term), |term| (seat, term));
+        Voucher { voter: seat as u64, leader: leader as u64, term }
+    }
+
     fn leads(&self, log: &SeatLog, term: Term) -> bool {
         let state = self.state.lock();
         let seat = &state.seats[log.seat];
@@ -328,6 +335,11 @@ impl ReplicaLog for SeatLog {
             seat.limbo.push(sender);
         }
         proposal
+    }
+
+    /// Also after it was deposed, as long as it has not heard of that.
+    fn is_proved_by(&self, term: Term, Voucher { voter, leader, term: vouched }: Voucher) -> bool {
+        self.term() == Some(term) && (leader, vouched) == (self.seat as u64, term) && voter != leader
     }
 
     async fn prove(&self, term: Term) -> bool {

@@ -1,7 +1,7 @@
 //! The simulated network: messages are late, lost before or after they are executed, delivered twice, or taken to a leader of
 //! the past.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use super::log::{Process, SimSet};
 use super::rng::Rng;
 use crate::clock::Timestamp;
-use crate::protocol::{Failure, LogIndex, Operation, ReadAnswer, ReadOp, Request, Response, SetId};
+use crate::protocol::{Failure, LogIndex, Operation, ReadAnswer, ReadOp, Request, Response, SetId, Voucher};
 use crate::traits::{CallError, LocalReads, Sets};
 
 /// How the network behaves, in percent of messages. A healed network does none of it.
@@ -223,10 +223,25 @@ pub(crate) struct Port {
     pub(crate) local_seat: Option<usize>,
     /// The rule that a follower answers only what its leader's index covers is left out.
     pub(crate) ignore_index: bool,
+    /// The rule that a vote is read when its request leaves is left out: these were read for the request before.
+    pub(crate) early_vouchers: Option<Mutex<BTreeMap<SetId, Voucher>>>,
+}
+
+impl Port {
+    /// Of an instance without replicas.
+    pub(crate) fn new(network: &Arc<Network>) -> Port {
+        Port { network: Arc::clone(network), local_seat: None, ignore_index: false, early_vouchers: None }
+    }
 }
 
 #[async_trait]
 impl Sets for Port {
+    fn voucher(&self, id: SetId) -> Option<Voucher> {
+        let set = self.network.set(id)?;
+        let now = set.voucher(self.local_seat? % set.replicas());
+        self.early_vouchers.as_ref().map_or(Some(now), |early| early.lock().insert(id, now))
+    }
+
     async fn call(&self, set: SetId, request: Request) -> Result<Response, CallError> {
         let net = &self.network;
         let fate = net.fate(set, &request.operation);

@@ -139,7 +139,7 @@ impl Script {
 
     fn coordinator(&self, number: u32, incarnation: u32) -> Coordinator {
         let _guard = self.runtime.enter();
-        let port = Port { network: Arc::clone(&self.network), local_seat: None, ignore_index: false };
+        let port = Port::new(&self.network);
         let clock = Arc::new(Clock::new(Arc::new(Offset::new(&self.time, 0))));
         let gateway = GatewayId::new(number, incarnation);
         let coordinator = Coordinator::new(gateway, 1, Arc::new(port), clock, self.config.clone());

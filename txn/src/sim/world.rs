@@ -35,7 +35,7 @@ pub(crate) enum Feature {
     Lossy,
     /// Commit messages arrive twice.
     Twice,
-    /// Gateways read at replicas of their own instance.
+    /// Gateways read at replicas of their own instance, which vouch for their leaders.
     Follower,
     /// Leaders change, and deposed ones go on believing.
     Deposed,
@@ -87,6 +87,8 @@ pub(crate) struct Broken {
     pub(crate) false_proofs: bool,
     /// A follower answers before it has applied what the leader named.
     pub(crate) ignore_index: bool,
+    /// A request carries a vote that was read before its askers came.
+    pub(crate) early_vouchers: bool,
 }
 
 /// How often things happen, per mille and step of a set.
@@ -171,8 +173,7 @@ impl Disk {
             let location = StoreLocation::Memory(self.disk.clone());
             let element =
                 ReplicaSet::open(set.set, &location, clock, options.clone()).expect("a store in memory opens");
-            let port = Port { network: Arc::clone(network), local_seat: None, ignore_index: false };
-            element.attach(log, Arc::new(port));
+            element.attach(log, Arc::new(Port::new(network)));
             element
         });
     }
@@ -270,7 +271,12 @@ impl World {
     fn coordinator(&self, at: usize) -> Arc<Coordinator> {
         let incarnation = self.incarnations[at].fetch_add(1, Ordering::Relaxed) as u32 + 1;
         let local_seat = self.has(Feature::Follower).then_some(at);
-        let port = Port { network: Arc::clone(&self.network), local_seat, ignore_index: self.broken.ignore_index };
+        let port = Port {
+            local_seat,
+            ignore_index: self.broken.ignore_index,
+            early_vouchers: self.broken.early_vouchers.then(Mutex::default),
+            ..Port::new(&self.network)
+        };
         let ms = self.rng.below(20_000) as u64;
         let clock = Arc::new(Clock::new(Arc::new(Offset::new(&self.time, ms))));
         let mut config = coordinator::Config {
@@ -453,7 +459,7 @@ impl World {
             let nonce = self.event();
             let clock = crate::clock::Timestamp::ZERO;
             let operation = Operation::Checkpoint { nonce };
-            let request = Request { sender: Sender::Set(set.set), clock, operation };
+            let request = Request::new(Sender::Set(set.set), clock, operation);
             let response = set.element(set.leader()).serve(request).await;
             if response.result != Ok(Reply::Checkpoint) {
                 return Err(format!("no checkpoint: {:?}", response.result));

@@ -22,7 +22,7 @@ use crate::apply::AppliedEntry;
 use crate::clock::{Clock, TimeSource, Timestamp};
 use crate::protocol::{
     Failure, GatewayId, GatewayStatus, LogIndex, Operation, Patience, ReadOp, ReadResult, Refusal, Reply, Request,
-    Response, Sender, SetId, Span, Term, TxnId, TxnStatus, Write,
+    Response, Sender, SetId, Span, Term, TxnId, TxnStatus, Voucher, Write,
 };
 use crate::store::StoreLocation;
 use crate::store::kv::MemoryDisk;
@@ -82,6 +82,10 @@ impl ReplicaLog for TestLog {
         let mut inner = self.inner.lock();
         inner.proofs += 1;
         inner.provable && inner.term == Some(term)
+    }
+
+    fn is_proved_by(&self, term: Term, voucher: Voucher) -> bool {
+        voucher.term == term && self.term() == Some(term)
     }
 }
 
@@ -248,7 +252,7 @@ impl TestSet {
 
     pub(super) fn send_from(&self, sender: Sender, operation: Operation) -> tokio::task::JoinHandle<Response> {
         let element = self.element.clone();
-        let request = Request { sender, clock: Timestamp::ZERO, operation };
+        let request = Request::new(sender, Timestamp::ZERO, operation);
         tokio::spawn(async move { element.serve(request).await })
     }
 
