@@ -85,6 +85,42 @@ fn copies_that_are_still_on_their_way_replace_no_instance() {
     assert_eq!(foresee(model).unwrap().obstacle.unwrap(), "replica set 1 of database demo has no majority");
 }
 
+/// Why `instanceReplace` would be refused.
+fn objection_to_replacing(model: &Model, instance: InstanceNumber) -> Option<String> {
+    let (mut model, expected) = (model.clone(), [("host99.instance1".to_owned(), spec(99))].into());
+    change(&mut model, Change::Apply(Wishes { expected, leaving: [instance].into(), k: None }));
+    foresee(&model).unwrap().obstacle
+}
+
+#[test]
+fn the_target_of_a_move_is_not_replaced_before_it_is_known_not_to_have_the_only_copy() {
+    let mut world = World::new(grid(1, 1));
+    delete(&mut world.model, 1);
+    world.manage();
+    instance_down(&mut world.model, 2);
+    world.manage();
+    assert!(world.model.moves().all(|(_, moving)| moving.abandoned));
+    assert_eq!(
+        objection_to_replacing(&world.model, 2).unwrap(),
+        "replica set 1 of database demo is changing its members, and may have no majority without host2.instance1 by now"
+    );
+    // The source leads on, and says that it still has the vote.
+    (0..2).for_each(|_| world.round());
+    assert_eq!(objection_to_replacing(&world.model, 2), None);
+}
+
+#[test]
+fn the_copy_that_stays_when_k_falls_is_not_replaced_while_the_others_may_have_lost_their_votes() {
+    let mut world = World::new(grid(3, 1));
+    set_k(&mut world.model, 1);
+    world.manage();
+    for (instance, refused) in [(1, true), (2, false)] {
+        let mut model = world.model.clone();
+        instance_down(&mut model, instance);
+        assert_eq!(objection_to_replacing(&model, instance).is_some(), refused, "instance {instance}");
+    }
+}
+
 fn set_k(model: &mut Model, k: u32) {
     change(model, Change::Apply(Wishes { k: Some(k), ..Wishes::default() }));
 }
@@ -288,6 +324,37 @@ impl World {
         }
     }
 
+    /// All that are up take a step.
+    fn round(&mut self) {
+        self.manage();
+        for instance in self.model.instances.keys().copied().collect::<Vec<_>>() {
+            if self.model.instances[&instance].up {
+                self.lead(instance);
+                self.obey(instance);
+                self.lead(instance);
+            }
+        }
+        self.hear();
+    }
+
+    /// Operators empty the directory of an instance whose replacement was accepted, so it must be refused for all that are down and needed for a majority of
+    /// those who really vote. Answers for how many of them the members in the model do not show that.
+    fn check_replacements(&self, seed: u64) -> usize {
+        let model = &self.model;
+        let host = |voter: &ElementNumber| &model.instances[&model.elements[voter].instance];
+        let mut unreported = 0;
+        for set in &model.databases[&1].sets {
+            let halves = self.voters[&set.id].iter();
+            for voters in halves.filter(|half| half.iter().filter(|voter| host(voter).up).count() * 2 <= half.len()) {
+                for needed in voters.iter().map(host).filter(|host| !host.up) {
+                    assert!(objection_to_replacing(model, needed.number).is_some(), "seed {seed}: {voters:?}");
+                    unreported += usize::from(*voters != set.members.iter().copied().collect());
+                }
+            }
+        }
+        unreported
+    }
+
     /// Everybody runs and hears everything, until nothing is left to do.
     fn heal(&mut self) {
         change(&mut self.model, Change::Pause(false));
@@ -315,7 +382,7 @@ impl World {
 
 #[test]
 fn no_vote_is_destroyed_and_every_change_ends_whatever_is_interrupted() {
-    let (mut moved, mut departed, mut reached) = (0, 0, BTreeSet::new());
+    let (mut moved, mut departed, mut unreported, mut reached) = (0, 0, 0, BTreeSet::new());
     for seed in 0..300 {
         let (mut below, mut world) = (dice(seed), World::new(grid(if seed % 3 == 0 { 1 } else { 3 }, 3)));
         for _ in 0..1500 {
@@ -329,7 +396,10 @@ fn no_vote_is_destroyed_and_every_change_ends_whatever_is_interrupted() {
                 (2, _) => {
                     change(model, [Change::Cancel, Change::Pause(true), Change::Pause(false)][below(6).min(2)].clone())
                 }
-                (3 | 4, true) => instance_down(model, number),
+                (3 | 4, true) => {
+                    instance_down(model, number);
+                    unreported += world.check_replacements(seed);
+                }
                 (5..15, _) => world.manage(),
                 (15..20, _) => world.hear(),
                 (20, _) => world.outcomes.clear(),
@@ -363,4 +433,5 @@ fn no_vote_is_destroyed_and_every_change_ends_whatever_is_interrupted() {
     }
     assert_eq!(reached, [1, 2, 3, 5].into());
     assert!(moved > 1000 && departed > 300, "the runs do something: {moved} moves, {departed} instances deleted");
+    assert!(unreported > 50, "only {unreported} kills fell between a change of voters and its report");
 }

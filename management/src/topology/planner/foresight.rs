@@ -5,8 +5,8 @@ use uuid::Uuid;
 use super::{Next, Planner, next};
 use crate::command::{Command, Refused};
 use crate::lifecycle::{Status, Target};
-use crate::model::{ElementNumber, InstanceNumber, InstanceSpec, Model};
-use crate::topology::moves::Outcome;
+use crate::model::{Element, ElementNumber, InstanceNumber, InstanceSpec, Model, ReplicaSet};
+use crate::topology::moves::{Move, Outcome};
 use crate::topology::{Change, Wishes};
 
 /// What will be done if the expected instances come and nothing fails.
@@ -84,6 +84,24 @@ fn stranded(model: &Model) -> Option<Next> {
     kept.flat_map(|database| planner.members(database))
         .filter(|(_, member)| model.is_leaving(member.instance) && !model.instances[&member.instance].up)
         .find_map(|(set, _)| planner.hindrance(set))
+        .or_else(|| model.moves().find_map(|(set, moving)| stranded_after(model, set, moving)))
+}
+
+/// The same for the voters that a move leads to. Until its outcome is recorded they may be the voters already, even if it is being given up.
+fn stranded_after(model: &Model, set: &ReplicaSet, moving: &Move) -> Option<Next> {
+    let stay = model.members(set).filter(|member| !moving.from.contains(&member.number));
+    let voters: Vec<&Element> = stay.chain(moving.to.iter().map(|to| &model.elements[&to.element])).collect();
+    let is_up = |voter: &Element| model.instances[&voter.instance].up;
+    let missed = voters.iter().find(|voter| model.is_leaving(voter.instance) && !is_up(voter))?;
+    // A newcomer that is not loaded yet counts: it either has no vote, or has caught up.
+    let left = voters.iter().filter(|voter| is_up(voter) && !voter.status.is_failed()).count();
+    (left * 2 <= voters.len() && model.databases[&missed.database].target != Target::Destroyed).then(|| {
+        Next::Wait(format!(
+            "{} is changing its members, and may have no majority without {} by now",
+            model.set_name(missed),
+            model.instances[&missed.instance].full_name()
+        ))
+    })
 }
 
 /// Ends what is under way as instances would.
