@@ -27,7 +27,7 @@ impl Session {
             (false, false) if reply.draft.is_empty() => format!("{written}The model has nothing to apply\n"),
             (false, false) => written + &draft(&reply),
         })?;
-        self.follow(&reply, how.wait, "modelApply").await
+        self.follow(&reply, how.wait, "modelApply", |now| now.applied).await
     }
 
     pub(super) async fn grid_balance(&self, request: pb::GridBalanceRequest, wait: WaitArgs) -> Result<Exit, Failure> {
@@ -35,15 +35,21 @@ impl Session {
         // Also a question where it changes something: said twice, it is the same.
         let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
         self.began(&reply, wait, || balance(&reply))?;
-        self.follow(&reply, wait.wait, "gridBalance").await
+        self.follow(&reply, wait.wait, "gridBalance", |now| now.done).await
     }
 
-    async fn follow(&self, began: &pb::TopologyReply, limit: Option<u64>, command: &str) -> Result<Exit, Failure> {
+    async fn follow(
+        &self,
+        began: &pb::TopologyReply,
+        limit: Option<u64>,
+        command: &str,
+        is_complete: fn(&pb::TopologyReply) -> bool,
+    ) -> Result<Exit, Failure> {
         let Some(seconds) = limit else { return Ok(Exit::Done) };
         let look = async |mut client: pb::AdminClient<_>| client.grid_balance(pb::GridBalanceRequest::default()).await;
         let (start, mut now, mut said) = (Instant::now(), began.clone(), String::new());
         let (mut answered, mut quiet_until) = (start, start + INTERVAL);
-        while !now.done {
+        while !is_complete(&now) {
             let state = plain::text(&now.state).into_owned();
             if seconds != 0 && start.elapsed().as_secs() >= seconds {
                 let hint = "The grid goes on with it; see how far it is: quorate-admin gridBalance".to_owned();
@@ -76,6 +82,9 @@ impl Session {
         }
         if now.k != began.k {
             return Err(Failure::Other(format!("Another k was wanted meanwhile: it is {}", now.k)));
+        }
+        if !now.done {
+            note(&format!("  the work will be spread further later: {}", plain::text(&now.state)));
         }
         if !self.json {
             show(&format!("{command} complete\n"))?;

@@ -193,6 +193,7 @@ fn progress(model: &Model, live: &LiveView) -> pb::TopologyReply {
     pb::TopologyReply {
         draft: if topology.draft == Wishes::default() { String::new() } else { model.describe(&topology.draft) },
         done: next == Next::Done,
+        applied: planner::is_applied(model),
         state: match next {
             Next::Done => "nothing is under way".to_owned(),
             Next::Do(_) => "the next step begins".to_owned(),

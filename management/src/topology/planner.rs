@@ -60,6 +60,23 @@ pub fn next(model: &Model, now: Millis) -> Next {
     first_possible(elements.into_iter().chain(instances)).unwrap_or(Next::Done)
 }
 
+/// Whether all that operators have applied is carried out, and the work is spread as far as it can be without what is down or has failed.
+#[must_use]
+pub fn is_applied(model: &Model) -> bool {
+    let planner = Planner { model, now: 0 };
+    let is_away = |member: &Element| !model.instances[&member.instance].up || member.status.is_failed();
+    let mut left = planner.loaded_databases().flat_map(|database| planner.evening_moves(database));
+    match next(model, 0) {
+        Next::Done => true,
+        Next::Do(_) => false,
+        Next::Wait(_) => {
+            model.topology.wanted == Default::default()
+                && model.moves().next().is_none()
+                && left.all(|(set, _, to)| !to.up || model.members(set).any(is_away))
+        }
+    }
+}
+
 /// The first step that can be taken, or else the first reason to wait.
 fn first_possible(steps: impl Iterator<Item = Next>) -> Option<Next> {
     let mut waiting = None;
@@ -221,33 +238,45 @@ impl Planner<'_> {
         }
     }
 
+    fn loaded_databases(&self) -> impl Iterator<Item = &Database> {
+        self.model.databases.values().filter(|database| database.target >= Target::Loaded)
+    }
+
     fn balance(&self) -> Option<Next> {
-        let databases = || self.model.databases.values().filter(|database| database.target >= Target::Loaded);
         self.model.topology.balancing.then(|| {
-            first_possible(databases().filter_map(|database| self.spread_elements(database)))
-                .or_else(|| databases().find_map(|database| self.spread_leaders(database)))
+            first_possible(self.loaded_databases().filter_map(|database| self.spread_elements(database)))
+                .or_else(|| self.loaded_databases().find_map(|database| self.spread_leaders(database)))
                 .unwrap_or_else(|| self.change(Change::Balanced))
         })
     }
 
-    fn spread_elements(&self, database: &Database) -> Option<Next> {
+    /// The copies of a database that would make it more even elsewhere, and where; the best first.
+    fn evening_moves<'s>(
+        &'s self,
+        database: &'s Database,
+    ) -> impl Iterator<Item = (&'s ReplicaSet, &'s Element, &'s Instance)> {
         let model = self.model;
         let (own, all) = (Load::of(model.elements_of(database.number)), Load::of(model.elements.values()));
         let gain = |from, to| (own.slope(from, to), all.slope(from, to));
         let mut pairs: Vec<_> = own.0.keys().flat_map(|from| model.staying().map(move |to| (*from, to))).collect();
         pairs.retain(|(from, to)| gain(*from, to.number) >= (1, 2));
         pairs.sort_by_key(|(from, to)| std::cmp::Reverse(gain(*from, to.number)));
-        let moves = pairs.into_iter().flat_map(|(from, to)| {
+        pairs.into_iter().flat_map(move |(from, to)| {
             let fitting = self.members(database).filter(move |(set, element)| {
                 element.instance == from && !element.witness && model.fits(set, element, to)
             });
-            fitting.map(move |(set, element)| match (to.up, self.loaded(set) == set.members.len()) {
+            fitting.map(move |(set, element)| (set, element, to))
+        })
+    }
+
+    fn spread_elements(&self, database: &Database) -> Option<Next> {
+        first_possible(self.evening_moves(database).map(|(set, element, to)| {
+            match (to.up, self.loaded(set) == set.members.len()) {
                 (true, true) => self.shift(set, element, to),
                 (false, _) => Next::Wait(format!("instance {} is down", to.full_name())),
-                (_, false) => Next::Wait(format!("not all elements of {} are loaded", model.set_name(element))),
-            })
-        });
-        first_possible(moves)
+                (_, false) => Next::Wait(format!("not all elements of {} are loaded", self.model.set_name(element))),
+            }
+        }))
     }
 
     fn spread_leaders(&self, database: &Database) -> Option<Next> {

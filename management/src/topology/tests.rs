@@ -1,7 +1,7 @@
 //! Plans, and a simulation of carrying them out while processes die, orders are late and operators change their minds.
 
 use super::moves::Outcome;
-use super::planner::{Next, foresee, next};
+use super::planner::{Next, foresee, is_applied, next};
 use super::*;
 use crate::command::Command;
 use crate::model::ElementNumber;
@@ -222,6 +222,29 @@ fn an_instance_of_a_group_that_is_left_from_a_higher_k_is_replaced() {
     join(&mut world.model, successor);
     world.heal();
     assert!(world.model.topology.is_over(3));
+}
+
+#[test]
+fn a_change_beside_a_dead_host_is_applied_although_the_work_is_not_even() {
+    let fewer_copies = |model: &mut Model| set_k(model, 1);
+    let another_host = |model: &mut Model| {
+        join(model, spec(4));
+        join(model, spec(5));
+        delete(model, 2);
+    };
+    for wish in [fewer_copies, another_host] {
+        let mut world = World::new(grid(3, 3));
+        instance_down(&mut world.model, 1);
+        wish(&mut world.model);
+        for _ in 0..50 {
+            let at_rest = world.model.topology.wanted == Wishes::default() && world.model.moves().next().is_none();
+            assert!(at_rest || !is_applied(&world.model));
+            world.round();
+        }
+        assert!(is_applied(&world.model) && matches!(next(&world.model, THEN), Next::Wait(_)));
+        start(&mut world.model, 1);
+        assert!(!is_applied(&world.model), "the work can be spread now");
+    }
 }
 
 #[test]

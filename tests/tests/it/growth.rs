@@ -10,7 +10,7 @@ use quorate_tests::namespaces::Hosts;
 use quorate_tests::wait::eventually;
 
 use crate::demo::ready;
-use crate::topology::{copying, fill, loads};
+use crate::topology::{copying, fill, loads, shown};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn k_rises_and_falls_under_load() {
@@ -34,7 +34,7 @@ async fn k_rises_and_falls_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_only_copy_depends_on_no_newcomer_and_a_lost_copy_is_the_one_that_is_dropped() {
+async fn the_only_copy_depends_on_no_newcomer() {
     let mut grid = Grid::start_with(Options { managers: Some(1), k: 1, replica_sets: 1, ..Options::default() }).await;
     fill(&grid, "t", 8000).await;
     assert!(grid.admin().run(&["gridModify", "-k", "5", "-apply"]).await.err.starts_with("Error 43"));
@@ -49,10 +49,23 @@ async fn the_only_copy_depends_on_no_newcomer_and_a_lost_copy_is_the_one_that_is
     (1..=3).for_each(|number| grid.restart(number));
     assert_eq!(loads(&grid).await, [1; 3]);
     grid.settled().await;
-    grid.kill(2);
-    grid.admin().must("gridModify -k 1 -apply -wait").await;
-    grid.kill(3);
     assert_eq!(grid.session(1).number("SELECT count(*) FROM t").await.unwrap(), 7999);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_copies_are_those_that_are_dropped_and_nobody_waits_for_their_host() {
+    let mut grid = Grid::start_with(Options { managers: Some(1), ..Options::default() }).await;
+    fill(&grid, "t", 30).await;
+    // A preferred leader is the copy that stays, unless it is lost.
+    shown(&grid, "it leads a set", |reply| reply.instances[1].leaders == 1).await;
+    grid.kill(2);
+    shown(&grid, "it is missed", |reply| reply.instances[1].status == "down").await;
+    grid.admin().must("gridModify -k 1 -apply -wait").await;
+    shown(&grid, "it has no copy, and is to get one", |reply| reply.instances[1].elements == 0 && !reply.done).await;
+    assert_eq!(grid.session(1).number("SELECT count(*) FROM t").await.unwrap(), 30);
+    grid.restart(2);
+    assert_eq!(loads(&grid).await, [1; 3]);
     grid.finish().await;
 }
 
