@@ -155,6 +155,13 @@ fn edit(model: &Model, wish: &pb::ModelChangeRequest) -> Result<(Wishes, Vec<Str
                 "{name} is up, so its successor needs another name (-host, -instance)"
             )));
         }
+        if old.is_some_and(|old| old.full_name() == name && old.incarnation == 0)
+            && model.topology.wanted.expected.contains_key(&name)
+        {
+            return Err(Refused::Impossible(format!(
+                "{name} is the new instance already, and has not reported yet; if its directory is lost, use instanceDelete"
+            )));
+        }
         written.push(line(&spec, "created in"));
         draft.expected.insert(name, spec);
     }
@@ -210,6 +217,43 @@ fn progress(model: &Model, live: &LiveView) -> pb::TopologyReply {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{THEN, accept, instance_down, loaded, spec};
+
+    /// Three instances with three sets, of which the third instance is down.
+    fn ailing() -> Model {
+        let mut model = Model { level: 2, ..loaded(3, 3, Some(3)) };
+        instance_down(&mut model, 3);
+        model
+    }
+
+    /// `instanceReplace host3.instance1 -apply`.
+    fn replace(model: &mut Model) -> Result<(), Refused> {
+        let delete = Some("host3.instance1".to_owned());
+        let wish = pb::ModelChangeRequest { delete, create: Some(Default::default()), ..Default::default() };
+        let change = Change::Apply(edit(model, &wish)?.0);
+        model.apply(&Command::Topology { change, at_ms: THEN }).map(drop)
+    }
+
+    fn register_successor(model: &mut Model, identity: u128) {
+        let spec = InstanceSpec { identity: Uuid::from_u128(identity), ..spec(3) };
+        accept(model, Command::RegisterInstance { spec, at_ms: THEN });
+    }
+
+    #[test]
+    fn a_repeated_replacement_spares_a_successor_that_has_not_reported_yet() {
+        let mut model = ailing();
+        replace(&mut model).unwrap();
+        replace(&mut model).unwrap();
+        register_successor(&mut model, 33);
+        assert!(replace(&mut model).unwrap_err().to_string().contains("instanceDelete"));
+        assert_eq!(model.topology.wanted.leaving, [3].into());
+
+        // The way out that the refusal names.
+        let change = Change::Apply(Wishes { leaving: [4].into(), ..Wishes::default() });
+        accept(&mut model, Command::Topology { change, at_ms: THEN });
+        assert_eq!(planner::foresee(&model).unwrap().obstacle, None);
+        register_successor(&mut model, 34);
+    }
 
     #[test]
     fn all_copies_for_an_instance_have_to_fit_together() {
