@@ -256,6 +256,20 @@ mod tests {
     }
 
     #[test]
+    fn a_successor_needs_room_for_copies_as_large_as_those_that_can_be_asked() {
+        let mut model = ailing();
+        replace(&mut model).unwrap();
+        register_successor(&mut model, 33);
+        let plan = planner::foresee(&model).unwrap();
+        let answering = model.elements.values().filter(|element| element.status.is_loaded());
+        let sizes = answering.map(|element| (element.number, 40 << 20)).collect();
+        assert_eq!(has_room(&plan, &sizes, (1, "a"), 0), Ok(()));
+        assert_eq!(has_room(&plan, &sizes, (4, "d"), 120 << 20), Ok(()));
+        let refused = Refused::Impossible("d would get 120 MiB, and its disk has room for 119".into());
+        assert_eq!(has_room(&plan, &sizes, (4, "d"), 119 << 20), Err(refused));
+    }
+
+    #[test]
     fn all_copies_for_an_instance_have_to_fit_together() {
         let plan = Plan { copies: vec![(1, 4), (2, 4), (2, 5)], ..Plan::default() };
         let sizes = [(1, 60 << 20), (2, 50 << 20)].into();
