@@ -15,6 +15,8 @@ use quorate_management::{DatabaseNumber, ElementNumber, InstanceNumber, Instance
 use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::{Class, Identity, Peers, Service};
 use serde::{Deserialize, Serialize};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::kept;
@@ -153,7 +155,7 @@ pub struct Report {
     /// Their era.
     #[serde(default, skip_serializing_if = "Era::is_first")]
     pub era: Era,
-    /// A write of its log has been waiting for [`DISK_MAX`].
+    /// A write of its log or of its orders has been waiting for [`DISK_MAX`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disk_hangs: bool,
     /// What has become of moves in the sets that it leads.
@@ -216,25 +218,34 @@ pub struct Agent {
     pub databases: Arc<KnownDatabases>,
 }
 
+/// Orders on their way to the disk and into effect. Reports go on beside that: they are what tells that a disk hangs.
+struct Taking {
+    since: Instant,
+    work: JoinHandle<()>,
+}
+
 impl Agent {
     /// Reports until `stop`.
     pub async fn run(self, stop: CancellationToken) {
         let mut changed = self.elements.watch();
         let mut active: Option<InstanceNumber> = None;
         let mut round = 0;
+        let mut taking: Option<Taking> = None;
         loop {
             let managers = self.seat.managers();
             let to = active.unwrap_or_else(|| managers[round % managers.len()]);
-            let asked = tokio::time::Instant::now();
-            let answer = self.report(to).await;
+            let asked = Instant::now();
+            let answer = self.report(to, taking.as_ref()).await;
             *self.seat.reports_to.lock() = matches!(answer, Some(Answer::Taken(_))).then_some(to);
             match answer {
                 Some(Answer::Taken(orders)) => {
                     active = Some(to);
-                    if let Some(orders) = orders {
-                        self.seat.surroundings.orders.take(orders);
+                    match orders {
+                        None => self.elements.confirm_orders(asked),
+                        Some(orders) if taking.is_none() => taking = Some(self.take(orders, asked)),
+                        // They come again with the next answer.
+                        Some(_) => {}
                     }
-                    self.elements.confirm_orders(asked);
                 }
                 Some(Answer::NotActive(Some(hint))) if hint != to => active = Some(hint),
                 _ => {
@@ -246,15 +257,33 @@ impl Agent {
                     }
                 }
             }
+            if let Some(Taking { work, .. }) = &mut taking
+                && tokio::time::timeout(REPORT_INTERVAL, work).await.is_ok()
+            {
+                taking = None;
+            }
             tokio::select! {
                 () = tokio::time::sleep(REPORT_INTERVAL) => {}
                 Ok(()) = changed.changed() => {}
-                () = stop.cancelled() => return,
+                () = stop.cancelled() => break,
             }
+        }
+        if let Some(Taking { work, .. }) = taking {
+            drop(work.await);
         }
     }
 
-    async fn report(&self, to: InstanceNumber) -> Option<Answer> {
+    fn take(&self, orders: Orders, asked: Instant) -> Taking {
+        let (kept, elements) = (self.seat.surroundings.orders.clone(), self.elements.clone());
+        let work = async move {
+            kept.take(orders);
+            elements.confirm_orders(asked);
+        };
+        Taking { since: Instant::now(), work: tokio::spawn(quorate_raft::vital("taking orders panicked", work)) }
+    }
+
+    async fn report(&self, to: InstanceNumber, taking: Option<&Taking>) -> Option<Answer> {
+        let keeping_for = taking.filter(|taking| !taking.work.is_finished()).map(|taking| taking.since.elapsed());
         let known = self.seat.surroundings.orders.position();
         let elements = InstanceReport {
             instance: self.instance,
@@ -272,7 +301,7 @@ impl Agent {
             moves: self.elements.moved(),
             outrun: self.elements.outrun(),
             moved_to: self.seat.unrecorded_move(),
-            disk_hangs: self.seat.surroundings.raft.log().writing_for() >= Some(DISK_MAX),
+            disk_hangs: self.seat.surroundings.raft.log().writing_for().max(keeping_for) >= Some(DISK_MAX),
         };
         if to == self.instance {
             let group = self.seat.member()?;

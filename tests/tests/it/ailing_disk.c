@@ -4,8 +4,17 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-int fdatasync(int fd) {
+static void hang(void) {
     while (access("hangs", F_OK) == 0) usleep(10 * 1000);
+}
+
+int fsync(int fd) {
+    hang();
+    return syscall(SYS_fsync, fd);
+}
+
+int fdatasync(int fd) {
+    hang();
     if (access("full", F_OK) == 0) return errno = ENOSPC, -1;
     return syscall(SYS_fdatasync, fd);
 }

@@ -178,7 +178,10 @@ async fn a_disk_that_hung_or_was_full_serves_again() {
     grid.instance(3).start_as(command);
     grid.settled().await;
 
+    grid.admin_at(1).must("mgmtActiveSwitch").await;
     fs::write(&hangs, "").unwrap();
+    // New orders, which it cannot keep.
+    grid.admin().must("gridBalance -bandwidth 100").await;
     fill(&grid, "u", 1).await;
     verdict(&grid, "the disk of instance localhost.instance3 hangs").await;
     fs::remove_file(hangs).unwrap();
