@@ -5,6 +5,7 @@
 //! reply comes back. A proposal that does not come back is [`Lost`]: it may have been committed, or may still be.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -311,7 +312,9 @@ impl Group {
 
     /// Asks another voter to lead. From then on this element takes no proposals in this term, whether the other one comes forward or an
     /// election has to decide; so it is refused unless this element leads and the other one was heard of lately, is not retiring
-    /// and is up to date (else [`std::io::ErrorKind::WouldBlock`]).
+    /// and is up to date.
+    ///
+    /// A refusal is of the kind [`ErrorKind::WouldBlock`] if asking again soon may help, and [`ErrorKind::ResourceBusy`] if the other one is retiring.
     pub async fn transfer_leader(&self, to: ElementId) -> Result<(), std::io::Error> {
         let Inner { id, element, raft, .. } = &*self.inner;
         let refuse = |why: &str| Err(std::io::Error::other(format!("element {to} cannot take over {id}: {why}")));
@@ -333,18 +336,19 @@ impl Group {
         if unreachable || !was_heard(&metrics, to) {
             return refuse("it does not answer");
         }
-        if let Some(instance) = instance
-            && !self.is_witness()
-            && is_retiring(self.inner.host.peers(), instance).await
-        {
-            return refuse("its instance is stopping");
+        let refuse_as = |kind, why| refuse(why).map_err(|error| std::io::Error::new(kind, error));
+        if let Some(instance) = instance.filter(|_| !self.is_witness()) {
+            match is_retiring(self.inner.host.peers(), instance).await {
+                Some(false) => {}
+                Some(true) => return refuse_as(ErrorKind::ResourceBusy, "its instance is stopping"),
+                None => return refuse_as(ErrorKind::WouldBlock, "it does not answer in time"),
+            }
         }
         let has = replication.get(&to).and_then(|id| id.as_ref().map(|id| id.index + 1)).unwrap_or(0);
         // A witness may not have what the other one lacks, however little that is.
         let slack = if self.is_witness() { 0 } else { UP_TO_DATE };
         if has + slack < metrics.last_log_index.map_or(0, |index| index + 1) {
-            return refuse("it is not up to date")
-                .map_err(|error| std::io::Error::new(std::io::ErrorKind::WouldBlock, error));
+            return refuse_as(ErrorKind::WouldBlock, "it is not up to date");
         }
         raft.trigger().transfer_leader(to).await.map_err(|e| std::io::Error::other(e.to_string()))
     }

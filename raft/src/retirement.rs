@@ -11,14 +11,14 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use crate::group::Group;
-use crate::peers::{Class, Identity, Peers, Service};
+use crate::peers::{CallError, Class, Identity, Peers, Service};
 use crate::types::{ElementId, InstanceId};
 
 /// Asks whether an instance is retiring; the answer is one byte.
 pub(crate) const SERVICE: u8 = 49;
 
 /// How long that answer is waited for, and how long a successor.
-const ANSWER_MAX: Duration = Duration::from_millis(250);
+const ANSWER_MAX: Duration = Duration::from_secs(1);
 const SUCCESSOR_MAX: Duration = Duration::from_secs(1);
 
 /// Whether this instance is retiring.
@@ -31,23 +31,28 @@ impl Service for Retiring {
     }
 }
 
-/// Whether an instance says so; older programs do not know the question.
-pub(crate) async fn is_retiring(peers: &Peers, instance: InstanceId) -> bool {
+/// Whether an instance says so; `None` if it says nothing in time.
+pub(crate) async fn is_retiring(peers: &Peers, instance: InstanceId) -> Option<bool> {
     let answer = tokio::time::timeout(ANSWER_MAX, peers.call(instance, Class::Consensus, SERVICE, Bytes::new())).await;
-    matches!(answer, Ok(Ok(said)) if said[..] == [1])
+    match answer.ok()? {
+        Ok(said) => Some(said[..] == [1]),
+        // Older programs do not know the question, and never retire.
+        Err(CallError::Refused { .. }) => Some(false),
+        Err(CallError::NotSent { .. } | CallError::Lost { .. }) => None,
+    }
 }
 
 /// What came of offering leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Offer {
     Taken,
-    /// One would take it that is only behind.
+    /// One may take it that is only behind, or slow to answer.
     Early,
     Declined,
 }
 
 impl Group {
-    /// Hands leadership to any voter that takes it, and waits a moment for that. `false` if it is worth trying again, because one is only behind.
+    /// Hands leadership to any voter that takes it, and waits a moment for that. `false` if it is worth trying again, because one is only behind or slow.
     pub async fn abdicate(&self) -> bool {
         self.offer_lead(|_| true).await != Offer::Early
     }

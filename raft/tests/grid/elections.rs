@@ -283,6 +283,22 @@ async fn leadership_is_not_given_to_whoever_cannot_take_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn leadership_is_not_given_to_a_retiring_instance_that_is_slow_to_say_so() {
+    let grid = Grid::with_sets(1).await;
+    grid.agreed(SET).await;
+    (1..=3).for_each(|instance| grid.running(instance).raft.retire());
+    let hand_over = async |from: u32| grid.group(from, SET).transfer_leader(element(1, from % 3 + 1)).await;
+    let leader = eventually("the successor says that it retires", async || {
+        let (leader, _) = grid.leader(SET).await;
+        hand_over(leader).await.unwrap_err().to_string().contains("is stopping").then_some(leader)
+    })
+    .await;
+    grid.links[&(leader, leader % 3 + 1)].set(Mode::Frozen);
+    hand_over(leader).await.unwrap_err();
+    grid.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_restarted_leader_does_not_lead_in_its_old_term() {
     // Alone it is always elected again; among three it may be, and is looked at from its first moment.
     let mut grid = Grid::start(1).await;

@@ -47,7 +47,7 @@ impl ManagementGroup {
         let until = Instant::now() + ACTIVE_TIMEOUT;
         while let Err(error) = self.group.transfer_leader(member).await {
             self.group.term().ok_or_else(|| self.not_active())?;
-            if Instant::now() >= until {
+            if error.kind() == std::io::ErrorKind::ResourceBusy || Instant::now() >= until {
                 return Err(PortError::Failed(format!("{error}; see mgmtStatus, and repeat the command")));
             }
             tokio::time::sleep(LOOK).await;
