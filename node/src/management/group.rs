@@ -17,8 +17,8 @@ use quorate_management::{
     Command, ElementNumber, FeatureLevel, InstanceNumber, Millis, Model, Refused, Reply, Status, repair,
 };
 use quorate_raft::peers::{FEATURE_LEVEL, Peers};
-use quorate_raft::{Group, QUORUM_WAIT};
-use tokio::sync::watch;
+use quorate_raft::{Group, NOT_TAKEN, QUORUM_WAIT};
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::agent::Report;
@@ -155,14 +155,21 @@ impl ManagementGroup {
         if !self.group.prove(term).await {
             return Err(self.no_majority());
         }
-        self.propose(command).await
+        self.propose_in(term, command).await
     }
 
     /// Proposes a command and waits until it is applied here.
     pub async fn propose(&self, command: Command) -> Result<Result<Reply, Refused>, PortError> {
         let term = self.group.term().ok_or_else(|| self.not_active())?;
-        let proposal = self.group.propose(term, Bytes::from(command.encode()));
-        match tokio::time::timeout(QUORUM_WAIT, proposal).await {
+        self.propose_in(term, command).await
+    }
+
+    async fn propose_in(&self, term: u64, command: Command) -> Result<Result<Reply, Refused>, PortError> {
+        let (reply, replied) = oneshot::channel();
+        self.group.propose_to(term, Bytes::from(command.encode()), reply);
+        match tokio::time::timeout(QUORUM_WAIT, replied).await {
+            // As while the active role is handed over: the command is in no log, so it may be given again.
+            Ok(Ok(bytes)) if bytes == NOT_TAKEN => Err(self.not_active()),
             Ok(Ok(bytes)) => decode_reply(&bytes).map_err(PortError::Failed),
             Ok(Err(_)) if self.active().is_some_and(|active| active != self.membership.instance) => {
                 Err(PortError::Unknown("the active management instance changed meanwhile".into()))
@@ -495,4 +502,41 @@ impl Majority {
 pub fn now_ms() -> Millis {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     Millis::try_from(since.as_millis()).unwrap_or(Millis::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_raft::log::{LogOptions, LogStore};
+    use quorate_raft::peers::Identity;
+    use quorate_raft::{GroupId, GroupOptions, RaftHost, RaftTimes};
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::instance::directory::DataDirectory;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_outcome_of_a_command_that_consensus_did_not_take_is_not_unknown() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let directory = Arc::new(DataDirectory::open(folder.path()).expect("opened").0);
+        let (uuid, name) = (Uuid::from_u128(7), "shop".to_owned());
+        let peers = Peers::new(Identity { grid: uuid, instance: 1, incarnation: 1 });
+        let log = LogStore::open(&folder.path().join("log"), LogOptions::default()).expect("a log");
+        let host = RaftHost::new(log, peers.clone(), &RaftTimes::default()).expect("a host");
+        let machine = Arc::new(ManagementMachine::open(&directory.management()).expect("a machine"));
+        let options = GroupOptions {
+            id: GroupId::MANAGEMENT,
+            element: 1,
+            scratch: directory.scratch(0),
+            machine: machine.clone(),
+        };
+        let group = host.start_group(options).await.expect("started");
+        let membership =
+            Membership { uuid, name, k: 1, instance: 1, founders: Vec::new(), level: 1, later_managers: Vec::new() };
+        let orders = KeptOrders::recall(1, directory).expect("there are none");
+        let member = ManagementGroup::new(group, machine, peers.clone(), membership, Era::default(), orders);
+        let outcome = member.propose_in(1, Command::Topology { change: Change::Cancel, at_ms: 0 }).await;
+        assert!(matches!(outcome, Err(PortError::NoMajority(_))), "{outcome:?}");
+        member.shut_down().await;
+        peers.shut_down().await;
+    }
 }
