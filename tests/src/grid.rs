@@ -165,6 +165,18 @@ impl Grid {
         self.size()
     }
 
+    /// The same, and waits until management has had its first report: an instance is known well before that.
+    pub async fn add_until_up(&mut self, managers: &[usize]) -> usize {
+        let number = self.add(managers).await;
+        eventually(&format!("instance{number} is up"), SETTLE, async || {
+            let known = self.admin.display().await?.instances;
+            ensure!(known.iter().any(|it| it.peer_address == self.addresses[number - 1] && it.up), "{known:?}");
+            Ok(())
+        })
+        .await;
+        number
+    }
+
     /// Ports for SQL, for peers, and for the proxy of the next instance.
     fn take_place(&mut self) -> [u16; 3] {
         let place @ [_, peer, proxy] = [(); 3].map(|()| self.ports.take());

@@ -40,8 +40,7 @@ async fn t135_a_stale_standby_undoes_nothing_and_the_old_majority_changes_nothin
         Grid::start_with(Options { instances: 6, managers: Some(3), dedicated: true, ..Options::default() }).await;
     let admin = grid.admin_at(4);
     admin.must("dbCreate destroyed --wait=25").await;
-    let deleted = grid.add(&[1, 7]).await;
-    grid.all_joined().await;
+    let deleted = grid.add_until_up(&[1, 7]).await;
     admin.must("mgmtStandbyStart localhost.instance7").await;
     admin.must("mgmtActiveSwitch localhost.instance1").await;
     managed(&grid, 3, "0", &[1, 2, 3, deleted]).await;
@@ -49,8 +48,7 @@ async fn t135_a_stale_standby_undoes_nothing_and_the_old_majority_changes_nothin
     admin.must("mgmtStandbyStop localhost.instance7").await;
     admin.must("instanceDelete localhost.instance7 -apply -wait").await;
     grid.lose(deleted);
-    let added = grid.add(&[1, 2, 8]).await;
-    grid.all_joined().await;
+    let added = grid.add_until_up(&[1, 2, 8]).await;
     for line in ["dbUnload destroyed", "dbDestroy destroyed", "dbCreate created", "dbOpen created"] {
         admin.must(&format!("{line} --wait=25")).await;
     }
@@ -118,8 +116,7 @@ async fn a_majority_that_was_only_cut_off_gives_way_and_whom_it_let_in_is_told()
     managed(&grid, 3, "0", &[1, 2, 3]).await;
     grid.network().set_between(3, [1, 2, 4], Link::Refused);
     insist(&grid, 3, &["mgmtActiveStart", "-force"]).await;
-    let unseen = grid.add(&[1, 2]).await;
-    grid.all_joined().await;
+    let unseen = grid.add_until_up(&[1, 2]).await;
     grid.admin_at(1).must("dbClose demo").await;
     grid.network().heal();
     assert!(!grid.instance(unseen).ended(SETTLE).await.success());

@@ -6,7 +6,7 @@
 //! | `N$ COMMAND` | `quorate-admin` at instance N. What follows is its screen, and `[exit C]` unless that is 0. `mgmtExamine` is repeated until it shows that |
 //! | `! paste` | gives the commands that were recommended last to a shell |
 //! | `! kill N…`, `! lose N…`, `! start N…` | ends processes, ends them for good, starts them again |
-//! | `! add N…` | starts one more instance, with these `management_peers` |
+//! | `! add N…` | starts one more instance, with these `management_peers`, and waits until it is up |
 //!
 //! Screens are compared word by word, without the rules of tables; `*` stands for a word, `…` for the rest of a line, `@N` for the address of instance N.
 
@@ -49,8 +49,7 @@ async fn act(grid: &mut Grid, action: &str, screen: &str) {
             }
         }
         "add" => {
-            grid.add(&numbers.collect::<Vec<_>>()).await;
-            grid.all_joined().await;
+            grid.add_until_up(&numbers.collect::<Vec<_>>()).await;
         }
         _ => panic!("no such action: {action}"),
     }
