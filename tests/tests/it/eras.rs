@@ -95,11 +95,12 @@ async fn of_eras_on_both_sides_of_a_cut_the_higher_one_wins() {
     for (side, database) in [(1, "lower"), (2, "higher")] {
         insist(&grid, side, &["mgmtActiveStart", "-force"]).await;
         grid.admin_at(side).must(&format!("dbCreate {database}")).await;
-        logged(&grid, side, database).await;
     }
+    let files = grid.instance(1).data().join("elements/10001000001");
+    eventually("the lower side has an element", SETTLE, async || Ok(files.metadata()?)).await;
     grid.network().heal();
     logged(&grid, 1, "the grid does not know this element").await;
-    assert!(grid.instance(1).data().join("elements/10001000001").exists(), "nobody has decided to destroy it");
+    assert!(files.exists(), "nobody has decided to destroy it");
     grid.admin_at(2).must("dbOpen higher --wait=25").await;
     managed(&grid, 1, "1.2", &[2]).await;
     assert_eq!(grid.admin_at(1).display().await.unwrap().databases, [DATABASE, "higher"]);
