@@ -93,7 +93,10 @@ async fn follow(grid: &mut Grid, script: &str) {
 
 /// Runs a script on so many instances that only manage, of which the first is active, and three that hold the data.
 async fn run(managers: usize, script: &str) {
-    let options = Options { instances: managers + 3, managers: Some(managers), dedicated: true, ..Options::default() };
+    // Screens name the active manager, so a busy machine must not depose it; a failover still has to fit into the 3 s that commands wait for one.
+    let config = "election_min = '700ms'\nelection_max = '1100ms'".to_owned();
+    let options =
+        Options { instances: managers + 3, managers: Some(managers), dedicated: true, config, ..Options::default() };
     let mut grid = Grid::start_with(options).await;
     grid.admin_at(1).must("mgmtActiveSwitch").await;
     let (mut session, ended) = (grid.session(managers + 1), AtomicBool::new(false));
