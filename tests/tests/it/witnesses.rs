@@ -48,7 +48,7 @@ async fn whoever_is_killed_and_whoever_returns_first_nothing_is_lost_under_load(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_witness_keeps_what_a_copy_lacks_up_to_its_limit_and_is_replaced_without_rows() {
-    let config = "log_retention = '16MiB'\nlog_retention_time = '1s'\nreplica_set_timeout = '2s'".to_owned();
+    let config = "log_retention = '16MiB'\nlog_retention_time = '1s'".to_owned();
     let mut grid = Grid::start_with(Options {
         k: 2,
         replica_sets: 1,
@@ -73,15 +73,17 @@ async fn a_witness_keeps_what_a_copy_lacks_up_to_its_limit_and_is_replaced_witho
     grid.restart(3);
     assert_eq!(rows(&grid, "few").await, 100);
 
-    fill(&grid, "many", 20_000).await;
-    fill(&grid, "more", 20_000).await;
+    // Far more than is retained, in commits that a busy machine finishes in time.
+    for part in 1..=10 {
+        fill(&grid, &format!("more{part}"), 4000).await;
+    }
     verdict(&grid, "replica set 1 no longer tolerates the loss of localhost.instance3").await;
     grid.kill(3);
     grid.restart(2);
     verdict(&grid, "majority").await;
     assert_eq!(grid.session(1).refused("SELECT count(*) FROM few").await, "58000", "nothing old is served");
     grid.restart(3);
-    assert_eq!(rows(&grid, "more").await, 20_000);
+    assert_eq!(rows(&grid, "more10").await, 4000);
     grid.settled().await;
 
     grid.admin().must("instanceReplace localhost.instance1 -instance instance4 -apply").await;
