@@ -111,13 +111,13 @@ fn the_target_of_a_move_is_not_replaced_before_it_is_known_not_to_have_the_only_
 
 #[test]
 fn the_copy_that_stays_when_k_falls_is_not_replaced_while_the_others_may_have_lost_their_votes() {
-    let mut world = World::new(grid(3, 1));
-    set_k(&mut world.model, 1);
-    world.manage();
     for (instance, refused) in [(1, true), (2, false)] {
-        let mut model = world.model.clone();
-        instance_down(&mut model, instance);
-        assert_eq!(objection_to_replacing(&model, instance).is_some(), refused, "instance {instance}");
+        let mut world = World::new(grid(3, 1));
+        set_k(&mut world.model, 1);
+        world.manage();
+        instance_down(&mut world.model, instance);
+        world.manage();
+        assert_eq!(objection_to_replacing(&world.model, instance).is_some(), refused, "instance {instance}");
     }
 }
 
