@@ -195,3 +195,21 @@ async fn the_holder_of_a_system_key_waits_a_second_at_most() {
     set.settle().await;
     assert!(holder.is_finished() && is_conflict(&holder.await.unwrap().result));
 }
+
+#[tokio::test]
+async fn the_holder_of_a_system_key_waits_for_the_reader_of_another_but_not_for_its_like() {
+    const VERSION: &str = "\0\0\0version";
+    for is_like in [false, true] {
+        let set = TestSet::new();
+        set.ask(lock(1, &[SYSTEM])).await.unwrap();
+        set.ask(lock(2, &[if is_like { "\0\0\0other" } else { "row" }])).await.unwrap();
+        let (snapshot, _) = set.snapshot().await;
+        set.ask(prepare(1, 2, snapshot, &[VERSION], &[("row", None)])).await.unwrap();
+        let holder = set.send(prepare(1, 1, snapshot, &[], &[(VERSION, None)]));
+        set.settle().await;
+        assert_eq!(holder.is_finished(), is_like);
+        set.ask(Operation::Resolve { txn: id(2), outcome: Outcome::Aborted }).await.unwrap();
+        set.settle().await;
+        assert_eq!(is_conflict(&holder.await.unwrap().result), is_like);
+    }
+}
