@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::StatementContext;
 use super::index_reader::{Entries, rows_named};
-use super::referential_actions::{Actions, Step};
+use super::referential_actions::{Actions, Circles, Step};
 use super::source::{Found, KEYS_AT_ONCE, fetch};
 use crate::catalog::definition::column_list;
 use crate::catalog::{Constraint, ForeignKey, Index, Link, Role, Table, show_values};
@@ -48,7 +48,7 @@ pub(super) struct Doubt {
 }
 
 /// A referenced key that has gone, and the one that its row has instead.
-type Gone = (Row, Option<Row>);
+pub(super) type Gone = (Row, Option<Row>);
 
 /// What follows from the changes of one table. Constraints are named by their ids.
 #[derive(Default)]
@@ -128,13 +128,16 @@ impl Obligations {
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         let (mut changed, mut doubts, mut acted) = (vec![(table, self)], Vec::new(), false);
+        let mut circles = Circles::default();
         while !changed.is_empty() {
+            circles.next_round();
             let mut actions: BTreeMap<u32, Actions<'_>> = BTreeMap::new();
             for (table, mut obligations) in std::mem::take(&mut changed) {
                 doubts.extend(obligations.doubts(table));
                 for ((constraint, child), gone) in obligations.gone {
                     let link = context.catalog.link(child, constraint)?;
                     let (updated, deleted): (Vec<Gone>, _) = gone.into_iter().partition(|(_, new)| new.is_some());
+                    circles.refuse_repeated(link, &updated)?;
                     let steps = [(link.key.on_delete, deleted), (link.key.on_update, updated)];
                     for (action, gone) in steps.into_iter().filter(|(_, gone)| !gone.is_empty()) {
                         let (old, new): (Vec<Row>, _) = gone.into_iter().unzip();

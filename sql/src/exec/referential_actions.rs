@@ -1,21 +1,50 @@
 //! What foreign keys do to the children of keys that have gone: CASCADE, SET NULL, SET DEFAULT and RESTRICT.
 //!
-//! The children of all foreign keys of a table are found before any is changed, and each row is changed once. Foreign keys may share columns, and
+//! Cascades go in rounds. In each, the children of all foreign keys are found before any is changed, and a row is changed once. Foreign keys may share columns, and
 //! what one has written there the next would take for a reference to another parent.
+
+use std::collections::HashSet;
 
 use bytes::Bytes;
 
 use super::StatementContext;
-use super::integrity::{Obligations, admit_kept, children, still_referenced, whole_rows};
+use super::integrity::{Gone, Obligations, admit_kept, children, still_referenced, whole_rows};
 use super::row_writer::{KeyCheck, RowWriter};
 use super::source::{KEYS_AT_ONCE, fetch};
 use crate::cast::{Cast, CastContext, resolve_cast};
 use crate::catalog::Link;
-use crate::error::Error;
+use crate::error::{Error, SqlState};
 use crate::parse::ddl::Action;
 use crate::plan::expression::{Expr, Scope};
 use crate::storage::{Placement, ReadMode, Transaction};
 use crate::value::{Row, Value};
+
+/// Cascades of fewer rounds are not looked at for circles, which would take memory for every key.
+const ROUNDS_TRUSTED: u32 = 64;
+
+/// Finds updates that cascade for ever, as when two keys that refer to themselves change places.
+#[derive(Default)]
+pub(super) struct Circles {
+    rounds: u32,
+    /// By foreign key.
+    seen: HashSet<(u32, Gone)>,
+}
+
+impl Circles {
+    pub(super) fn next_round(&mut self) {
+        self.rounds = self.rounds.saturating_add(1);
+    }
+
+    /// 54000 if a key has changed in the same way before.
+    pub(super) fn refuse_repeated(&mut self, Link { key, .. }: Link<'_>, updated: &[Gone]) -> Result<(), Error> {
+        if self.rounds > ROUNDS_TRUSTED && !updated.iter().all(|gone| self.seen.insert((key.id, gone.clone()))) {
+            let message = format!("the update cascades in a circle through foreign key \"{}\"", key.name);
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+                .with_hint("Move the keys to unused values first, and then to the wanted ones."));
+        }
+        admit_kept(self.seen.len())
+    }
+}
 
 /// The action of one foreign key for some parents, which were all deleted or all updated.
 pub(super) struct Step<'c> {
