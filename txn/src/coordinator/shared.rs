@@ -265,7 +265,7 @@ impl Shared {
                     Err(Failure::Refused(Refusal::Forgotten)) => return Ok(Delivered::Unknown),
                     Err(Failure::Refused(refusal)) => return Ok(Delivered::Refused(refusal)),
                     Err(Failure::Unknown) => return Ok(Delivered::Unknown),
-                    // A commit never waits for an intent.
+                    // A commit that an intent stays in the way of is refused.
                     Err(Failure::Blocked { .. }) => {
                         return Err(TxnError::Fatal("a commit was answered 'blocked'".into()));
                     }

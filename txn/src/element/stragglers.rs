@@ -1,9 +1,9 @@
 //! Validation for whoever has locked a system key, and so holds others back ([`crate::protocol::is_system_key`]).
 //!
 //! Those others read that key in one of their sets only. They are refused there, but prepare in the rest, and are in the holder's way until their
-//! abort has come: *stragglers*. The holder would lose against transactions that never commit, so it alone waits for outcomes before it is refused,
-//! for [`OUTCOME_PATIENCE`] at most, or until its other participants have it refused as in doubt. Then
-//! it is validated anew: nothing that is promised rests on the waiting.
+//! abort has come: *stragglers*. The holder would lose against transactions that never commit, so it alone waits for their outcomes, and is then
+//! validated anew: nothing that is promised rests on the waiting. It is refused after [`OUTCOME_PATIENCE`], or earlier if its other participants
+//! take it for a transaction in doubt.
 
 use std::time::Duration;
 
