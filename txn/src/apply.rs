@@ -7,7 +7,7 @@
 //!
 //! Any error is [`Fatal`]: the replica can no longer be trusted, and its process must end.
 
-use std::collections::HashMap;
+use std::collections;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use crate::codec::Malformed;
 use crate::command::{Applied, Command, Logged, Upkeep};
 use crate::element::Breaks;
 use crate::protocol::{LogIndex, Outcome, Span, Term, TxnId};
-use crate::store::kv::{Batch, Family, KeyRange};
+use crate::store::kv::{Batch, Family, KeyRange, Put};
 use crate::store::record::{self, LoggedWrite, PrepareRecord, StagedRecord, VersionHead};
 use crate::store::{Replicated, STORE_VERSION, Store, StoreError};
 
@@ -26,6 +26,8 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 /// A chunk's number of writes.
 const CHUNK_WRITES: usize = 8192;
+
+type HashMap<K, V> = collections::HashMap<K, V, foldhash::fast::RandomState>;
 
 /// An entry of the log, as the consensus layer hands it over.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,6 +78,7 @@ pub(crate) enum Effect {
         staged: Option<StagedRecord>,
     },
     /// A transaction ended. When it was committed, `at` is its outcome's timestamp; `span` holds installed staged writes.
+    /// The keys are slices of an entry or a record.
     Ended {
         txn: TxnId,
         outcome: Outcome,
@@ -101,10 +104,12 @@ pub(crate) struct Applier<'a> {
     index: LogIndex,
     batch: Batch,
     // What this batch writes, for the commands after it.
-    rows: HashMap<Bytes, Bytes>,
+    rows: HashMap<Bytes, Put>,
     outcomes: HashMap<TxnId, Outcome>,
     prepared: HashMap<TxnId, PrepareRecord>,
     effects: Vec<Effect>,
+    /// Room for the version that a write replaces.
+    old: Vec<u8>,
 }
 
 /// Called whenever a batch was written: with what holds from now on.
@@ -118,11 +123,12 @@ impl<'a> Applier<'a> {
             replicated,
             breaks,
             index,
-            batch: Batch::default(),
-            rows: HashMap::new(),
-            outcomes: HashMap::new(),
-            prepared: HashMap::new(),
+            batch: Batch::roomy(),
+            rows: HashMap::default(),
+            outcomes: HashMap::default(),
+            prepared: HashMap::default(),
             effects: Vec::new(),
+            old: Vec::new(),
         }
     }
 
@@ -242,12 +248,7 @@ impl<'a> Applier<'a> {
         if let Some(settled) = self.settled(txn)? {
             return Ok(settled);
         }
-        let mut keys = Vec::with_capacity(writes.len());
-        for write in writes {
-            keys.push(Bytes::copy_from_slice(&write.key));
-            let head = VersionHead::single(at, txn, write.value.is_none());
-            self.install(write.key, write.value.as_deref(), head)?;
-        }
+        let keys = self.install_all(writes, VersionHead::single(at, txn, false))?;
         let outcome = Outcome::Committed(at);
         self.end(txn, outcome, at, keys, None);
         Ok(Applied::Ended(outcome))
@@ -270,7 +271,7 @@ impl<'a> Applier<'a> {
         let at = record.at;
         let mut encoded = Vec::new();
         record.encode_to(&mut encoded);
-        self.batch.put(Family::Prepared, record::txn_key(txn).to_vec(), encoded);
+        self.batch.put(Family::Prepared, record::txn_key(txn), encoded);
         self.replicated.prepared.insert(txn, at);
         self.prepared.insert(txn, record.clone());
         self.effects.push(Effect::Prepared { txn, record, staged });
@@ -336,18 +337,14 @@ impl<'a> Applier<'a> {
                 resolved = at.max(commit);
                 let head = VersionHead { prepare: record.at, commit, outcome: resolved, txn, deleted: false };
                 // These first: a staged write of the same key then finds the key written, and is passed over.
-                for write in record.writes {
-                    keys.push(Bytes::copy_from_slice(&write.key));
-                    let head = VersionHead { deleted: write.value.is_none(), ..head };
-                    self.install(write.key, write.value.as_deref(), head)?;
-                }
+                keys = self.install_all(record.writes, head)?;
                 span = self.install_staged(txn, head, publish)?;
                 if !self.breaks.outcome_clock {
                     self.replicated.logged = self.replicated.logged.max(resolved);
                 }
             }
         }
-        self.batch.delete(Family::Prepared, record::txn_key(txn).to_vec());
+        self.batch.delete(Family::Prepared, record::txn_key(txn));
         self.replicated.prepared.remove(&txn);
         self.prepared.remove(&txn);
         self.end(txn, outcome, resolved, keys, span);
@@ -364,7 +361,7 @@ impl<'a> Applier<'a> {
     }
 
     fn end(&mut self, txn: TxnId, outcome: Outcome, at: Timestamp, keys: Vec<Bytes>, span: Option<Span>) {
-        self.batch.put(Family::Outcomes, record::txn_key(txn).to_vec(), record::encode_outcome(outcome));
+        self.batch.put(Family::Outcomes, record::txn_key(txn), record::encode_outcome(outcome));
         self.outcomes.insert(txn, outcome);
         self.effects.push(Effect::Ended { txn, outcome, at, keys, span });
     }
@@ -418,14 +415,27 @@ impl<'a> Applier<'a> {
         over && !self.replicated.prepared.contains_key(&txn)
     }
 
+    /// Installs the writes of one transaction, and gives their keys.
+    fn install_all(&mut self, writes: Vec<LoggedWrite>, head: VersionHead) -> Result<Vec<Bytes>, Fatal> {
+        self.rows.reserve(writes.len());
+        for LoggedWrite { key, value } in &writes {
+            self.install(key, value.as_deref(), VersionHead { deleted: value.is_none(), ..head })?;
+        }
+        Ok(writes.into_iter().map(|write| write.key).collect())
+    }
+
     /// Writes a version and moves the one before it to history.
-    fn install(&mut self, key: Bytes, value: Option<&[u8]>, head: VersionHead) -> Result<(), Fatal> {
-        let old = match self.rows.get(&key) {
-            Some(old) => Some(old.clone()),
-            None => self.store.get(Family::Rows, &key)?,
+    fn install(&mut self, key: &Bytes, value: Option<&[u8]>, head: VersionHead) -> Result<(), Fatal> {
+        let mut keep = |version: &[u8]| version.clone_into(&mut self.old);
+        let exists = match self.rows.get(key) {
+            Some(put) => {
+                keep(self.batch.value(*put));
+                true
+            }
+            None => self.store.kv().get(Family::Rows, key, &mut keep)?,
         };
-        if let Some(old) = old {
-            let before = VersionHead::decode(&old).ok_or_else(|| self.store.malformed(Family::Rows))?;
+        if exists {
+            let before = VersionHead::decode(&self.old).ok_or_else(|| self.store.malformed(Family::Rows))?;
             if before.prepare >= head.prepare {
                 if before.txn == head.txn && before.prepare == head.prepare {
                     return Ok(());
@@ -438,12 +448,14 @@ impl<'a> Applier<'a> {
                     return Err(self.invariant(what));
                 }
             }
-            let moved = record::history_value(head.commit, &old);
-            self.batch.put(Family::History, record::history_key(&key, before.prepare), moved);
+            self.batch.put_with(
+                Family::History,
+                |out| record::put_history_key(out, key, before.prepare),
+                |out| record::put_history_value(out, head.commit, &self.old),
+            );
         }
-        let version = Bytes::from(head.encode(value));
-        self.batch.put(Family::Rows, key.clone(), version.clone());
-        self.rows.insert(key, version);
+        let put = self.batch.put_with(Family::Rows, |out| out.extend_from_slice(key), |out| head.encode_to(value, out));
+        self.rows.insert(key.clone(), put);
         Ok(())
     }
 
@@ -455,10 +467,7 @@ impl<'a> Applier<'a> {
         let mut from = staged.first.clone();
         loop {
             let chunk = self.staged_chunk(txn, &from, &end)?;
-            for write in chunk.writes {
-                let head = VersionHead { deleted: write.value.is_none(), ..head };
-                self.install(write.key, write.value.as_deref(), head)?;
-            }
+            self.install_all(chunk.writes, head)?;
             let next = chunk.next.unwrap_or_else(|| end.clone());
             self.delete_staged(txn, &from, &next)?;
             // Without a position: the command is not done, and a replay finds the rest of its staged writes.
@@ -508,7 +517,7 @@ impl<'a> Applier<'a> {
     /// Deletes the transaction's staged writes of `[from, to)`: as one range if no others can lie in it.
     fn delete_staged(&mut self, txn: TxnId, from: &Bytes, to: &Bytes) -> Result<(), Fatal> {
         if self.replicated.staged.len() == 1 {
-            self.batch.delete_range(Family::Staged, from.clone(), to.clone());
+            self.batch.delete_range(Family::Staged, from, to);
             return Ok(());
         }
         let range = KeyRange { start: Some(from), end: Some(to), reverse: false };
@@ -516,7 +525,7 @@ impl<'a> Applier<'a> {
         self.store.kv().scan(Family::Staged, range, &mut |key, entry| {
             let (owner, _) = record::decode_staged(entry).map_err(|_| self.store.malformed(Family::Staged))?;
             if owner == txn {
-                batch.delete(Family::Staged, Bytes::copy_from_slice(key));
+                batch.delete(Family::Staged, key);
             }
             Ok(ControlFlow::Continue(()))
         })?;

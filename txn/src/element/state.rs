@@ -241,7 +241,7 @@ impl State {
                 self.recent.reset(at);
             } else {
                 for key in keys {
-                    self.recent.insert(at, key, txn);
+                    self.recent.insert(at, Bytes::copy_from_slice(&key), txn);
                 }
             }
         }

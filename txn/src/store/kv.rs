@@ -49,35 +49,83 @@ impl Family {
 }
 
 /// One change of a [`Batch`].
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum Change {
-    Put(Family, Bytes, Bytes),
-    Delete(Family, Bytes),
-    /// All keys of `[start, end)`.
-    DeleteRange(Family, Bytes, Bytes),
+    /// Of a key and its value.
+    Put,
+    /// Of a key.
+    Delete,
+    /// Of all keys from one, inclusive, to another.
+    DeleteRange,
 }
 
-/// Changes that are written together or not at all.
+/// Changes that are written together or not at all. Their bytes lie in one buffer, so that a change allocates nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
-    pub(crate) changes: Vec<Change>,
-    /// Bytes of keys and values put.
-    pub(crate) bytes: usize,
+    /// With where in `bytes` the key ends, and what follows it.
+    changes: Vec<(Change, Family, usize, usize)>,
+    bytes: Vec<u8>,
 }
 
+/// Names a value in its [`Batch`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Put(usize);
+
 impl Batch {
-    pub(crate) fn put(&mut self, family: Family, key: impl Into<Bytes>, value: impl Into<Bytes>) {
-        let (key, value) = (key.into(), value.into());
-        self.bytes += key.len() + value.len();
-        self.changes.push(Change::Put(family, key, value));
+    /// With room for some small transactions.
+    pub(crate) fn roomy() -> Self {
+        Batch { changes: Vec::with_capacity(40), bytes: Vec::with_capacity(2048) }
     }
 
-    pub(crate) fn delete(&mut self, family: Family, key: impl Into<Bytes>) {
-        self.changes.push(Change::Delete(family, key.into()));
+    pub(crate) fn put(&mut self, family: Family, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
+        self.push(Change::Put, family, key.as_ref(), value.as_ref());
     }
 
-    pub(crate) fn delete_range(&mut self, family: Family, start: impl Into<Bytes>, end: impl Into<Bytes>) {
-        self.changes.push(Change::DeleteRange(family, start.into(), end.into()));
+    /// Puts a key and a value that are appended to a buffer.
+    pub(crate) fn put_with(
+        &mut self,
+        family: Family,
+        key: impl FnOnce(&mut Vec<u8>),
+        value: impl FnOnce(&mut Vec<u8>),
+    ) -> Put {
+        key(&mut self.bytes);
+        let key_end = self.bytes.len();
+        value(&mut self.bytes);
+        self.changes.push((Change::Put, family, key_end, self.bytes.len()));
+        Put(self.changes.len() - 1)
+    }
+
+    pub(crate) fn delete(&mut self, family: Family, key: impl AsRef<[u8]>) {
+        self.push(Change::Delete, family, key.as_ref(), &[]);
+    }
+
+    pub(crate) fn delete_range(&mut self, family: Family, start: impl AsRef<[u8]>, end: impl AsRef<[u8]>) {
+        self.push(Change::DeleteRange, family, start.as_ref(), end.as_ref());
+    }
+
+    fn push(&mut self, change: Change, family: Family, key: &[u8], rest: &[u8]) {
+        self.bytes.extend_from_slice(key);
+        self.bytes.extend_from_slice(rest);
+        self.changes.push((change, family, self.bytes.len() - rest.len(), self.bytes.len()));
+    }
+
+    pub(crate) fn value(&self, put: Put) -> &[u8] {
+        let (_, _, key_end, end) = self.changes[put.0];
+        &self.bytes[key_end..end]
+    }
+
+    /// Bytes of keys and values.
+    pub(super) fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// In their order, each with its key and its value or end.
+    pub(super) fn changes(&self) -> impl ExactSizeIterator<Item = (Change, Family, &[u8], &[u8])> {
+        let mut next = 0;
+        self.changes.iter().map(move |&(change, family, key_end, end)| {
+            let start = std::mem::replace(&mut next, end);
+            (change, family, &self.bytes[start..key_end], &self.bytes[key_end..end])
+        })
     }
 }
 
@@ -107,6 +155,7 @@ pub(crate) trait Kv: Send + Sync {
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError>;
 
     /// Visits entries in order until the visitor breaks. Entries written meanwhile may or may not be seen.
+    /// Of [`Family::History`] a range with a start is certain to show only the versions of the row key in that start.
     fn scan(&self, family: Family, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError>;
 
     /// Writes a batch. It is visible at once and durable after a flush.
@@ -215,19 +264,12 @@ impl Kv for MemoryKv {
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
         let mut now = self.now.write();
-        for change in batch.changes {
+        for (change, family, key, rest) in batch.changes() {
+            let entries = now.entry(family).or_default();
             match change {
-                Change::Put(family, key, value) => {
-                    // Copied, since both may be slices of something much larger.
-                    let entry = (Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value));
-                    now.entry(family).or_default().insert(entry.0, entry.1);
-                }
-                Change::Delete(family, key) => {
-                    now.entry(family).or_default().remove(&key);
-                }
-                Change::DeleteRange(family, start, end) => {
-                    now.entry(family).or_default().retain(|key, _| *key < start || *key >= end);
-                }
+                Change::Put => drop(entries.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(rest))),
+                Change::Delete => drop(entries.remove(key)),
+                Change::DeleteRange => entries.retain(|other, _| !(key..rest).contains(&&other[..])),
             }
         }
         Ok(())

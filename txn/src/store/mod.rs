@@ -10,6 +10,7 @@ pub(crate) mod kv;
 mod page;
 pub(crate) mod record;
 pub(crate) mod rocks;
+mod system_rows;
 pub(crate) mod thresholds;
 pub(crate) mod versions;
 
@@ -27,6 +28,7 @@ use kv::{Batch, Family, Fill, KeyRange, Kv, MemoryDisk, MemoryKv};
 use record::{PrepareRecord, StagedRecord};
 use rocks::RocksKv;
 pub use rocks::StoreMemory;
+use system_rows::SystemRows;
 use thresholds::{DurableThresholds, Thresholds};
 
 /// First bytes of the value of `format` in `meta`.
@@ -158,6 +160,7 @@ pub(crate) struct Store {
     kv: Arc<dyn Kv>,
     path: PathBuf,
     durable: Arc<DurableThresholds>,
+    system_rows: SystemRows,
 }
 
 /// A store as opened.
@@ -186,7 +189,7 @@ impl Store {
                 (Arc::new(kv), PathBuf::from("(memory)"))
             }
         };
-        let store = Store { kv, path, durable };
+        let store = Store { kv, path, durable, system_rows: SystemRows::default() };
         let level = store.read_format()?;
         let (replicated, prepared) = store.load(level)?;
         store.durable.set(replicated.thresholds());
@@ -272,7 +275,12 @@ impl Store {
     }
 
     pub(crate) fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        self.kv.write(batch)
+        self.system_rows.around(batch, |batch| self.kv.write(batch))
+    }
+
+    /// Hands the newest version of a row to a closure. Whether there is one.
+    fn version(&self, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError> {
+        self.system_rows.get(&*self.kv, key, found)
     }
 
     pub(crate) fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
@@ -322,7 +330,8 @@ impl Batch {
     }
 
     pub(crate) fn put_position(&mut self, replicated: &Replicated) {
-        let mut value = replicated.applied.to_be_bytes().to_vec();
+        let mut value = Vec::with_capacity(24);
+        value.extend_from_slice(&replicated.applied.to_be_bytes());
         codec::put_varint(&mut value, u64::from(replicated.partial));
         codec::put_timestamp(&mut value, replicated.logged);
         self.put(Family::Meta, KEY_POSITION, value);
@@ -336,11 +345,11 @@ impl Batch {
     }
 
     pub(crate) fn put_finished_below(&mut self, gateway: GatewayId, below: TxnId) {
-        self.put(Family::Meta, prefixed(PREFIX_FINISHED, &gateway.0.to_be_bytes()), record::txn_key(below).to_vec());
+        self.put(Family::Meta, prefixed(PREFIX_FINISHED, &gateway.0.to_be_bytes()), record::txn_key(below));
     }
 
     pub(crate) fn put_started(&mut self, instance: u32, incarnation: u32) {
-        self.put(Family::Meta, prefixed(PREFIX_STARTED, &instance.to_be_bytes()), incarnation.to_be_bytes().to_vec());
+        self.put(Family::Meta, prefixed(PREFIX_STARTED, &instance.to_be_bytes()), incarnation.to_be_bytes());
     }
 
     pub(crate) fn put_staged_record(&mut self, txn: TxnId, staged: &StagedRecord) {

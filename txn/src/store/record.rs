@@ -75,30 +75,45 @@ impl VersionHead {
         Some((head, &version[length..]))
     }
 
-    /// Encodes a version; a deleted one has no value.
+    #[cfg(test)]
     pub(crate) fn encode(&self, value: Option<&[u8]>) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.encode_to(value, &mut out);
+        out
+    }
+
+    /// Appends a version; a deleted one has no value.
+    pub(crate) fn encode_to(&self, value: Option<&[u8]>, out: &mut Vec<u8>) {
         assert_eq!(self.deleted, value.is_none(), "a deleted version has no value, any other has one");
         assert!(
             self.prepare <= self.commit && self.commit <= self.outcome,
             "prepare, commit and outcome come in this order"
         );
         let single = self.prepare == self.commit && self.commit == self.outcome;
-        let mut out = Vec::with_capacity(33 + value.map_or(0, <[u8]>::len));
         out.push(u8::from(self.deleted) * DELETED + u8::from(!single) * THREE_TIMESTAMPS);
-        codec::put_timestamp(&mut out, self.commit);
+        codec::put_timestamp(out, self.commit);
         out.extend_from_slice(&self.txn.0.to_be_bytes());
         if !single {
-            codec::put_timestamp(&mut out, self.prepare);
-            codec::put_timestamp(&mut out, self.outcome);
+            codec::put_timestamp(out, self.prepare);
+            codec::put_timestamp(out, self.outcome);
         }
         out.extend_from_slice(value.unwrap_or_default());
-        out
     }
 }
 
 /// The prefix that all versions of a key share in history: no key's is a prefix of another's, and the order is that of the keys.
-pub(crate) fn history_prefix(key: &[u8]) -> Vec<u8> {
+pub(crate) fn prefix_of_history_key(key: &[u8]) -> &[u8] {
+    &key[..key.len().saturating_sub(size_of::<Timestamp>())]
+}
+
+/// The key of one older version.
+pub(crate) fn history_key(key: &[u8], prepare: Timestamp) -> Vec<u8> {
     let mut out = Vec::with_capacity(key.len() + 18);
+    put_history_key(&mut out, key, prepare);
+    out
+}
+
+pub(crate) fn put_history_key(out: &mut Vec<u8>, key: &[u8], prepare: Timestamp) {
     for byte in key {
         out.push(*byte);
         if *byte == 0 {
@@ -106,22 +121,13 @@ pub(crate) fn history_prefix(key: &[u8]) -> Vec<u8> {
         }
     }
     out.extend_from_slice(&[0, 1]);
-    out
+    codec::put_timestamp(out, Timestamp(!prepare.0));
 }
 
-/// The key of one older version.
-pub(crate) fn history_key(key: &[u8], prepare: Timestamp) -> Vec<u8> {
-    let mut out = history_prefix(key);
-    codec::put_timestamp(&mut out, Timestamp(!prepare.0));
-    out
-}
-
-/// The value of an older version: when its successor was committed, then the version.
-pub(crate) fn history_value(superseded: Timestamp, version: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(8 + version.len());
-    codec::put_timestamp(&mut out, superseded);
+/// Appends the value of an older version: when its successor was committed, then the version.
+pub(crate) fn put_history_value(out: &mut Vec<u8>, superseded: Timestamp, version: &[u8]) {
+    codec::put_timestamp(out, superseded);
     out.extend_from_slice(version);
-    out
 }
 
 /// When the successor of an older version was committed.
@@ -291,7 +297,12 @@ mod tests {
         assert!(encoded.is_sorted());
         for (i, a) in keys.iter().enumerate() {
             for (j, b) in keys.iter().enumerate() {
-                assert!(i == j || !history_key(b, Timestamp(5)).starts_with(&history_prefix(a)), "{a:?} {b:?}");
+                assert!(
+                    i == j
+                        || !history_key(b, Timestamp(5))
+                            .starts_with(prefix_of_history_key(&history_key(a, Timestamp(7)))),
+                    "{a:?} {b:?}"
+                );
             }
         }
     }

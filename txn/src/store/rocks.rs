@@ -17,16 +17,20 @@ use rocksdb::compaction_filter::{CompactionFilter, Decision};
 use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
-    CompactOptions, DB, DBCompactionStyle, DBCompressionType, FlushOptions, LogLevel, Options, ReadOptions, WriteBatch,
-    WriteBufferManager, WriteOptions,
+    CompactOptions, DB, DBCompactionStyle, DBCompressionType, DataBlockIndexType, FlushOptions, LogLevel,
+    MemtableFactory, Options, ReadOptions, SliceTransform, WriteBatch, WriteBufferManager, WriteOptions,
 };
 
 use super::StoreError;
 use super::kv::{Batch, Change, Completion, EntryVisitor, Family, Fill, KeyRange, Kv, Visitor};
+use super::record;
 use super::thresholds::{DurableThresholds, Thresholds};
 
 /// Size of the pieces of indexes and filters, in bytes.
 const METADATA_BLOCK: usize = 4 << 10;
+
+/// Buckets of a write buffer of older versions: about one for two versions when it is full.
+const HISTORY_BUCKETS: usize = 32 << 10;
 
 /// Memory that all element stores of a process share, and how many files each may keep open.
 #[derive(Clone)]
@@ -48,7 +52,8 @@ impl StoreMemory {
     /// `write_buffer_bytes` for each of `elements`.
     pub fn new(cache_bytes: usize, write_buffer_bytes: usize, elements: usize) -> Self {
         StoreMemory {
-            cache: Cache::new_lru_cache(cache_bytes),
+            // A hit takes no lock and moves nothing in a list. With 0 it finds out by itself how large entries are.
+            cache: Cache::new_hyper_clock_cache(cache_bytes, 0),
             write_buffers: WriteBufferManager::new_write_buffer_manager(write_buffer_bytes * elements.max(1), false),
             write_buffer_bytes,
             open_files: 256,
@@ -160,6 +165,8 @@ impl RocksKv {
         options.create_missing_column_families(create);
         options.set_atomic_flush(true);
         options.set_paranoid_checks(true);
+        // Only apply writes, and hashed write buffers could not take several writers.
+        options.set_allow_concurrent_memtable_write(false);
         options.set_write_buffer_manager(&memory.write_buffers);
         options.set_max_background_jobs(2);
         options.set_max_open_files(memory.open_files);
@@ -216,6 +223,7 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
     if family != Family::History {
         table.set_bloom_filter(10.0, false);
         table.set_whole_key_filtering(true);
+        table.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
     }
     let mut options = Options::default();
     options.set_block_based_table_factory(&table);
@@ -229,6 +237,11 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
         // Most look-ups in these are for keys that are not there: inserts, and transactions never heard of.
         options.set_memtable_prefix_bloom_ratio(0.1);
         options.set_memtable_whole_key_filtering(true);
+    }
+    if family == Family::History {
+        // Every change writes here and few read, one row's versions at a time: so they are not put in order until the buffer is flushed.
+        options.set_prefix_extractor(SliceTransform::create("quorate.history", record::prefix_of_history_key, None));
+        options.set_memtable_factory(MemtableFactory::HashLinkList { bucket_count: HISTORY_BUCKETS });
     }
     if matches!(family, Family::Outcomes | Family::Prepared) {
         // Transaction ids ascend, so files rarely overlap, and leveled compaction would keep each of them with its garbage.
@@ -298,6 +311,7 @@ impl Kv for RocksKv {
 
     fn scan(&self, family: Family, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError> {
         let mut options = ReadOptions::default();
+        options.set_total_order_seek(range.start.is_none());
         if let Some(start) = range.start {
             options.set_iterate_lower_bound(start);
         }
@@ -324,12 +338,13 @@ impl Kv for RocksKv {
     }
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        let mut out = WriteBatch::with_capacity_bytes(batch.bytes + 16 * batch.changes.len() + 16);
-        for change in &batch.changes {
+        let changes = batch.changes();
+        let mut out = WriteBatch::with_capacity_bytes(batch.size() + 16 * changes.len() + 16);
+        for (change, family, key, rest) in changes {
             match change {
-                Change::Put(family, key, value) => out.put_cf(self.family(*family), key, value),
-                Change::Delete(family, key) => out.delete_cf(self.family(*family), key),
-                Change::DeleteRange(family, start, end) => out.delete_range_cf(self.family(*family), start, end),
+                Change::Put => out.put_cf(self.family(family), key, rest),
+                Change::Delete => out.delete_cf(self.family(family), key),
+                Change::DeleteRange => out.delete_range_cf(self.family(family), key, rest),
             }
         }
         let mut options = WriteOptions::default();
@@ -394,6 +409,7 @@ mod tests {
     use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
     use super::*;
+    use crate::clock::Timestamp;
 
     const FLUSHES: u8 = 40;
 
@@ -423,6 +439,36 @@ mod tests {
             counters.metric(PerfMetric::BlockReadCount)
         });
         assert!(cold >= FLUSHES.into() && warm == 0, "{cold} blocks were read, and then {warm}");
+    }
+
+    #[test]
+    fn older_versions_of_a_row_are_found_in_order_in_write_buffers_and_files() {
+        let folder = tempfile::tempdir().unwrap();
+        let kv = flushed_often(folder.path(), Family::Rows);
+        // Buckets are shared, and that of the first row outgrows a plain list.
+        let versions = |row: u32| if row == 0 { 1200 } else { 3 };
+        let rows = 0..2 * HISTORY_BUCKETS as u32;
+        let key = |row: u32, at| record::history_key(&row.to_be_bytes(), Timestamp(at));
+        for round in 0..3 {
+            kv.flush().unwrap();
+            let mut batch = Batch::default();
+            for row in rows.clone() {
+                (round..versions(row)).step_by(3).for_each(|at| batch.put(Family::History, key(row, at), []));
+            }
+            kv.write(batch).unwrap();
+        }
+        for row in rows.step_by(97) {
+            let (start, mut found) = (key(row, versions(row) - 1), Vec::new());
+            let mut visit = |key: &[u8], _: &[u8]| {
+                if !key.starts_with(record::prefix_of_history_key(&start)) {
+                    return Ok(ControlFlow::Break(()));
+                }
+                found.push(key.to_vec());
+                Ok(ControlFlow::Continue(()))
+            };
+            kv.scan(Family::History, KeyRange { start: Some(&start), ..KeyRange::default() }, &mut visit).unwrap();
+            assert!(found.into_iter().eq((0..versions(row)).rev().map(|at| key(row, at))), "row {row}");
+        }
     }
 
     #[test]

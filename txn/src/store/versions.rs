@@ -103,7 +103,7 @@ impl Store {
             return Ok(value.map_or(RowAt::Absent, RowAt::Value));
         }
         let mut sight = None;
-        self.kv.get(Family::Rows, key, &mut |version| sight = Some(see(at, version).map(|sight| sight.row())))?;
+        self.version(key, &mut |version| sight = Some(see(at, version).map(|sight| sight.row())))?;
         match sight {
             None => Ok(RowAt::Absent),
             Some(sight) => match sight.ok_or_else(|| self.malformed(Family::Rows))? {
@@ -114,12 +114,12 @@ impl Store {
     }
 
     fn older_row_at(&self, at: ReadAt, key: &[u8]) -> Result<RowAt, StoreError> {
-        let prefix = record::history_prefix(key);
         let start = record::history_key(key, at.snapshot);
+        let prefix = record::prefix_of_history_key(&start);
         let mut row = RowAt::Absent;
         let range = KeyRange { start: Some(&start), end: None, reverse: false };
         self.kv.scan(Family::History, range, &mut |entry, value| {
-            if !entry.starts_with(&prefix) {
+            if !entry.starts_with(prefix) {
                 return Ok(ControlFlow::Break(()));
             }
             if record::superseded(value).ok_or_else(|| self.malformed(Family::History))? <= at.snapshot {
@@ -226,7 +226,7 @@ impl Store {
     /// The newest committed value of a key.
     pub(crate) fn newest(&self, key: &[u8]) -> Result<NewestRow, StoreError> {
         let mut found = None;
-        self.kv.get(Family::Rows, key, &mut |version| {
+        self.version(key, &mut |version| {
             found = Some(VersionHead::split(version).map(|(head, value)| NewestRow {
                 value: (!head.deleted).then(|| Bytes::copy_from_slice(value)),
                 changed: head.changed(),
@@ -241,7 +241,7 @@ impl Store {
     /// The newest version of a key, deleted or not.
     pub(crate) fn newest_head(&self, key: &[u8]) -> Result<Option<VersionHead>, StoreError> {
         let mut head = None;
-        self.kv.get(Family::Rows, key, &mut |version| head = Some(VersionHead::decode(version)))?;
+        self.version(key, &mut |version| head = Some(VersionHead::decode(version)))?;
         head.map(|head| head.ok_or_else(|| self.malformed(Family::Rows))).transpose()
     }
 

@@ -1,0 +1,147 @@
+//! The newest versions of the system's rows ([`is_system_key`]), kept in memory: every transaction reads the catalog rows of its tables, and hardly any
+//! writes one.
+//!
+//! What is here is what the store has, or a deletion that compaction has dropped there since. A key is forgotten before it is written, and what was read
+//! from the store while any such write was under way is not kept. Nobody holds the lock while the store is asked.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+
+use super::StoreError;
+use super::kv::{Batch, Change, Family, Kv};
+use crate::protocol::is_system_key;
+
+/// Beyond so many bytes all is forgotten, and what is in use comes again.
+const BYTES_MAX: usize = 1 << 20;
+/// About what a row takes beside its key and its version.
+const OVERHEAD: usize = 128;
+
+/// Of one store, all of whose writes go through it, one at a time.
+#[derive(Default)]
+pub(super) struct SystemRows(RwLock<Kept>);
+
+#[derive(Default)]
+struct Kept {
+    /// `None`: there is no such row.
+    versions: BTreeMap<Bytes, Option<Bytes>>,
+    /// Of all that was put there since it was empty.
+    bytes: usize,
+    /// Counts beginnings and ends of writes, so it is odd during one.
+    turn: u64,
+}
+
+impl SystemRows {
+    /// [`Kv::get`] in [`Family::Rows`], for any key.
+    pub(super) fn get(&self, kv: &dyn Kv, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError> {
+        if !is_system_key(key) {
+            return kv.get(Family::Rows, key, found);
+        }
+        let turn = {
+            let kept = self.0.read();
+            if let Some(version) = kept.versions.get(key) {
+                return Ok(version.as_deref().map(found).is_some());
+            }
+            kept.turn
+        };
+        let mut version = None;
+        kv.get(Family::Rows, key, &mut |stored| version = Some(Bytes::copy_from_slice(stored)))?;
+        let exists = version.as_deref().map(found).is_some();
+        self.keep(turn, key, version);
+        Ok(exists)
+    }
+
+    fn keep(&self, read_in: u64, key: &[u8], version: Option<Bytes>) {
+        let mut kept = self.0.write();
+        if kept.turn != read_in || !read_in.is_multiple_of(2) {
+            return;
+        }
+        if kept.bytes > BYTES_MAX {
+            kept.versions.clear();
+            kept.bytes = 0;
+        }
+        kept.bytes += OVERHEAD + key.len() + version.as_ref().map_or(0, Bytes::len);
+        kept.versions.insert(Bytes::copy_from_slice(key), version);
+    }
+
+    /// Has `write` write the batch.
+    pub(super) fn around<T>(&self, batch: Batch, write: impl FnOnce(Batch) -> T) -> T {
+        let mut kept = None;
+        for (change, _, key, _) in batch.changes().filter(|(_, family, ..)| *family == Family::Rows) {
+            assert!(!matches!(change, Change::DeleteRange), "rows are written key by key");
+            if is_system_key(key) {
+                kept.get_or_insert_with(|| self.0.write()).versions.remove(key);
+            }
+        }
+        let is_touched = kept.map(|mut kept| kept.turn += 1).is_some();
+        let written = write(batch);
+        if is_touched {
+            self.0.write().turn += 1;
+        }
+        written
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::store::kv::{MemoryDisk, MemoryKv};
+
+    const KEY: &[u8] = b"\0\0\0table";
+
+    fn empty() -> (SystemRows, MemoryKv) {
+        (SystemRows::default(), MemoryKv::open(&MemoryDisk::new(), &Arc::default()))
+    }
+
+    fn put(version: &str) -> Batch {
+        let mut batch = Batch::default();
+        batch.put(Family::Rows, KEY, version);
+        batch
+    }
+
+    fn read(rows: &SystemRows, kv: &MemoryKv) -> Option<String> {
+        let mut version = None;
+        let exists = rows.get(kv, KEY, &mut |found| version = String::from_utf8(found.to_vec()).ok()).unwrap();
+        assert_eq!(exists, version.is_some());
+        version
+    }
+
+    #[test]
+    fn a_row_is_read_from_the_store_once_after_each_write() {
+        let (rows, kv) = empty();
+        assert_eq!(read(&rows, &kv), None);
+        for version in ["one", "two"] {
+            rows.around(put(version), |batch| kv.write(batch)).unwrap();
+            assert_eq!(read(&rows, &kv).as_deref(), Some(version));
+            assert_eq!(read(&rows, &empty().1).as_deref(), Some(version));
+        }
+    }
+
+    #[test]
+    fn what_was_read_beside_a_write_is_not_kept() {
+        let (rows, kv) = empty();
+        let write_after_a_read = |batch| {
+            assert_eq!(read(&rows, &kv), None);
+            kv.write(batch)
+        };
+        rows.around(put("one"), write_after_a_read).unwrap();
+        let mut overtaken = |version: &[u8]| {
+            assert_eq!(version, b"one");
+            rows.around(put("two"), |batch| kv.write(batch)).unwrap();
+        };
+        assert!(rows.get(&kv, KEY, &mut overtaken).unwrap());
+        assert_eq!(read(&rows, &kv).as_deref(), Some("two"));
+    }
+
+    #[test]
+    fn memory_is_bounded() {
+        let (rows, kv) = empty();
+        for number in 0..2 * BYTES_MAX / OVERHEAD {
+            rows.get(&kv, &[KEY, &number.to_be_bytes()].concat(), &mut |_| {}).unwrap();
+        }
+        assert!(rows.0.read().versions.len() <= BYTES_MAX / OVERHEAD);
+    }
+}
