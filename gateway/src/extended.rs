@@ -170,14 +170,16 @@ impl Conversation {
                     None => reply::no_data(output),
                 }
             }
-            Target::Portal(name) => match (self.portals.get(name), self.session.cursor_columns(name)) {
-                (Ok(portal), _) => match portal.statement.columns() {
+            Target::Portal(name) => match self.portals.get(name) {
+                Ok(portal) => match portal.statement.columns() {
                     Some(columns) => reply::row_description(columns, &portal.formats, output),
                     None => reply::no_data(output),
                 },
                 // Drivers describe what they have declared.
-                (Err(_), Ok(columns)) => reply::row_description(&columns, &Formats::Text, output),
-                (Err(missing), Err(_)) => return Err(missing.into()),
+                Err(missing) => {
+                    let columns = self.session.cursor_columns(name).map_err(|_| missing)?;
+                    reply::row_description(&columns, &Formats::Text, output);
+                }
             },
         }
         Ok(())

@@ -79,17 +79,17 @@ impl Surroundings {
     }
 }
 
-/// What an attempt came to.
+/// What an attempt came to. Like the [`Run`] beside it, what is large is boxed: both are copied at every level on their way up.
 enum Outcome {
     /// Rows so far, and the stream if there are more.
-    Rows(Vec<Row>, Option<SelectStream>),
+    Rows(Vec<Row>, Option<Box<SelectStream>>),
     /// All rows of a row change, with its tag.
     Written(Vec<Row>, CommandTag),
     Done(CommandTag),
     /// Complete but for an index, which is built after the commit.
     Building(CommandTag, Build),
-    CopyIn(CopyInState),
-    CopyOut(CopyOutState),
+    CopyIn(Box<CopyInState>),
+    CopyOut(Box<CopyOutState>),
 }
 
 impl Outcome {
@@ -267,7 +267,7 @@ impl Session {
         deadline: &mut Option<Deadline>,
         hold: usize,
         commits: bool,
-    ) -> Result<(Run, Outcome, Vec<Notice>), (Error, Option<(u64, i64)>)> {
+    ) -> Result<(Box<Run>, Outcome, Vec<Notice>), (Error, Option<(u64, i64)>)> {
         let Some(mut open) = self.open.take() else {
             return Err((Error::internal("a statement ran without a transaction"), None));
         };
@@ -299,14 +299,14 @@ impl Session {
         Ok((run, outcome, notices))
     }
 
-    fn execution(&mut self, run: Run, outcome: Outcome, deadline: Option<Deadline>, commits: bool) -> Execution {
+    fn execution(&mut self, run: Box<Run>, outcome: Outcome, deadline: Option<Deadline>, commits: bool) -> Execution {
         let serial = self.open.as_ref().map_or(0, |open| open.serial);
         let live = Live { serial, deadline, commits };
         match outcome {
             Outcome::Rows(rows, None) => {
                 Execution::Rows(RowStream::held(run.plan.columns.clone(), rows, CommandTag::counted("SELECT", 0)))
             }
-            Outcome::Rows(rows, Some(stream)) => Execution::Rows(RowStream::live(run, rows, stream, live)),
+            Outcome::Rows(rows, Some(stream)) => Execution::Rows(RowStream::live(*run, rows, *stream, live)),
             Outcome::Written(rows, tag) if run.plan.columns.is_some() => {
                 Execution::Rows(RowStream::held(run.plan.columns.clone(), rows, tag))
             }
@@ -325,7 +325,7 @@ async fn work(
     database: &dyn Database,
     open: &mut Open,
     hold: usize,
-) -> Result<(Run, Outcome, Vec<Notice>), Error> {
+) -> Result<(Box<Run>, Outcome, Vec<Notice>), Error> {
     let mut notices = Vec::new();
     let mut run = plan(compiled, parameters, surroundings, open).await?;
     match perform(&mut run, surroundings, database, &mut *open.transaction, hold, &mut notices).await {
@@ -358,7 +358,7 @@ async fn plan(
     parameters: &[Value],
     surroundings: &Surroundings,
     open: &mut Open,
-) -> Result<Run, Error> {
+) -> Result<Box<Run>, Error> {
     if surroundings.read_only && !surroundings.commits {
         open.transaction.only_reads(ReadExtent::Block);
     }
@@ -390,7 +390,7 @@ async fn plan(
             if surroundings.commits && only_reads(&plan.body) {
                 open.transaction.only_reads(ReadExtent::Statement);
             }
-            return Ok(Run {
+            return Ok(Box::new(Run {
                 plan,
                 context,
                 parameters: parameters.to_vec(),
@@ -399,7 +399,7 @@ async fn plan(
                 engine: surroundings.engine.clone(),
                 commits: surroundings.commits,
                 cancel: surroundings.cancel.clone(),
-            });
+            }));
         }
     }
 }
@@ -475,7 +475,7 @@ async fn perform(
         Box::pin(prepare_numbers(&run.plan, surroundings, transaction)).await?;
     }
     if !run.plan.prerequisites.is_empty() {
-        run.prepare(database, transaction).await?;
+        Box::pin(run.prepare(database, transaction)).await?;
     }
     let plan = run.plan.clone();
     match &plan.body {
@@ -497,21 +497,21 @@ async fn perform(
                     return Ok(Outcome::Rows(rows, None));
                 }
                 if held > hold {
-                    return Ok(Outcome::Rows(rows, Some(stream)));
+                    return Ok(Outcome::Rows(rows, Some(Box::new(stream))));
                 }
             }
         }
         Body::Insert(plan) => {
-            let written = insert(plan, run, transaction).await?;
+            let written = Box::pin(insert(plan, run, transaction)).await?;
             Ok(Outcome::Written(written.rows, CommandTag::counted("INSERT", written.count)))
         }
         Body::Change(plan) => {
-            let written = change(plan, run, transaction).await?;
+            let written = Box::pin(change(plan, run, transaction)).await?;
             let command = if plan.is_update() { "UPDATE" } else { "DELETE" };
             Ok(Outcome::Written(written.rows, CommandTag::counted(command, written.count)))
         }
-        Body::CopyIn(plan) => Ok(Outcome::CopyIn(CopyInState::new(plan, run)?)),
-        Body::CopyOut(plan, options) => Ok(Outcome::CopyOut(CopyOutState::new(plan, options, run)?)),
+        Body::CopyIn(plan) => Ok(Outcome::CopyIn(Box::new(CopyInState::new(plan, run)?))),
+        Body::CopyOut(plan, options) => Ok(Outcome::CopyOut(Box::new(CopyOutState::new(plan, options, run)?))),
         Body::Explain(lines) => {
             let rows: Vec<Row> = lines.iter().map(|line| vec![Value::text(line.as_str())]).collect();
             Ok(Outcome::Written(rows, CommandTag::plain("EXPLAIN")))

@@ -232,13 +232,13 @@ impl RowStream {
 
 /// COPY FROM STDIN, to be fed.
 pub struct CopyIn {
-    run: Run,
-    state: CopyInState,
+    run: Box<Run>,
+    state: Box<CopyInState>,
     live: Live,
 }
 
 impl CopyIn {
-    pub(super) fn new(run: Run, state: CopyInState, live: Live) -> CopyIn {
+    pub(super) fn new(run: Box<Run>, state: Box<CopyInState>, live: Live) -> CopyIn {
         CopyIn { run, state, live }
     }
 
@@ -302,14 +302,14 @@ impl CopyIn {
 
 /// COPY TO STDOUT, to be pulled.
 pub struct CopyOut {
-    run: Run,
-    state: CopyOutState,
+    run: Box<Run>,
+    state: Box<CopyOutState>,
     live: Live,
     done: bool,
 }
 
 impl CopyOut {
-    pub(super) fn new(run: Run, state: CopyOutState, live: Live) -> CopyOut {
+    pub(super) fn new(run: Box<Run>, state: Box<CopyOutState>, live: Live) -> CopyOut {
         CopyOut { run, state, live, done: false }
     }
 

@@ -40,7 +40,7 @@ impl Session {
             Statement::Prepare { name, types, statement } => {
                 let parsed = Parsed { statement: statement.clone(), positions: positions.clone() };
                 let types: Vec<Option<Type>> = types.iter().cloned().map(Some).collect();
-                let result = match self.prepare_parsed(parsed, &types).await {
+                let result = match Box::pin(self.prepare_parsed(parsed, &types)).await {
                     Ok(prepared) => self.store_statement(name, Arc::new(prepared)),
                     Err(error) => Err(error),
                 };
@@ -56,7 +56,7 @@ impl Session {
             }
             Statement::CloseCursor(name) => done(self.close_cursor(name), "CLOSE CURSOR"),
             Statement::Discard(what) => Some(self.discard(what).map(Execution::Done)),
-            Statement::Vacuum(tables) => Some(self.vacuum(tables).await.map(Execution::Done)),
+            Statement::Vacuum(tables) => Some(Box::pin(self.vacuum(tables)).await.map(Execution::Done)),
             _ => None,
         }
     }

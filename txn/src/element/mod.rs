@@ -406,32 +406,37 @@ impl ReplicaSet {
         Response { clock: self.clock.last(), term, result }
     }
 
+    /// A future is as large as its largest branch, and is copied on its way to a task: so all but the smallest are boxed.
     async fn operate(self: &Arc<Self>, operation: Operation, voucher: Option<Voucher>) -> Result<Reply, Failure> {
         let asked = |proof| if proof { Proof::Wanted(voucher) } else { Proof::Unwanted };
         match operation {
             Operation::Heartbeat => Ok(Reply::Done),
             Operation::Snapshot { at, proof } => self.snapshot(at, asked(proof)).await,
-            Operation::Read { at, proof, patience, reads } => self.read(at, asked(proof), &patience, &reads).await,
-            Operation::ReadCut { at, index, patience, reads } => self.read_cut(at, index, &patience, &reads).await,
-            Operation::Freeze { first } => self.freeze(first).await,
-            Operation::Cut { term, freeze, at } => self.cut(term, freeze, at).await,
-            Operation::Lock { patience, keys } => self.lock_keys(&patience, &keys).await,
-            Operation::LockShared { patience, spans } => self.lock_spans(&patience, &spans).await,
+            Operation::Read { at, proof, patience, reads } => {
+                Box::pin(self.read(at, asked(proof), &patience, &reads)).await
+            }
+            Operation::ReadCut { at, index, patience, reads } => {
+                Box::pin(self.read_cut(at, index, &patience, &reads)).await
+            }
+            Operation::Freeze { first } => Box::pin(self.freeze(first)).await,
+            Operation::Cut { term, freeze, at } => Box::pin(self.cut(term, freeze, at)).await,
+            Operation::Lock { patience, keys } => Box::pin(self.lock_keys(&patience, &keys)).await,
+            Operation::LockShared { patience, spans } => Box::pin(self.lock_spans(&patience, &spans)).await,
             Operation::Unlock { txn } => self.unlock(txn).await,
             Operation::Commit { term, txn, snapshot, reads, writes } => {
-                self.commit(commit::Part { term, txn, snapshot, reads, writes, prepare: None }).await
+                Box::pin(self.commit(commit::Part { term, txn, snapshot, reads, writes, prepare: None })).await
             }
             Operation::Prepare { term, txn, snapshot, reads, writes, staged, participants } => {
                 let prepare = Some(commit::PrepareWith { staged, participants });
-                self.commit(commit::Part { term, txn, snapshot, reads, writes, prepare }).await
+                Box::pin(self.commit(commit::Part { term, txn, snapshot, reads, writes, prepare })).await
             }
-            Operation::Stage { term, txn, batch, writes } => self.stage(term, txn, batch, writes).await,
+            Operation::Stage { term, txn, batch, writes } => Box::pin(self.stage(term, txn, batch, writes)).await,
             Operation::Resolve { txn, outcome } => self.resolve(txn, outcome).await,
-            Operation::Inquire { txn, refuse } => self.inquire(txn, refuse).await,
+            Operation::Inquire { txn, refuse } => Box::pin(self.inquire(txn, refuse)).await,
             Operation::Validate { txn, snapshot, spans, raise_to, proof } => {
-                self.validate(txn, snapshot, &spans, raise_to, asked(proof)).await
+                Box::pin(self.validate(txn, snapshot, &spans, raise_to, asked(proof))).await
             }
-            Operation::Checkpoint { nonce } => self.mark_checkpoint(nonce).await,
+            Operation::Checkpoint { nonce } => Box::pin(self.mark_checkpoint(nonce)).await,
         }
     }
 

@@ -75,8 +75,8 @@ impl Transaction {
         // From here on locks and staged writes go with the outcome. Only where it certainly failed they are dropped by hand.
         self.committing = true;
         let ended = match self.parts.iter().filter(|part| part.involved()).count() {
-            1 if self.parts.iter().all(|part| part.staged == 0) => self.commit_in_one(&id).await,
-            _ => self.commit_in_several(&id).await,
+            1 if self.parts.iter().all(|part| part.staged == 0) => Box::pin(self.commit_in_one(&id)).await,
+            _ => Box::pin(self.commit_in_several(&id)).await,
         };
         self.committing = matches!(&ended, Ok(_) | Err(TxnError::Unknown { .. } | TxnError::Fatal(_)));
         if shared_breaks(&self.shared).unknown && matches!(ended, Err(TxnError::Unknown { .. })) {
@@ -126,7 +126,7 @@ impl Transaction {
             Delivered::Unknown => {
                 let until = Instant::now() + shared.config.replica_set_timeout;
                 let links = [Arc::clone(&part.link)];
-                match settle(&shared, txn, &links, vec![None], Some(until)).await? {
+                match Box::pin(settle(&shared, txn, &links, vec![None], Some(until))).await? {
                     Some(outcome) => outcome,
                     None => return Err(TxnError::Unknown { txn }),
                 }

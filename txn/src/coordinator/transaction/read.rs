@@ -2,6 +2,8 @@
 //!
 //! A mere reader asks the leader what a replica must have applied, together with all other sessions, and reads at this
 //! instance's own element. Whoever writes anyway asks the leader for the rows at once, without proof: commit validates.
+//!
+//! Futures are as large as their largest branch and are copied at every level, so what a plain read does not come to is boxed.
 
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, TryStreamExt};
@@ -179,7 +181,7 @@ impl Transaction {
                 self.origin = Some(set);
                 self.parts[at].index = Some(index);
             }
-            Some(snapshot) if changed > snapshot => self.raise(safe.max(changed)).await?,
+            Some(snapshot) if changed > snapshot => Box::pin(self.raise(safe.max(changed))).await?,
             Some(_) => {}
         }
         let reads: Vec<ReadOp> = keys.iter().map(|key| ReadOp::Get { key: key.clone() }).collect();
@@ -188,7 +190,7 @@ impl Transaction {
         let behind = self.snapshot.is_some_and(|snapshot| safe < snapshot);
         let stored: Vec<Option<Bytes>> = if behind || self.staged(at, &reads) {
             self.parts[at].index = None;
-            self.read(at, &reads).await?.into_iter().map(value_of).collect::<Result<_, _>>()?
+            Box::pin(self.read(at, &reads)).await?.into_iter().map(value_of).collect::<Result<_, _>>()?
         } else {
             rows.into_iter().map(|row| row.value).collect()
         };
@@ -223,7 +225,7 @@ impl Transaction {
         if self.snapshot.is_some() || self.writing() || self.options.shared_locks {
             return Ok(false);
         }
-        let Some(cut) = self.shared.cut(sets).await? else { return Ok(false) };
+        let Some(cut) = Box::pin(self.shared.cut(sets)).await? else { return Ok(false) };
         self.set_snapshot(cut.snapshot);
         self.cut = Some(cut);
         Ok(true)
@@ -270,7 +272,7 @@ impl Transaction {
             return Ok(Vec::new());
         }
         if self.options.shared_locks {
-            self.lock_shared(at, reads).await?;
+            Box::pin(self.lock_shared(at, reads)).await?;
         }
         self.validated = false;
         let mut results = Vec::with_capacity(reads.len());
@@ -291,7 +293,7 @@ impl Transaction {
                     moves += 1;
                     // Moving validates what was read before this call only.
                     results.clear();
-                    self.pass(to).await?;
+                    Box::pin(self.pass(to)).await?;
                 }
             }
         }
@@ -321,20 +323,20 @@ impl Transaction {
         if let Some(index) = self.cut_index(at)
             && !self.staged(at, reads)
         {
-            return self.read_at_cut(at, index, reads).await;
+            return Box::pin(self.read_at_cut(at, index, reads)).await;
         }
         let writing = self.writing();
         if self.staged(at, reads) {
-            return self.read_at_leader(at, reads, writing).await;
+            return Box::pin(self.read_at_leader(at, reads, writing)).await;
         }
         let Some(local) = self.shared.sets.local(self.parts[at].link.set) else {
-            return self.read_at_leader(at, reads, writing).await;
+            return Box::pin(self.read_at_leader(at, reads, writing)).await;
         };
         if !writing {
             self.ask_index(at).await?;
         }
         let (Some(snapshot), Some(index)) = (self.snapshot, self.parts[at].index) else {
-            return self.read_at_leader(at, reads, writing).await;
+            return Box::pin(self.read_at_leader(at, reads, writing)).await;
         };
         if self.origin != Some(self.parts[at].link.set) {
             self.unproven = true;
@@ -344,7 +346,7 @@ impl Transaction {
         {
             return Ok(answer);
         }
-        self.read_at_leader(at, reads, writing).await
+        Box::pin(self.read_at_leader(at, reads, writing)).await
     }
 
     /// Whether this instance's own element has applied an entry, or does so in a moment. One that did not is not waited for again for a while: it
