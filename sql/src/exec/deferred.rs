@@ -24,7 +24,7 @@ pub(crate) struct Deferred {
     doubts: Vec<Arc<Doubt>>,
     /// Values in them.
     kept: usize,
-    /// So many of the first are cleared.
+    /// So many of the first are cleared, or come again behind them.
     cleared: usize,
 }
 
@@ -99,12 +99,12 @@ pub(crate) async fn clear_doubts(
 ) -> Result<(), Error> {
     // Those about one constraint together, since looking for children may take a scan.
     let mut due: BTreeMap<(u32, bool), Doubt> = BTreeMap::new();
-    let mut some_wait = false;
+    let mut waiting = Vec::new();
     {
         let deferred = context.deferred();
         for doubt in &deferred.doubts[deferred.cleared..] {
             if !all && deferred.defers(doubt, &context.catalog) {
-                some_wait = true;
+                waiting.push(doubt.clone());
                 continue;
             }
             let joined =
@@ -112,13 +112,15 @@ pub(crate) async fn clear_doubts(
             joined.values.extend_from_slice(&doubt.values);
         }
     }
+    if due.is_empty() {
+        return Ok(());
+    }
     for mut doubt in due.into_values() {
         doubt.narrow(context, transaction).await?;
         doubt.refuse(false, context, transaction).await?;
     }
-    if !some_wait {
-        let mut deferred = context.deferred();
-        deferred.cleared = deferred.doubts.len();
-    }
+    let mut deferred = context.deferred();
+    deferred.cleared = deferred.doubts.len();
+    deferred.doubts.append(&mut waiting);
     Ok(())
 }

@@ -154,6 +154,18 @@ SET CONSTRAINTS ALL DEFERRED
 INSERT INTO late VALUES (4, 60)
 ROLLBACK
 
+-- One constraint is checked while another goes on waiting.
+CREATE TABLE early (parent int CONSTRAINT is_due REFERENCES parent INITIALLY DEFERRED)
+CREATE TABLE tardy (parent int REFERENCES parent INITIALLY DEFERRED)
+BEGIN
+INSERT INTO tardy VALUES (71)
+INSERT INTO early VALUES (70)
+INSERT INTO parent VALUES (70)
+SET CONSTRAINTS is_due IMMEDIATE
+ALTER TABLE early ALTER parent TYPE bigint
+COMMIT
+DROP TABLE early, tardy
+
 -- Times are read once, by the session that writes the constraint.
 SET TIME ZONE 'Asia/Tokyo'
 CREATE TABLE dated (at timestamptz CHECK (at >= '2020-01-01'))

@@ -16,6 +16,8 @@ ROLLBACK TO s
 SELECT id FROM person WHERE email = 'bob' FOR UPDATE
 COMMIT
 CREATE UNIQUE INDEX ON person (a)
+ALTER TABLE person ADD UNIQUE (id, b, id)
+CREATE TABLE twice (a int, UNIQUE (a, a))
 CREATE UNIQUE INDEX ON person (email) NULLS NOT DISTINCT
 CREATE UNIQUE INDEX present ON person (lower(b), a) WHERE gone IS NULL
 INSERT INTO person VALUES (7, 'dan', 2, 'X')

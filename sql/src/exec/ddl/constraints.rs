@@ -10,7 +10,9 @@ use crate::exec::StatementContext;
 use crate::exec::integrity::{needs_parent, orphan, without_parent};
 use crate::exec::old_rows::violated_by_some_row;
 use crate::exec::source::TableRows;
-use crate::parse::ddl::{Action, ConstraintDefinition, ForeignKeyDefinition, Names, Rule, Timing};
+use crate::parse::ddl::{
+    Action, ConstraintDefinition, ForeignKeyDefinition, IndexDefinition, Indexed, Names, Rule, Timing,
+};
 use crate::parse::stored;
 use crate::plan::access::Access;
 use crate::plan::expression::Scope;
@@ -56,6 +58,7 @@ impl Editor<'_> {
                 self.rewrite(table, &[]).await
             }
             Rule::Unique(unique) => {
+                refuse_repeated_column(unique)?;
                 let index =
                     Index { timing: definition.timing, ..self.new_index(&table, name, Role::Unique, unique).await? };
                 let essence =
@@ -301,6 +304,19 @@ async fn refuse_violations(
         }
         if let Some(values) = without_parent(link, referring, transaction).await?.first() {
             return Err(orphan(link, values));
+        }
+    }
+    Ok(())
+}
+
+/// An index may name a column twice; a constraint may not.
+fn refuse_repeated_column(unique: &IndexDefinition) -> Result<(), Error> {
+    for (at, part) in unique.keys.iter().enumerate() {
+        if let Indexed::Column(name) = &part.indexed
+            && unique.keys[..at].iter().any(|earlier| earlier.indexed == part.indexed)
+        {
+            let message = format!("column \"{name}\" appears twice in unique constraint");
+            return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
         }
     }
     Ok(())
