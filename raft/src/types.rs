@@ -21,7 +21,7 @@ pub type ElementId = u64;
 pub struct GroupId {
     /// Number of the database in the grid, from 1; 0 for management.
     pub database: u32,
-    /// Number of the replica set in the database, from 1.
+    /// Id of the replica set in the database, from 1, and above its 20 bits the generation.
     pub set: u32,
 }
 
@@ -39,7 +39,10 @@ impl fmt::Display for GroupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self { database: 0, .. } => f.write_str("management"),
-            Self { database, set } => write!(f, "database {database} replica set {set}"),
+            Self { database, set } if set >> 20 == 0 => write!(f, "database {database} replica set {set}"),
+            Self { database, set } => {
+                write!(f, "database {database} replica set {} generation {}", set & ((1 << 20) - 1), set >> 20)
+            }
         }
     }
 }

@@ -16,10 +16,10 @@ use crate::clock::Timestamp;
 use crate::codec::Malformed;
 use crate::command::{Applied, Command, Logged, Upkeep};
 use crate::element::Breaks;
-use crate::protocol::{LogIndex, Outcome, Span, Term, TxnId};
+use crate::protocol::{LogIndex, Outcome, Span, Succession, Term, TxnId, any_ended};
 use crate::store::kv::{Batch, Family, KeyRange, Put};
-use crate::store::record::{self, LoggedWrite, PrepareRecord, StagedRecord, VersionHead};
-use crate::store::{Replicated, STORE_VERSION, Store, StoreError};
+use crate::store::record::{self, Decided, LoggedWrite, PrepareRecord, StagedRecord, VersionHead};
+use crate::store::{LEVEL_OF_LOSSES, Replicated, STORE_VERSION, Store, StoreError};
 
 /// A chunk of staged writes that is installed at once, in bytes of keys and values.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -88,7 +88,7 @@ pub(crate) enum Effect {
     },
     /// Staged writes came or went.
     Staged,
-    /// Watermarks, incarnations of gateways or the feature level were raised.
+    /// Watermarks, incarnations of gateways, the view, the release of outcomes or the feature level were raised.
     Thresholds,
     /// Rows are to be hashed as they are now.
     Checkpoint {
@@ -205,7 +205,8 @@ impl<'a> Applier<'a> {
             Command::Commit { txn, writes } => self.commit(txn, at, writes)?,
             Command::Prepare { txn, record } => self.prepare(txn, record, publish)?,
             Command::Stage { txn, batch, writes } => self.stage(txn, batch, writes)?,
-            Command::Resolve { txn, outcome } => self.resolve(txn, outcome, at, publish)?,
+            Command::Resolve { txn, outcome } => self.resolve(txn, outcome, None, at, publish)?,
+            Command::Settle { txn, view, outcome } => self.resolve(txn, outcome, Some(view), at, publish)?,
             Command::Refuse { txn } => self.refuse(txn, at, publish)?,
             Command::Upkeep(upkeep) => self.upkeep(&upkeep, at, publish)?,
             Command::Checkpoint { nonce } => {
@@ -214,6 +215,8 @@ impl<'a> Applier<'a> {
                 Applied::Done
             }
             Command::Raise { level } => self.raise(level)?,
+            Command::Succeed(successions) => self.succeed(successions),
+            Command::Release { up_to } => self.release(up_to),
         };
         // Only now: a batch cut in between carries the timestamp of the last whole command, as it carries its position.
         self.replicated.logged = self.replicated.logged.max(at);
@@ -250,7 +253,7 @@ impl<'a> Applier<'a> {
         }
         let keys = self.install_all(writes, VersionHead::single(at, txn, false))?;
         let outcome = Outcome::Committed(at);
-        self.end(txn, outcome, at, keys, None);
+        self.end(txn, (outcome, Decided::Alone), at, keys, None);
         Ok(Applied::Ended(outcome))
     }
 
@@ -262,10 +265,10 @@ impl<'a> Applier<'a> {
             return Ok(settled);
         }
         let staged = self.replicated.staged.get(&txn).cloned();
-        if staged.as_ref().map_or(0, |staged| staged.batches) != record.staged {
-            // Some batch never arrived: what is there cannot become visible.
+        if staged.as_ref().map_or(0, |staged| staged.batches) != record.staged || self.is_orphan(&record) {
+            // Some batch never arrived, or a participant has ended: what is there cannot become visible.
             self.drop_staged(txn, publish)?;
-            self.end(txn, Outcome::Aborted, record.at, Vec::new(), None);
+            self.end(txn, (Outcome::Aborted, Decided::Alone), record.at, Vec::new(), None);
             return Ok(Applied::Ended(Outcome::Aborted));
         }
         let at = record.at;
@@ -309,7 +312,19 @@ impl<'a> Applier<'a> {
         Ok(Applied::Done)
     }
 
-    fn resolve(&mut self, txn: TxnId, outcome: Outcome, at: Timestamp, publish: Publish<'_>) -> Result<Applied, Fatal> {
+    fn is_orphan(&self, record: &PrepareRecord) -> bool {
+        any_ended(&self.replicated.successions, &record.participants) && !self.breaks.seal
+    }
+
+    /// `view`: it was found out without a participant that has ended, by who knew of so many.
+    fn resolve(
+        &mut self,
+        txn: TxnId,
+        outcome: Outcome,
+        view: Option<usize>,
+        at: Timestamp,
+        publish: Publish<'_>,
+    ) -> Result<Applied, Fatal> {
         if !self.replicated.prepared.contains_key(&txn) {
             return match outcome {
                 Outcome::Aborted => self.refuse(txn, at, publish),
@@ -322,6 +337,15 @@ impl<'a> Applier<'a> {
             None => {
                 self.store.prepared(txn)?.ok_or_else(|| self.invariant(format!("the record of {txn:?} is gone")))?
             }
+        };
+        let decided = match view {
+            Some(view) if view == self.replicated.successions.len() => Decided::AfterLoss,
+            // Others rely on what this set had when it learnt of the loss (rule 18).
+            _ if view.is_some() || self.is_orphan(&record) => return Ok(Applied::Prepared(record.at)),
+            _ if record.participants.len() > 1 && self.replicated.level >= LEVEL_OF_LOSSES && !self.breaks.keep => {
+                Decided::Together
+            }
+            _ => Decided::Alone,
         };
         let mut keys = Vec::new();
         let mut span = None;
@@ -347,7 +371,7 @@ impl<'a> Applier<'a> {
         self.batch.delete(Family::Prepared, record::txn_key(txn));
         self.replicated.prepared.remove(&txn);
         self.prepared.remove(&txn);
-        self.end(txn, outcome, resolved, keys, span);
+        self.end(txn, (outcome, decided), resolved, keys, span);
         Ok(Applied::Ended(outcome))
     }
 
@@ -356,12 +380,19 @@ impl<'a> Applier<'a> {
             return Ok(settled);
         }
         self.drop_staged(txn, publish)?;
-        self.end(txn, Outcome::Aborted, at, Vec::new(), None);
+        self.end(txn, (Outcome::Aborted, Decided::Alone), at, Vec::new(), None);
         Ok(Applied::Ended(Outcome::Aborted))
     }
 
-    fn end(&mut self, txn: TxnId, outcome: Outcome, at: Timestamp, keys: Vec<Bytes>, span: Option<Span>) {
-        self.batch.put(Family::Outcomes, record::txn_key(txn), record::encode_outcome(outcome));
+    fn end(
+        &mut self,
+        txn: TxnId,
+        (outcome, decided): (Outcome, Decided),
+        at: Timestamp,
+        keys: Vec<Bytes>,
+        span: Option<Span>,
+    ) {
+        self.batch.put(Family::Outcomes, record::txn_key(txn), record::encode_decision(outcome, decided));
         self.outcomes.insert(txn, outcome);
         self.effects.push(Effect::Ended { txn, outcome, at, keys, span });
     }
@@ -408,6 +439,22 @@ impl<'a> Applier<'a> {
             self.effects.push(Effect::Thresholds);
         }
         Ok(Applied::Done)
+    }
+
+    fn succeed(&mut self, successions: Vec<Succession>) -> Applied {
+        if successions.len() > self.replicated.successions.len() {
+            self.batch.put_successions(&successions);
+            self.replicated.successions = successions;
+            self.effects.push(Effect::Thresholds);
+        }
+        Applied::Done
+    }
+
+    fn release(&mut self, up_to: Timestamp) -> Applied {
+        self.replicated.released = self.replicated.released.max(up_to);
+        self.batch.put_released(self.replicated.released);
+        self.effects.push(Effect::Thresholds);
+        Applied::Done
     }
 
     fn is_abandoned(&self, txn: TxnId) -> bool {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::clock::Timestamp;
 use crate::codec::{self, Malformed, Reader};
-use crate::protocol::{GatewayId, Outcome, Term, TxnId};
+use crate::protocol::{GatewayId, Outcome, Succession, Term, TxnId};
 use crate::store::record::{self, LoggedWrite, PrepareRecord};
 
 /// Version of the encoding; the first byte of every command.
@@ -39,6 +39,12 @@ pub(crate) enum Command {
     Checkpoint { nonce: u64 },
     /// Commands after this one are applied at this feature level, unless it was reached already.
     Raise { level: u32 },
+    /// These sets have ended, unless more were known to.
+    Succeed(Vec<Succession>),
+    /// The outcome of a transaction that has lost a participant; it counts only in the view in which it was found out.
+    Settle { txn: TxnId, view: usize, outcome: Outcome },
+    /// Commits at or below this need not be kept for copies that lag.
+    Release { up_to: Timestamp },
 }
 
 /// Thresholds to raise; each stays when it is already higher.
@@ -97,6 +103,19 @@ impl Logged {
                 out.push(8);
                 codec::put_varint(&mut out, u64::from(*level));
             }
+            Command::Succeed(successions) => {
+                out.push(32);
+                record::put_successions(&mut out, successions);
+            }
+            Command::Settle { txn, view, outcome } => {
+                put_kind(&mut out, 33, *txn);
+                codec::put_varint(&mut out, *view as u64);
+                out.extend_from_slice(&record::encode_outcome(*outcome));
+            }
+            Command::Release { up_to } => {
+                out.push(34);
+                codec::put_timestamp(&mut out, *up_to);
+            }
         }
         out.into()
     }
@@ -131,6 +150,13 @@ impl Logged {
             }),
             7 => Command::Checkpoint { nonce: reader.varint()? },
             8 => Command::Raise { level: reader.u32()? },
+            32 => Command::Succeed(record::read_successions(&mut reader)?),
+            33 => {
+                let (txn, view) = (txn(&mut reader)?, reader.u32()? as usize);
+                let outcome = record::decode_outcome(&reader.rest())?;
+                return Ok(Logged { term, at, command: Command::Settle { txn, view, outcome } });
+            }
+            34 => Command::Release { up_to: reader.timestamp()? },
             _ => return Err(Malformed),
         };
         if reader.is_empty() { Ok(Logged { term, at, command }) } else { Err(Malformed) }
@@ -219,6 +245,9 @@ mod tests {
             Command::Upkeep(upkeep),
             Command::Checkpoint { nonce: 9 },
             Command::Raise { level: 2 },
+            Command::Succeed(vec![Succession { set: 1, successor: None }, Succession { set: 2, successor: Some(300) }]),
+            Command::Settle { txn: TxnId(1), view: 2, outcome: Outcome::Committed(Timestamp(3)) },
+            Command::Release { up_to: Timestamp(4) },
         ] {
             let logged = Logged { term: 3, at: Timestamp(5), command };
             assert_eq!(Logged::decode(logged.encode()), Ok(logged.clone()));

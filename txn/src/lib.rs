@@ -3,13 +3,14 @@
 //!
 //! Keys and values are bytes, the log and the network are traits: this crate knows no SQL and no consensus library. Read in
 //! this order: [`protocol`] says what travels, [`traits`] what is asked of the world around, [`element`] the replica set's side,
-//! [`coordinator`] the gateway's.
+//! [`coordinator`] the gateway's, [`distribution`] how rows get to other sets.
 
 pub mod apply;
 pub mod clock;
 mod codec;
 mod command;
 pub mod coordinator;
+pub mod distribution;
 pub mod element;
 pub mod failpoint;
 pub mod protocol;

@@ -10,8 +10,30 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock::Timestamp;
 
-/// Number of a replica set of one database, from 1.
+/// Names a replica set of one database, from 1. One that is founded anew has another name: to transactions it is another set.
 pub type SetId = u32;
+
+/// A replica set that has ended: nothing that it says counts any more. A database's list of these only grows, so its length, the *view*, tells
+/// who knows more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Succession {
+    /// The set.
+    pub set: SetId,
+    /// The one that was founded from a copy of it, and has some of its records.
+    pub successor: Option<SetId>,
+}
+
+/// The set that answers for `set` after these successions: itself, a successor, or none.
+#[must_use]
+pub fn heir(successions: &[Succession], set: SetId) -> Option<SetId> {
+    successions.iter().try_fold(set, |set, ended| if ended.set == set { ended.successor } else { Some(set) })
+}
+
+/// Whether one of `sets` has ended.
+#[must_use]
+pub fn any_ended(successions: &[Succession], sets: &[SetId]) -> bool {
+    successions.iter().any(|ended| sets.contains(&ended.set))
+}
 
 /// A Raft term of a replica set.
 pub type Term = u64;
@@ -352,6 +374,23 @@ pub enum Operation {
         /// Names the hash at each replica.
         nonce: u64,
     },
+    /// Asks what became of a transaction of which a participant has ended (rule 18). Any time; answered by [`Reply::Status`].
+    InquireAfterLoss {
+        /// The transaction.
+        txn: TxnId,
+        /// There is no answer before so many successions are in the log.
+        view: usize,
+    },
+    /// Asks what is prepared. Any time; answered by [`Reply::Undecided`], with proof.
+    Undecided {
+        /// There is no answer before so many successions are in the log.
+        view: usize,
+    },
+    /// No copy that counts lacks the outcome of a commit at or below this timestamp (rule 19). Any time; answered by [`Reply::Done`].
+    Release {
+        /// The timestamp.
+        up_to: Timestamp,
+    },
 }
 
 impl Operation {
@@ -534,6 +573,13 @@ pub enum Reply {
     },
     /// The checkpoint was applied.
     Checkpoint,
+    /// What is prepared.
+    Undecided {
+        /// The lowest prepare timestamp of a transaction that has no outcome yet.
+        oldest: Option<Timestamp>,
+        /// The highest timestamp in the log: later prepares lie above.
+        logged: Timestamp,
+    },
 }
 
 /// Why there is no [`Reply`].

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use crate::clock::Timestamp;
-use crate::protocol::{LogIndex, ReadAnswer, ReadOp, Request, Response, SetId, Term, Voucher};
+use crate::protocol::{LogIndex, ReadAnswer, ReadOp, Request, Response, SetId, Succession, Term, Voucher};
 
 /// The replicated log of one replica set, as the element beside it sees it.
 #[async_trait]
@@ -110,6 +110,11 @@ pub trait Sets: Send + Sync {
     fn voucher(&self, set: SetId) -> Option<Voucher> {
         let _ = set;
         None
+    }
+
+    /// The sets that have ended, as far as this instance knows, in the order in which that was decided.
+    fn successions(&self) -> Vec<Succession> {
+        Vec::new()
     }
 
     /// This instance's own element of a set, if it has one that is loaded: the gateway reads there what the leader has made safe.

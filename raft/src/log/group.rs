@@ -103,6 +103,16 @@ impl GroupLog {
         self.state.tail.lock().last.as_ref().map(|id| id.index)
     }
 
+    /// Term and index of the last entry, by which the logs of one group are compared.
+    pub fn last_id(&self) -> Option<(u64, u64)> {
+        self.state.tail.lock().last.as_ref().map(|id| (id.committed_leader_id().term, id.index))
+    }
+
+    /// Some consecutive entries from `start` on, or from behind the purged ones; none at the end.
+    pub(crate) fn piece(&self, start: u64) -> Result<Vec<RaftEntry>, io::Error> {
+        self.read(start, u64::MAX, READ_BYTES_MAX)
+    }
+
     /// Index of the last entry that is on disk.
     pub(crate) fn flushed_index(&self) -> Option<u64> {
         self.state.tail.lock().flushed

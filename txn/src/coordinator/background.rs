@@ -18,7 +18,7 @@ use super::ids::Unfinished;
 use super::link::{Job, News, SetLink};
 use super::shared::{Backoff, Shared, unexpected};
 use crate::clock::Timestamp;
-use crate::protocol::{Failure, Operation, Outcome, Reply, SetId, TxnId, TxnStatus};
+use crate::protocol::{Failure, Operation, Outcome, Reply, SetId, TxnId, TxnStatus, any_ended};
 
 /// A transaction that may be prepared or committed, and whose session is gone or has given up.
 #[derive(Debug)]
@@ -67,6 +67,7 @@ async fn deliver(shared: &Shared, link: &SetLink, job: Job) {
             (Ok(Ok(other)), _) => {
                 tracing::error!(set = link.set, ?txn, ?other, "unexpected answer to an outcome");
             }
+            (Err(_), _) if shared.has_ended(link.set) => return,
             // While a set is down much gathers for it: one message looks whether it is back, and the others go when that has arrived.
             (Ok(Err(Failure::NotLeader { .. })) | Err(_), _) if looking.is_none() => match link.looking.try_lock() {
                 Ok(alone) => looking = Some(alone),
@@ -94,7 +95,8 @@ pub(crate) async fn keep(shared: Arc<Shared>, mut in_doubt: mpsc::UnboundedRecei
                 if all {
                     all_at = now + shared.config.heartbeat_idle;
                 }
-                for link in shared.links() {
+                let ended = shared.sets.successions();
+                for link in shared.links().into_iter().filter(|link| !any_ended(&ended, &[link.set])) {
                     if (all || link.held()) && !link.beating.swap(true, std::sync::atomic::Ordering::AcqRel) {
                         work.push(Box::pin(sign_of_life(Arc::clone(&shared), link)));
                     }
@@ -121,15 +123,22 @@ async fn resolve(shared: Arc<Shared>, found: InDoubt) {
                 link.tell(News::Outcome(outcome), &found.txn);
             }
         }
-        // Forgotten: all participants had it.
-        Ok(None) => {}
+        // All participants had it and have forgotten it; or one has ended, and the others must not forget it before they have settled it.
+        Ok(None) => {
+            for link in &links {
+                let mut backoff = Backoff::new();
+                while let Ok(TxnStatus::Prepared(_)) = inquire(&shared, link, txn, true).await {
+                    backoff.pause().await;
+                }
+            }
+        }
         Err(error) => tracing::error!(?txn, %error, "cannot resolve a transaction in doubt"),
     }
 }
 
 /// Finds out what became of a transaction by asking its participants, each of which refuses it for good if it knows
 /// nothing of it (`docs/transactions.md`, "It is in doubt"). `prepared` says what is known already. `Ok(None)`: it was
-/// forgotten, or the time given is over.
+/// forgotten, a participant has ended, or the time given is over.
 pub(crate) async fn settle(
     shared: &Shared,
     txn: TxnId,
@@ -143,6 +152,9 @@ pub(crate) async fn settle(
         let missing = links.iter().zip(&prepared).filter(|(_, at)| at.is_none()).map(|(link, _)| link);
         let mut answers: FuturesUnordered<_> = missing.map(|link| inquire(shared, link, txn, true)).collect();
         while let Some(status) = answers.next().await {
+            if let Err(TxnError::Unavailable { .. }) = status {
+                return Ok(None);
+            }
             match status? {
                 TxnStatus::Ended(outcome) => return Ok(Some(outcome)),
                 TxnStatus::Prepared(at) => highest = highest.max(Some(at)),
@@ -159,14 +171,14 @@ pub(crate) async fn settle(
     }
 }
 
-/// Asks one set about a transaction until it answers.
+/// Asks one set about a transaction until it answers, or has ended.
 pub(crate) async fn inquire(shared: &Shared, link: &SetLink, txn: TxnId, refuse: bool) -> Result<TxnStatus, TxnError> {
     let mut backoff = Backoff::new();
     loop {
         match shared.ask(link, Some(txn), Operation::Inquire { txn, refuse }).await {
             Ok(Reply::Status(status)) => return Ok(status),
             Ok(other) => return Err(unexpected("Status", &other)),
-            Err(TxnError::Unavailable { .. }) => backoff.pause().await,
+            Err(TxnError::Unavailable { .. }) if !shared.has_ended(link.set) => backoff.pause().await,
             Err(error) => return Err(error),
         }
     }

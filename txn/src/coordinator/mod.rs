@@ -35,11 +35,11 @@ pub use config::{Breaks, Config};
 pub use error::{RetryCause, TxnError};
 pub use transaction::{Options, Page, ScanProgram, ScanRange, Transaction};
 
-use crate::clock::Clock;
-use crate::protocol::{GatewayId, SetId, TxnId, TxnStatus};
+use crate::clock::{Clock, Timestamp};
+use crate::protocol::{GatewayId, Operation, Reply, SetId, Succession, TxnId, TxnStatus};
 use crate::traits::Sets;
 use ids::Ids;
-use shared::Shared;
+use shared::{Shared, unexpected};
 
 /// Begins transactions of one database at one gateway process, and takes care of their outcomes. Dropping it ends its
 /// background tasks at once; [`Coordinator::shutdown`] lets them finish first.
@@ -83,6 +83,33 @@ impl Coordinator {
     /// set has no leader.
     pub async fn inquire(&self, set: SetId, txn: TxnId, refuse: bool) -> Result<TxnStatus, TxnError> {
         background::inquire(&self.shared, &self.shared.link(set), txn, refuse).await
+    }
+
+    /// The sets that have ended, as far as this gateway knows.
+    pub fn successions(&self) -> Vec<Succession> {
+        self.shared.sets.successions()
+    }
+
+    /// The lowest prepare timestamp in a set that has no outcome yet, and the highest timestamp in its log. A set that knows of fewer successions
+    /// than this gateway is [`TxnError::Unavailable`].
+    pub async fn undecided(&self, set: SetId) -> Result<(Option<Timestamp>, Timestamp), TxnError> {
+        let view = self.successions().len();
+        match self.shared.ask(&self.shared.link(set), None, Operation::Undecided { view }).await? {
+            Reply::Undecided { oldest, logged } => Ok((oldest, logged)),
+            other => Err(unexpected("Undecided", &other)),
+        }
+    }
+
+    /// Lets `sets`, which are all of the database, forget commits that every one of them has known for `retention` (rule 19). While one does not
+    /// answer, nothing is released.
+    pub async fn release_outcomes(&self, sets: &[SetId], retention: Duration) -> Result<(), TxnError> {
+        let all = futures::future::try_join_all(sets.iter().map(|set| self.undecided(*set))).await?;
+        let known = all.into_iter().map(|(oldest, logged)| oldest.map_or(logged, Timestamp::prev)).min();
+        let up_to = known.unwrap_or(Timestamp::ZERO).minus(retention);
+        for set in sets {
+            self.shared.ask(&self.shared.link(*set), None, Operation::Release { up_to }).await?;
+        }
+        Ok(())
     }
 
     /// Every transaction of this gateway below this id is finished.

@@ -22,7 +22,7 @@ use super::link::SetLink;
 use super::open::OpenSnapshots;
 use crate::clock::{Clock, Timestamp};
 use crate::protocol::{
-    Failure, GatewayStatus, Operation, Refusal, Reply, Request, Response, Sender, SetId, Term, TxnId,
+    Failure, GatewayStatus, Operation, Refusal, Reply, Request, Response, Sender, SetId, Term, TxnId, any_ended,
 };
 use crate::traits::{CallError, Sets};
 
@@ -123,6 +123,11 @@ impl Shared {
         let (shared, own) = with();
         self.spawn(background::tell(shared, own, queue));
         link
+    }
+
+    /// Whether a set will never answer again.
+    pub(crate) fn has_ended(&self, set: SetId) -> bool {
+        any_ended(&self.sets.successions(), &[set])
     }
 
     pub(crate) fn links(&self) -> Vec<Arc<SetLink>> {

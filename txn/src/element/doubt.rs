@@ -17,7 +17,10 @@ use super::read::check_reasonable;
 use super::{Fatal, ReplicaSet};
 use crate::clock::Timestamp;
 use crate::command::{Applied, Command};
-use crate::protocol::{Failure, Operation, Outcome, Refusal, Reply, Request, Sender, SetId, TxnId, TxnStatus};
+use crate::protocol::{
+    Failure, Operation, Outcome, Refusal, Reply, Request, Sender, SetId, TxnId, TxnStatus, any_ended,
+};
+use crate::store::record::Decided;
 
 /// How long another participant may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -32,10 +35,17 @@ impl ReplicaSet {
         check_reasonable(over)?;
         if let Some(Applied::Ended(known)) = self.recorded(txn)? {
             if known != outcome {
+                if let Ok(Some((_, Decided::AfterLoss))) = self.store.decision(txn) {
+                    return Err(Failure::Refused(Refusal::Aborted));
+                }
                 self.violations.fetch_add(1, Ordering::AcqRel);
                 tracing::error!(set = self.set, ?txn, ?known, told = ?outcome, "a transaction was told two outcomes");
             }
             return Ok(Reply::Resolved(known));
+        }
+        if self.is_orphan(txn) && !self.options.breaks.seal {
+            // The teller goes on until the participants have settled it, and so keeps them from forgetting it.
+            return Err(Failure::Unknown);
         }
         crate::failpoint::hit("element.before_outcome");
         let proposal = {
@@ -58,6 +68,7 @@ impl ReplicaSet {
     /// See [`Operation::Inquire`].
     pub(super) async fn inquire(&self, txn: TxnId, refuse: bool) -> Result<Reply, Failure> {
         // Only what the log says, so it may be said by any leader, however old: none of it is ever taken back.
+        let is_fenced = self.state.lock().has_ended(txn.gateway());
         let mut recorded = self.recorded(txn)?;
         if recorded.is_none() && refuse {
             if self.options.breaks.refusal {
@@ -74,6 +85,7 @@ impl ReplicaSet {
             recorded = Some(self.applied_reply(proposal).await?);
         }
         let status = match recorded {
+            None if is_fenced => TxnStatus::Ended(Outcome::Aborted),
             None => TxnStatus::Absent,
             Some(Applied::Ended(outcome)) => TxnStatus::Ended(outcome),
             Some(Applied::Prepared(at)) => TxnStatus::Prepared(at),
@@ -83,10 +95,33 @@ impl ReplicaSet {
         Ok(Reply::Status(status))
     }
 
+    /// Whether a transaction is prepared here, and one of its participants has ended.
+    fn is_orphan(&self, txn: TxnId) -> bool {
+        let state = self.state.lock();
+        state.prepared.get(&txn).is_some_and(|prepared| any_ended(&state.successions, &prepared.participants))
+    }
+
     /// Finds out the outcome of a prepared transaction and applies it here; what is missing is tried again later.
     pub(super) async fn resolve_doubt(self: Arc<Self>, txn: TxnId, at: Timestamp, participants: Vec<SetId>) {
+        if self.is_orphan(txn) {
+            self.settle_orphan(txn, at, &participants).await;
+        } else {
+            self.resolve_with_all(txn, at, participants).await;
+        }
+        let again = self.now() + self.options.doubt_patience;
+        let mut state = self.state.lock();
+        let unresolved = state.prepared.contains_key(&txn);
+        if let Some(leader) = &mut state.leader {
+            leader.resolving.remove(&txn);
+            if unresolved {
+                leader.resolving.insert(txn, again);
+            }
+        }
+    }
+
+    async fn resolve_with_all(&self, txn: TxnId, at: Timestamp, participants: Vec<SetId>) {
         let others: Vec<SetId> = participants.into_iter().filter(|set| *set != self.set).collect();
-        let answers = join_all(others.iter().map(|set| self.ask(*set, txn))).await;
+        let answers = join_all(others.iter().map(|set| self.ask(*set, Operation::Inquire { txn, refuse: true }))).await;
         let missing: Vec<SetId> =
             others.iter().zip(&answers).filter(|(_, answer)| answer.is_none()).map(|(set, _)| *set).collect();
         let mut decision = decide(at, &answers);
@@ -115,19 +150,9 @@ impl ReplicaSet {
             let prepared = others.iter().zip(&answers).filter(|(_, a)| matches!(a, Some(TxnStatus::Prepared(_))));
             join_all(prepared.map(|(set, _)| self.tell(*set, txn, outcome))).await;
         }
-        let again = self.now() + self.options.doubt_patience;
-        let mut state = self.state.lock();
-        let unresolved = state.prepared.contains_key(&txn);
-        if let Some(leader) = &mut state.leader {
-            leader.resolving.remove(&txn);
-            if unresolved {
-                leader.resolving.insert(txn, again);
-            }
-        }
     }
 
-    async fn ask(&self, set: SetId, txn: TxnId) -> Option<TxnStatus> {
-        let operation = Operation::Inquire { txn, refuse: true };
+    pub(super) async fn ask(&self, set: SetId, operation: Operation) -> Option<TxnStatus> {
         let answer = self.sets.get()?.call(set, self.request(operation));
         let response = tokio::time::timeout(ANSWER_MAX, answer).await.ok()?.ok()?;
         self.clock.merge(response.clock);
@@ -168,7 +193,7 @@ impl ReplicaSet {
 }
 
 /// The outcome that the answers of the other participants leave, if they are enough.
-fn decide(own: Timestamp, answers: &[Option<TxnStatus>]) -> Option<Outcome> {
+pub(super) fn decide(own: Timestamp, answers: &[Option<TxnStatus>]) -> Option<Outcome> {
     let mut highest = own;
     let mut all_prepared = true;
     let mut aborted = false;

@@ -14,6 +14,7 @@ mod cut;
 mod doubt;
 pub mod holdings;
 mod locks;
+mod loss;
 mod proof;
 mod read;
 mod recent;
@@ -45,6 +46,7 @@ use crate::store::kv::Family;
 use crate::store::record::VersionHead;
 use crate::store::{Opened, Replicated, Store, StoreError, StoreLocation};
 use crate::traits::{NoPrograms, Programs, ReplicaLog, Sets};
+pub use loss::Remains;
 use proof::Proof;
 use state::{Heard, Leader, State, Wait, Woken};
 
@@ -147,6 +149,12 @@ pub struct Breaks {
     pub drain: bool,
     /// Take part in a cut although the freeze is over, or was another leader's (rule 17).
     pub thawed: bool,
+    /// Go on preparing, and taking outcomes of, transactions that have lost a participant (rule 18).
+    pub seal: bool,
+    /// Settle those without waiting for all who are left (rule 18).
+    pub all_heirs: bool,
+    /// Forget commits in several sets as soon as their gateway has finished them (rule 19).
+    pub keep: bool,
 }
 
 impl Breaks {
@@ -437,6 +445,9 @@ impl ReplicaSet {
                 Box::pin(self.validate(txn, snapshot, &spans, raise_to, asked(proof))).await
             }
             Operation::Checkpoint { nonce } => Box::pin(self.mark_checkpoint(nonce)).await,
+            Operation::InquireAfterLoss { txn, view } => self.inquire_after_loss(txn, view),
+            Operation::Undecided { view } => Box::pin(self.undecided(view)).await,
+            Operation::Release { up_to } => Box::pin(self.release(up_to)).await,
         }
     }
 

@@ -19,7 +19,7 @@ use super::{Breaks, Options};
 use crate::apply::Effect;
 use crate::clock::{Clock, Timestamp};
 use crate::command::{Command, Logged, Upkeep};
-use crate::protocol::{Failure, GatewayId, LogIndex, Outcome, Refusal, Reply, SetId, Span, Term, TxnId};
+use crate::protocol::{Failure, GatewayId, LogIndex, Outcome, Refusal, Reply, SetId, Span, Succession, Term, TxnId};
 use crate::store::Replicated;
 use crate::store::record::{PrepareRecord, StagedRecord};
 use crate::traits::{Proposal, ReplicaLog};
@@ -39,6 +39,8 @@ pub(crate) struct State {
     pub(crate) level: u32,
     pub(crate) finished_below: BTreeMap<GatewayId, TxnId>,
     pub(crate) started: BTreeMap<u32, u32>,
+    pub(crate) successions: Vec<Succession>,
+    pub(crate) released: Timestamp,
     pub(crate) staged: BTreeMap<TxnId, StagedRecord>,
     /// Counts changes of staged writes.
     pub(crate) staged_changes: u64,
@@ -101,6 +103,8 @@ pub(crate) struct Leader {
     pub(crate) watermarks_logged: Duration,
     /// When another feature level was last proposed.
     pub(crate) raised: Option<Duration>,
+    /// When another view was.
+    pub(crate) succeeded: Option<Duration>,
     /// Transactions whose outcome is being found out, or whose abandoned writes are being dropped: not again before this.
     pub(crate) resolving: BTreeMap<TxnId, Duration>,
     /// Sets that did not answer when a transaction in doubt was to be resolved.
@@ -163,6 +167,8 @@ impl State {
             level: replicated.level,
             finished_below: replicated.finished_below.clone(),
             started: replicated.started.clone(),
+            successions: replicated.successions.clone(),
+            released: replicated.released,
             staged: replicated.staged.clone(),
             staged_changes: 0,
             prepared: BTreeMap::new(),
@@ -209,6 +215,8 @@ impl State {
                     self.level = replicated.level;
                     self.finished_below.clone_from(&replicated.finished_below);
                     self.started.clone_from(&replicated.started);
+                    self.successions.clone_from(&replicated.successions);
+                    self.released = replicated.released;
                 }
                 Effect::Checkpoint { .. } => {}
             }
@@ -281,6 +289,7 @@ impl State {
             oldest: None,
             watermarks_logged: now,
             raised: None,
+            succeeded: None,
             resolving: BTreeMap::new(),
             unreachable: BTreeMap::new(),
         });

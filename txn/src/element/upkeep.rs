@@ -35,7 +35,8 @@ impl ReplicaSet {
                 self.drop_silent(&mut state, log, now);
                 self.propose_upkeep(&mut state, log, now);
                 self.propose_level(&mut state, log, now);
-                self.in_doubt(&state, now)
+                // Until the log knows of a loss, the answers of the others may be taken for more than they say.
+                if self.propose_view(&mut state, log, now) { Vec::new() } else { self.in_doubt(&state, now) }
             }
         };
         for txn in in_doubt {

@@ -120,6 +120,22 @@ impl SimSet {
         state.seats[seat].running = Some(Process { element, death: Arc::new(Semaphore::new(0)) });
     }
 
+    /// The log of one copy: the committed one, less `behind` entries or with `ahead` of the commands in flight.
+    pub(crate) fn copy(&self, behind: usize, ahead: usize) -> Vec<AppliedEntry> {
+        let state = self.state.lock();
+        let mut log = state.log[..state.log.len().saturating_sub(behind)].to_vec();
+        for (command, _) in state.flight.iter().take(if behind == 0 { ahead } else { 0 }) {
+            log.push(AppliedEntry { index: log.len() as u64 + 1, term: state.term, commands: vec![command.clone()] });
+        }
+        log
+    }
+
+    /// Gives a set whose elements are not seated yet the log to begin with.
+    pub(crate) fn inherit(&self, log: Vec<AppliedEntry>) {
+        let mut state = self.state.lock();
+        (state.term, state.log) = (log.last().map_or(0, |entry| entry.term), log);
+    }
+
     /// What its running elements count of what the protocol excludes.
     pub(crate) fn violations(&self) -> u64 {
         let running: Vec<_> = self.state.lock().seats.iter().filter_map(|seat| seat.running.clone()).collect();

@@ -3,11 +3,12 @@
 //!
 //! `QUORATE_SEED` runs one seed and prints its history, `QUORATE_SCRIPT` one script; `QUORATE_RUNS` sets how many seeds run,
 //! `QUORATE_FIRST` the first of them. `UPDATE_GOLDENFILES=1` writes what scripts print. Reading order: `history` (the oracles),
-//! `log` and `network` (the fakes), `world`, `workload`, `canaries` (each rule left out is noticed), `script` (directed schedules).
+//! `log` and `network` (the fakes), `world`, `workload`, `canaries` (each rule left out is noticed), `script` (directed schedules), `moves` (sets come and go).
 
 mod canaries;
 mod history;
 mod log;
+mod moves;
 mod network;
 pub(crate) mod rng;
 mod script;

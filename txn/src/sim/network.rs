@@ -9,11 +9,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use super::log::{Process, SimSet};
 use super::rng::Rng;
 use crate::clock::Timestamp;
-use crate::protocol::{Failure, LogIndex, Operation, ReadAnswer, ReadOp, Request, Response, SetId, Voucher};
+use crate::protocol::{
+    Failure, LogIndex, Operation, ReadAnswer, ReadOp, Request, Response, SetId, Succession, Voucher, any_ended,
+};
 use crate::traits::{CallError, LocalReads, Sets};
 
 /// How the network behaves, in percent of messages. A healed network does none of it.
@@ -40,6 +43,9 @@ pub(crate) struct Network {
     /// Messages that were executed.
     pub(crate) served: AtomicUsize,
     orders: Mutex<Orders>,
+    /// The sets that have ended, each with when that was decided.
+    pub(crate) successions: Mutex<Vec<(Instant, Succession)>>,
+    ports: AtomicUsize,
 }
 
 /// What a script has ordered.
@@ -97,6 +103,8 @@ impl Network {
             sets,
             served: AtomicUsize::new(0),
             orders: Mutex::default(),
+            successions: Mutex::default(),
+            ports: AtomicUsize::new(0),
         })
     }
 
@@ -225,12 +233,25 @@ pub(crate) struct Port {
     pub(crate) ignore_index: bool,
     /// The rule that a vote is read when its request leaves is left out: these were read for the request before.
     pub(crate) early_vouchers: Option<Mutex<BTreeMap<SetId, Voucher>>>,
+    /// It has known of so many successions from the start, and hears of later ones so much later.
+    pub(crate) informed: (usize, Duration),
+    /// Its outcomes often take much longer than anything else.
+    pub(crate) tardy: bool,
 }
 
 impl Port {
     /// Of an instance without replicas.
     pub(crate) fn new(network: &Arc<Network>) -> Port {
-        Port { network: Arc::clone(network), local_seat: None, ignore_index: false, early_vouchers: None }
+        let late = [0, 400, 30, 3000, 5][network.ports.fetch_add(1, Ordering::Relaxed) % 5];
+        let informed = (network.successions.lock().len(), Duration::from_millis(late));
+        Port {
+            network: Arc::clone(network),
+            local_seat: None,
+            ignore_index: false,
+            early_vouchers: None,
+            informed,
+            tardy: false,
+        }
     }
 }
 
@@ -244,12 +265,18 @@ impl Sets for Port {
 
     async fn call(&self, set: SetId, request: Request) -> Result<Response, CallError> {
         let net = &self.network;
+        if any_ended(&self.successions(), &[set]) {
+            return Err(CallError::Unavailable(set));
+        }
         let fate = net.fate(set, &request.operation);
         if matches!(request.operation, Operation::Commit { .. } | Operation::Prepare { .. }) {
             net.orders.lock().last = Some((set, request.clone()));
         }
         if matches!(fate, Some(Fate::RequestLost)) {
             return Err(CallError::Lost(set));
+        }
+        if self.tardy && matches!(request.operation, Operation::Resolve { .. }) && net.rough(50) {
+            tokio::time::sleep(net.rng.ms(0, 1000)).await;
         }
         net.travel().await;
         if net.rough(net.weather.not_sent) {
@@ -290,6 +317,12 @@ impl Sets for Port {
             return Err(CallError::Lost(set));
         }
         Ok(response)
+    }
+
+    fn successions(&self) -> Vec<Succession> {
+        let ((first, late), all) = (self.informed, self.network.successions.lock());
+        let known = all.iter().enumerate().take_while(|(number, (at, _))| *number < first || at.elapsed() >= late);
+        known.map(|(_, (_, ended))| *ended).collect()
     }
 
     fn local(&self, set: SetId) -> Option<Arc<dyn LocalReads>> {

@@ -89,11 +89,16 @@ pub(crate) struct Broken {
     pub(crate) ignore_index: bool,
     /// A request carries a vote that was read before its askers came.
     pub(crate) early_vouchers: bool,
+    pub(crate) mover: crate::distribution::Breaks,
+    /// Writers leave out the set that a slot moves to.
+    pub(crate) single_writes: bool,
+    /// Scans take all rows that a set has.
+    pub(crate) strays: bool,
 }
 
 /// How often things happen, per mille and step of a set.
 #[derive(Clone, Debug)]
-struct Rates {
+pub(crate) struct Rates {
     commit: usize,
     follow: usize,
     change: usize,
@@ -104,12 +109,14 @@ pub(crate) struct World {
     pub(crate) rng: Arc<Rng>,
     pub(crate) on: BTreeSet<Feature>,
     pub(crate) sets: Vec<Arc<SimSet>>,
+    /// Sets that do not run before they are founded.
+    pub(crate) spares: Vec<Arc<SimSet>>,
     pub(crate) network: Arc<Network>,
     pub(crate) gateways: Vec<Mutex<Arc<Coordinator>>>,
     seats: Vec<Vec<Disk>>,
     options: element::Options,
     incarnations: Vec<AtomicU64>,
-    broken: Broken,
+    pub(crate) broken: Broken,
     time: Arc<SimTime>,
     events: AtomicU64,
     pub(crate) history: Mutex<Vec<Record>>,
@@ -182,6 +189,11 @@ impl Disk {
 impl World {
     /// Builds a world. To be called within a runtime whose time is paused.
     pub(crate) fn new(seed: u64, broken: Broken, features: Option<&[Feature]>) -> Arc<World> {
+        World::with_spares(seed, broken, features, 0)
+    }
+
+    /// The same, with room for so many sets more.
+    pub(crate) fn with_spares(seed: u64, broken: Broken, features: Option<&[Feature]>, spares: usize) -> Arc<World> {
         let rng = Arc::new(Rng::new(seed));
         let drawn = |rng: &Rng| Feature::ALL.into_iter().filter(|_| rng.chance(40)).collect();
         let on: BTreeSet<Feature> = features.map_or_else(|| drawn(&rng), |f| f.iter().copied().collect());
@@ -190,7 +202,7 @@ impl World {
         let straddle = has(Feature::Straddle);
         let set_count = if straddle || rng.chance(60) { 2 } else { 3 };
         let replicas = rng.within(2, 3);
-        let sets: Vec<_> = (1..=set_count as SetId)
+        let mut sets: Vec<_> = (1..=(set_count + spares) as SetId)
             .map(|set| SimSet::new(set, replicas, Arc::clone(&rng), broken.false_proofs))
             .collect();
         let weather = Weather {
@@ -219,6 +231,9 @@ impl World {
             let ahead = if straddle && number == 0 && rng.chance(70) { 100_000 } else { 0 };
             let seat = |_| Disk::new(Offset::new(&time, ahead + rng.below(*rng.pick(&[1, 50, 20_000])) as u64));
             seats.push((0..replicas).map(seat).collect::<Vec<_>>());
+            if number >= set_count {
+                continue;
+            }
             for (seat, disk) in seats[number].iter().enumerate() {
                 disk.start(set, seat, &network, &options);
             }
@@ -226,9 +241,10 @@ impl World {
         }
         let world = Arc::new(World {
             gateways: Vec::new(),
+            spares: sets.split_off(set_count),
             seats,
             options,
-            incarnations: (0..2).map(|_| AtomicU64::new(0)).collect(),
+            incarnations: (0..4).map(|_| AtomicU64::new(0)).collect(),
             rng,
             on,
             sets,
@@ -244,6 +260,15 @@ impl World {
         let mut world = world;
         Arc::get_mut(&mut world).expect("nobody else has it yet").gateways = gateways;
         world
+    }
+
+    /// Has a spare set begin with a log.
+    pub(crate) fn found(&self, set: &Arc<SimSet>, log: Vec<crate::AppliedEntry>) {
+        set.inherit(log);
+        for (seat, disk) in self.seats[set.set as usize - 1].iter().enumerate() {
+            disk.start(set, seat, &self.network, &self.options);
+        }
+        set.change_leader(0, 0);
     }
 
     pub(crate) fn has(&self, feature: Feature) -> bool {
@@ -268,11 +293,12 @@ impl World {
     }
 
     /// A new process of a gateway.
-    fn coordinator(&self, at: usize) -> Arc<Coordinator> {
+    pub(crate) fn coordinator(&self, at: usize) -> Arc<Coordinator> {
         let incarnation = self.incarnations[at].fetch_add(1, Ordering::Relaxed) as u32 + 1;
         let local_seat = self.has(Feature::Follower).then_some(at);
         let port = Port {
             local_seat,
+            tardy: at < 2 && self.has(Feature::Lossy) && !self.spares.is_empty(),
             ignore_index: self.broken.ignore_index,
             early_vouchers: self.broken.early_vouchers.then(Mutex::default),
             ..Port::new(&self.network)
@@ -299,7 +325,7 @@ impl World {
     }
 
     /// The process of a gateway dies, with all its sessions; another takes its place.
-    fn crash(&self, at: usize, clients: &mut Vec<(usize, tokio::task::JoinHandle<()>)>) {
+    pub(crate) fn crash(&self, at: usize, clients: &mut Vec<(usize, tokio::task::JoinHandle<()>)>) {
         clients.retain(|(gateway, client)| {
             if *gateway == at {
                 client.abort();
@@ -318,16 +344,19 @@ impl World {
         }
     }
 
-    /// Lets clients work under disturbances, then heals everything and looks at what is left.
-    pub(crate) async fn run(self: &Arc<Self>) -> Result<(), String> {
+    pub(crate) fn rates(&self) -> Rates {
         let rng = &self.rng;
-        let mut hands = JoinSet::new();
-        let rates = Rates {
+        Rates {
             commit: *rng.pick(&[150, 400, 900]),
             follow: *rng.pick(&[50, 300, 900]),
             change: if self.has(Feature::Deposed) { *rng.pick(&[5, 20, 60]) } else { *rng.pick(&[0, 0, 5]) },
             step_down: *rng.pick(&[5, 50]),
-        };
+        }
+    }
+
+    /// Lets clients work under disturbances, then heals everything and looks at what is left.
+    pub(crate) async fn run(self: &Arc<Self>) -> Result<(), String> {
+        let (mut hands, rates) = (JoinSet::new(), self.rates());
         for set in &self.sets {
             hands.spawn(Arc::clone(self).drive(Arc::clone(set), rates.clone()));
         }
@@ -393,9 +422,9 @@ impl World {
         same.map_err(|_| "no checkpoint is reached in the end")?
     }
 
-    fn heal(&self) {
+    pub(crate) fn heal(&self) {
         self.network.healed.store(true, Ordering::Relaxed);
-        for set in &self.sets {
+        for set in self.sets.iter().chain(&self.spares) {
             set.stall(false);
             for seat in set.deposed() {
                 set.step_down(seat);
@@ -404,7 +433,7 @@ impl World {
     }
 
     /// Commits what a set has in flight, lets its followers follow, changes its leader.
-    async fn drive(self: Arc<Self>, set: Arc<SimSet>, rates: Rates) {
+    pub(crate) async fn drive(self: Arc<Self>, set: Arc<SimSet>, rates: Rates) {
         let rng = &self.rng;
         let per_mille = |n: usize| rng.below(1000) < n;
         loop {
@@ -419,7 +448,7 @@ impl World {
                     set.catch_up(seat, rng.within(1, 4));
                 }
                 // An upgrade is finalised while everything goes on; who was started anew hears of it again.
-                if healed || self.sets[0].in_flight() > 2 {
+                if healed || self.sets[0].in_flight() > 2 || !self.spares.is_empty() {
                     set.element(seat).raise_level(STORE_VERSION);
                 }
                 set.element(seat).tick();

@@ -23,9 +23,9 @@ use bytes::Bytes;
 
 use crate::clock::Timestamp;
 use crate::codec::{self, Malformed, Reader};
-use crate::protocol::{GatewayId, LogIndex, Outcome, TxnId};
+use crate::protocol::{GatewayId, LogIndex, Outcome, Succession, TxnId};
 use kv::{Batch, Family, Fill, KeyRange, Kv, MemoryDisk, MemoryKv};
-use record::{PrepareRecord, StagedRecord};
+use record::{Decided, PrepareRecord, StagedRecord};
 use rocks::RocksKv;
 pub use rocks::StoreMemory;
 use system_rows::SystemRows;
@@ -41,10 +41,15 @@ pub const STORE_VERSION: u32 = 2;
 /// Version of a store whose log has not said otherwise: that of the first released programs.
 const FIRST_VERSION: u32 = 1;
 
+/// The feature level from which sets can end, and outcomes are kept for that.
+pub(crate) const LEVEL_OF_LOSSES: u32 = 2;
+
 const KEY_FORMAT: &[u8] = b"format";
 const KEY_RAFT_STATE: &[u8] = b"raft_state";
 const KEY_POSITION: &[u8] = b"position";
 const KEY_THRESHOLDS: &[u8] = b"thresholds";
+const KEY_SUCCESSIONS: &[u8] = b"successions";
+const KEY_RELEASED: &[u8] = b"released";
 const PREFIX_FINISHED: u8 = b'F';
 const PREFIX_STARTED: u8 = b'S';
 const PREFIX_STAGED: u8 = b'T';
@@ -132,6 +137,10 @@ pub(crate) struct Replicated {
     pub(crate) staged: BTreeMap<TxnId, StagedRecord>,
     /// Prepare timestamps of prepared transactions.
     pub(crate) prepared: BTreeMap<TxnId, Timestamp>,
+    /// The sets that have ended.
+    pub(crate) successions: Vec<Succession>,
+    /// Commits in several sets above this are kept for copies that lag.
+    pub(crate) released: Timestamp,
 }
 
 impl Replicated {
@@ -151,7 +160,7 @@ impl Replicated {
     }
 
     pub(crate) fn thresholds(&self) -> Thresholds {
-        Thresholds { garbage: self.garbage, finished_below: self.finished_below.clone() }
+        Thresholds { garbage: self.garbage, finished_below: self.finished_below.clone(), released: self.released }
     }
 }
 
@@ -226,6 +235,12 @@ impl Store {
             replicated.horizon = reader.timestamp().map_err(meta)?;
             replicated.garbage = reader.timestamp().map_err(meta)?;
         }
+        if let Some(value) = self.get(Family::Meta, KEY_SUCCESSIONS)? {
+            replicated.successions = record::read_successions(&mut Reader::new(value)).map_err(meta)?;
+        }
+        if let Some(value) = self.get(Family::Meta, KEY_RELEASED)? {
+            replicated.released = Reader::new(value).timestamp().map_err(meta)?;
+        }
         self.kv.scan(Family::Meta, KeyRange::default(), &mut |key, value| {
             let damaged = || self.malformed(Family::Meta);
             match key.split_first() {
@@ -290,9 +305,14 @@ impl Store {
     }
 
     pub(crate) fn outcome(&self, txn: TxnId) -> Result<Option<Outcome>, StoreError> {
+        Ok(self.decision(txn)?.map(|(outcome, _)| outcome))
+    }
+
+    pub(crate) fn decision(&self, txn: TxnId) -> Result<Option<(Outcome, Decided)>, StoreError> {
         let mut outcome = None;
-        self.kv
-            .get(Family::Outcomes, &record::txn_key(txn), &mut |value| outcome = Some(record::decode_outcome(value)))?;
+        self.kv.get(Family::Outcomes, &record::txn_key(txn), &mut |value| {
+            outcome = Some(record::decode_decision(value))
+        })?;
         outcome.transpose().map_err(|_| self.malformed(Family::Outcomes))
     }
 
@@ -346,6 +366,16 @@ impl Batch {
 
     pub(crate) fn put_finished_below(&mut self, gateway: GatewayId, below: TxnId) {
         self.put(Family::Meta, prefixed(PREFIX_FINISHED, &gateway.0.to_be_bytes()), record::txn_key(below));
+    }
+
+    pub(crate) fn put_successions(&mut self, successions: &[Succession]) {
+        let mut value = Vec::new();
+        record::put_successions(&mut value, successions);
+        self.put(Family::Meta, KEY_SUCCESSIONS, value);
+    }
+
+    pub(crate) fn put_released(&mut self, up_to: Timestamp) {
+        self.put(Family::Meta, KEY_RELEASED, up_to.0.to_be_bytes().to_vec());
     }
 
     pub(crate) fn put_started(&mut self, instance: u32, incarnation: u32) {

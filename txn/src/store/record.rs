@@ -8,12 +8,14 @@
 //! | rows | row key | version |
 //! | history | escaped row key, prepare timestamp inverted | timestamp of the successor's commit, version |
 //! | prepared | transaction | prepare record |
-//! | outcomes | transaction | 0 aborted, 1 committed with timestamp |
+//! | outcomes | transaction | 0 aborted, 1 committed with timestamp; plus 2 if in several sets, plus 4 if after a loss |
 //! | staged | row key | transaction, 0 deletion or 1 and the value |
 //! | meta | `format` | magic, version of everything here |
 //! | meta | `raft_state` | opaque: applied log id and membership of the consensus layer |
 //! | meta | `position` | last entry applied, commands applied of the next, highest timestamp logged |
 //! | meta | `thresholds` | horizon, garbage-collection threshold |
+//! | meta | `successions` | the sets that have ended, each with its successor or 0 |
+//! | meta | `released` | up to where commits in several sets may be forgotten |
 //! | meta | `F`, gateway | its low watermark |
 //! | meta | `S`, instance | its highest incarnation heard of |
 //! | meta | `T`, transaction | batches staged, lowest and highest key |
@@ -25,7 +27,7 @@ use bytes::Bytes;
 
 use crate::clock::Timestamp;
 use crate::codec::{self, Malformed, Reader};
-use crate::protocol::{Outcome, SetId, Span, TxnId};
+use crate::protocol::{Outcome, SetId, Span, Succession, TxnId};
 
 const DELETED: u8 = 1;
 const THREE_TIMESTAMPS: u8 = 2;
@@ -164,11 +166,48 @@ pub(crate) fn encode_outcome(outcome: Outcome) -> Vec<u8> {
 
 /// Decodes an outcome.
 pub(crate) fn decode_outcome(value: &[u8]) -> Result<Outcome, Malformed> {
-    match value.split_first() {
-        Some((0, [])) => Ok(Outcome::Aborted),
-        Some((1, at)) => Ok(Outcome::Committed(Timestamp(u64::from_be_bytes(at.try_into().map_err(|_| Malformed)?)))),
+    decode_decision(value).map(|(outcome, _)| outcome)
+}
+
+/// How a transaction came by its outcome, which says how long that is kept and what it may be compared with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Decided {
+    /// Nobody else needs it once its gateway has finished it.
+    Alone = 0,
+    /// It was committed in other sets too, whose copies may lag.
+    Together = 2,
+    /// Without a participant, which may have heard or said otherwise.
+    AfterLoss = 4,
+}
+
+/// Encodes an outcome for the store.
+pub(crate) fn encode_decision(outcome: Outcome, decided: Decided) -> Vec<u8> {
+    let mut out = encode_outcome(outcome);
+    out[0] |= decided as u8;
+    out
+}
+
+/// Decodes a stored outcome.
+pub(crate) fn decode_decision(value: &[u8]) -> Result<(Outcome, Decided), Malformed> {
+    let (first, at) = value.split_first().ok_or(Malformed)?;
+    let all = [Decided::Alone, Decided::Together, Decided::AfterLoss];
+    let decided = all.into_iter().find(|decided| *decided as u8 == first & !1).ok_or(Malformed)?;
+    match (first & 1, at.try_into()) {
+        (0, _) if at.is_empty() => Ok((Outcome::Aborted, decided)),
+        (1, Ok(at)) => Ok((Outcome::Committed(Timestamp(u64::from_be_bytes(at))), decided)),
         _ => Err(Malformed),
     }
+}
+
+pub(crate) fn put_successions(out: &mut Vec<u8>, successions: &[Succession]) {
+    codec::put_list(out, successions, |out, ended| {
+        codec::put_varint(out, ended.set.into());
+        codec::put_varint(out, ended.successor.unwrap_or(0).into());
+    });
+}
+
+pub(crate) fn read_successions(reader: &mut Reader) -> Result<Vec<Succession>, Malformed> {
+    reader.list(|reader| Ok(Succession { set: reader.u32()?, successor: Some(reader.u32()?).filter(|set| *set > 0) }))
 }
 
 /// One write as it enters the log and the store.

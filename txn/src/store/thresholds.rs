@@ -10,9 +10,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::kv::Family;
-use super::record::{self, VersionHead};
+use super::record::{self, Decided, VersionHead};
 use crate::clock::Timestamp;
-use crate::protocol::{GatewayId, TxnId};
+use crate::protocol::{GatewayId, Outcome, TxnId};
 
 /// Thresholds of one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,6 +21,8 @@ pub(crate) struct Thresholds {
     pub(crate) garbage: Timestamp,
     /// Outcomes of a gateway below its watermark are forgotten.
     pub(crate) finished_below: BTreeMap<GatewayId, TxnId>,
+    /// But for commits above this that other sets took part in.
+    pub(crate) released: Timestamp,
 }
 
 impl Thresholds {
@@ -31,8 +33,11 @@ impl Thresholds {
             Family::Rows => VersionHead::decode(value).is_some_and(|v| v.deleted && v.changed() <= self.garbage),
             // Who reads at or above the threshold sees the successor, or finds it uncertain: it was committed at or below the threshold.
             Family::History => record::superseded(value).is_some_and(|at| at <= self.garbage),
-            Family::Outcomes => record::decode_txn(key)
-                .is_some_and(|txn| self.finished_below.get(&txn.gateway()).is_some_and(|below| txn < *below)),
+            Family::Outcomes => match record::decode_decision(value) {
+                Ok((Outcome::Committed(at), Decided::Together | Decided::AfterLoss)) if at > self.released => false,
+                _ => record::decode_txn(key)
+                    .is_some_and(|txn| self.finished_below.get(&txn.gateway()).is_some_and(|below| txn < *below)),
+            },
             Family::Prepared | Family::Staged | Family::Meta => false,
         }
     }

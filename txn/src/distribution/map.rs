@@ -1,0 +1,127 @@
+//! The distribution map as it is stored, and where it sends reads and writes.
+//!
+//! A slot is read at its *owner*. While it moves it is written to its *target* too, which is read by nobody. Rows in a set that does not own their slot
+//! are *strays*: who scans there has to pass over them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::coordinator::TxnError;
+use crate::protocol::SetId;
+
+/// Number of a slot, from 0.
+pub type Slot = u16;
+
+/// The owner of a slot whose set has ended, until another has room for it.
+pub(super) const NOBODY: SetId = 0;
+
+/// First byte of the row; the rest is postcard.
+const FORM: u8 = 1;
+
+/// See the module's text.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Map {
+    /// Version of the last goal that it was changed for.
+    pub goal: u64,
+    /// Rises with every change that transactions have to notice.
+    pub routing: u64,
+    /// The sets that have the catalog.
+    pub members: BTreeMap<SetId, Member>,
+    /// Slots that have lost rows: nobody may use them until what depends on those is mended.
+    pub closed: BTreeSet<Slot>,
+    /// What that has found, for the operator.
+    pub(super) notes: Vec<String>,
+    pub(super) owners: Vec<SetId>,
+    pub(super) targets: BTreeMap<Slot, SetId>,
+}
+
+/// What a set has besides its slots.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    /// Of the rows that every set has it may lack some: they are written there, and read elsewhere.
+    pub filling: bool,
+    /// It may have strays.
+    pub strays: bool,
+}
+
+impl Map {
+    /// That of a new database, with the set of each slot.
+    #[must_use]
+    pub fn first(owners: Vec<SetId>) -> Map {
+        let members = owners.iter().map(|set| (*set, Member::default())).collect();
+        Map {
+            goal: 1,
+            routing: 0,
+            members,
+            closed: BTreeSet::new(),
+            notes: Vec::new(),
+            owners,
+            targets: BTreeMap::new(),
+        }
+    }
+
+    /// Where a slot is read and written, unless it is closed.
+    #[must_use]
+    pub fn owner(&self, slot: Slot) -> SetId {
+        self.owners[usize::from(slot)]
+    }
+
+    /// Where it is written as well, without asking what is there.
+    #[must_use]
+    pub fn target(&self, slot: Slot) -> Option<SetId> {
+        self.targets.get(&slot).copied()
+    }
+
+    /// Every slot with its owner.
+    pub fn slots(&self) -> impl Iterator<Item = (Slot, SetId)> {
+        (0..).zip(self.owners.iter().copied())
+    }
+
+    /// The sets that are not filling, ascending: there is at least one.
+    pub fn complete(&self) -> impl Iterator<Item = SetId> {
+        self.members.iter().filter(|(_, member)| !member.filling).map(|(set, _)| *set)
+    }
+
+    /// The sets that slots are moving away from.
+    pub(super) fn sources(&self) -> BTreeSet<SetId> {
+        self.targets.keys().map(|slot| self.owner(*slot)).collect()
+    }
+
+    /// Whether a set may have strays.
+    #[must_use]
+    pub fn has_strays(&self, set: SetId) -> bool {
+        self.members.get(&set).is_none_or(|member| member.strays)
+    }
+
+    /// The row's value.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        postcard::to_extend(self, vec![FORM]).expect("a map has no unserialisable parts").into()
+    }
+
+    /// Reads the row.
+    ///
+    /// # Errors
+    /// [`TxnError::Fatal`] if it is something else.
+    pub fn decode(row: &[u8]) -> Result<Map, TxnError> {
+        let map = row.strip_prefix(&[FORM]).and_then(|rest| postcard::from_bytes::<Map>(rest).ok());
+        map.filter(|map| map.complete().next().is_some())
+            .ok_or_else(|| TxnError::Fatal("the stored distribution map is damaged or of another version".into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_map_comes_back_as_written_and_no_part_of_it_is_taken_for_one() {
+        let mut map = Map::first(vec![1, 2, 1 << 20 | 1]);
+        (map.targets, map.closed, map.notes) = ([(0, 7)].into(), [2].into(), vec!["said".to_owned()]);
+        let row = map.encode();
+        assert_eq!(Map::decode(&row), Ok(map));
+        assert!((0..row.len()).all(|length| Map::decode(&row[..length]).is_err()));
+    }
+}

@@ -1,0 +1,288 @@
+//! Brings the stored map to a goal, a step at a time.
+//!
+//! Each step is chosen from what is stored, and every transaction of it reads the map that it was chosen from. So a mover may end at any moment, and
+//! several may run at once, even for different goals: the one with the highest version prevails.
+//!
+//! | the stored map | the step |
+//! |---|---|
+//! | names a set that has ended | its slots are closed, and go to its successor or to nobody |
+//! | has targets or newcomers that the goal does not want | they are dropped |
+//! | has a set with strays, and no targets | they are deleted |
+//! | has slots of nobody | the goal's sets get them, empty |
+//! | has closed slots | rows of all sets are copied to those that are filling; all is mended; they are opened |
+//! | lacks targets | they are named |
+//! | has the goal's targets | rows are copied; the targets become owners, and sets without slots leave |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::try_join_all;
+
+use super::map::NOBODY;
+use super::rows::{pages, repeated, youngest};
+use super::{Breaks, CatalogRows, Map, Member, Overseer, Phase, Renewal, Schema, Slot};
+use crate::coordinator::{Coordinator, Options, Transaction, TxnError};
+use crate::protocol::{SetId, Succession, any_ended, heir};
+
+/// Between two looks whether what was prepared has ended.
+const LOOK_AGAIN: Duration = Duration::from_millis(20);
+
+/// What the map is to become.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Goal {
+    /// Higher than that of all goals before.
+    pub version: u64,
+    /// The set of each slot.
+    pub slots: Vec<SetId>,
+    /// The sets of the last goal that was reached, or after a loss all there are: the map is found from there.
+    pub from: Vec<SetId>,
+}
+
+/// See the module's text.
+pub struct Mover<'a> {
+    /// Runs its transactions.
+    pub coordinator: &'a Coordinator,
+    /// What is stored.
+    pub schema: &'a dyn Schema,
+    /// Who watches.
+    pub overseer: &'a dyn Overseer,
+    #[doc(hidden)]
+    pub breaks: Breaks,
+}
+
+/// The newest catalog there is.
+pub(super) struct Stored {
+    pub(super) map: Map,
+    pub(super) catalog: CatalogRows,
+    /// Where the rows that every set should have are at their best.
+    pub(super) source: SetId,
+}
+
+impl Mover<'_> {
+    /// Works until the map is the goal's, and no transaction needs another set. Gives what the operator has to know; `None` if the map is on its way to a
+    /// newer goal.
+    ///
+    /// # Errors
+    /// Those of transactions. Nothing is left half done: it is to be called again.
+    pub async fn reach(&self, goal: &Goal) -> Result<Option<Vec<String>>, TxnError> {
+        // Whether the targets have nothing but what writers have sent them. It only saves work.
+        let mut are_new = false;
+        loop {
+            let ended = self.coordinator.successions();
+            if any_ended(&ended, &goal.slots) {
+                return Ok(None);
+            }
+            let stored = self.stored(goal, &ended).await?;
+            if stored.map.goal > goal.version {
+                return Ok(None);
+            }
+            let Some((mut next, renewal)) = self.step(goal, &ended, &stored, &mut are_new).await? else {
+                // Once a set that has left is gone, the others have to abort what it took part in.
+                if !self.breaks.linger {
+                    try_join_all(stored.map.members.keys().map(|set| self.outcomes_known(*set))).await?;
+                }
+                return Ok(Some(stored.map.notes));
+            };
+            next.goal = goal.version;
+            next.routing += u64::from(renewal != Renewal::Quiet);
+            // The step may have taken long, and DDL goes on.
+            repeated(self.schema, || async {
+                let now = self.stored(goal, &ended).await?;
+                if now.map == stored.map { self.change(&now, &next, renewal, &ended).await } else { Ok(()) }
+            })
+            .await?;
+        }
+    }
+
+    /// Does what has to come before the next change of the map, and gives that; `None` at the goal.
+    async fn step(
+        &self,
+        goal: &Goal,
+        ended: &[Succession],
+        stored: &Stored,
+        are_new: &mut bool,
+    ) -> Result<Option<(Map, Renewal)>, TxnError> {
+        let (map, mut next) = (&stored.map, stored.map.clone());
+        let wanted = |slot: Slot| goal.slots[usize::from(slot)];
+        let moving = map.slots().filter(|(slot, owner)| wanted(*slot) != *owner);
+        let targets: BTreeMap<Slot, SetId> = moving.map(|(slot, _)| (slot, wanted(slot))).collect();
+        let members: Vec<SetId> = map.members.keys().copied().collect();
+        if map.goal < goal.version {
+            next.notes.clear();
+        }
+        if any_ended(ended, &members) {
+            succeed(&mut next, ended, stored.source);
+            return Ok(Some((next, Renewal::AfterLoss(ended.len()))));
+        }
+        if !map.targets.is_empty() && map.targets != targets {
+            give_up_targets(&mut next);
+            return Ok(Some((next, Renewal::Announced)));
+        }
+        let mut renewal = Renewal::Announced;
+        if map.targets.is_empty() && map.members.values().any(|member| member.strays) {
+            for set in members.into_iter().filter(|set| map.has_strays(*set)).collect::<Vec<_>>() {
+                self.purge(stored, set).await?;
+            }
+            next.members.values_mut().for_each(|member| member.strays = false);
+            renewal = Renewal::Quiet;
+        } else if map.owners.contains(&NOBODY) {
+            let vacant: Vec<Slot> = map.slots().filter(|(_, owner)| *owner == NOBODY).map(|(slot, _)| slot).collect();
+            vacant.iter().for_each(|slot| next.owners[usize::from(*slot)] = wanted(*slot));
+            let heirs = vacant.into_iter().map(wanted).collect();
+            self.admit(stored, &mut next, heirs).await?;
+        } else if !map.closed.is_empty() && map.members.values().any(|member| member.filling) {
+            self.fill(stored).await?;
+            next.members.values_mut().for_each(|member| member.filling = false);
+        } else if !map.closed.is_empty() {
+            self.overseer.phase(Phase::Mending);
+            next.notes.extend(self.schema.mend(&map.closed).await?);
+            next.closed.clear();
+        } else if map.targets != targets {
+            self.admit(stored, &mut next, targets.values().copied().collect()).await?;
+            next.members.iter_mut().for_each(|(set, member)| member.strays |= targets.values().any(|to| to == set));
+            (next.targets, *are_new) = (targets, true);
+        } else if !targets.is_empty() {
+            self.fill(stored).await?;
+            self.copy(stored, std::mem::take(are_new)).await?;
+            let sources = map.sources();
+            (next.owners, next.targets) = (goal.slots.clone(), BTreeMap::new());
+            next.members =
+                goal.slots.iter().map(|set| (*set, Member { filling: false, strays: sources.contains(set) })).collect();
+        } else if map.goal < goal.version {
+            // Movers for older goals must find that they are too late.
+            renewal = Renewal::Quiet;
+        } else {
+            return Ok(None);
+        }
+        Ok(Some((next, renewal)))
+    }
+
+    /// Makes members of those of `sets` that are none. One that has been before may have rows from then.
+    async fn admit(&self, stored: &Stored, next: &mut Map, mut sets: BTreeSet<SetId>) -> Result<(), TxnError> {
+        sets.retain(|set| !stored.map.members.contains_key(set));
+        next.members.extend(sets.iter().map(|set| (*set, Member { filling: true, strays: false })));
+        for set in sets {
+            self.answers(set).await?;
+            self.purge(stored, set).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails unless a set has a leader that knows of all losses.
+    async fn answers(&self, set: SetId) -> Result<(), TxnError> {
+        self.coordinator.undecided(set).await.map(drop).inspect_err(|_| self.overseer.phase(Phase::Waiting(set)))
+    }
+
+    /// Follows the maps from set to set: a set that has left has the map without it, and a successor may be behind.
+    async fn stored(&self, goal: &Goal, ended: &[Succession]) -> Result<Stored, TxnError> {
+        let mut read: BTreeMap<SetId, (u64, CatalogRows)> = BTreeMap::new();
+        let mut unread: BTreeSet<SetId> = goal.from.iter().filter_map(|set| heir(ended, *set)).collect();
+        if unread.is_empty() {
+            // Another mover has reached the goal.
+            unread.extend(&goal.slots);
+        }
+        loop {
+            for set in std::mem::take(&mut unread) {
+                self.answers(set).await?;
+                // Behind DDL that holds writers: holding the others too while waiting for it would stop everybody.
+                let mut reader = self.coordinator.begin(Options { shared_locks: true, ..Options::default() });
+                let catalog = self.catalog(&mut reader, set).await?;
+                reader.commit().await?;
+                read.insert(set, (self.schema.version(&catalog)?, catalog));
+            }
+            let newest = read.iter().max_by_key(|(_, (version, _))| version);
+            let (newest, (_, catalog)) = newest.ok_or_else(|| TxnError::Fatal("a goal without sets".into()))?;
+            let map = catalog
+                .get(&self.schema.map_key())
+                .map_or_else(|| Ok(self.schema.first_map()), |row| Map::decode(row))?;
+            let heirs = || map.complete().filter_map(|set| heir(ended, set));
+            unread.extend(heirs().filter(|set| !read.contains_key(set)));
+            if !unread.is_empty() {
+                continue;
+            }
+            // One that has lost nothing, if there is any.
+            let source = heirs().max_by_key(|set| (map.members.contains_key(set), read[set].0)).unwrap_or(*newest);
+            return Ok(Stored { catalog: catalog.clone(), source, map });
+        }
+    }
+
+    async fn catalog(&self, txn: &mut Transaction, set: SetId) -> Result<CatalogRows, TxnError> {
+        let (mut rows, mut range) = (CatalogRows::new(), pages(self.schema.catalog()));
+        loop {
+            let page = txn.scan(set, &range).await?;
+            rows.extend(page.rows);
+            let Some(resume) = page.resume else { return Ok(rows) };
+            range.start = resume;
+        }
+    }
+
+    /// Gives the catalog with another map to all that are members then, and to all at which a transaction may compare the old one.
+    async fn change(&self, stored: &Stored, map: &Map, renewal: Renewal, ended: &[Succession]) -> Result<(), TxnError> {
+        let mut sets: BTreeSet<SetId> = stored.map.complete().filter(|set| !any_ended(ended, &[*set])).collect();
+        sets.extend(map.members.keys().chain([&stored.source]));
+        // A transaction in doubt would be in the way only when all writers are held.
+        try_join_all(sets.iter().map(|set| self.outcomes_known(*set))).await?;
+        self.overseer.phase(Phase::Switching);
+        let mut next = stored.catalog.clone();
+        self.schema.renew(&mut next, if self.breaks.announce { Renewal::Quiet } else { renewal })?;
+        next.insert(self.schema.map_key(), map.encode());
+        let changed: Vec<_> = next
+            .iter()
+            .filter(|(key, row)| stored.catalog.get(*key) != Some(row))
+            .map(|(key, _)| key.clone())
+            .collect();
+        let mut txn = self.coordinator.begin(youngest());
+        // One alone first: who holds a lock gives way to older transactions, instead of holding writers while it waits for them.
+        txn.lock_get(stored.source, &[self.schema.map_key()]).await?;
+        for set in &sets {
+            txn.lock_get(*set, &changed).await?;
+            txn.catch_up(*set).await?;
+        }
+        let version = self.schema.version(&stored.catalog)?;
+        for set in sets {
+            let there = self.catalog(&mut txn, set).await?;
+            if self.schema.version(&there)? > version {
+                return Err(TxnError::conflict());
+            }
+            for key in there.keys().chain(next.keys()) {
+                if there.get(key) != next.get(key) {
+                    txn.put(set, key.clone(), next.get(key).cloned(), false).await?;
+                }
+            }
+        }
+        txn.commit().await.map(drop)
+    }
+
+    /// Waits until a set has the outcomes of all that is prepared in it now.
+    async fn outcomes_known(&self, set: SetId) -> Result<(), TxnError> {
+        let waits = || self.overseer.phase(Phase::Waiting(set));
+        let (mut oldest, now) = self.coordinator.undecided(set).await.inspect_err(|_| waits())?;
+        while oldest.is_some_and(|oldest| oldest <= now) {
+            waits();
+            tokio::time::sleep(LOOK_AGAIN).await;
+            oldest = self.coordinator.undecided(set).await?.0;
+        }
+        Ok(())
+    }
+}
+
+/// No slot moves any more; those who were only there for that leave.
+fn give_up_targets(map: &mut Map) {
+    map.targets.clear();
+    map.members.retain(|set, member| !member.filling || map.owners.contains(set));
+}
+
+/// Takes the sets out that have ended. Nothing can be said of what a successor has, unless it is the best there is.
+fn succeed(map: &mut Map, ended: &[Succession], source: SetId) {
+    for (slot, owner) in (0..).zip(&mut map.owners).filter(|(_, owner)| any_ended(ended, &[**owner])) {
+        *owner = heir(ended, *owner).unwrap_or(NOBODY);
+        map.closed.insert(slot);
+    }
+    let follow = |(set, member): (&SetId, &Member)| match heir(ended, *set)? {
+        same if same == *set => Some((same, *member)),
+        successor => Some((successor, Member { filling: true, strays: true })),
+    };
+    map.members = map.members.iter().filter_map(follow).collect();
+    map.members.entry(source).or_insert(Member { filling: false, strays: true }).filling = false;
+    give_up_targets(map);
+}

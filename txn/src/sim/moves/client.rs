@@ -1,0 +1,236 @@
+//! Sessions that go by a cached map, as those of SQL do: they compare the row of their table in one set that takes part.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{EVERYWHERE, Grid, MAP, SLOTS, TABLE, VERSION, key_of, number_in};
+use crate::coordinator::{Coordinator, Options, ScanRange, Transaction, TxnError};
+use crate::distribution::{Map, Slot};
+use crate::protocol::{SetId, any_ended};
+use crate::sim::history::{Key, Told, Value};
+use crate::sim::trace;
+use crate::sim::world::{Feature, begun, writer_of};
+
+/// The catalog as a gateway has read it.
+pub(super) struct Known {
+    pub(super) version: u64,
+    pub(super) table: Option<Bytes>,
+    pub(super) map: Map,
+}
+
+/// Where a transaction has been.
+#[derive(Default)]
+pub(super) struct Trail {
+    /// Of the catalog that it went by.
+    pub(super) version: u64,
+    pub(super) sets: BTreeSet<SetId>,
+    pub(super) read_at: BTreeMap<Key, SetId>,
+}
+
+pub(super) struct Session {
+    grid: Arc<Grid>,
+    gateway: usize,
+    number: u32,
+    known: Arc<Known>,
+    txn: Transaction,
+    /// It saw what no single state explains; so it must not commit.
+    torn: Option<String>,
+}
+
+pub(super) async fn work(grid: Arc<Grid>, gateway: usize) {
+    let rng = &grid.world.rng;
+    let pause = *rng.pick(&[10, 100, 300]);
+    for _ in 0..12 {
+        tokio::time::sleep(rng.ms(0, pause)).await;
+        let mut session = Session::begin(&grid, gateway).await;
+        let done = session.anything().await;
+        session.end(done).await;
+    }
+}
+
+impl Grid {
+    pub(super) async fn read_catalog(&self, coordinator: &Coordinator, set: SetId) -> Result<Known, TxnError> {
+        let mut txn = coordinator.begin(Options::default());
+        let rows = txn.get(set, &[VERSION, TABLE, MAP]).await?;
+        txn.commit().await?;
+        let map = rows[2].as_ref().map_or_else(|| Ok(self.first.clone()), |row| Map::decode(row))?;
+        Ok(Known { version: number_in(rows[0].as_ref()), table: rows[1].clone(), map })
+    }
+
+    async fn refresh(&self, gateway: usize, set: SetId) {
+        if let Ok(read) = self.read_catalog(&self.world.coordinator_of(gateway), set).await {
+            let mut known = self.known[gateway].lock();
+            if read.version > known.version {
+                *known = Arc::new(read);
+            }
+        }
+    }
+}
+
+impl Session {
+    async fn begin(grid: &Arc<Grid>, gateway: usize) -> Session {
+        let (world, known) = (&grid.world, grid.known[gateway].lock().clone());
+        let members: Vec<SetId> = known.map.members.keys().copied().collect();
+        if any_ended(&world.coordinator_of(gateway).successions(), &members)
+            || !known.map.closed.is_empty()
+            || world.rng.chance(20)
+        {
+            let set = *world.rng.pick(&grid.model.lock().living);
+            grid.refresh(gateway, set).await;
+        }
+        let (known, mut history) = (grid.known[gateway].lock().clone(), world.history.lock());
+        let number = history.len() as u32 + 1;
+        history.push(begun(number, world.event()));
+        grid.trails.lock().insert(number, Trail { version: known.version, ..Trail::default() });
+        trace(|| format!("transaction {number} begins at gateway {gateway} with {:?}", known.map));
+        let txn = world.coordinator_of(gateway).begin(Options::default());
+        Session { grid: grid.clone(), gateway, number, known, txn, torn: None }
+    }
+
+    /// Whether all could be read. It is where the map says, and nowhere else.
+    pub(super) async fn read_everything(grid: &Arc<Grid>) -> bool {
+        let slots = grid.model.lock().slots.clone();
+        grid.refresh(0, slots[0]).await;
+        let mut session = Session::begin(grid, 0).await;
+        let map = session.known.map.clone();
+        let is_plain = map.members.values().all(|member| !member.strays && !member.filling) && map.closed.is_empty();
+        if !is_plain || !map.slots().map(|(_, set)| set).eq(slots) {
+            session.torn = Some(format!("the map ends as {map:?}"));
+        }
+        let mut done = session.scan().await;
+        for set in map.complete() {
+            done = done.and(session.read_at(set, EVERYWHERE, false).await);
+        }
+        session.end(done).await
+    }
+
+    async fn anything(&mut self) -> Result<(), TxnError> {
+        let world = self.grid.world.clone();
+        let (rng, keys) = (&world.rng, (0..=EVERYWHERE).collect::<Vec<_>>());
+        if rng.chance(20) {
+            if world.has(Feature::Cuts) {
+                self.txn.take_cut(&self.known.map.complete().collect::<Vec<_>>()).await?;
+            }
+            return self.scan().await;
+        }
+        for key in rng.sample(&keys, rng.within(0, 2)) {
+            self.read_at(self.owner(key)?, key, world.has(Feature::Locks) && rng.chance(50)).await?;
+            tokio::time::sleep(rng.ms(0, *rng.pick(&[0, 0, 100]))).await;
+        }
+        for key in rng.sample(&keys, rng.within(0, 3)) {
+            self.write(key, rng.chance(85).then_some(self.number)).await?;
+        }
+        Ok(())
+    }
+
+    fn owner(&self, key: Key) -> Result<SetId, TxnError> {
+        let map = &self.known.map;
+        match key {
+            EVERYWHERE => Ok(*self.grid.world.rng.pick(&map.complete().collect::<Vec<_>>())),
+            _ if map.closed.contains(&(key as Slot)) => Err(TxnError::Cancelled),
+            _ => Ok(map.owner(key as Slot)),
+        }
+    }
+
+    fn visits(&self, set: SetId) {
+        self.grid.trails.lock().entry(self.number).or_default().sets.insert(set);
+    }
+
+    fn saw(&mut self, key: Key, value: Value, set: SetId) {
+        self.grid.trails.lock().entry(self.number).or_default().read_at.insert(key, set);
+        let before = *self.grid.world.history.lock()[self.number as usize - 1].reads.entry(key).or_insert(value);
+        if before != value {
+            self.torn = Some(format!("transaction {} reads {before:?}, then {value:?} at {key}", self.number));
+        }
+    }
+
+    async fn read_at(&mut self, set: SetId, key: Key, locks: bool) -> Result<(), TxnError> {
+        self.visits(set);
+        let keys = [key_of(key)];
+        let rows = if locks { self.txn.lock_get(set, &keys).await? } else { self.txn.get(set, &keys).await? };
+        self.saw(key, writer_of(rows[0].as_ref()), set);
+        Ok(())
+    }
+
+    async fn scan(&mut self) -> Result<(), TxnError> {
+        let (known, mut found) = (self.known.clone(), BTreeMap::new());
+        let owners = (0..SLOTS).map(|key| self.owner(key)).collect::<Result<Vec<_>, _>>()?;
+        for set in known.map.complete() {
+            self.visits(set);
+            let (start, end) = (Bytes::from_static(b"k"), Bytes::from_static(b"l"));
+            let range = ScanRange { start, end, reverse: false, rows_max: 100, bytes_max: 1 << 20, program: None };
+            let sifts = known.map.has_strays(set) && !self.grid.world.broken.strays;
+            for (key, value) in self.txn.scan(set, &range).await?.rows {
+                let key = usize::from(key[1]);
+                if (owners[key] == set || !sifts) && (found.insert(key, value).is_some() || owners[key] != set) {
+                    self.torn = Some(format!("transaction {} is given a stray of {key} by set {set}", self.number));
+                }
+            }
+        }
+        (0..SLOTS).for_each(|key| self.saw(key, writer_of(found.get(&key)), owners[key]));
+        Ok(())
+    }
+
+    async fn write(&mut self, key: Key, value: Value) -> Result<(), TxnError> {
+        let map = &self.known.map;
+        let sets: Vec<SetId> = match key {
+            EVERYWHERE => map.members.keys().copied().collect(),
+            _ => [self.owner(key)?]
+                .into_iter()
+                .chain(map.target(key as Slot).filter(|_| !self.grid.world.broken.single_writes))
+                .collect(),
+        };
+        for set in sets {
+            self.visits(set);
+            self.txn
+                .put(set, key_of(key), value.map(|value| Bytes::copy_from_slice(&value.to_be_bytes())), false)
+                .await?;
+        }
+        self.grid.world.history.lock()[self.number as usize - 1].writes.insert(key, value);
+        Ok(())
+    }
+
+    async fn compare(&mut self) -> Result<(), TxnError> {
+        let visited = self.grid.trails.lock()[&self.number].sets.clone();
+        let sets: Vec<SetId> = self.known.map.complete().filter(|set| visited.contains(set)).collect();
+        if sets.is_empty() {
+            return Ok(());
+        }
+        let set = *self.grid.world.rng.pick(&sets);
+        if self.txn.get(set, &[TABLE]).await?[0] == self.known.table {
+            return Ok(());
+        }
+        self.grid.refresh(self.gateway, set).await;
+        Err(TxnError::conflict())
+    }
+
+    /// Commits or rolls back, and notes what the client was told. True if it committed.
+    async fn end(mut self, mut ended: Result<(), TxnError>) -> bool {
+        let world = self.grid.world.clone();
+        if ended.is_ok() {
+            ended = self.compare().await;
+        }
+        if ended.is_ok() {
+            world.ids.lock().insert(self.txn.id(), self.number);
+            ended = self.txn.commit().await.map(drop);
+        }
+        trace(|| format!("transaction {} ends: {ended:?}", self.number));
+        let record = &mut world.history.lock()[self.number as usize - 1];
+        record.respond = world.event();
+        record.told = match &ended {
+            Ok(()) => Told::Committed,
+            Err(TxnError::Unknown { .. }) => Told::Unknown,
+            Err(_) => Told::Refused,
+        };
+        let met_the_dead =
+            self.grid.trails.lock()[&self.number].sets.iter().any(|set| self.grid.model.lock().lost.contains_key(set));
+        match (&ended, self.torn) {
+            (Ok(()), Some(torn)) if !met_the_dead => world.complain(torn),
+            (Err(TxnError::Fatal(why)), _) => world.complain(why.clone()),
+            _ => {}
+        }
+        ended.is_ok()
+    }
+}

@@ -1,0 +1,403 @@
+//! A world whose replica sets come and go: an operator adds and removes sets, takes that back, evicts sets and founds them anew, at any moment, while
+//! real movers are killed and clients work. Sets that are declared dead may go on running, and everybody hears of it at another time.
+//!
+//! `client` is what sessions do with the map, `verdict` what must hold of all that was not declared lost. `QUORATE_MOVES_SEED` runs one seed;
+//! `QUORATE_RUNS` and `QUORATE_FIRST` count here too.
+
+mod client;
+mod verdict;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::history::Value;
+use super::log::SimSet;
+use super::world::{Broken, Feature, World};
+use super::{number, runtime, trace};
+use crate::coordinator::{Coordinator, TxnError};
+use crate::distribution::{CatalogRows, Extent, Goal, Map, Mover, Overseer, Phase, Renewal, Schema, Slot};
+use crate::protocol::{SetId, Succession};
+use client::{Known, Session, Trail};
+
+/// Key 0 to 3 have a slot each; every set has the next one.
+const SLOTS: usize = 4;
+const EVERYWHERE: usize = SLOTS;
+
+/// The catalog: its version, the row of the only table, the map.
+const VERSION: Bytes = Bytes::from_static(&[0, 0, 0, 1]);
+const TABLE: Bytes = Bytes::from_static(&[0, 0, 0, 2]);
+const MAP: Bytes = Bytes::from_static(&[0, 0, 0, 3]);
+const CATALOG_END: Bytes = Bytes::from_static(&[0, 0, 0, 4]);
+
+fn key_of(key: usize) -> Bytes {
+    vec![if key == EVERYWHERE { b'd' } else { b'k' }, key as u8].into()
+}
+
+fn number_in(row: Option<&Bytes>) -> u64 {
+    row.map_or(0, |row| u64::from_be_bytes(row[..].try_into().expect("a number")))
+}
+
+/// What an operator may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Deed {
+    Resize,
+    Evict,
+    Revive,
+}
+
+/// What management knows, and what the verdict needs.
+#[derive(Default)]
+struct Model {
+    slots: Vec<SetId>,
+    version: u64,
+    goal: Option<Goal>,
+    living: Vec<SetId>,
+    founded: usize,
+    /// Sets that were given up, with the event at which.
+    lost: BTreeMap<SetId, u64>,
+    /// Successors, with the number of commands that they began with.
+    inherited: BTreeMap<SetId, usize>,
+    /// Every set that a slot was ever meant for.
+    assigned: BTreeSet<(Slot, SetId)>,
+    /// First sets that no goal has left out, and that are not lost.
+    steady: BTreeSet<SetId>,
+    /// Slots that were mended: in which era of the catalog last, and what they had then.
+    mended: BTreeMap<Slot, (u64, Value)>,
+    story: Vec<String>,
+}
+
+struct Grid {
+    world: Arc<World>,
+    first: Map,
+    model: Mutex<Model>,
+    known: [Mutex<Arc<Known>>; 2],
+    trails: Mutex<BTreeMap<u32, Trail>>,
+    /// Copies may lag this far.
+    retention: Duration,
+    hands: Mutex<JoinSet<()>>,
+}
+
+/// The process that runs a mover; it dies with this.
+struct Manager(Arc<Grid>, Arc<Coordinator>);
+
+impl Drop for Manager {
+    fn drop(&mut self) {
+        self.1.crash();
+    }
+}
+
+#[async_trait]
+impl Schema for Manager {
+    fn catalog(&self) -> (Bytes, Bytes) {
+        (VERSION, CATALOG_END)
+    }
+
+    fn map_key(&self) -> Bytes {
+        MAP
+    }
+
+    fn first_map(&self) -> Map {
+        self.0.first.clone()
+    }
+
+    fn version(&self, catalog: &CatalogRows) -> Result<u64, TxnError> {
+        Ok(number_in(catalog.get(&VERSION)))
+    }
+
+    fn renew(&self, catalog: &mut CatalogRows, renewal: Renewal) -> Result<(), TxnError> {
+        let least = if let Renewal::AfterLoss(losses) = renewal { (losses as u64) << 32 } else { 0 };
+        let version = Bytes::copy_from_slice(&least.max(self.version(catalog)? + 1).to_be_bytes());
+        catalog.extend((renewal != Renewal::Quiet).then(|| (TABLE, version.clone())));
+        catalog.insert(VERSION, version);
+        Ok(())
+    }
+
+    fn extents(&self, _: &CatalogRows) -> Result<Vec<Extent>, TxnError> {
+        let extent = |first: u8, slot_of| Extent { start: vec![first].into(), end: vec![first + 1].into(), slot_of };
+        Ok(vec![extent(b'd', None), extent(b'k', Some(Box::new(|key, _| Ok(key[1].into()))))])
+    }
+
+    async fn mend(&self, lost: &BTreeSet<Slot>) -> Result<Vec<String>, TxnError> {
+        self.0.look_at_lost(&self.1, lost).await.map(|()| Vec::new())
+    }
+}
+
+#[async_trait]
+impl Overseer for Manager {
+    fn phase(&self, phase: Phase) {
+        trace(|| format!("mover: {phase:?}"));
+    }
+
+    async fn pace(&self, _: u64, _: u64) {
+        sleep(self.0.world.rng.ms(0, 20)).await;
+    }
+}
+
+impl Grid {
+    fn new(seed: u64, broken: &Broken, features: Option<&[Feature]>) -> Arc<Grid> {
+        let world = World::with_spares(seed, broken.clone(), features, 6);
+        let living: Vec<SetId> = world.sets.iter().map(|set| set.set).collect();
+        let slots: Vec<SetId> = living.iter().copied().cycle().take(SLOTS).collect();
+        let first = Map::first(slots.clone());
+        let (assigned, steady) = (first.slots().collect(), living.iter().copied().collect());
+        let known = Arc::new(Known { version: 0, table: None, map: first.clone() });
+        Arc::new(Grid {
+            retention: Duration::from_secs(*world.rng.pick(&[0, 3600, 3600])),
+            model: Mutex::new(Model { slots, version: 1, living, assigned, steady, ..Model::default() }),
+            known: [Mutex::new(known.clone()), Mutex::new(known)],
+            trails: Mutex::default(),
+            hands: Mutex::default(),
+            first,
+            world,
+        })
+    }
+
+    fn set(&self, set: SetId) -> &Arc<SimSet> {
+        self.world.sets.iter().chain(&self.world.spares).nth(set as usize - 1).expect("it was founded")
+    }
+
+    fn drive(&self, set: SetId) {
+        self.hands.lock().spawn(self.world.clone().drive(self.set(set).clone(), self.world.rates()));
+    }
+
+    fn found(&self, model: &mut Model, log: Vec<crate::AppliedEntry>) -> SetId {
+        let set = &self.world.spares[model.founded];
+        model.founded += 1;
+        model.living.push(set.set);
+        self.world.found(set, log);
+        self.drive(set.set);
+        set.set
+    }
+
+    fn end(&self, model: &mut Model, set: SetId, successor: Option<SetId>) {
+        model.living.retain(|other| *other != set);
+        model.steady.remove(&set);
+        self.world.network.successions.lock().push((Instant::now(), Succession { set, successor }));
+    }
+
+    fn aim(&self, model: &mut Model, slots: Vec<SetId>, why: String) {
+        model.version += 1;
+        model.assigned.extend((0..).zip(slots.iter().copied()));
+        model.steady.retain(|set| slots.contains(set));
+        let from = if why.starts_with("lose") { model.living.clone() } else { model.slots.clone() };
+        model.story.push(format!("event {}: {why}: {slots:?}", self.world.event()));
+        trace(|| format!("operator: {why}: {slots:?}"));
+        model.goal = Some(Goal { version: model.version, slots, from });
+    }
+
+    fn resize(&self) {
+        let (rng, model) = (&self.world.rng, &mut *self.model.lock());
+        if model.goal.is_some() {
+            // A recovery cannot be taken back.
+            if model.lost.is_empty() && rng.chance(50) {
+                self.aim(model, model.slots.clone(), "cancel".into());
+            }
+            return;
+        }
+        let mut sets = rng.sample(&model.living, rng.within(0, model.living.len()));
+        if sets.is_empty() || rng.chance(50) {
+            sets.push(self.found(model, Vec::new()));
+        }
+        let slots = (0..SLOTS).map(|_| *rng.pick(&sets)).collect();
+        self.aim(model, slots, "resize".into());
+    }
+
+    async fn lose(&self, revives: bool) {
+        let rng = &self.world.rng;
+        let set = *rng.pick(&self.model.lock().living);
+        self.set(set).stall(true);
+        let failed_at = self.world.event();
+        sleep(*rng.pick(&[rng.ms(0, 10), rng.ms(0, 1500)])).await;
+        let model = &mut *self.model.lock();
+        let others: Vec<SetId> = model.slots.iter().copied().filter(|other| *other != set).collect();
+        if !model.living.contains(&set) || (others.is_empty() && !revives) {
+            return self.set(set).stall(false);
+        }
+        model.lost.insert(set, failed_at);
+        let successor = revives.then(|| self.world.spares[model.founded].set);
+        self.end(model, set, successor);
+        let heir = if revives {
+            let behind = if self.retention.is_zero() { 0 } else { *rng.pick(&[0, 1, 2, 3, rng.below(30)]) };
+            let log = self.set(set).copy(behind, rng.below(3));
+            model.inherited.extend(successor.map(|set| (set, log.iter().map(|entry| entry.commands.len()).sum())));
+            Some(self.found(model, log))
+        } else {
+            rng.chance(40).then(|| self.found(model, Vec::new()))
+        };
+        for owner in model.slots.iter_mut().filter(|owner| **owner == set) {
+            *owner = heir.unwrap_or_else(|| *rng.pick(&others));
+        }
+        self.aim(model, model.slots.clone(), format!("lose {set} to {heir:?}, revived: {revives}"));
+        // The dead come back.
+        self.set(set).stall(rng.chance(50));
+    }
+
+    /// One process after the other works on the newest goal, until it is killed.
+    async fn manage(self: Arc<Self>, seat: usize) {
+        let world = &self.world;
+        loop {
+            sleep(world.rng.ms(1, 30)).await;
+            let healed = world.network.healed.load(Ordering::Relaxed);
+            if healed && seat > 2 {
+                return;
+            }
+            let Some(goal) = self.model.lock().goal.clone() else { continue };
+            let manager = Manager(self.clone(), world.coordinator(seat));
+            let mover = Mover {
+                coordinator: &manager.1,
+                schema: &manager,
+                overseer: &manager,
+                breaks: world.broken.mover.clone(),
+            };
+            let life = if healed || world.rng.chance(60) { Duration::from_secs(20) } else { world.rng.ms(1, 800) };
+            let reached = timeout(life, mover.reach(&goal)).await;
+            trace(|| format!("mover for {goal:?}: {reached:?}"));
+            match reached {
+                Ok(Ok(Some(_))) => self.reached(&goal),
+                Ok(Err(TxnError::Fatal(why))) => world.complain(why),
+                _ => {}
+            }
+        }
+    }
+
+    fn reached(&self, goal: &Goal) {
+        let model = &mut *self.model.lock();
+        if model.goal.take_if(|newest| newest == goal).is_some() {
+            model.story.push(format!("event {}: reached", self.world.event()));
+            model.slots.clone_from(&goal.slots);
+            for set in model.living.clone().into_iter().filter(|set| !goal.slots.contains(set)) {
+                self.end(model, set, None);
+                self.set(set).stall(true);
+            }
+        }
+    }
+
+    /// Has outcomes released, and compacted away.
+    async fn tidy(self: Arc<Self>) {
+        loop {
+            sleep(self.world.rng.ms(10, 100)).await;
+            let (sets, coordinator) = (self.model.lock().living.clone(), self.world.coordinator_of(0));
+            sets.iter().for_each(|set| self.set(*set).flush(self.set(*set).leader()));
+            drop(timeout(Duration::from_millis(200), coordinator.release_outcomes(&sets, self.retention)).await);
+        }
+    }
+
+    async fn run(self: &Arc<Self>, deeds: &[Deed]) -> Result<(), String> {
+        let (world, rng) = (&self.world, &self.world.rng);
+        for set in &world.sets {
+            self.drive(set.set);
+            // Sets end only in grids whose upgrade is finalised.
+            while world.coordinator_of(0).undecided(set.set).await.is_err() {}
+        }
+        let mut others = JoinSet::new();
+        (2..rng.within(3, 4)).for_each(|seat| drop(others.spawn(self.clone().manage(seat))));
+        others.spawn(self.clone().tidy());
+        let spawn = |gateway| (gateway, tokio::spawn(client::work(self.clone(), gateway)));
+        let mut clients: Vec<_> = [0, 1, rng.below(2)].map(spawn).into();
+        for _ in 0..rng.within(1, 3) {
+            sleep(*rng.pick(&[rng.ms(0, 300), rng.ms(0, 1200)])).await;
+            if world.has(Feature::Crash) && rng.chance(50) {
+                world.crash(1, &mut clients);
+                clients.push(spawn(1));
+            }
+            match rng.pick(deeds) {
+                Deed::Resize => self.resize(),
+                deed => self.lose(*deed == Deed::Revive).await,
+            }
+        }
+        for (_, client) in clients {
+            timeout(Duration::from_secs(600), client)
+                .await
+                .map_err(|_| "a client waits for ever")?
+                .map_err(|_| "a client panicked")?;
+        }
+        world.heal();
+        let end = async {
+            while self.model.lock().goal.is_some() {
+                sleep(Duration::from_millis(50)).await;
+            }
+            while !Session::read_everything(self).await {
+                sleep(Duration::from_millis(50)).await;
+            }
+            while world.gateways.iter().any(|gateway| gateway.lock().unfinished() > 0) {
+                sleep(Duration::from_millis(50)).await;
+            }
+        };
+        timeout(Duration::from_secs(200), end)
+            .await
+            .map_err(|_| "the goal is not reached, or transactions do not end")?;
+        while let Some(ended) = self.hands.lock().try_join_next().or_else(|| others.try_join_next()) {
+            ended.map_err(|_| "an invariant is broken")?;
+        }
+        self.verdict()
+    }
+}
+
+/// How many transactions were committed and judged, or what is wrong.
+fn run(seed: u64, broken: &Broken, features: Option<&[Feature]>, deeds: &[Deed]) -> Result<usize, String> {
+    runtime().block_on(async {
+        let grid = Grid::new(seed, broken, features);
+        let result = grid.run(deeds).await.map(|()| grid.world.tally()[0]);
+        grid.hands.lock().abort_all();
+        result.map_err(|why| format!("{why}\n{}\n{}", grid.model.lock().story.join("\n"), grid.world.story()))
+    })
+}
+
+#[test]
+fn nothing_that_was_not_declared_lost_shows_an_anomaly_while_sets_come_and_go() {
+    use Deed::*;
+    let deeds = |seed: u64| [&[Resize][..], &[Resize, Resize, Evict, Revive], &[Evict, Revive]][seed as usize % 3];
+    let only = number("QUORATE_MOVES_SEED");
+    super::TRACE.store(only.is_some(), Ordering::Relaxed);
+    let (first, runs) =
+        (number("QUORATE_FIRST").unwrap_or(1), number("QUORATE_RUNS").map_or(150, |runs| runs.div_ceil(4)));
+    let (first, runs) = only.map_or((first, runs), |seed| (seed, 1));
+    let judge = |seed| {
+        run(seed, &Broken::default(), None, deeds(seed))
+            .unwrap_or_else(|why| panic!("QUORATE_MOVES_SEED={seed}: {why}"))
+    };
+    let committed: usize = (first..first + runs).map(judge).sum();
+    println!("committed {committed} in {runs} runs");
+    assert!(committed as u64 > 5 * runs, "a simulation in which little happens proves little");
+}
+
+/// Each is noticed at the seed that once showed it, or within so many others.
+#[test]
+fn every_rule_of_moves_and_losses_left_out_is_noticed() {
+    use {Deed::*, Feature::*};
+    type Canary = (&'static str, u64, &'static [Feature], &'static [Deed], fn(&mut Broken));
+    let canaries: [Canary; 10] = [
+        ("16: what moves is written twice", 5, &[], &[Resize], |b| b.single_writes = true),
+        ("16: scans pass over strays", 2, &[], &[Resize], |b| b.strays = true),
+        ("16: every transaction notices a change", 1, &[], &[Resize], |b| b.mover.announce = true),
+        ("16: what is copied is read again", 2, &[], &[Resize], |b| b.mover.copy = true),
+        ("16: strays go before slots come", 9, &[], &[Resize, Evict], |b| b.mover.purge = true),
+        ("16: a mover reads the map too", 57, &[Slow], &[Resize], |b| b.mover.fence = true),
+        ("16: a set stays until its outcomes are known", 1, &[Lossy], &[Resize], |b| b.mover.linger = true),
+        ("18: an orphan is sealed", 300, &[Lossy], &[Evict, Revive], |b| b.element.seal = true),
+        ("18: all who are left are heard", 66, &[Lossy], &[Evict], |b| b.element.all_heirs = true),
+        ("19: commits are kept for copies that lag", 26, &[], &[Revive], |b| b.element.keep = true),
+    ];
+    let mut missed = Vec::new();
+    for (rule, seed, features, deeds, leave_out) in canaries {
+        let mut broken = Broken::default();
+        leave_out(&mut broken);
+        let notices = |seed| {
+            std::panic::catch_unwind(|| run(seed, &broken, Some(features), deeds).err())
+                .unwrap_or(Some("a panic".into()))
+        };
+        match std::iter::once(seed).chain(1..=3000).find_map(|seed| Some((seed, notices(seed)?))) {
+            Some((seed, why)) => println!("{rule}: seed {seed}: {}", why.lines().next().unwrap_or_default()),
+            None => missed.push(rule),
+        }
+    }
+    assert!(missed.is_empty(), "not noticed: {missed:?}");
+}
