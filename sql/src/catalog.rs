@@ -164,6 +164,12 @@ impl Catalog {
         self.tables.values()
     }
 
+    /// The foreign keys that refer to a table, as `table.constraint`.
+    pub fn referrers(&self, parent: &Table) -> Vec<String> {
+        let links = self.links_to(parent).unwrap_or_default();
+        links.iter().map(|link| format!("{}.{}", link.child.name, link.key.name)).collect()
+    }
+
     /// The sequence of this id.
     pub fn sequence_by_id(&self, id: u32) -> Option<&Arc<Sequence>> {
         self.sequences.get(&id)

@@ -12,7 +12,9 @@ pub(crate) mod deferred;
 mod index_build;
 mod index_reader;
 mod integrity;
+pub(crate) mod mend;
 mod old_rows;
+pub(crate) mod orphans;
 mod pushdown;
 mod referential_actions;
 pub mod relational;
@@ -27,6 +29,7 @@ use std::sync::Arc;
 
 pub use context::StatementContext;
 pub use index_build::Build;
+pub use orphans::OrphanReport;
 pub use row_writer::ROW_BYTES_MAX;
 pub use select::{SelectStream, compare_values as order_of};
 pub use verify::IndexReport;

@@ -12,7 +12,7 @@ mod counter;
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub(crate) use counter::position;
+pub(crate) use counter::{is_counted_in, position, restore};
 
 use crate::catalog::{Catalog, Sequence};
 use crate::error::{Error, SqlState};

@@ -15,6 +15,7 @@
 mod api;
 mod cursors;
 mod indexes;
+mod losses;
 mod prepared;
 mod savepoints;
 mod statement;

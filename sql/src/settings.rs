@@ -38,6 +38,7 @@ struct Values {
     idle_timeout: Option<Duration>,
     read_only_default: bool,
     read_only: Option<bool>,
+    partial_results: bool,
 }
 
 /// The settings at one moment; cheap to copy.
@@ -62,6 +63,11 @@ impl View {
     /// How values are read and printed.
     pub fn format(&self) -> &FormatSettings {
         &self.0.format
+    }
+
+    /// `partial_results`.
+    pub fn partial_results(&self) -> bool {
+        self.0.partial_results
     }
 
     /// What a setting would be after a change, as SHOW prints it.
@@ -458,6 +464,7 @@ impl Values {
             "extra_float_digits" => self.format.extra_float_digits = text.parse().unwrap_or(1),
             "default_transaction_read_only" => self.read_only_default = text == "on",
             "transaction_read_only" => self.read_only = Some(text == "on"),
+            "partial_results" => self.partial_results = text == "on",
             _ => {}
         }
     }

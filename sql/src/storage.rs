@@ -4,6 +4,7 @@
 //! implementation finds the replica set. Keys are order-preserving and begin with the table's storage id (see `key`).
 
 mod blocks;
+mod extents;
 mod pages;
 pub(crate) mod system_rows;
 
@@ -17,6 +18,7 @@ use futures::future::BoxFuture;
 
 pub(crate) use blocks::Block;
 pub use blocks::SequenceBlocks;
+pub use extents::{Extent, Extents};
 pub(crate) use pages::Pages;
 
 use crate::catalog::{Catalog, Distribution, Index, Sequence, Table};
@@ -212,6 +214,14 @@ pub trait Transaction: Send {
     /// A declaration that comes too late, or proves wrong, does no harm.
     fn only_reads(&mut self, extent: ReadExtent) {
         let _ = extent;
+    }
+    /// Says before each statement whether its reads may leave out the rows of replica sets that are down, instead of failing.
+    fn allow_partial(&mut self, allowed: bool) {
+        let _ = allowed;
+    }
+    /// The replica sets, by the numbers that operators know, whose rows were left out since the last call; 0 for one that was evicted.
+    fn left_out(&mut self) -> Vec<u32> {
+        Vec::new()
     }
     /// The catalog of the transaction's snapshot with the transaction's own DDL on top. The first call may return a cached
     /// catalog; whatever is answered on its ground is validated like any other read. An implementation that finds its cached catalog outdated

@@ -55,6 +55,12 @@ impl Description {
         }
     }
 
+    /// Of a table, the same so many versions later: whoever has planned with this one has to plan again.
+    pub fn renewed(self, versions: u32) -> Option<Description> {
+        let Description::Table(table) = self else { return None };
+        Some(Description::Table(Table { version: table.version + versions, ..table }))
+    }
+
     /// What there is in it that needs feature level 2, for the refusal.
     pub fn feature_of_level_2(&self) -> Option<&'static str> {
         let table = match self {

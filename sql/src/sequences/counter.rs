@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::{Sequence, Steps};
 use crate::error::{Error, SqlState};
 use crate::storage::system_rows::{SystemRow, encode};
-use crate::storage::{Block, Database, ReadMode, Transaction, TransactionOptions, current_catalog, repeated};
+use crate::storage::{
+    Block, Database, Placement, ReadMode, Transaction, TransactionOptions, current_catalog, repeated,
+};
 
 /// A block that is used up within this time is followed by one twice as large, any other by a single number: at a person's pace numbers come in
 /// order from all gateways.
@@ -149,6 +151,35 @@ pub(super) async fn set(database: &dyn Database, sequence: &Sequence, last: i64,
             Counter { last, called, ..Counter::read(sequence, None, ReadMode::Lock, &mut *transaction).await? };
         counter.next_epoch(sequence, &mut *transaction).await?;
         counter.commit(sequence, transaction).await.map(|()| counter.epoch)
+    })
+    .await
+}
+
+/// Whether its counter lies in one of these slots.
+pub(crate) fn is_counted_in(sequence: &Sequence, slots: &dyn Fn(u16) -> bool) -> bool {
+    matches!(SystemRow::counter(sequence.counter).placement, Placement::Slot(slot) if slots(slot))
+}
+
+/// For a counter that was lost, or has lost its last writes: ends the blocks of all gateways, and goes on behind a number that is `taken`. Numbers
+/// that open transactions hold are in no column yet, so a block is left out.
+pub(crate) async fn restore(database: &dyn Database, sequence: &Sequence, taken: Option<i64>) -> Result<(), Error> {
+    let Steps { increment, min, max, .. } = sequence.steps;
+    repeated(|| async {
+        let mut transaction = database.begin(&TransactionOptions::default())?;
+        let mut counter = Counter::read(sequence, None, ReadMode::Lock, &mut *transaction).await?;
+        let known = SystemRow::epoch(sequence.counter).read(ReadMode::Lock, &mut *transaction).await?;
+        counter.epoch = counter.epoch.max(known.unwrap_or(0));
+        counter.next_epoch(sequence, &mut *transaction).await?;
+        // No gateway may take the next write for the one that took its block.
+        counter.serial = counter.serial.max(counter.epoch << 40);
+        if let Some(taken) = taken {
+            let (last, end) =
+                if increment > 0 { (taken.max(counter.last), max) } else { (taken.min(counter.last), min) };
+            let share = (i128::from(end) - i128::from(last)) / i128::from(increment) / SHARE;
+            let gap = i64::try_from(share).unwrap_or(i64::MAX).clamp(0, BLOCK_MAX.max(sequence.steps.cache));
+            (counter.last, counter.called) = (last.wrapping_add(gap.wrapping_mul(increment)), true);
+        }
+        counter.commit(sequence, transaction).await
     })
     .await
 }

@@ -27,7 +27,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(10);
 
 impl Session {
-    fn own_context(&self) -> StatementContext {
+    pub(super) fn own_context(&self) -> StatementContext {
         self.surroundings().context(&self.database.cached_catalog(), self.now())
     }
 

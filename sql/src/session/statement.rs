@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Session;
+use super::losses::partial_notice;
 use super::prepared::Compiled;
 use super::savepoints::ends_transaction;
 use super::streams::{CopyIn, CopyOut, Execution, Live, RowStream};
@@ -301,7 +302,8 @@ impl Session {
 
     fn execution(&mut self, run: Box<Run>, outcome: Outcome, deadline: Option<Deadline>, commits: bool) -> Execution {
         let serial = self.open.as_ref().map_or(0, |open| open.serial);
-        let live = Live { serial, deadline, commits };
+        let partial = run.context.settings.partial_results() && only_reads(&run.plan.body);
+        let live = Live { serial, deadline, commits, partial };
         match outcome {
             Outcome::Rows(rows, None) => {
                 Execution::Rows(RowStream::held(run.plan.columns.clone(), rows, CommandTag::counted("SELECT", 0)))
@@ -333,6 +335,7 @@ async fn work(
             if !surroundings.commits && outcome.is_complete() {
                 open.transaction.confirm_tables().await?;
             }
+            notices.extend(partial_notice(&mut *open.transaction));
             Ok((run, outcome, notices))
         }
         Err(error) => Err(valid(error, &mut *open.transaction).await),
@@ -387,6 +390,7 @@ async fn plan(
                 open.transaction.uses_table(table);
             }
             open.catalog = Some(catalog);
+            open.transaction.allow_partial(surroundings.settings.partial_results() && only_reads(&plan.body));
             if surroundings.commits && only_reads(&plan.body) {
                 open.transaction.only_reads(ReadExtent::Statement);
             }

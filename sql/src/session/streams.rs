@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::Session;
 use super::api::CopyFormat;
+use super::losses::partial_notice;
 use super::prepared::Compiled;
 use super::statement::{End, interrupted, valid};
 use super::transaction::{Block, Open};
@@ -40,6 +41,8 @@ pub(super) struct Live {
     pub(super) deadline: Option<Deadline>,
     /// Whether the transaction commits at the statement's end.
     pub(super) commits: bool,
+    /// Whether it may leave out replica sets that are down.
+    pub(super) partial: bool,
 }
 
 /// Rows of a statement.
@@ -417,6 +420,7 @@ impl Session {
         let Some(mut open) = self.open.take_if(|open| open.serial == live.serial) else {
             return Err(Error::new(SqlState::INVALID_CURSOR_NAME, "the transaction of this result has ended"));
         };
+        open.transaction.allow_partial(live.partial);
         let mut transaction_deadline = open.deadline.take();
         let result = {
             let work = pin!(work(&mut open));
@@ -429,6 +433,7 @@ impl Session {
                 Err(interrupted(interrupt))
             }
             other => {
+                self.notices.extend(partial_notice(&mut *open.transaction));
                 self.open = Some(open);
                 other.unwrap_or_else(|interrupt| Err(interrupted(interrupt)))
             }

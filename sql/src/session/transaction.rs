@@ -127,6 +127,7 @@ impl Session {
     async fn check_deferred(&mut self) -> Result<(), Error> {
         let surroundings = self.surroundings();
         let Some(open) = &mut self.open else { return Ok(()) };
+        open.transaction.allow_partial(false);
         let context = surroundings.context(&open.transaction.catalog().await?, open.began);
         match clear_doubts(true, &context, &mut *open.transaction).await {
             Ok(()) => Ok(()),

@@ -103,6 +103,7 @@ pub(super) static KNOWN: &[Known] = &[
     known("maintenance_work_mem", "65536", Kind::Text, ACCEPTED),
     known("max_identifier_length", "63", Kind::Fixed, "The longest name in bytes."),
     known("max_index_keys", "32", Kind::Fixed, "The most columns of a primary key."),
+    known("partial_results", "off", Kind::Bool, "Queries leave out the rows of replica sets that are down."),
     known("quote_all_identifiers", "off", Kind::Bool, ACCEPTED),
     known("row_security", "on", Kind::Bool, ACCEPTED),
     known(

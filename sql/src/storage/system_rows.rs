@@ -8,15 +8,15 @@ use super::{Placement, ReadMode, Transaction};
 use crate::error::Error;
 use crate::key;
 
-const COUNTERS: u32 = 16;
-const EPOCHS: u32 = 17;
+pub(super) const COUNTERS: u32 = 16;
+pub(super) const EPOCHS: u32 = 17;
 /// The storage id of [`SystemRow::build`].
 pub(crate) const BUILDS: u32 = 18;
 /// All builds are in one slot, so that one read finds them.
 pub(crate) const PLACE_OF_BUILDS: Placement = Placement::Slot(0);
 
 pub(crate) struct SystemRow {
-    placement: Placement,
+    pub placement: Placement,
     pub key: Bytes,
 }
 

@@ -1,0 +1,234 @@
+//! Making indexes agree with their tables again, after some slots have lost what they had, or their last changes.
+//!
+//! The rows are right, whatever they are. An index is gone through at a snapshot that no writer spoils; what looks wrong there is looked at again, and
+//! mended, by a small transaction. So others may write meanwhile, and every step may be repeated.
+
+use std::collections::HashSet;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+
+use super::index_reader::rows_named;
+use super::source::{Found, KEYS_AT_ONCE, TableRows, fetch};
+use super::{Build, StatementContext};
+use crate::catalog::{Column, Index, Table};
+use crate::error::Error;
+use crate::plan::access::Access;
+use crate::plan::expression::Scope;
+use crate::plan::target::{BoundIndex, Record};
+use crate::storage::{
+    Placement, ReadExtent, ReadMode, Scan, StoredRow, Transaction, TransactionOptions, current_catalog, repeated,
+};
+use crate::value::Value;
+
+/// So many rows that cannot have their entry are named.
+const DUPLICATES_NAMED: usize = 10;
+
+/// Mends all indexes, and takes back what was being built. Gives what the operator has to know. Errors: those of transactions, after which it is to be
+/// done again.
+pub(crate) async fn indexes(context: &StatementContext) -> Result<Vec<String>, Error> {
+    let (database, mut notes) = (&*context.database, Vec::new());
+    let catalog = current_catalog(&mut *database.begin(&TransactionOptions::default())?).await?;
+    for table in catalog.tables() {
+        let building = table.indexes.iter().filter(|index| index.building);
+        let building = building.map(|index| (index.id, format!("the build of index \"{}\"", index.name)));
+        let changing = table.successor.iter().map(|new| (new.storage_id, "the change of a column's type".to_owned()));
+        for (index, what) in building.chain(changing) {
+            let build = Build { table: table.id, index, process_id: 0, rows_done: 0, from: None };
+            repeated(|| build.end(false, database)).await?;
+            notes.push(format!("Table \"{}\": {what} was taken back; run the statement again", table.name));
+        }
+    }
+    for id in catalog.tables().map(|table| table.id).collect::<Vec<_>>() {
+        notes.extend(repeated(|| indexes_of(id, context)).await?);
+    }
+    Ok(notes)
+}
+
+/// Of one table, as it is now: DDL goes on.
+async fn indexes_of(id: u32, context: &StatementContext) -> Result<Vec<String>, Error> {
+    let catalog = current_catalog(&mut *context.database.begin(&TransactionOptions::default())?).await?;
+    let (Some(table), mut notes) = (catalog.table_by_id(id), Vec::new()) else { return Ok(Vec::new()) };
+    for index in &table.indexes {
+        let bound = context.binder().bound_index(table, index)?;
+        let mender = Mender { table, index, bound, context, unfit: OnceLock::new() };
+        mender.remove_surplus().await?;
+        let duplicates = mender.add_missing().await?;
+        let named = duplicates.iter().take(DUPLICATES_NAMED).map(|key| table.show_key(key).unwrap_or_default());
+        let named = named.collect::<Vec<_>>().join(", ");
+        let keys = match duplicates.len() {
+            0 => None,
+            1 => Some(named),
+            all => Some(format!("each of {all} unique keys, such as {named}")),
+        };
+        let name = &table.name;
+        notes.extend(keys.map(|keys| {
+            format!("Table \"{name}\" has several rows with {keys}: delete all but one of each, then REINDEX TABLE")
+        }));
+        notes.extend(mender.unfit.get().map(|why| {
+            format!("Table \"{name}\" has rows for which index \"{}\" can have no entry ({why}): drop the index, and change them", index.name)
+        }));
+    }
+    Ok(notes)
+}
+
+struct Mender<'a> {
+    table: &'a Arc<Table>,
+    index: &'a Index,
+    bound: BoundIndex,
+    context: &'a StatementContext,
+    /// What is wrong with a row that has come back although the index was made without it.
+    unfit: OnceLock<String>,
+}
+
+impl Mender<'_> {
+    /// A transaction that fails if the table is not what it was.
+    async fn begin(&self, only_reads: bool) -> Result<Box<dyn Transaction>, Error> {
+        let mut transaction = self.context.database.begin(&TransactionOptions::default())?;
+        if only_reads {
+            transaction.only_reads(ReadExtent::Block);
+        }
+        if transaction.catalog().await?.table_by_id(self.table.id).is_none_or(|now| now.version != self.table.version) {
+            return Err(Error::retry(format!("table \"{}\" was changed by a concurrent transaction", self.table.name)));
+        }
+        transaction.uses_table(self.table);
+        Ok(transaction)
+    }
+
+    fn entries_of(&self, rows: &[Found]) -> Result<Vec<Record>, Error> {
+        let entry = |found: &Found| self.bound.entry(self.table, &Scope::of(self.context), &found.key, &found.row);
+        let fit = |made: Result<Option<Record>, Error>| match made {
+            Err(error) if matches!(error.code.class(), "22" | "54") => {
+                self.unfit.get_or_init(|| error.message.clone());
+                None
+            }
+            other => other.transpose(),
+        };
+        rows.iter().map(entry).filter_map(fit).collect()
+    }
+
+    async fn rows(&self, named: &[StoredRow], transaction: &mut dyn Transaction) -> Result<Vec<Found>, Error> {
+        let keys = rows_named(self.table, self.index, named)?;
+        fetch(&Access::whole_rows(self.table.clone()), &keys, ReadMode::Snapshot, transaction).await
+    }
+
+    /// Those of the entries that their rows do not make.
+    async fn surplus(
+        &self,
+        mut entries: Vec<StoredRow>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Vec<StoredRow>, Error> {
+        let made = self.entries_of(&self.rows(&entries, transaction).await?)?;
+        let made: HashSet<_> = made.iter().map(|entry| (&entry.key[..], &entry.value[..])).collect();
+        entries.retain(|entry| !made.contains(&(&entry.key[..], &entry.value[..])));
+        Ok(entries)
+    }
+
+    async fn remove_surplus(&self) -> Result<(), Error> {
+        let mut listing = self.begin(true).await?;
+        let mut pages = Scan::of_all(self.table, self.index.storage_id).pages();
+        while let Some(page) = pages.next(&mut *listing).await? {
+            for suspects in self.surplus(page, &mut *listing).await?.chunks(KEYS_AT_ONCE) {
+                repeated(|| self.remove(suspects)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn remove(&self, suspects: &[StoredRow]) -> Result<(), Error> {
+        let mut transaction = self.begin(false).await?;
+        let place = |entry: &StoredRow| Placement::of_entry(self.table, self.index, &entry.key, &entry.value);
+        let keys =
+            suspects.iter().map(|entry| Ok((place(entry)?, entry.key.clone()))).collect::<Result<Vec<_>, Error>>()?;
+        let stored = transaction.get(&keys, ReadMode::Snapshot).await?;
+        let still = suspects.iter().zip(stored).filter(|(entry, stored)| stored.as_ref() == Some(&entry.value));
+        for entry in self.surplus(still.map(|(entry, _)| entry.clone()).collect(), &mut *transaction).await? {
+            transaction.put(place(&entry)?, entry.key, None, false).await?;
+        }
+        transaction.commit().await
+    }
+
+    /// The entries of these rows that are not stored as they should be, each with whether another has its key.
+    async fn missing(&self, rows: &[Found], transaction: &mut dyn Transaction) -> Result<Vec<(Record, bool)>, Error> {
+        let made = self.entries_of(rows)?;
+        let keys: Vec<_> = made.iter().map(|entry| (entry.placement, entry.key.clone())).collect();
+        let stored = transaction.get(&keys, ReadMode::Snapshot).await?;
+        let wrong = made.into_iter().zip(stored).filter(|(entry, stored)| stored.as_ref() != Some(&entry.value));
+        Ok(wrong.map(|(entry, stored)| (entry, stored.is_some())).collect())
+    }
+
+    /// Gives the keys of the entries that several rows would have.
+    async fn add_missing(&self) -> Result<Vec<Bytes>, Error> {
+        let (mut listing, mut duplicates) = (self.begin(true).await?, Vec::new());
+        let mut rows = TableRows::new(Access::whole_rows(self.table.clone()));
+        while let Some(page) = rows.next(&mut *listing).await? {
+            let missing = self.missing(&page, &mut *listing).await?.into_iter();
+            let suspects: Vec<_> = missing.map(|(Record { key, value, .. }, _)| StoredRow { key, value }).collect();
+            for suspects in suspects.chunks(KEYS_AT_ONCE) {
+                duplicates.extend(repeated(|| self.add(suspects)).await?);
+            }
+        }
+        duplicates.sort_unstable();
+        duplicates.dedup();
+        Ok(duplicates)
+    }
+
+    async fn add(&self, suspects: &[StoredRow]) -> Result<Vec<Bytes>, Error> {
+        let (mut transaction, mut added, mut duplicates) = (self.begin(false).await?, HashSet::new(), Vec::new());
+        let rows = self.rows(suspects, &mut *transaction).await?;
+        for (entry, is_taken) in self.missing(&rows, &mut *transaction).await? {
+            if is_taken || !added.insert(entry.key.clone()) {
+                duplicates.push(entry.key);
+            } else {
+                transaction.put(entry.placement, entry.key, Some(entry.value), false).await?;
+            }
+        }
+        transaction.commit().await.map(|()| duplicates)
+    }
+}
+
+/// Whether a column that draws from a sequence has its numbers as they are.
+fn is_plain_number(column: &Column) -> bool {
+    let arguments = column.default.as_deref().and_then(|default| default.strip_prefix("nextval(")?.strip_suffix(')'));
+    column.ty.is_integer() && arguments.is_some_and(|text| !text.contains(')'))
+}
+
+/// Has the sequences whose counters lay in `lost` slots go on behind all that their columns hold. Gives what the operator has to know.
+pub(crate) async fn sequences(
+    lost: &(dyn Fn(u16) -> bool + Sync),
+    context: &StatementContext,
+) -> Result<Vec<String>, Error> {
+    let (database, mut notes) = (&*context.database, Vec::new());
+    let catalog = current_catalog(&mut *database.begin(&TransactionOptions::default())?).await?;
+    for sequence in catalog.sequences().filter(|sequence| crate::sequences::is_counted_in(sequence, lost)) {
+        // First, so that no gateway gives out more of what it holds while the columns are looked through.
+        crate::sequences::restore(database, sequence, None).await?;
+        let mut listing = database.begin(&TransactionOptions::default())?;
+        listing.only_reads(ReadExtent::Block);
+        let (mut furthest, mut is_used, mut is_hidden) = (None, false, false);
+        for table in current_catalog(&mut *listing).await?.tables() {
+            let drawing: Vec<usize> =
+                (0..table.columns.len()).filter(|at| table.columns[*at].draws_from(sequence)).collect();
+            is_hidden |= drawing.iter().any(|at| !is_plain_number(&table.columns[*at]));
+            if drawing.is_empty() {
+                continue;
+            }
+            let mut rows = TableRows::new(Access::whole_rows(table.clone()).wanting(drawing));
+            is_used = true;
+            while let Some(page) = rows.next(&mut *listing).await? {
+                let numbers = page.iter().flat_map(|found| &found.row).filter_map(Value::as_i64);
+                let numbers =
+                    numbers.filter(|number| (sequence.steps.min..=sequence.steps.max).contains(number)).chain(furthest);
+                furthest = if sequence.steps.increment > 0 { numbers.max() } else { numbers.min() };
+            }
+        }
+        crate::sequences::restore(database, sequence, furthest).await?;
+        if !is_used || is_hidden {
+            notes.push(format!(
+                "Sequence \"{}\" cannot be told from the columns that use it, and may give numbers again that it has given: set it with setval",
+                sequence.name
+            ));
+        }
+    }
+    Ok(notes)
+}

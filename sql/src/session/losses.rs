@@ -1,0 +1,44 @@
+//! What a session does about replica sets that are down or lost: it says which ones a query has left out, and mends what a loss has torn.
+
+use super::Session;
+use crate::answer::Notice;
+use crate::error::Error;
+use crate::exec::{OrphanReport, mend, orphans};
+use crate::storage::{Transaction, TransactionOptions, current_catalog};
+
+/// What the client of a query has to know that has gone on without some replica sets.
+pub(super) fn partial_notice(transaction: &mut dyn Transaction) -> Option<Notice> {
+    let sets: Vec<String> = transaction
+        .left_out()
+        .iter()
+        .map(|set| if *set == 0 { "(evicted)".to_owned() } else { set.to_string() })
+        .collect();
+    let (plural, verb) = if sets.len() == 1 { ("", "is") } else { ("s", "are") };
+    (!sets.is_empty()).then(|| Notice {
+        severity: "NOTICE",
+        code: "01000",
+        message: format!("the result is partial: replica set{plural} {} {verb} down", sets.join(", ")).into(),
+        hint: None,
+    })
+}
+
+impl Session {
+    /// Makes indexes agree with their tables, and sequences with their columns, after the slots that are `lost` have lost rows or changes. Gives what
+    /// could not be mended, for the operator.
+    ///
+    /// # Errors
+    /// Those of transactions; then it is to be done again.
+    pub async fn mend_after_loss(&mut self, lost: &(dyn Fn(u16) -> bool + Sync)) -> Result<Vec<String>, Error> {
+        let context = self.own_context();
+        Ok([mend::indexes(&context).await?, mend::sequences(lost, &context).await?].concat())
+    }
+
+    /// The child rows without parents, which are deleted on request.
+    ///
+    /// # Errors
+    /// Those of transactions; what was deleted until then stays so.
+    pub async fn orphans(&mut self, delete: bool) -> Result<Vec<OrphanReport>, Error> {
+        let catalog = current_catalog(&mut *self.database.begin(&TransactionOptions::default())?).await?;
+        orphans::find(delete, &self.surroundings().context(&catalog, self.now())).await
+    }
+}
