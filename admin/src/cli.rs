@@ -1,6 +1,9 @@
 //! The grammar of the command line, and with it every help text.
 
+mod distribution;
+
 use clap::{Args, Parser, Subcommand};
+pub use distribution::{DistributeArgs, Manner};
 use quorate_proto::DEFAULT_PEER_PORT;
 
 /// Names the variable that is used when `--at` is not given.
@@ -276,6 +279,25 @@ pub enum Command {
         #[command(flatten)]
         wait: WaitArgs,
     },
+    /// Change the replica sets of a database: more, fewer, on other instances, or without those that are lost.
+    DbDistribute(DistributeArgs),
+    /// Found replica sets anew that have lost their majority for good, each from the best copy that is left.
+    DbRevive {
+        /// Name of the database.
+        database: String,
+        /// Only the replica set with this number; may be repeated.
+        #[arg(long, value_name = "N")]
+        only: Vec<u32>,
+        /// Also from a copy that is further behind than outcome_retention.
+        #[arg(long)]
+        force: bool,
+        /// Show what would be lost, and change nothing.
+        #[arg(long = "dry-run")]
+        dry_run: bool,
+        /// How to go about it.
+        #[command(flatten)]
+        manner: Manner,
+    },
     /// List all databases, and whether they are loaded and open.
     DbList,
     /// Show the state of a database, or of all.
@@ -306,6 +328,12 @@ pub enum Command {
     DbVerify {
         /// Name of the database.
         database: String,
+        /// Instead, list the child rows whose parents were lost with a replica set.
+        #[arg(long)]
+        orphans: bool,
+        /// And delete them, with what ON DELETE makes of their own children.
+        #[arg(long, requires = "orphans")]
+        delete: bool,
     },
 }
 

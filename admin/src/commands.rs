@@ -1,5 +1,6 @@
 //! What each command does: ask, print, and say by the exit code what happened.
 
+mod distribution;
 mod instances;
 mod managers;
 mod topology;
@@ -192,7 +193,14 @@ impl Session {
                     ))?;
                 Ok(Exit::Done)
             }
-            Command::DbVerify { database } => self.db_verify(database).await,
+            Command::DbVerify { database, orphans: true, delete } => self.db_orphans(database, *delete).await,
+            Command::DbVerify { database, .. } => self.db_verify(database).await,
+            Command::DbDistribute(args) => self.db_distribute(args).await,
+            Command::DbRevive { database, only, force, dry_run, manner } => {
+                let (database, only, force) = (database.clone(), only.clone(), *force);
+                self.db_revive(pb::DbReviveRequest { database, only, force, confirmed: Vec::new() }, *dry_run, *manner)
+                    .await
+            }
         }
     }
 

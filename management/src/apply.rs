@@ -4,6 +4,7 @@
 //! instance. A refused command changes nothing, not even the sequence. What an instance reports is in `report`.
 
 use crate::command::{Command, Refused, Reply};
+use crate::distribution::{Distribution, Objection};
 use crate::era::ERAS_LEVEL;
 use crate::layout::{default_layout, free_layout};
 use crate::lifecycle::{Status, Target, allowed};
@@ -62,6 +63,7 @@ impl Model {
             Command::FinalizeUpgrade { level, .. } => Ok(self.finalize_upgrade(*level, at)),
             Command::Relocate { instance, to, .. } => self.relocate(*instance, to, at),
             Command::Topology { change, .. } => self.change_topology(change, at),
+            Command::Distribute { name, change, .. } => self.distribute(name, change, at),
             Command::AddManager { instance, .. } => self.add_manager(*instance, at),
             Command::RemoveManager { instance, .. } => self.remove_manager(*instance, at),
             Command::SeatsTaken { seats, .. } => Ok(self.seats_taken(seats, at)),
@@ -258,6 +260,7 @@ impl Model {
                 force: false,
                 sets,
                 map: DistributionMap::first(&ids),
+                distribution: Distribution::default(),
                 created_ms: at,
                 disconnect: None,
             },
@@ -302,6 +305,7 @@ impl Model {
                 created: false,
                 founder,
                 replaced_by: None,
+                seed: None,
             },
         );
         number
@@ -316,6 +320,12 @@ impl Model {
         let Some(first) = here.first() else {
             return Err(Refused::NoElement { name: name.to_owned(), instance: full_name });
         };
+        // Elements are made when their instance is added to the map; all that is to do is to forget the old ones.
+        if here.iter().all(|element| element.is_cleared_from(database)) {
+            let instance = instance.number;
+            self.elements.retain(|_, element| element.instance != instance || element.database != database);
+            return Ok(self.changed(at, format!("database {name} may be distributed to {full_name} again")));
+        }
         let failed: Vec<ElementNumber> = here
             .iter()
             .filter(|element| element.status == Status::CreateFailed)
@@ -445,17 +455,25 @@ impl Model {
             }
             (Some(_), false) => {}
         }
+        if here.iter().any(|new| new.seed.is_some() && !new.status.is_loaded() && self.set_of(new).is_some()) {
+            return Err(Objection::Seed(name.to_owned(), full_name).into());
+        }
         let failed = outside.iter().filter(|(_, status)| *status == Status::DestroyFailed);
         let failed: Vec<ElementNumber> = failed.map(|(element, _)| *element).collect();
         let evicted: Vec<ElementNumber> =
-            outside.iter().filter(|(_, status)| *status == Status::Evicted).map(|(element, _)| *element).collect();
+            outside.iter().filter(|(_, status)| status.is_evicted()).map(|(element, _)| *element).collect();
         if failed.is_empty() && evicted.is_empty() {
             return Ok(self.already());
         }
         self.repeat(&failed);
         let reply = self.changed(at, format!("elements of database {name} on {full_name} are to be destroyed"));
         for element in evicted {
-            self.set_status(element, Status::Destroying, at, "").expect("an evicted element may be destroyed");
+            // Its instance unloads it first, if it has not yet.
+            for status in [Status::Evicted, Status::Destroying] {
+                if self.elements[&element].status != status {
+                    self.set_status(element, status, at, "").expect("an evicted element may be destroyed");
+                }
+            }
         }
         Ok(reply)
     }

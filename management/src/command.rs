@@ -8,6 +8,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use crate::disconnect::DisconnectMode;
+use crate::distribution;
 use crate::era::ERAS_LEVEL;
 use crate::lifecycle::Status;
 use crate::managers::{Objection, Seats};
@@ -197,6 +198,15 @@ pub enum Command {
         /// Proposer's time.
         at_ms: Millis,
     },
+    /// A database is to have other replica sets.
+    Distribute {
+        /// Its name.
+        name: String,
+        /// What.
+        change: distribution::Change,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
     /// An instance runs elsewhere now.
     Relocate {
         /// Which.
@@ -260,6 +270,7 @@ impl Command {
             | Self::PreferLeader { at_ms, .. }
             | Self::Relocate { at_ms, .. }
             | Self::Topology { at_ms, .. }
+            | Self::Distribute { at_ms, .. }
             | Self::AddManager { at_ms, .. }
             | Self::RemoveManager { at_ms, .. }
             | Self::SeatsTaken { at_ms, .. }
@@ -275,6 +286,7 @@ impl Command {
             Self::FinalizeUpgrade { level, .. } | Self::CreateGrid { level, .. } => *level,
             Self::InstanceUp { start: Some(_), .. } => 2,
             Self::Topology { .. }
+            | Self::Distribute { .. }
             | Self::Relocate { .. }
             | Self::AddManager { .. }
             | Self::RemoveManager { .. }
@@ -535,6 +547,9 @@ pub enum Refused {
     /// The management group cannot be changed so.
     #[error(transparent)]
     Managers(#[from] Objection),
+    /// The replica sets of a database cannot be changed so.
+    #[error(transparent)]
+    Distribution(#[from] distribution::Objection),
 }
 
 /// Why nothing is taken from this start of an instance.
@@ -586,6 +601,7 @@ impl Refused {
             Self::Indispensable { .. } => 42,
             Self::Impossible(_) => 43,
             Self::Managers(objection) => objection.number(),
+            Self::Distribution(objection) => objection.number(),
         }
     }
 
@@ -600,6 +616,7 @@ impl Refused {
             Self::NoPlace { hint, .. } => hint.clone(),
             Self::NeedsLevel { .. } => "quorate-admin gridUpgrade".to_owned(),
             Self::Managers(objection) => objection.hint(),
+            Self::Distribution(objection) => objection.hint(),
             Self::Impossible(_) => "Repair that, or add instances, and repeat the command. What is wanted so far is shown by: quorate-admin gridBalance".to_owned(),
             Self::Indispensable { .. } => "Wait until the other instances are up and loaded, or stop it all the same with -force".to_owned(),
             Self::NoInstance(_) | Self::AmbiguousInstance { .. } => {

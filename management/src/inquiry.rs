@@ -14,13 +14,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::Refused;
 use crate::disconnect::Progress;
-use crate::model::{Database, DatabaseNumber, Instance, InstanceNumber, Model};
+use crate::model::{Database, DatabaseNumber, ElementNumber, Instance, InstanceNumber, Millis, Model, SetId};
 use crate::service::{Port, PortError};
 
 /// How long an instance may take for its answer.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// How long it may take to end a session: that waits for a commit under way, and then 2 s for a client that does not take its last message.
+/// Going through the end of a log takes no longer.
 const ENDING_MAX: Duration = Duration::from_secs(10);
 
 /// What an instance is asked.
@@ -41,6 +42,13 @@ pub enum Question {
     Holdings {
         /// Number of the database.
         database: DatabaseNumber,
+    },
+    /// What its copies of a database would bring to a revival.
+    Remains {
+        /// Number of the database.
+        database: DatabaseNumber,
+        /// The sets whose logs are gone through.
+        lost: Vec<SetId>,
     },
     /// To end its process.
     Stop {
@@ -70,10 +78,27 @@ pub enum Answer {
     Elements(Vec<pb::ElementDetails>),
     /// What transactions hold where its elements lead.
     Holdings(Vec<Holding>),
+    /// Its copies.
+    Remains(Vec<Remains>),
     /// Whether there was such a transaction.
     Ended(bool),
     /// It is about to end.
     Stopping,
+}
+
+/// What a copy has, with all that is in its log. Times are those of its set's timestamps.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Remains {
+    /// The copy.
+    pub element: ElementNumber,
+    /// Term and index of its last entry.
+    pub last: (u64, u64),
+    /// When the last thing happened that it knows of; 0 if nothing ever did.
+    pub until_ms: Millis,
+    /// When the oldest transaction was prepared whose outcome it lacks.
+    pub undecided_ms: Option<Millis>,
+    /// Its set may have forgotten what was committed up to then.
+    pub forgotten_ms: Millis,
 }
 
 /// A transaction that is prepared for so long, and has no session, is shown as in doubt. Outcomes usually arrive within a few milliseconds.
@@ -112,7 +137,11 @@ pub(crate) async fn ask<P: Port>(port: &P, instance: &Instance, question: Questi
     if !instance.up {
         return Err(format!("down: {}", instance.message));
     }
-    let limit = if matches!(question, Question::EndTransaction { .. }) { ENDING_MAX } else { ANSWER_MAX };
+    let limit = if matches!(question, Question::EndTransaction { .. } | Question::Remains { .. }) {
+        ENDING_MAX
+    } else {
+        ANSWER_MAX
+    };
     match tokio::time::timeout(limit, port.ask_instance(instance.number, question)).await {
         Ok(answer) => answer,
         Err(_) => Err(format!("no answer within {} s", limit.as_secs())),

@@ -14,6 +14,7 @@
 //! - [`upgrade`]: how programs of neighbouring versions work in one grid
 //! - [`managers`]: who is in the management group; [`era`]: how it begins anew when its majority is lost
 //! - [`topology`]: instances that come and go, and elements that move
+//! - [`distribution`]: more and fewer replica sets, and new ones for those that are lost
 //! - [`relocation`]: instances under other names and addresses
 //! - [`survey`], [`examine`]: what the instances say of management, and what to do about it
 //! - [`status`]: what operators are told
@@ -29,6 +30,7 @@
 mod apply;
 pub mod command;
 pub mod disconnect;
+pub mod distribution;
 pub mod era;
 pub mod examine;
 pub mod inquiry;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::disconnect::Disconnect;
+use crate::distribution::Distribution;
 use crate::era::Era;
 use crate::lifecycle::{Status, Target};
 use crate::managers::Seats;
@@ -21,12 +22,22 @@ use crate::upgrade::{FIRST_LEVEL, FeatureLevel, first_level, is_first_level};
 pub type InstanceNumber = u32;
 /// Number of a database in its grid, from 1. Never reused.
 pub type DatabaseNumber = u32;
-/// Identifies a replica set in its database for ever, from 1: with the database's number it names a Raft group.
+/// Names a replica set in its database, and with the database's number a Raft group: its id, from 1 and never reused, and above [`ID_BITS`] its
+/// generation, which rises when it is founded anew.
 pub type SetId = u32;
 /// Number of an element: a Raft node id, from 1. Never reused in its grid.
 pub type ElementNumber = u64;
 /// Milliseconds since 1970-01-01 UTC, as the proposer's clock showed them. For people only: nothing is decided by it.
 pub type Millis = i64;
+
+/// Bits of a [`SetId`] that stay when a set is founded anew.
+pub const ID_BITS: u32 = 20;
+
+/// The id of a set without its generation.
+#[must_use]
+pub fn id_of(set: SetId) -> SetId {
+    set & ((1 << ID_BITS) - 1)
+}
 
 /// Hash buckets of distribution keys in every database.
 pub const SLOTS: usize = 4096;
@@ -128,7 +139,7 @@ impl DistributionMap {
 /// Elements that hold the same rows: one Raft group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaSet {
-    /// For ever, unlike its position in [`Database::sets`], by which operators number it.
+    /// For as long as its group lives, unlike its position in [`Database::sets`], by which operators number it.
     pub id: SetId,
     /// Its elements.
     pub members: Vec<ElementNumber>,
@@ -161,8 +172,11 @@ pub struct Database {
     pub force: bool,
     /// The replica sets of the map; operators number them by position, from 1.
     pub sets: Vec<ReplicaSet>,
-    /// Slots to sets.
+    /// Slots to sets, as they were when the last goal was reached.
     pub map: DistributionMap,
+    /// What is to become of that.
+    #[serde(default, skip_serializing_if = "Distribution::is_untouched")]
+    pub distribution: Distribution,
     /// When it was defined.
     pub created_ms: Millis,
     /// The newest wish to disconnect its sessions.
@@ -203,6 +217,21 @@ pub struct Element {
     pub witness: bool,
     /// The element that took its place, or one that goes on without it; its own files are to be destroyed.
     pub replaced_by: Option<ElementNumber>,
+    /// It founds its set alone, from what this element of the generation before has on the same instance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seed: Option<ElementNumber>,
+}
+
+impl Element {
+    /// Whether it has left its replica set, or never will be in it.
+    pub(crate) fn is_out(&self) -> bool {
+        self.replaced_by.is_some() || self.status.is_evicted() || self.status.is_gone()
+    }
+
+    /// Whether only this record is left of an element that a database once had.
+    pub(crate) fn is_cleared_from(&self, database: DatabaseNumber) -> bool {
+        self.database == database && self.status == Status::Destroyed
+    }
 }
 
 /// Something that happened, for people.

@@ -10,10 +10,11 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::disconnect::DisconnectMode;
+use crate::distribution::Succession;
 use crate::era::{ERAS_LEVEL, Era, Position};
 use crate::lifecycle::{Status, Target};
 use crate::model::{
-    DatabaseNumber, DistributionMap, ElementNumber, Instance, InstanceNumber, Model, ReplicaSet, SetId,
+    DatabaseNumber, DistributionMap, ElementNumber, ID_BITS, Instance, InstanceNumber, Model, ReplicaSet, SetId,
 };
 use crate::topology::moves::Steering;
 use crate::upgrade::{FeatureLevel, first_level};
@@ -87,8 +88,17 @@ pub struct DatabaseDirectory {
     pub disconnect: Option<(u64, DisconnectMode)>,
     /// Its replica sets, in the operators' order.
     pub sets: Vec<SetDirectory>,
-    /// Slots to sets.
+    /// Slots to sets, as management has recorded them. Transactions go by the map that is stored in the database, which has this version at least.
     pub map: DistributionMap,
+    /// How many sets it was made with, if those are not the ones above.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_sets: Option<u32>,
+    /// The sets that will never answer again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub successions: Vec<Succession>,
+    /// Slots of those are still to be served again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub recovering: bool,
 }
 
 /// One replica set: the Raft group of its database's number and its id.
@@ -159,6 +169,9 @@ pub struct ElementOrder {
     /// What else a leader needs to know about the members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steering: Option<Steering>,
+    /// It is not made empty, but from what this element of the generation before has here: its number, and its set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seed: Option<(ElementNumber, SetId)>,
 }
 
 /// What a data instance should have.
@@ -172,8 +185,8 @@ pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<ElementOrder> {
             let set = database.sets.iter().find(|set| set.id == element.set);
             let goal = match database.target {
                 _ if element.replaced_by.is_some() || element.status.is_gone() => Goal::Destroyed,
-                _ if element.status.is_evicted() => Goal::Unloaded,
                 Target::Destroyed => Goal::Destroyed,
+                _ if element.status.is_evicted() => Goal::Unloaded,
                 Target::Unloaded => Goal::Unloaded,
                 Target::Loaded => Goal::Loaded,
                 Target::Open => Goal::Open,
@@ -195,7 +208,10 @@ pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<ElementOrder> {
                 steering: (model.level >= ERAS_LEVEL).then(|| Steering {
                     moving: set.and_then(|set| set.moving.clone()),
                     paused: model.topology.paused,
-                    bandwidth: model.topology.bandwidth,
+                    bandwidth: match &database.distribution {
+                        own if own.goal.is_some() && own.bandwidth > 0 => own.bandwidth,
+                        _ => model.topology.bandwidth,
+                    },
                     witnesses: set
                         .iter()
                         .flat_map(|set| all_places(model, set))
@@ -205,6 +221,7 @@ pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<ElementOrder> {
                     departed: model.topology.departed.keys().copied().collect(),
                 }),
                 level: model.level,
+                seed: element.seed.map(|seed| (seed, element.set - (1 << ID_BITS))),
             }
         })
         .collect()
@@ -267,6 +284,9 @@ pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirecto
                 })
                 .collect(),
             map: database.map.clone(),
+            first_sets: database.distribution.first_sets,
+            successions: database.distribution.successions.clone(),
+            recovering: database.distribution.is_recovering(),
         })
         .collect()
 }

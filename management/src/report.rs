@@ -69,9 +69,14 @@ impl Model {
             }
             Status::Creating => reported == Status::Uncreated && self.is_to_be_loaded(element),
             Status::Unloaded => reported == Status::Uncreated,
+            Status::EvictedLoaded | Status::EvictedUnloading | Status::Evicted => {
+                !(reported.is_gone() || reported.is_evicted() && reported > element.status)
+            }
             Status::Destroying | Status::DestroyFailed => !reported.is_gone(),
             // An instance keeps no note of what it has destroyed: after a restart it follows the same order once more.
-            Status::Destroyed => matches!(reported, Status::Unloaded | Status::Uncreated) || reported.is_gone(),
+            Status::Destroyed => {
+                matches!(reported, Status::Unloaded | Status::Uncreated | Status::Evicted) || reported.is_gone()
+            }
             _ => false,
         }
     }
@@ -166,6 +171,11 @@ impl Model {
             .collect();
         for element in live {
             self.set_status(element, Status::Down, at, message).expect("a live element may go down");
+        }
+        for element in
+            [Status::EvictedLoaded, Status::EvictedUnloading].map(|status| self.hosted(instance, status)).concat()
+        {
+            self.set_status(element, Status::Evicted, at, "").expect("it has left memory with its process");
         }
     }
 

@@ -7,6 +7,8 @@
 //! What a failed request means is exact, since tools act on it: UNAVAILABLE: nothing was decided, ask again; ABORTED: the outcome
 //! is unknown, look at the status first; every other code is a refusal.
 
+mod distribution;
+mod loss;
 mod managers;
 mod refusal;
 mod stop;
@@ -30,6 +32,7 @@ use refusal::refusal;
 
 use crate::command::{Command, Refused, Reply};
 use crate::disconnect::DisconnectMode;
+use crate::distribution::Progress;
 use crate::era::Position;
 use crate::examine::examine;
 use crate::inquiry::{self, Question};
@@ -148,6 +151,23 @@ pub trait Port: Send + Sync + 'static {
         &self,
         database: &Database,
     ) -> impl Future<Output = Result<Vec<pb::IndexVerification>, String>> + Send;
+
+    /// The child rows without parents, by foreign key; they are deleted on request.
+    fn orphans(
+        &self,
+        database: &Database,
+        delete: bool,
+    ) -> impl Future<Output = Result<Vec<pb::Orphans>, String>> + Send;
+
+    /// How many rows of each table that is spread over the sets are in one that works, within a few seconds.
+    fn census(
+        &self,
+        database: &Database,
+        set: SetId,
+    ) -> impl Future<Output = Result<Vec<pb::TableRows>, String>> + Send;
+
+    /// How far this instance has brought the database towards its goal.
+    fn progress(&self, database: &Database) -> Option<Progress>;
 }
 
 /// Implements `quorate.admin.v1.Admin` over a [`Port`].
@@ -371,6 +391,12 @@ fn forwarded_change(status: GrpcStatus) -> GrpcStatus {
         _ if status.details().is_empty() => refusal(PortError::Unknown(status.message().to_owned())),
         _ => status,
     }
+}
+
+/// A database that is wanted in memory.
+fn loaded<'m>(model: &'m Model, name: &str) -> Result<&'m Database, Refused> {
+    let database = model.existing(name)?;
+    if database.target == Target::Unloaded { Err(Refused::NotLoaded(name.to_owned())) } else { Ok(database) }
 }
 
 fn is_not_active(status: &GrpcStatus) -> bool {
@@ -663,6 +689,41 @@ impl<P: Port> pb::Admin for AdminService<P> {
         self.question(request, answer, there, |reply, stale| reply.stale = Some(stale)).await
     }
 
+    async fn db_distribute(
+        &self,
+        request: Request<pb::DbDistributeRequest>,
+    ) -> Result<Response<pb::DbDistributeReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_distribute(request).await };
+        self.inquire(&request, || self.distribute(request.get_ref()), there).await.map_err(forwarded_change)
+    }
+
+    async fn db_revive(
+        &self,
+        request: Request<pb::DbReviveRequest>,
+    ) -> Result<Response<pb::DbDistributeReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_revive(request).await };
+        self.inquire(&request, || self.revive(request.get_ref()), there).await.map_err(forwarded_change)
+    }
+
+    async fn db_orphans(
+        &self,
+        request: Request<pb::DbOrphansRequest>,
+    ) -> Result<Response<pb::DbOrphansReply>, GrpcStatus> {
+        let pb::DbOrphansRequest { database: name, delete } = request.get_ref().clone();
+        let here = || async {
+            let model = self.port.read().await?;
+            let foreign_keys = self.port.orphans(loaded(&model, &name)?, delete).await.map_err(PortError::Failed)?;
+            Ok(pb::DbOrphansReply {
+                database: name.clone(),
+                as_of_ms: self.port.now_ms(),
+                deleted: delete,
+                foreign_keys,
+            })
+        };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_orphans(request).await };
+        self.inquire(&request, here, there).await.map_err(forwarded_change)
+    }
+
     async fn db_verify(
         &self,
         request: Request<pb::DbVerifyRequest>,
@@ -670,13 +731,7 @@ impl<P: Port> pb::Admin for AdminService<P> {
         let name = request.get_ref().database.clone();
         let here = || async {
             let model = self.port.read().await?;
-            let database =
-                model.database(&name).ok_or_else(|| PortError::Refused(Refused::NoDatabase(name.clone())))?;
-            match database.target {
-                Target::Loaded | Target::Open => {}
-                Target::Unloaded => return Err(PortError::Refused(Refused::NotLoaded(name.clone()))),
-                Target::Destroyed => return Err(PortError::Refused(Refused::BeingDestroyed(name.clone()))),
-            }
+            let database = loaded(&model, &name)?;
             let hashes = self.port.verify(&model, database).await?;
             let mut reply = verification::verification(&model, database, &hashes, self.port.now_ms());
             if reply.identical {

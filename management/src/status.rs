@@ -206,6 +206,9 @@ impl<'a> View<'a> {
             status = Status::Down;
             since_ms = unreachable.since_ms;
             message.clone_from(&unreachable.reason);
+        } else if status == Status::Loading && self.lacks_seed(element) {
+            status = Status::WaitingForSeed;
+            "no majority of its replica set runs".clone_into(&mut message);
         } else if self.needs_instance(status, element) {
             "its instance is not up".clone_into(&mut message);
         } else if (message.is_empty() || status == Status::Loading)
@@ -214,6 +217,15 @@ impl<'a> View<'a> {
             message.clone_from(note);
         }
         Seen { element, status, since_ms, set: set.map_or(0, |index| index as u32 + 1), message }
+    }
+
+    /// Whether an element cannot learn what its set has committed, since too few of the others run. Each of those may have more than it has.
+    fn lacks_seed(&self, element: &Element) -> bool {
+        self.model.set_of(element).is_some_and(|set| {
+            let running =
+                self.model.members(set).filter(|member| self.is_up(member.instance) && !member.status.is_failed());
+            running.count() * 2 <= set.members.len()
+        })
     }
 
     /// Whether an element without files, or with the rest of them, goes no further until its instance is up. It is not `down`: nobody misses it.
@@ -347,13 +359,15 @@ impl<'a> View<'a> {
     }
 
     fn settled(&self, seen: &[Seen]) -> bool {
-        seen.iter().all(|seen| {
-            if seen.element.replaced_by.is_some() {
-                return false;
-            }
-            let out_of_map = seen.set == 0 && matches!(seen.status, Status::Evicted | Status::Destroyed);
-            out_of_map || seen.status.has_reached(self.database.target)
-        })
+        let is_distributing = self.database.distribution.goal.is_some() && self.database.target >= Target::Loaded;
+        !is_distributing
+            && seen.iter().all(|seen| {
+                if seen.element.replaced_by.is_some() {
+                    return false;
+                }
+                let out_of_map = seen.set == 0 && matches!(seen.status, Status::Evicted | Status::Destroyed);
+                out_of_map || seen.status.has_reached(self.database.target)
+            })
     }
 }
 

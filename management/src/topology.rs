@@ -227,7 +227,11 @@ impl Model {
     /// Whether nothing counts on an instance. One that runs removes its files first.
     fn is_empty(&self, instance: &Instance) -> bool {
         let mut hosted = self.elements.values().filter(|element| element.instance == instance.number);
-        !self.manages(instance) && hosted.all(|element| element.replaced_by.is_some() && !instance.up)
+        let is_done_with = |element: &Element| {
+            let is_settled = matches!(element.status, Status::Evicted | Status::Destroyed);
+            element.is_out() && self.set_of(element).is_none() && (is_settled || !instance.up)
+        };
+        !self.manages(instance) && hosted.all(is_done_with)
     }
 
     fn release(&mut self, number: InstanceNumber, at: Millis) -> Option<String> {

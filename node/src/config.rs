@@ -108,6 +108,8 @@ pub struct Config {
     pub log_retention: u64,
     /// How long log is kept for a member that is behind.
     pub log_retention_time: Duration,
+    /// How long commits in several replica sets are remembered after all sets have had them; the active manager's value counts.
+    pub outcome_retention: Duration,
 }
 
 /// A configuration that cannot be used.
@@ -327,6 +329,7 @@ impl Config {
         );
         rule("log_retention", self.log_retention >= 16 << 20, "at least 16MiB".to_owned());
         rule("log_retention_time", self.log_retention_time >= ms(1000), "at least 1s".to_owned());
+        rule("outcome_retention", self.outcome_retention >= ms(1000), "at least 1s".to_owned());
     }
 }
 
@@ -362,6 +365,7 @@ pub struct Draft {
     election_max: Duration,
     log_retention: u64,
     log_retention_time: Duration,
+    outcome_retention: Duration,
 }
 
 impl Draft {
@@ -416,6 +420,7 @@ impl Draft {
             election_max: self.election_max,
             log_retention: self.log_retention,
             log_retention_time: self.log_retention_time,
+            outcome_retention: self.outcome_retention,
         }
     }
 }

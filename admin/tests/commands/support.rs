@@ -145,6 +145,18 @@ impl Port for Group {
         Ok(Arc::new(lock(&self.model).clone()))
     }
 
+    async fn orphans(&self, _: &Database, _: bool) -> Result<Vec<pb::Orphans>, String> {
+        Err(alone().to_string())
+    }
+
+    async fn census(&self, _: &Database, _: u32) -> Result<Vec<pb::TableRows>, String> {
+        Err(alone().to_string())
+    }
+
+    fn progress(&self, _: &Database) -> Option<quorate_management::distribution::Progress> {
+        None
+    }
+
     fn instance(&self) -> u32 {
         1
     }
@@ -229,7 +241,7 @@ impl Port for Group {
                 tokio::time::sleep(farewell).await;
                 Ok(Answer::Ended((instance, incarnation, process_id, transaction) == (1, 4, 17, 5)))
             }
-            (_, Question::Stop { .. }) => Err(alone().to_string()),
+            (_, Question::Stop { .. } | Question::Remains { .. }) => Err(alone().to_string()),
             (_, Question::Elements { .. }) => {
                 let model = lock(&self.model);
                 let hosted = model.elements.values().filter(|element| element.instance == instance);

@@ -75,6 +75,7 @@ fn code(refused: &Refused) -> Code {
         | Refused::HasSessions { .. }
         | Refused::NeedsLevel { .. }
         | Refused::Managers(_)
+        | Refused::Distribution(_)
         | Refused::Indispensable { .. }
         | Refused::Impossible(_)
         | Refused::InMap { .. }

@@ -16,8 +16,8 @@ use crate::topology::planner::{self, Next, Plan};
 use crate::topology::{Change, Wishes};
 
 impl<P: Port> AdminService<P> {
-    pub(super) async fn change_model(&self, wish: &pb::ModelChangeRequest) -> Result<pb::TopologyReply, PortError> {
-        let _one_at_a_time = self.sparing.lock().await;
+    /// A copy of the newest model, in which instances that do not answer are down already.
+    pub(super) async fn as_it_is(&self) -> Result<(Model, LiveView), PortError> {
         let mut model = Model::clone(&*self.port.read().await?);
         model.grid.as_ref().ok_or(Refused::NoGrid)?;
         let live = self.port.live();
@@ -25,6 +25,12 @@ impl<P: Port> AdminService<P> {
             // One that has departed meanwhile is none to count on either.
             drop(model.instance_down(*instance, u64::MAX, &lost.reason, live.now_ms));
         }
+        Ok((model, live))
+    }
+
+    pub(super) async fn change_model(&self, wish: &pb::ModelChangeRequest) -> Result<pb::TopologyReply, PortError> {
+        let _one_at_a_time = self.sparing.lock().await;
+        let (mut model, live) = self.as_it_is().await?;
         let (draft, written) = edit(&model, wish)?;
         let applies = wish.apply || wish.dry_run;
         let command = Command::Topology {

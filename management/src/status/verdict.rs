@@ -3,11 +3,12 @@
 //! The sentence names the worst that is the case. Something that goes on by itself is called by its name (`is being created`), not by
 //! what is still missing; a step is advised only where something waits for an operator.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::admin as pb;
 
 use super::{LiveView, SILENT, Seen, View};
+use crate::era::ERAS_LEVEL;
 use crate::lifecycle::{Status, Target};
 use crate::model::{Instance, Model};
 use crate::repair::LOST_FILES;
@@ -37,7 +38,9 @@ impl View<'_> {
                     (health, format!("not open; {text}{}", self.sessions_left()))
                 }
                 Some(trouble) => trouble,
-                None if seen.iter().any(|seen| seen.set == 0)
+                None if seen
+                    .iter()
+                    .any(|seen| seen.set == 0 && !matches!(seen.status, Status::Evicted | Status::Destroyed))
                     && seen.iter().all(|seen| seen.set == 0 || seen.status.has_reached(self.database.target)) =>
                 {
                     (
@@ -89,7 +92,9 @@ impl View<'_> {
         let lost = sets.iter().filter(|set| !set.available).count();
         if lost > 0 {
             let in_lost = |seen: &&Seen| sets.iter().any(|set| !set.available && set.number == seen.set);
-            let under_way = seen.iter().any(|seen| seen.status.is_changing() || seen.status == Status::Uncreated);
+            let under_way = seen.iter().any(|seen| {
+                seen.status.is_changing() || matches!(seen.status, Status::Uncreated | Status::WaitingForSeed)
+            });
             let undisturbed = seen.iter().all(|seen| seen.set == 0 || !self.waits(seen));
             let text = if undisturbed && seen.iter().filter(in_lost).any(|seen| !seen.element.created) {
                 "being created".to_owned()
@@ -108,6 +113,12 @@ impl View<'_> {
             };
             return Some((health, text));
         }
+        if self.database.distribution.is_recovering() {
+            return Some((
+                "DatabasePartial",
+                "recovering from the loss of a replica set, whose slots are not served yet".to_owned(),
+            ));
+        }
         if let Some(instance) = self.hanging_disks(seen).next() {
             return Some((
                 "DatabaseImpeded",
@@ -121,7 +132,7 @@ impl View<'_> {
         let mapped = seen.iter().filter(|seen| seen.set != 0).count();
         let idle = seen.iter().filter(|seen| seen.set != 0 && !seen.status.is_loaded()).count();
         if idle == 0 {
-            return None;
+            return self.unfinished().map(|text| ("DatabaseImpeded", text));
         }
         let data = if self.database.target == Target::Open { "all data is available; " } else { "" };
         let verb = if idle == 1 { "is" } else { "are" };
@@ -131,6 +142,55 @@ impl View<'_> {
             .map(|seen| format!("; a new element takes the place of element {} by itself", seen.element.number))
             .collect();
         Some(("DatabaseImpeded", format!("{data}{idle} of {mapped} elements {verb} not loaded{rebuilt}")))
+    }
+
+    /// What is still to be done although all elements are loaded.
+    fn unfinished(&self) -> Option<String> {
+        match (&self.database.distribution.goal, self.short_of_copies()) {
+            (Some(_), _) if self.database.distribution.paused => Some("its distribution is paused".to_owned()),
+            (Some(_), _) => Some("its rows are being distributed".to_owned()),
+            (None, Some(sets)) => Some(format!("replica set {sets} has fewer than {} copies", self.model.k())),
+            (None, None) => None,
+        }
+    }
+
+    /// The sets that were founded anew and are not back at k, for people.
+    fn short_of_copies(&self) -> Option<String> {
+        let k = self.model.k().min(self.model.topology.wanted.k?) as usize;
+        let short = self.database.sets.iter().zip(1..).filter(|(set, _)| self.model.copies(set).count() < k);
+        let numbers: Vec<String> = short.map(|(_, number): (_, u32)| number.to_string()).collect();
+        (!numbers.is_empty()).then(|| numbers.join(", "))
+    }
+
+    /// If sets have lost their majority for good: the command that loses least.
+    fn last_resort(&self, seen: &[Seen], sets: &[pb::ReplicaSet]) -> Option<String> {
+        let name = &self.database.name;
+        let members = |set: &pb::ReplicaSet| {
+            let number = set.number;
+            seen.iter().filter(move |seen| seen.set == number)
+        };
+        let is_lost =
+            |set: &&pb::ReplicaSet| members(set).filter(|seen| !self.waits(seen)).count() * 2 <= set.elements.len();
+        let has_survivor = |set: &&pb::ReplicaSet| {
+            members(set).any(|seen| !self.waits(seen) && !seen.element.witness && seen.element.created)
+        };
+        let (revivable, gone): (Vec<_>, Vec<_>) = sets.iter().filter(is_lost).partition(has_survivor);
+        let command =
+            if self.model.level < ERAS_LEVEL || self.database.target < Target::Loaded || gone.len() == sets.len() {
+                return None;
+            } else if !gone.is_empty() {
+                let copies = gone.iter().flat_map(|set| members(set)).filter(|seen| !seen.element.witness);
+                let hosts: BTreeSet<_> =
+                    copies.map(|seen| self.model.instances[&seen.element.instance].full_name()).collect();
+                let hosts: String = hosts.iter().map(|host| format!(" -evict {host}")).collect();
+                let only: String = gone.iter().map(|set| format!(" -only {}", set.number)).collect();
+                format!("dbDistribute {name}{hosts}{only} -apply")
+            } else if !revivable.is_empty() {
+                format!("dbRevive {name}")
+            } else {
+                return None;
+            };
+        Some(format!("if what is missing is lost for good: quorate-admin {command}"))
     }
 
     /// Instances with elements of the database whose disks hang.
@@ -194,15 +254,27 @@ impl View<'_> {
                 Status::OpenFailed => repair(format!("quorate-admin dbOpen {name}")),
                 Status::CloseFailed => repair(format!("quorate-admin dbClose {name}")),
                 // What another element replaced is outside the map, and the database is not to be destroyed for it.
-                Status::DestroyFailed if seen.element.replaced_by.is_some() => {
+                Status::DestroyFailed if seen.set == 0 => {
                     repair(format!("quorate-admin dbDestroy {name} -instance {instance}"))
                 }
                 Status::DestroyFailed => repair(format!("quorate-admin dbDestroy {name}")),
+                Status::Evicted if self.is_up(seen.element.instance) && !self.database.distribution.is_recovering() => {
+                    format!("to free the disk of evicted elements: quorate-admin dbDestroy {name} -instance {instance}")
+                }
                 _ => continue,
             };
             if !steps.contains(&step) {
                 steps.push(step);
             }
+        }
+        steps.extend(self.last_resort(seen, sets));
+        match (&self.database.distribution.goal, self.database.distribution.paused) {
+            (Some(_), true) => steps.push(format!("quorate-admin dbDistribute {name} -resume")),
+            (Some(_), false) => steps.push(format!("see how far it is: quorate-admin dbDistribute {name} -list")),
+            (None, _) if self.short_of_copies().is_some() => steps.push(
+                "start data instances, new ones or those that are down, and they get copies; see how far that is: quorate-admin gridBalance".to_owned(),
+            ),
+            (None, _) => {}
         }
         if seen.iter().any(|seen| self.model.is_leaving(seen.element.instance)) {
             steps.push("an instance is being deleted; see how far that is: quorate-admin gridBalance".to_owned());

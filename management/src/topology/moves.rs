@@ -142,7 +142,7 @@ impl Model {
     }
 
     /// Whether the members of a set would be far enough apart with `element` on `target`.
-    pub(super) fn fits(&self, set: &ReplicaSet, element: &Element, target: &Instance) -> bool {
+    pub(crate) fn fits(&self, set: &ReplicaSet, element: &Element, target: &Instance) -> bool {
         target.number != element.instance
             && self.suits(Post { instance: target.number, ..element.post() }, &self.posts(set, &[element.number]))
     }
@@ -197,7 +197,8 @@ impl Model {
             true => {
                 let source = &self.elements[&step.from[0]];
                 let makes_way = source.witness && self.next_shape(set).is_some();
-                self.topology.balancing || self.is_leaving(source.instance) || makes_way
+                let is_replaced = self.replacements(&self.databases[&source.database]).any(|(_, old, _)| old == source);
+                self.topology.balancing || self.is_leaving(source.instance) || makes_way || is_replaced
             }
             false => self.next_shape(set) == Some(posts.iter().filter(|post| !post.witness).count()),
         };

@@ -34,7 +34,8 @@ pub enum Next {
 #[must_use]
 pub fn next(model: &Model, now: Millis) -> Next {
     let (planner, topology) = (Planner { model, now }, &model.topology);
-    if !topology.balancing && topology.wanted == Default::default() && model.moves().next().is_none() {
+    let is_wished = topology.balancing || topology.wanted != Default::default() || planner.replace().is_some();
+    if !is_wished && model.moves().next().is_none() {
         return Next::Done;
     }
     if let Some(step) = planner.abandon() {
@@ -52,7 +53,9 @@ pub fn next(model: &Model, now: Millis) -> Next {
         .moving(true)
         .or_else(|| {
             first_possible(
-                [Planner::reshape, Planner::evacuate, Planner::relieve].iter().filter_map(|step| step(&planner)),
+                [Planner::reshape, Planner::evacuate, Planner::replace, Planner::relieve]
+                    .iter()
+                    .filter_map(|step| step(&planner)),
             )
         })
         .or_else(|| planner.moving(false))
@@ -96,7 +99,7 @@ impl Load {
     fn of<'a>(elements: impl Iterator<Item = &'a Element>) -> Self {
         let mut counts = BTreeMap::new();
         elements
-            .filter(|element| element.replaced_by.is_none() && !element.witness)
+            .filter(|element| !element.is_out() && !element.witness)
             .for_each(|element| *counts.entry(element.instance).or_default() += 1);
         Self(counts)
     }
@@ -227,6 +230,18 @@ impl Planner<'_> {
         first_possible(
             leaving.into_iter().map(|(set, element)| self.hindrance(set).unwrap_or_else(|| self.place(set, element))),
         )
+    }
+
+    /// Moves an element to the instance that an operator has named for its database.
+    fn replace(&self) -> Option<Next> {
+        let going_on = self.loaded_databases().filter(|database| !database.distribution.paused);
+        first_possible(going_on.flat_map(|database| self.model.replacements(database)).map(|(set, element, target)| {
+            self.hindrance(set).unwrap_or_else(|| match (target.up, self.model.fits(set, element, target)) {
+                (true, true) => self.shift(set, element, target),
+                (false, _) => Next::Wait(format!("instance {} is down", target.full_name())),
+                (_, false) => Next::Wait(format!("{} has an element too near {}", self.name(set), target.full_name())),
+            })
+        }))
     }
 
     fn place(&self, set: &ReplicaSet, element: &Element) -> Next {

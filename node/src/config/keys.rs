@@ -270,4 +270,12 @@ pub const KEYS: &[Key] = &[
         help: "How long log is kept for a member that is behind",
         set: |draft, value| value.time().map(|time| draft.log_retention_time = time),
     },
+    Key {
+        name: "outcome_retention",
+        flag: "outcome-retention",
+        value: "TIME",
+        default: Some("10min"),
+        help: "How far a copy may lag for dbRevive to find the outcomes of its transactions",
+        set: |draft, value| value.time().map(|time| draft.outcome_retention = time),
+    },
 ];

@@ -69,6 +69,7 @@ fn every_key_can_be_given() {
         election_max = '200ms'
         log_retention = '64MiB'
         log_retention_time = '10min'
+        outcome_retention = '1h'
         host = 'localhost'
     ";
     let table: toml::Table = text.parse().expect("TOML");

@@ -2,22 +2,28 @@
 //!
 //! Storage ids below [`FIRST_STORAGE_ID`] are the system's. Id 1 holds one row: the catalog's version and the next free storage id; every DDL
 //! writes it, so that two never race. Id 2 holds a row a table or sequence, by its id: what a statement relies on, and what its transaction validates in
-//! one of its sets. Id 3 holds records of transactions that asked for their own id. Ids from 16 are the SQL engine's own.
+//! one of its sets. Among those, under [`MAP`], is the distribution map once it has changed. Id 3 holds records of transactions that asked for their own id. Ids from 16 are the SQL engine's own.
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, OnceLock};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_sql::catalog::{Catalog, Description};
 use quorate_sql::error::Error;
-use quorate_txn::protocol::TxnId;
+use quorate_sql::storage::Extents;
+use quorate_txn::distribution::{Map, Slot};
+use quorate_txn::protocol::{SetId, TxnId};
 
 /// First storage id of users' tables.
 pub const FIRST_STORAGE_ID: u32 = 1000;
 
+/// Stands for the distribution map where the id of a table would.
+pub const MAP: u32 = 0;
+
 const VERSION: u32 = 1;
 const TABLES: u32 = 2;
-const TRANSACTIONS: u32 = 3;
+/// The storage id of the records of transactions.
+pub const TRANSACTIONS: u32 = 3;
 
 /// The row that every change of the catalog writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,16 +76,26 @@ pub fn table_of_key(key: &[u8]) -> Option<u32> {
 
 /// All tables' rows.
 pub fn table_range() -> (Bytes, Bytes) {
-    (Bytes::copy_from_slice(&TABLES.to_be_bytes()), Bytes::copy_from_slice(&(TABLES + 1).to_be_bytes()))
+    range_of(TABLES)
+}
+
+/// All keys of a storage id.
+pub fn range_of(id: u32) -> (Bytes, Bytes) {
+    (Bytes::copy_from_slice(&id.to_be_bytes()), Bytes::copy_from_slice(&(id + 1).to_be_bytes()))
 }
 
 /// Key of the record of a transaction that asked for its id, and the slot where it lives.
-pub fn transaction_key(txn: TxnId) -> (Bytes, u16) {
+pub fn transaction_key(txn: TxnId) -> (Bytes, Slot) {
     let mut key = BytesMut::with_capacity(12);
     key.put_u32(TRANSACTIONS);
     key.put_u64(txn.0);
-    let slot = quorate_sql::key::slot_of_bytes(&txn.0.to_be_bytes());
+    let slot = slot_of_transaction(&key);
     (key.freeze(), slot)
+}
+
+/// The slot of such a key.
+pub fn slot_of_transaction(key: &[u8]) -> Slot {
+    quorate_sql::key::slot_of_bytes(key.get(4..).unwrap_or_default())
 }
 
 /// A catalog as it was read from its rows.
@@ -91,14 +107,39 @@ pub struct Known {
     pub version: VersionRow,
     /// The rows as stored, by table id: what a replica set must still hold when a statement relies on it.
     pub rows: HashMap<u32, Bytes>,
+    /// Where rows are. Every table's row changes with it, so whoever compares one of them has compared this.
+    pub map: Map,
+    /// The sets that are read, ascending, each with its slots.
+    pub sets: Vec<(SetId, Vec<Slot>)>,
+    extents: OnceLock<Extents>,
 }
 
 impl Known {
-    /// Puts a catalog together from its rows.
-    pub fn new(version: VersionRow, rows: Vec<Bytes>) -> Result<Self, Error> {
-        let tables = rows.iter().map(|row| Description::decode(row)).collect::<Result<Vec<_>, _>>()?;
-        let rows = tables.iter().map(Description::id).zip(rows).collect();
-        Ok(Self { catalog: Arc::new(Catalog::new(version.version, tables)), version, rows })
+    /// Puts a catalog together from its keys and rows; `first` is the map unless they have one.
+    pub fn new(
+        version: VersionRow,
+        rows: impl IntoIterator<Item = (Bytes, Bytes)>,
+        first: &Map,
+    ) -> Result<Self, Error> {
+        let rows: BTreeMap<u32, Bytes> =
+            rows.into_iter().filter_map(|(key, row)| Some((table_of_key(&key)?, row))).collect();
+        let tables = rows.range(MAP + 1..).map(|(_, row)| Description::decode(row)).collect::<Result<Vec<_>, _>>()?;
+        let map = rows.get(&MAP).map_or_else(|| Ok(first.clone()), |row| Map::decode(row));
+        let map = map.map_err(|error| Error::corrupted(error.to_string()))?;
+        let slots_of = |set| map.slots().filter(|(_, owner)| *owner == set).map(|(slot, _)| slot).collect();
+        let sets = map.complete().map(|set| (set, slots_of(set))).collect();
+        let catalog = Arc::new(Catalog::new(version.version, tables));
+        Ok(Self { catalog, version, rows: rows.into_iter().collect(), map, sets, extents: OnceLock::new() })
+    }
+
+    /// Those of its catalog.
+    pub fn extents(&self) -> &Extents {
+        self.extents.get_or_init(|| Extents::of(&self.catalog))
+    }
+
+    /// The sets that are read, beginning with one that depends on `turn`.
+    pub fn sets_from(&self, turn: usize) -> impl Iterator<Item = SetId> {
+        self.sets.iter().map(|(set, _)| *set).cycle().skip(turn % self.sets.len()).take(self.sets.len())
     }
 }
 

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use quorate_management::FeatureLevel;
+use quorate_management::model::DistributionMap;
 use quorate_management::orders::DatabaseDirectory;
 use quorate_sql::catalog::{Catalog, Description};
 use quorate_sql::error::{Error, SqlState};
@@ -15,12 +16,13 @@ use quorate_sql::exec::IndexReport;
 use quorate_sql::storage;
 use quorate_txn::clock::Clock;
 use quorate_txn::coordinator::{Config, Coordinator, Options, TxnError};
+use quorate_txn::distribution::Map;
 use quorate_txn::protocol::{GatewayId, Outcome, SetId, TxnId, TxnStatus};
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::catalog::{Known, VersionRow, table_range, transaction_key};
-use super::errors::session_error;
+use super::catalog::{Known, MAP, VersionRow, table_key, table_range, transaction_key};
+use super::errors::{recovering, session_error};
 use super::held_tables::HeldTables;
 use super::indexes;
 use super::router::Router;
@@ -35,7 +37,8 @@ const LEVEL_OF_INDEXES: FeatureLevel = 2;
 
 /// The database; sessions share it.
 pub struct Database {
-    inner: Arc<Inner>,
+    pub(super) inner: Arc<Inner>,
+    access: Access,
     /// Goes on with builds of indexes that stand still.
     builder: Option<AbortOnDropHandle<()>>,
 }
@@ -47,7 +50,10 @@ pub(super) struct Inner {
     pub(super) gateway: GatewayId,
     pub(super) coordinator: Coordinator,
     pub(super) router: Arc<Router>,
-    pub(super) layout: RwLock<Arc<Layout>>,
+    /// The map as long as none is stored.
+    pub(super) first_map: Map,
+    /// The sets that management knows, and the version of the last goal that it has seen reached.
+    recorded: RwLock<(Vec<SetId>, u64)>,
     known: RwLock<Arc<Known>>,
     row_ids: AtomicU64,
     level: AtomicU32,
@@ -57,25 +63,17 @@ pub(super) struct Inner {
     threads: Semaphore,
 }
 
-/// Which replica set holds which slot.
-#[derive(Debug)]
-pub(super) struct Layout {
-    pub(super) slots: Vec<SetId>,
-    /// All sets, ascending.
-    pub(super) sets: Vec<SetId>,
-    /// Slots of each set, in the order of `sets`.
-    pub(super) slots_of: Vec<Vec<u16>>,
+/// Which slots the transactions of a session may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    /// Those that are not closed.
+    Open,
+    /// All: it mends what a loss has torn.
+    Mending,
 }
 
-impl Layout {
-    fn new(directory: &DatabaseDirectory) -> Self {
-        let slots = directory.map.slots.clone();
-        let mut sets: Vec<SetId> = directory.sets.iter().map(|set| set.id).collect();
-        sets.sort_unstable();
-        let of = |set: &SetId| (0u16..).zip(&slots).filter(|(_, owner)| *owner == set).map(|(slot, _)| slot).collect();
-        let slots_of = sets.iter().map(of).collect();
-        Self { slots, sets, slots_of }
-    }
+fn sets_of(directory: &DatabaseDirectory) -> Vec<SetId> {
+    directory.sets.iter().map(|set| set.id).collect()
 }
 
 impl Database {
@@ -89,18 +87,20 @@ impl Database {
         clock: Arc<Clock>,
         config: Config,
     ) -> Self {
-        router.set_directory(&directory.sets);
+        router.set_directory(directory);
         let coordinator = Coordinator::new(gateway, 1, router.clone(), clock, config);
-        let layout = Layout::new(directory);
-        coordinator.watch(&layout.sets);
-        let known = Known::new(VersionRow::FIRST, Vec::new()).expect("an empty catalog has nothing to decode");
+        coordinator.watch(&sets_of(directory));
+        let first = directory.first_sets.map(|sets| DistributionMap::first(&(1..=sets).collect::<Vec<_>>()));
+        let first_map = Map::first(first.unwrap_or_else(|| directory.map.clone()).slots);
+        let known = Known::new(VersionRow::FIRST, [], &first_map).expect("an empty catalog has nothing to decode");
         let inner = Inner {
             name: directory.name.clone(),
             all,
             gateway,
             coordinator,
             router,
-            layout: RwLock::new(Arc::new(layout)),
+            first_map,
+            recorded: RwLock::new((sets_of(directory), directory.map.version)),
             known: RwLock::new(Arc::new(known)),
             row_ids: AtomicU64::new(0),
             level: AtomicU32::new(level),
@@ -110,12 +110,13 @@ impl Database {
             threads: Semaphore::new(THREADS_HELD_MAX),
         };
         let inner = Arc::new(inner);
-        Self { builder: Some(AbortOnDropHandle::new(tokio::spawn(indexes::keep_building(inner.clone())))), inner }
+        let builder = Some(AbortOnDropHandle::new(tokio::spawn(indexes::keep_building(inner.clone()))));
+        Self { inner, access: Access::Open, builder }
     }
 
     /// For a session of the instance itself.
-    pub(super) fn of(inner: Arc<Inner>) -> Self {
-        Self { inner, builder: None }
+    pub(super) fn of(inner: Arc<Inner>, access: Access) -> Self {
+        Self { inner, access, builder: None }
     }
 
     /// Compares all indexes with their tables.
@@ -127,10 +128,9 @@ impl Database {
     pub fn set_directory(&self, directory: &DatabaseDirectory, level: FeatureLevel) {
         self.inner.level.store(level, Ordering::Relaxed);
         self.inner.loaded.store(directory.loaded, Ordering::Relaxed);
-        self.inner.router.set_directory(&directory.sets);
-        let layout = Layout::new(directory);
-        self.inner.coordinator.watch(&layout.sets);
-        *self.inner.layout.write() = Arc::new(layout);
+        self.inner.router.set_directory(directory);
+        self.inner.coordinator.watch(&sets_of(directory));
+        *self.inner.recorded.write() = (sets_of(directory), directory.map.version);
     }
 
     /// The way to its sets.
@@ -166,8 +166,63 @@ impl Inner {
         self.known.read().clone()
     }
 
-    pub(super) fn set_of_slot(&self, slot: u16) -> SetId {
-        self.layout.read().slots[usize::from(slot)]
+    /// What a failure of the transaction layer is to a session.
+    pub(super) fn error(&self, error: TxnError) -> Error {
+        session_error(error, &self.known().catalog, &self.router)
+    }
+
+    /// Whether management knows of a newer map. The sets that the old one names may be gone, so that no comparison would tell.
+    pub(super) fn is_outdated(&self, known: &Known) -> bool {
+        let (sets, goal) = &*self.recorded.read();
+        known.map.goal < *goal || known.map.members.keys().any(|set| !sets.contains(set))
+    }
+
+    /// The catalog to begin a transaction with.
+    pub(super) async fn starting_point(&self) -> Arc<Known> {
+        let known = self.known();
+        if !self.is_outdated(&known) {
+            return known;
+        }
+        // If it stays outdated, the statement fails or not by the sets that it needs.
+        drop(self.refresh_anywhere().await);
+        self.known()
+    }
+
+    /// Reads the catalog afresh in the first set that answers with one that is not outdated.
+    pub(super) async fn refresh_anywhere(&self) -> Result<(), Error> {
+        let (known, recorded) = (self.known(), self.recorded.read().0.clone());
+        let mut sets: Vec<SetId> =
+            known.sets_from(self.gateway.instance() as usize).filter(|set| recorded.contains(set)).collect();
+        if self.is_outdated(&known) {
+            sets.extend(recorded.iter().filter(|set| !known.map.complete().any(|asked| asked == **set)));
+        }
+        let mut result = Ok(());
+        for set in sets {
+            result = self.refresh_catalog(set).await.map(drop);
+            if result.is_ok() && !self.is_outdated(&self.known()) {
+                break;
+            }
+        }
+        result
+    }
+
+    /// The set that has the record of a transaction if there is one, and whether there is.
+    async fn find_record(&self, txn: TxnId) -> Result<(SetId, bool), Error> {
+        let (key, slot) = transaction_key(txn);
+        let mut known = self.starting_point().await;
+        loop {
+            if known.map.closed.contains(&slot) {
+                self.refresh_anywhere().await?;
+                known = Some(self.known()).filter(|known| !known.map.closed.contains(&slot)).ok_or_else(recovering)?;
+            }
+            let (set, mut reader) = (known.map.owner(slot), self.coordinator.begin(Options::default()));
+            let rows = reader.get(set, &[table_key(MAP), key.clone()]).await.map_err(|error| self.error(error))?;
+            reader.commit().await.map_err(|error| self.error(error))?;
+            if rows[0].as_ref() == known.rows.get(&MAP) {
+                return Ok((set, rows[1].is_some()));
+            }
+            known = self.refresh_catalog(set).await?;
+        }
     }
 
     /// A number for a hidden row id, unique in this process.
@@ -182,7 +237,7 @@ impl Inner {
         set: SetId,
     ) -> Result<Arc<Known>, Error> {
         let before = self.known();
-        let fail = |error: TxnError| session_error(error, &before.catalog);
+        let fail = |error: TxnError| self.error(error);
         let row = txn.get(set, &[VersionRow::key()]).await.map_err(fail)?.pop().flatten();
         let version = VersionRow::decode(row)?;
         if version == before.version {
@@ -200,13 +255,13 @@ impl Inner {
                 program: None,
             };
             let page = txn.scan(set, &range).await.map_err(fail)?;
-            rows.extend(page.rows.into_iter().map(|(_, value)| value));
+            rows.extend(page.rows);
             match page.resume {
                 Some(resume) => start = resume,
                 None => break,
             }
         }
-        let known = Arc::new(Known::new(version, rows)?);
+        let known = Arc::new(Known::new(version, rows, &self.first_map)?);
         let mut cached = self.known.write();
         if known.version.version > cached.version.version {
             self.held.retain(|table| known.catalog.table_by_id(*table).is_some());
@@ -219,7 +274,7 @@ impl Inner {
     pub(super) async fn refresh_catalog(&self, set: SetId) -> Result<Arc<Known>, Error> {
         let mut txn = self.coordinator.begin(Options::default());
         let known = self.read_catalog(&mut txn, set).await?;
-        txn.commit().await.map_err(|error| session_error(error, &known.catalog))?;
+        txn.commit().await.map_err(|error| self.error(error))?;
         Ok(known)
     }
 }
@@ -232,7 +287,7 @@ impl storage::Database for Database {
             id: options.id.clone(),
             ..Options::default()
         });
-        Ok(Box::new(SessionTransaction::new(self.inner.clone(), txn, options.age_of.is_some())))
+        Ok(Box::new(SessionTransaction::new(self.inner.clone(), self.access, txn, options.age_of.is_some())))
     }
 
     fn cached_catalog(&self) -> Arc<Catalog> {
@@ -256,24 +311,16 @@ impl storage::Database for Database {
     async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error> {
         let Ok(number) = u64::try_from(txid) else { return Ok(None) };
         let txn = TxnId(number);
-        let known = self.inner.known();
-        let fail = |error: TxnError| session_error(error, &known.catalog);
-        let (key, slot) = transaction_key(txn);
-        let set = self.inner.set_of_slot(slot);
-        let recorded = async || -> Result<bool, Error> {
-            let mut reader = self.inner.coordinator.begin(Options::default());
-            let row = reader.get(set, std::slice::from_ref(&key)).await.map_err(fail)?.pop().flatten();
-            reader.commit().await.map_err(fail)?;
-            Ok(row.is_some())
-        };
-        if recorded().await? {
+        let recorded = async || self.inner.find_record(txn).await.map(|(_, is_there)| is_there);
+        let (set, is_there) = self.inner.find_record(txn).await?;
+        if is_there {
             return Ok(Some("committed"));
         }
         // A transaction of a living process may still write its record; one of a process that has ended is refused for good by asking.
         let own = txn.gateway().instance() == self.inner.gateway.instance();
         let ended = (own && txn.gateway().incarnation() < self.inner.gateway.incarnation())
             || self.inner.router.has_departed(txn.gateway().instance());
-        match self.inner.coordinator.inquire(set, txn, ended).await.map_err(fail)? {
+        match self.inner.coordinator.inquire(set, txn, ended).await.map_err(|error| self.inner.error(error))? {
             TxnStatus::Ended(Outcome::Committed(_)) => Ok(Some("committed")),
             TxnStatus::Ended(Outcome::Aborted) => Ok(Some("aborted")),
             TxnStatus::Prepared(_) => Ok(Some("in progress")),

@@ -198,6 +198,27 @@ impl Element {
         released.map_err(|_| MachineFailed(format!("the store is still in use after {RELEASE_MAX:?}")))
     }
 
+    /// Makes another element in `directory`, whose store is a copy of this one's with what `change` does to it. Files are linked where that can be done.
+    pub fn beget(
+        &self,
+        directory: &Path,
+        change: impl FnOnce(&ReplicaSet) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let store = directory.join("1");
+        std::fs::create_dir_all(directory).map_err(about("make", directory))?;
+        // What an attempt that was cut off has left was never used.
+        for left in [&store, &store.with_extension("tmp")] {
+            drop(std::fs::remove_dir_all(left));
+        }
+        self.replica().checkpoint(&store)?;
+        let replica = open_replica(&store, self.set, &self.clock, &self.memory, self.patience, false)?;
+        change(&replica)?;
+        replica.close()?;
+        drop(replica);
+        failpoint::hit("element.while_creating");
+        replace_file(&directory.join(CURRENT), b"1\n")
+    }
+
     /// What the group is told, which ends the process.
     fn failed(&self, fatal: &Fatal) -> MachineFailed {
         note_damage(&self.directory, fatal);

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use quorate_management::inquiry::Holding;
+use quorate_management::inquiry::{Holding, Remains};
 use quorate_management::orders::{ElementOrder, Goal};
 use quorate_management::topology::moves::Outcome;
 use quorate_management::{ElementNumber, ElementReport, Status};
@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::element::{self, Element, Patience};
+use super::revival;
 use crate::instance::directory::{DataDirectory, bytes_of};
 
 /// Gives an element the way to its database's other sets.
@@ -286,6 +287,19 @@ impl Elements {
             })
         })
         .collect()
+    }
+
+    /// What this instance's running copies of a database have, those of the `lost` sets with the ends of their logs. Reads files.
+    pub fn remains(&self, database: u32, lost: &[SetId]) -> Result<Vec<Remains>, String> {
+        let serving = self.serving.read().clone();
+        let copies = serving.iter().filter(|((of, _), _)| *of == database);
+        let told = copies.map(|((_, set), element)| revival::remains(&self.surroundings, element, lost.contains(set)));
+        told.collect::<anyhow::Result<_>>().map_err(|error| format!("{error:#}"))
+    }
+
+    /// Whether an element has been evicted and is out of memory.
+    fn has_evicted(&self, element: ElementNumber) -> bool {
+        self.entries.lock().get(&element).is_some_and(|entry| entry.state.lock().status == Status::Evicted)
     }
 
     /// Stops all elements and closes their stores. No other ones are opened afterwards.

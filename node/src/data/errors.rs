@@ -4,8 +4,10 @@ use quorate_sql::catalog::Catalog;
 use quorate_sql::error::{Error, SqlState};
 use quorate_txn::coordinator::{RetryCause, TxnError};
 
-/// Translates; `catalog` names tables for people.
-pub fn session_error(error: TxnError, catalog: &Catalog) -> Error {
+use super::router::Router;
+
+/// Translates; `catalog` names tables for people, and `router` sets.
+pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Error {
     match error {
         TxnError::Retry { cause, key, with } => {
             let why = match cause {
@@ -25,9 +27,13 @@ pub fn session_error(error: TxnError, catalog: &Catalog) -> Error {
             Error::retry(why).with_detail(detail + ".").with_hint("The transaction might succeed if retried.")
         }
         TxnError::Duplicate { key } => catalog.duplicate_key(&key),
-        TxnError::Unavailable { set } => Error::new(SqlState::SYSTEM_ERROR, format!("replica set {set} is down"))
-            .with_detail("TT-03723: no leader of the replica set can be reached.")
-            .with_hint(format!("Roll back, and retry after replica set {set} has recovered; `quorate-admin dbStatus -replicaset` shows it.")),
+        TxnError::Unavailable { set } if router.is_superseded(set) => moved(),
+        TxnError::Unavailable { set } => match router.number_of(set) {
+            Some(set) => Error::new(SqlState::SYSTEM_ERROR, format!("replica set {set} is down"))
+                .with_detail("TT-03723: no leader of the replica set can be reached.")
+                .with_hint(format!("Roll back, and retry after replica set {set} has recovered; `quorate-admin dbStatus -replicaset` shows it.")),
+            None => recovering(),
+        },
         TxnError::Unknown { txn } => {
             Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, "the outcome of the transaction is unknown")
                 .with_detail(format!("Transaction {} may or may not have been committed.", txn.0))
@@ -41,6 +47,20 @@ pub fn session_error(error: TxnError, catalog: &Catalog) -> Error {
         }
         TxnError::Fatal(text) => Error::internal(text),
     }
+}
+
+/// The transaction went by a map that holds no longer.
+pub fn moved() -> Error {
+    Error::retry("the distribution map was changed by a concurrent transaction")
+        .with_detail("TT005: rows have moved to other replica sets, or have begun to.")
+        .with_hint("The transaction might succeed if retried.")
+}
+
+/// What is needed lies in slots whose replica set was evicted or founded anew.
+pub fn recovering() -> Error {
+    Error::new(SqlState::SYSTEM_ERROR, "rows of a lost replica set are being recovered")
+        .with_detail("TT-03723: their slots are closed until indexes agree with their tables again.")
+        .with_hint("Roll back, and retry in a moment; `quorate-admin dbStatus` shows when it is over.")
 }
 
 /// `table "t" (id)=(7)` where the key can be read, else its bytes.

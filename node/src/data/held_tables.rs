@@ -9,9 +9,8 @@ use parking_lot::RwLock;
 use quorate_sql::error::Error;
 use quorate_txn::coordinator::{Options, TxnError};
 
-use super::catalog::{table_key, table_of_key};
+use super::catalog::{MAP, table_key, table_of_key};
 use super::database::Inner;
-use super::errors::session_error;
 
 /// Their ids.
 #[derive(Default)]
@@ -21,7 +20,7 @@ impl HeldTables {
     /// Learns from how a commit failed.
     pub(super) fn note(&self, error: &TxnError) {
         if let TxnError::Retry { key: Some(key), .. } = error
-            && let Some(table) = table_of_key(key)
+            && let Some(table) = table_of_key(key).filter(|table| *table != MAP)
         {
             self.0.write().insert(table);
         }
@@ -52,7 +51,7 @@ impl Inner {
             Ok(_) => drop(self.refresh_catalog(set).await?),
             // The statement may not need this set.
             Err(TxnError::Unavailable { .. }) => {}
-            Err(error) => return Err(session_error(error, &self.known().catalog)),
+            Err(error) => return Err(self.error(error)),
         }
         self.held.retain(|held| *held != table);
         Ok(())

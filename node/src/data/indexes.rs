@@ -9,12 +9,12 @@ use quorate_sql::exec::relational::NoEngine;
 use quorate_sql::exec::{Build, IndexReport};
 use quorate_sql::session::{Environment, Session};
 
-use super::database::{Database, Inner};
+use super::database::{Access, Database, Inner};
 
 /// A build that has not moved between two looks is gone on with. If its session was only held up, it is left to that again.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-fn own_session(database: &Arc<Inner>) -> Result<Session, Error> {
+pub(super) fn own_session(database: &Arc<Inner>, access: Access) -> Result<Session, Error> {
     let environment = Environment {
         timer: Arc::new(TokioTimer),
         process_id: 0,
@@ -22,11 +22,16 @@ fn own_session(database: &Arc<Inner>) -> Result<Session, Error> {
         work_memory: 0,
         engine: Arc::new(NoEngine),
     };
-    Session::new(Arc::new(Database::of(database.clone())), "quorate".to_owned(), database.name.clone(), environment)
+    Session::new(
+        Arc::new(Database::of(database.clone(), access)),
+        "quorate".to_owned(),
+        database.name.clone(),
+        environment,
+    )
 }
 
 pub(super) async fn verify(database: &Arc<Inner>) -> Result<Vec<IndexReport>, Error> {
-    own_session(database)?.verify_indexes().await
+    own_session(database, Access::Open)?.verify_indexes().await
 }
 
 /// Never ends.
@@ -44,9 +49,9 @@ pub(super) async fn keep_building(database: Arc<Inner>) {
 }
 
 async fn look(database: &Arc<Inner>, seen: &mut Vec<Build>) -> Result<(), Error> {
-    // Statistics are compared by no transaction, so this is how a gateway comes by them.
-    database.refresh_catalog(database.set_of_slot(0)).await?;
-    let mut session = own_session(database)?;
+    // Statistics and quiet changes of the map are compared by no transaction, so this is how a gateway comes by them.
+    database.refresh_anywhere().await?;
+    let mut session = own_session(database, Access::Open)?;
     let before = std::mem::replace(seen, session.index_builds().await?);
     for build in before.into_iter().filter(|build| seen.contains(build)) {
         match session.continue_build(build).await {

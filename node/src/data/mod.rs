@@ -2,6 +2,7 @@
 
 pub mod catalog;
 pub mod database;
+mod distribution;
 mod duties;
 pub mod element;
 pub mod elements;
@@ -11,6 +12,7 @@ mod indexes;
 mod membership;
 mod program;
 mod retention;
+mod revival;
 pub mod router;
 pub mod transaction;
 mod witness;

@@ -4,6 +4,7 @@
 //! repeated once it may have arrived; looking for the leader goes on as long as nothing has.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -11,10 +12,11 @@ use async_trait::async_trait;
 use bytes::{Buf, BufMut, Bytes};
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
-use quorate_management::orders::SetDirectory;
+use quorate_management::model::id_of;
+use quorate_management::orders::DatabaseDirectory;
 use quorate_raft::peers::{self, Identity, MESSAGE_BYTES_MAX, Peers, Service};
 use quorate_raft::{FIRST_FREE_SERVICE, InstanceId, vital};
-use quorate_txn::protocol::{Failure, Operation, Refusal, Request, Response, SetId, Voucher};
+use quorate_txn::protocol::{Failure, Operation, Refusal, Request, Response, SetId, Succession, Voucher, any_ended};
 use quorate_txn::traits::{CallError, LocalReads, Sets};
 use tokio::time::Instant;
 
@@ -45,11 +47,15 @@ pub struct Router {
     peers: Peers,
     elements: Weak<Elements>,
     sets: RwLock<HashMap<SetId, Members>>,
+    successions: RwLock<Vec<Succession>>,
+    recovering: AtomicBool,
     /// Instances that were deleted from the grid.
     departed: RwLock<Vec<InstanceId>>,
 }
 
 struct Members {
+    /// By which operators know the set.
+    number: u32,
     instances: Vec<InstanceId>,
     preferred: Option<InstanceId>,
     /// Who answered last as leader.
@@ -66,19 +72,39 @@ impl Router {
             peers,
             elements: Arc::downgrade(elements),
             sets: RwLock::default(),
+            successions: RwLock::default(),
+            recovering: AtomicBool::new(false),
             departed: RwLock::default(),
         }
     }
 
     /// Takes over which sets there are and where their members live.
-    pub fn set_directory(&self, directory: &[SetDirectory]) {
+    pub fn set_directory(&self, directory: &DatabaseDirectory) {
+        let ended = directory.successions.iter().map(|ended| Succession { set: ended.set, successor: ended.successor });
+        self.recovering.store(directory.recovering, Ordering::Relaxed);
+        *self.successions.write() = ended.collect();
         let mut sets = self.sets.write();
-        for set in directory {
+        sets.retain(|known, _| directory.sets.iter().any(|set| set.id == *known));
+        for (set, number) in directory.sets.iter().zip(1..) {
             let instances: Vec<_> = set.members.iter().map(|member| member.instance).collect();
             let preferred = set.members.iter().find(|m| m.element == set.preferred_leader).map(|m| m.instance);
             let leader = sets.get(&set.id).and_then(|known| known.leader).filter(|leader| instances.contains(leader));
-            sets.insert(set.id, Members { instances, preferred, leader });
+            sets.insert(set.id, Members { number, instances, preferred, leader });
         }
+    }
+
+    /// The number by which operators know a set, or the one that was founded in its place.
+    pub fn number_of(&self, set: SetId) -> Option<u32> {
+        self.sets.read().iter().find(|(known, _)| id_of(**known) == id_of(set)).map(|(_, members)| members.number)
+    }
+
+    /// Whether a set has ended, and its slots are served elsewhere.
+    pub fn is_superseded(&self, set: SetId) -> bool {
+        self.any_ended(&[set]) && !self.recovering.load(Ordering::Relaxed)
+    }
+
+    fn any_ended(&self, sets: &[SetId]) -> bool {
+        any_ended(&self.successions.read(), sets)
     }
 
     /// Takes over which instances were deleted from the grid.
@@ -187,7 +213,7 @@ impl Sets for Router {
                 }
             }
             let members = self.sets.read().get(&set).map_or(0, |members| members.instances.len());
-            if unreachable * 2 >= members && begun.elapsed() >= HOPELESS_AFTER {
+            if (unreachable * 2 >= members && begun.elapsed() >= HOPELESS_AFTER) || self.any_ended(&[set]) {
                 return Err(CallError::Unavailable(set));
             }
             if begun.elapsed() >= LOOK_MAX {
@@ -201,6 +227,10 @@ impl Sets for Router {
         let group = self.element(set)?.group()?;
         let (leader, term) = group.vote()?;
         Some(Voucher { voter: group.element(), leader, term })
+    }
+
+    fn successions(&self) -> Vec<Succession> {
+        self.successions.read().clone()
     }
 
     fn local(&self, set: SetId) -> Option<Arc<dyn LocalReads>> {

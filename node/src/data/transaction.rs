@@ -1,4 +1,4 @@
-//! A SQL session's transaction over the replica sets: placement, catalog rows, pages of scans.
+//! A SQL session's transaction over the replica sets: catalog rows here, placement in `routing`, pages in `scan`.
 //!
 //! A statement is planned with a cached catalog. In one replica set that takes part in the transaction, the catalog row of each table that it uses is
 //! read at the transaction's snapshot and compared with the one planned with; being read, it is validated on commit like any other
@@ -6,38 +6,40 @@
 //! the outcome is known the row that was read keeps DDL from preparing. So a statement never mixes schemas, and DDL that races with it
 //! is a conflict, never damage.
 
+mod routing;
+mod scan;
+
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::program;
-use quorate_sql::storage::{Placement, ReadExtent, ReadMode, Scan, ScanCursor, ScanPage, StoredRow, Transaction};
-use quorate_txn::apply::next_key;
-use quorate_txn::coordinator::{self, ScanProgram, ScanRange, TxnError};
+use quorate_sql::storage::{Extents, Placement, ReadExtent, ReadMode, Scan, ScanCursor, ScanPage, Transaction};
+use quorate_txn::coordinator::{self, TxnError};
 use quorate_txn::protocol::SetId;
 
-use super::catalog::{Known, VersionRow, table_key, transaction_key};
-use super::database::Inner;
-use super::errors::session_error;
+use super::catalog::{Known, MAP, VersionRow, table_key, transaction_key};
+use super::database::{Access, Inner};
+use super::errors::{moved, session_error};
+use routing::Partial;
 
-/// Bounds of one page of a scan.
-const PAGE_ROWS: u32 = 4096;
-const PAGE_BYTES: u32 = 1 << 20;
-/// Bounds of what a program is run over for one page.
-const PROGRAM_ROWS: u32 = 65_536;
-const PROGRAM_BYTES: u32 = 16 << 20;
 /// How long a transaction that may hold locks waits for a table: whoever holds that may be waiting for those.
 const HELD_TABLE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The transaction.
 pub struct SessionTransaction {
     database: Arc<Inner>,
+    access: Access,
     txn: coordinator::Transaction,
     known: Arc<Known>,
+    /// A row is compared that changes with the map, or will be.
+    compares_map: bool,
+    partial: Partial,
+    /// Of all that its own DDL has made while some set had rows to be passed over.
+    own_extents: Extents,
     /// The catalog with this transaction's own DDL.
     altered: Option<Arc<Catalog>>,
     /// `altered` when each savepoint was made, the oldest first.
@@ -77,13 +79,17 @@ enum CutAt {
 }
 
 impl SessionTransaction {
-    pub(super) fn new(database: Arc<Inner>, mut txn: coordinator::Transaction, repeats: bool) -> Self {
+    pub(super) fn new(database: Arc<Inner>, access: Access, mut txn: coordinator::Transaction, repeats: bool) -> Self {
         let age = txn.age();
         let known = database.known();
         Self {
             database,
+            access,
             txn,
             known,
+            compares_map: false,
+            partial: Partial::default(),
+            own_extents: Extents::default(),
             altered: None,
             savepoints: Vec::new(),
             next_storage_id: None,
@@ -110,26 +116,8 @@ impl SessionTransaction {
         self.altered.as_ref().unwrap_or(&self.known.catalog).clone()
     }
 
-    fn fail(&self) -> impl Fn(TxnError) -> Error + use<> {
-        let catalog = self.own_catalog();
-        move |error| session_error(error, &catalog)
-    }
-
-    /// The set in which copies of duplicate rows are read: one in use already, else one led nearby.
-    fn reading_set(&self) -> SetId {
-        self.wrote_to.last().copied().or(self.read_from).unwrap_or_else(|| {
-            let layout = self.database.layout.read();
-            let at = self.database.gateway.instance() as usize % layout.sets.len();
-            layout.sets[at]
-        })
-    }
-
-    fn sets(&self, placement: Placement) -> Vec<SetId> {
-        match placement {
-            Placement::Slot(slot) => vec![self.database.set_of_slot(slot)],
-            Placement::AllSlots => self.database.layout.read().sets.clone(),
-            Placement::Duplicate => vec![self.reading_set()],
-        }
+    fn fail(&self) -> impl Fn(TxnError) -> Error {
+        |error| session_error(error, &self.own_catalog(), &self.database.router)
     }
 
     /// To be called before a read: takes a cut through all sets as the snapshot, if this read is one that does.
@@ -140,10 +128,9 @@ impl SessionTransaction {
             CutAt::Any => true,
         };
         self.cut = CutAt::None;
-        let sets = self.database.layout.read().sets.clone();
-        if wanted && sets.len() > 1 && self.wrote_to.is_empty() {
+        if wanted && self.known.sets.len() > 1 && self.wrote_to.is_empty() {
             // Where there is none the transaction reads as any other.
-            self.txn.take_cut(&sets).await.map_err(self.fail())?;
+            self.txn.take_cut(&self.complete()).await.map_err(self.fail())?;
         }
         Ok(())
     }
@@ -162,7 +149,9 @@ impl SessionTransaction {
         for (&table, row) in self.pending.iter().zip(&rows) {
             if row.as_ref() != self.known.rows.get(&table) {
                 let name = self.known.catalog.relation_name(table).unwrap_or_default();
-                self.database.refresh_catalog(set).await?;
+                if self.database.refresh_catalog(set).await?.map.routing != self.known.map.routing || table == MAP {
+                    return Err(moved());
+                }
                 return Err(Error::retry(format!("table \"{name}\" was changed by a concurrent transaction"))
                     .with_detail("TT005: the statement was planned with the table's earlier definition.")
                     .with_hint("The transaction might succeed if retried."));
@@ -202,7 +191,7 @@ impl SessionTransaction {
     async fn lock_descriptions(&mut self, mut ids: Vec<u32>) -> Result<bool, Error> {
         ids.retain(|id| self.known.rows.contains_key(id) && !self.holding.contains(id));
         let keys: Vec<Bytes> = ids.iter().copied().map(table_key).collect();
-        for set in self.sets(Placement::AllSlots) {
+        for set in self.complete() {
             self.txn.lock_get(set, &keys).await.map_err(self.fail())?;
         }
         self.holding.extend(ids);
@@ -224,185 +213,29 @@ impl SessionTransaction {
         self.take_cut(false).await?;
         // At a set that takes part anyway, if possible one that this instance leads: it need not wait for a follower to catch up.
         let led = self.wrote_to.iter().copied().find(|set| self.database.router.leads(*set));
-        let mut set = led.unwrap_or_else(|| self.reading_set());
-        // Where none takes part any will do, so one that is down is no reason to fail.
-        let is_free = self.wrote_to.is_empty() && self.read_from.is_none();
-        let mut others = if is_free { self.sets(Placement::AllSlots) } else { Vec::new() };
-        others.retain(|other| *other != set);
-        let keys = self.pending_keys();
+        let set = led.unwrap_or_else(|| self.reading_set());
+        let (set, rows) = self.get_anywhere(set, &self.pending_keys()).await?;
+        self.compare(set, rows).await
+    }
+
+    /// Reads rows of the catalog at `set`, or at the one that is given back. Where none takes part any will do, so one that is down is no reason to fail.
+    async fn get_anywhere(&mut self, mut set: SetId, keys: &[Bytes]) -> Result<(SetId, Vec<Option<Bytes>>), Error> {
+        let mut others = self.instead_of(set);
         let rows = loop {
-            match (self.txn.get_to_check(set, &keys).await, others.pop()) {
+            match (self.txn.get_to_check(set, keys).await, others.pop()) {
                 (Err(TxnError::Unavailable { .. }), Some(other)) => set = other,
                 (read, _) => break read.map_err(self.fail())?,
             }
         };
         self.read_from.get_or_insert(set);
-        self.compare(set, rows).await
+        Ok((set, rows))
     }
 
     /// Leaves the record by which `txid_status` knows the transaction.
     async fn record(&mut self) -> Result<(), Error> {
         let (key, slot) = transaction_key(self.txn.id());
-        let set = self.database.set_of_slot(slot);
-        self.txn.put(set, key, Some(Bytes::from_static(&[1])), false).await.map_err(self.fail())
+        self.put_in_slot(slot, key, Some(Bytes::from_static(&[1])), false).await.map(drop)
     }
-
-    async fn scan_set(
-        &mut self,
-        set: SetId,
-        start: Bytes,
-        end: Bytes,
-        scan: &Scan,
-    ) -> Result<coordinator::Page, Error> {
-        let wanted = scan.limit.and_then(|limit| u32::try_from(limit).ok()).unwrap_or(PAGE_ROWS);
-        let range = ScanRange {
-            start,
-            end,
-            reverse: scan.reverse,
-            rows_max: wanted.clamp(1, PAGE_ROWS),
-            bytes_max: PAGE_BYTES,
-            program: scan.program.clone().map(|code| ScanProgram {
-                code,
-                rows_max: PROGRAM_ROWS,
-                bytes_max: PROGRAM_BYTES,
-            }),
-        };
-        self.txn.scan(set, &range).await.map_err(self.fail())
-    }
-
-    /// One set after the other. The cursor names the set (4 bytes) and where its scan goes on.
-    async fn scan_in_turn(&mut self, sets: &[SetId], scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
-        let (mut at, mut position) = (0, None);
-        if let Some(ScanCursor(cursor)) = from {
-            let (head, rest) =
-                cursor.split_at_checked(4).ok_or_else(|| Error::internal("a scan's cursor is cut short"))?;
-            at = u32::from_be_bytes(head.try_into().expect("four bytes")) as usize;
-            position = (!rest.is_empty()).then(|| cursor.slice(4..));
-        }
-        let Some(set) = sets.get(at).copied() else { return Ok(ScanPage::default()) };
-        let (start, end) = bounds(scan, position);
-        let page = self.scan_set(set, start, end, scan).await?;
-        let (page, output) = match page {
-            // Rows that were not gone through where they were read, in an order: the first wrong one ends those before it, as it does there.
-            page if scan.ordered && scan.program.is_some() && page.output.is_none() => {
-                let part = Part::new(page, scan)?;
-                if let Some(error) = part.wrong {
-                    return Err(error);
-                }
-                let output = Some(program::from_keyed_rows(&part.rows)?);
-                (coordinator::Page { rows: Vec::new(), output: None, resume: part.resume }, output)
-            }
-            mut page => {
-                let output = page.output.take().transpose().map_err(|wrong| program::decode_error(&wrong))?;
-                (page, output)
-            }
-        };
-        let next = match page.resume {
-            Some(resume) => Some(cursor(at, &resume)),
-            None if at + 1 < sets.len() => Some(cursor(at + 1, &[])),
-            None => None,
-        };
-        Ok(ScanPage { rows: rows(page.rows), output, next })
-    }
-
-    /// All sets at once, merged. Each gives a page; what lies beyond the first page to end is read again with the next. The cursor is the
-    /// position in key order.
-    async fn scan_merged(&mut self, sets: &[SetId], scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
-        let (start, end) = bounds(scan, from.map(|cursor| cursor.0));
-        let mut merged: Vec<(Bytes, Bytes)> = Vec::new();
-        let mut edge: Option<Bytes> = None;
-        let mut failed: Option<(Bytes, Error)> = None;
-        for set in sets {
-            let page = self.scan_set(*set, start.clone(), end.clone(), scan).await?;
-            let mut part = Part::new(page, scan)?;
-            merged.append(&mut part.rows);
-            if let Some(resume) = part.resume {
-                let first = edge.as_ref().is_none_or(|edge| if scan.reverse { resume > *edge } else { resume < *edge });
-                if first {
-                    failed = part.wrong.map(|error| (resume.clone(), error));
-                    edge = Some(resume);
-                }
-            }
-        }
-        if let Some(edge) = &edge {
-            // Ascending, the edge is the first key not seen; descending, the first key above everything not seen.
-            merged.retain(|(key, _)| if scan.reverse { key >= edge } else { key < edge });
-        }
-        merged.sort_unstable_by(|a, b| if scan.reverse { b.0.cmp(&a.0) } else { a.0.cmp(&b.0) });
-        let next = match failed {
-            // The rows before the one that is wrong come first; nobody may want more than those.
-            Some((behind, _)) if !merged.is_empty() => Some(ScanCursor(at_row(&behind, scan.reverse))),
-            Some((_, error)) => return Err(error),
-            None => edge.map(ScanCursor),
-        };
-        if scan.program.is_some() {
-            return Ok(ScanPage { rows: Vec::new(), output: Some(program::from_keyed_rows(&merged)?), next });
-        }
-        Ok(ScanPage { rows: rows(merged), output: None, next })
-    }
-}
-
-/// What one set gives to a merged page: stored rows, or with a program what it makes of them.
-struct Part {
-    rows: Vec<(Bytes, Bytes)>,
-    resume: Option<Bytes>,
-    /// What is wrong with the row just before `resume`; no others come then.
-    wrong: Option<Error>,
-}
-
-impl Part {
-    fn new(page: coordinator::Page, scan: &Scan) -> Result<Part, Error> {
-        let coordinator::Page { mut rows, output, resume } = page;
-        match (output, &scan.program) {
-            (Some(Ok(output)), _) => Ok(Part { rows: program::keyed_rows(&output)?, resume, wrong: None }),
-            (Some(Err(wrong)), _) => {
-                let wrong = program::decode_error(&wrong);
-                // A page that fails without a row to blame fails at once.
-                if resume.is_none() { Err(wrong) } else { Ok(Part { rows: Vec::new(), resume, wrong: Some(wrong) }) }
-            }
-            (None, None) => Ok(Part { rows, resume, wrong: None }),
-            (None, Some(program)) => {
-                let (output, stopped) = program::over(program, &rows)?;
-                let done = program::keyed_rows(&output)?;
-                let Some(stopped) = stopped else { return Ok(Part { rows: done, resume, wrong: None }) };
-                let (key, _) = rows.swap_remove(stopped.at);
-                // Ascending scans begin with a key, descending ones end behind it; behind a row it is the other way round.
-                let part = if stopped.at == 0 {
-                    let behind = if scan.reverse { key } else { next_key(&key) };
-                    Part { rows: Vec::new(), resume: Some(behind), wrong: Some(stopped.error) }
-                } else {
-                    let before = if scan.reverse { next_key(&key) } else { key };
-                    Part { rows: done, resume: Some(before), wrong: None }
-                };
-                Ok(part)
-            }
-        }
-    }
-}
-
-/// Where a scan goes on that shall meet a row again, by where it would go on behind it.
-fn at_row(behind: &Bytes, reverse: bool) -> Bytes {
-    if reverse { next_key(behind) } else { behind.slice(..behind.len() - 1) }
-}
-
-fn bounds(scan: &Scan, position: Option<Bytes>) -> (Bytes, Bytes) {
-    let (start, end) = (scan.range.start.clone(), scan.range.end.clone());
-    match position {
-        None => (start, end),
-        Some(position) if scan.reverse => (start, position),
-        Some(position) => (position, end),
-    }
-}
-
-fn cursor(set: usize, position: &[u8]) -> ScanCursor {
-    let mut out = BytesMut::with_capacity(4 + position.len());
-    out.put_u32(set as u32);
-    out.put_slice(position);
-    ScanCursor(out.freeze())
-}
-
-fn rows(pairs: Vec<(Bytes, Bytes)>) -> Vec<StoredRow> {
-    pairs.into_iter().map(|(key, value)| StoredRow { key, value }).collect()
 }
 
 #[async_trait]
@@ -415,13 +248,23 @@ impl Transaction for SessionTransaction {
         }
     }
 
+    fn allow_partial(&mut self, allowed: bool) {
+        self.partial.allowed = allowed;
+    }
+
+    fn left_out(&mut self) -> Vec<u32> {
+        // Slots of a set that was evicted have no number to be known by.
+        let numbers = self.partial.left_out.drain(..).map(|set| self.database.router.number_of(set).unwrap_or(0));
+        numbers.collect::<BTreeSet<_>>().into_iter().filter(|number| self.partial.told.insert(*number)).collect()
+    }
+
     async fn catalog(&mut self) -> Result<Arc<Catalog>, Error> {
         if let Some(altered) = &self.altered {
             return Ok(altered.clone());
         }
         // A transaction that has touched nothing yet may use the newest catalog; later only that of its snapshot.
         if self.is_untouched() {
-            self.known = self.database.known();
+            self.known = self.database.starting_point().await;
         }
         Ok(self.known.catalog.clone())
     }
@@ -430,8 +273,8 @@ impl Transaction for SessionTransaction {
         if self.altered.is_some() || !self.is_untouched() {
             return Ok(true);
         }
-        let newest = self.database.refresh_catalog(self.reading_set()).await?;
-        Ok(newest.version == self.known.version)
+        self.database.refresh_anywhere().await?;
+        Ok(self.database.known().version == self.known.version)
     }
 
     async fn catalog_is_current(&mut self) -> Result<bool, Error> {
@@ -440,10 +283,15 @@ impl Transaction for SessionTransaction {
         }
         self.take_cut(false).await?;
         let before = self.known.version;
-        let set = self.reading_set();
+        let (is_untouched, reading) = (self.is_untouched(), self.reading_set());
+        let (set, _) = self.get_anywhere(reading, &[VersionRow::key()]).await?;
         let known = self.database.read_catalog(&mut self.txn, set).await?;
         if known.version == before {
             return Ok(true);
+        }
+        // A set that has left has the catalog as it was then.
+        if known.map.routing != self.known.map.routing && !(is_untouched && known.map.complete().any(|is| is == set)) {
+            return Err(moved());
         }
         if self.compared.iter().chain(&self.pending).any(|table| known.rows.get(table) != self.known.rows.get(table)) {
             return Err(Error::retry("the catalog was changed by a concurrent transaction"));
@@ -454,7 +302,7 @@ impl Transaction for SessionTransaction {
 
     async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
         let old = self.own_catalog();
-        let sets = self.sets(Placement::AllSlots);
+        let sets = self.members();
         if self.altered.is_none() {
             // While the rows of the catalog are still those that it was planned with.
             self.compare_pending().await?;
@@ -478,6 +326,9 @@ impl Transaction for SessionTransaction {
             }
             self.txn.put(set, VersionRow::key(), Some(version.encode()), false).await.map_err(self.fail())?;
         }
+        if self.complete().into_iter().any(|set| self.hides_rows(set)) {
+            self.own_extents.0.extend(Extents::of(&new).0);
+        }
         self.altered = Some(new);
         Ok(())
     }
@@ -489,6 +340,8 @@ impl Transaction for SessionTransaction {
     }
 
     fn uses_table(&mut self, table: &Table) {
+        self.compares_map |= self.altered.is_none();
+        self.partial.told.clear();
         self.uses(table.id);
     }
 
@@ -503,7 +356,7 @@ impl Transaction for SessionTransaction {
 
     async fn hold_writers(&mut self, table: &Table) -> Result<(), Error> {
         if self.lock_descriptions(vec![table.id]).await? {
-            for set in self.sets(Placement::AllSlots) {
+            for set in self.complete() {
                 self.txn.catch_up(set).await.map_err(self.fail())?;
             }
         }
@@ -540,6 +393,7 @@ impl Transaction for SessionTransaction {
     }
 
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
+        self.relies_on_map().await;
         if mode == ReadMode::Snapshot {
             self.take_cut(false).await?;
         }
@@ -547,8 +401,8 @@ impl Transaction for SessionTransaction {
         for (at, (placement, _)) in keys.iter().enumerate() {
             let sets = match (placement, mode) {
                 // Whoever changes a duplicate row locks it in every set, in the same order as everybody else.
-                (Placement::Duplicate, ReadMode::Lock) => self.sets(Placement::AllSlots),
-                _ => self.sets(*placement),
+                (Placement::Duplicate, ReadMode::Lock) => self.complete(),
+                _ => self.sets(*placement).await?,
             };
             for set in sets {
                 match by_set.iter_mut().find(|(known, _)| *known == set) {
@@ -572,11 +426,16 @@ impl Transaction for SessionTransaction {
                 values[at] = value;
             }
         }
+        // The row may have moved, and who is told that there is none may never come to a commit.
+        if mode == ReadMode::Lock && values.contains(&None) {
+            Box::pin(self.compare_pending()).await?;
+        }
         Ok(values)
     }
 
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
-        let sets = self.sets(scan.placement);
+        self.relies_on_map().await;
+        let sets = self.sets(scan.placement).await?;
         self.take_cut(sets.len() > 1 && !scan.short).await?;
         if let (Some(set), false) = (sets.first().copied(), self.pending.is_empty()) {
             self.read_from.get_or_insert(set);
@@ -590,29 +449,22 @@ impl Transaction for SessionTransaction {
     }
 
     async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
-        let sets = match placement {
-            Placement::Duplicate => self.sets(Placement::AllSlots),
-            Placement::Slot(slot) => {
-                let set = self.database.set_of_slot(slot);
-                self.writes_in(set);
-                return self.txn.put(set, key, value, insert).await.map_err(self.fail());
-            }
-            Placement::AllSlots => return Err(Error::internal("a row is written to one slot or to every set")),
-        };
-        for set in sets {
-            self.writes_in(set);
-            self.txn.put(set, key.clone(), value.clone(), insert).await.map_err(self.fail())?;
+        self.relies_on_map().await;
+        match placement {
+            Placement::Duplicate => self.put_everywhere(key, value, insert).await,
+            Placement::Slot(slot) => self.put_in_slot(slot, key, value, insert).await.map(|set| self.writes_in(set)),
+            Placement::AllSlots => Err(Error::internal("a row is written to one slot or to every set")),
         }
-        Ok(())
     }
 
     fn new_row_id(&mut self) -> [u8; 16] {
         let number = self.database.next_row_number();
-        let layout = self.database.layout.read().clone();
+        let sets = &self.known.sets;
         // A transaction that has written keeps such rows where it writes anyway; the others spread them.
-        let at = self.wrote_to.last().and_then(|set| layout.sets.binary_search(set).ok());
-        let slots = &layout.slots_of[at.unwrap_or(number as usize % layout.sets.len())];
-        let slot = slots[number as usize % slots.len()];
+        let at = self.wrote_to.last().and_then(|set| sets.iter().position(|(known, _)| known == set));
+        let (_, slots) = &sets[at.unwrap_or(number as usize % sets.len())];
+        let in_turn = slots.iter().cycle().skip(number as usize % slots.len().max(1)).take(slots.len());
+        let slot = in_turn.copied().find(|slot| !self.known.map.closed.contains(slot)).unwrap_or(0);
         let mut id = [0; 16];
         id[..2].copy_from_slice(&slot.to_be_bytes());
         id[2..6].copy_from_slice(&self.database.gateway.0.to_be_bytes());
@@ -623,6 +475,7 @@ impl Transaction for SessionTransaction {
     async fn txid_current(&mut self) -> Result<i64, Error> {
         let txn = self.txn.id();
         if !self.recorded {
+            self.relies_on_map().await;
             self.record().await?;
             self.recorded = true;
         }
@@ -659,8 +512,8 @@ impl Transaction for SessionTransaction {
             let changed = altered.changed_since(&self.known.catalog).collect();
             Box::pin(self.lock_descriptions(changed)).await?;
         }
-        let fail = self.fail();
-        let mut this = *self;
+        let (catalog, mut this) = (self.own_catalog(), *self);
+        let fail = |error| session_error(error, &catalog, &this.database.router);
         // Only a transaction that left a record can be asked for later; of others a participant that never heard of them would say "aborted".
         let recorded = if this.recorded { Some(this.txn.id().0) } else { None };
         let committed = this.txn.commit().await.inspect_err(|error| this.database.held.note(error));
@@ -672,7 +525,7 @@ impl Transaction for SessionTransaction {
         })?;
         if this.altered.is_some() {
             // The next statement of this gateway sees its own DDL without having to stumble over it. Failing to is no failure of the commit.
-            let set = this.database.layout.read().sets[0];
+            let set = this.known.sets[0].0;
             if let Err(error) = this.database.refresh_catalog(set).await {
                 tracing::debug!(database = this.database.name, %error, "the catalog is read again later");
             }

@@ -186,7 +186,7 @@ impl KnownDatabases {
             state.by_name.extract_if(|name, known| !stays(name, known.number)).map(|(name, _)| name).collect();
         for directory in &orders.databases {
             let router = state.router(directory.number);
-            router.set_directory(&directory.sets);
+            router.set_directory(directory);
             router.set_departed(orders.model.iter().flat_map(|model| model.topology.departed.keys().copied()));
             if let Some(known) = state.by_name.get_mut(&directory.name).filter(|known| known.number == directory.number)
             {

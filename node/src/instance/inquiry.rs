@@ -72,6 +72,9 @@ pub(crate) async fn answer(
                 && databases.end_transaction(database, *process_id, *transaction).await,
         ),
         Question::Holdings { database } => Answer::Holdings(elements.holdings(*database)),
+        Question::Remains { database, lost } => {
+            Answer::Remains(tokio::task::block_in_place(|| elements.remains(*database, lost))?)
+        }
         Question::Elements { database } => {
             let (elements, database) = (elements.clone(), *database);
             // The sizes of files are asked of the file system.

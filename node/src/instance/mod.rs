@@ -10,6 +10,7 @@ pub mod databases;
 mod description;
 mod descriptors;
 pub mod directory;
+mod distributor;
 mod drain;
 mod inquiry;
 mod joining;
@@ -53,6 +54,7 @@ use crate::management::survey;
 use databases::KnownDatabases;
 use descriptors::Descriptors;
 use directory::{DataDirectory, Identity, Membership};
+use distributor::Distributor;
 use port::OperatorPort;
 
 // Whoever raises one of them has to look at the others.
@@ -86,6 +88,7 @@ pub(crate) struct Running {
     pub elements: Arc<Elements>,
     pub seat: Arc<Seat>,
     pub raft: RaftHost,
+    pub distributor: Arc<Distributor>,
     pub stop: Stop,
 }
 
@@ -329,9 +332,20 @@ impl Instance {
             databases: self.databases.clone(),
         };
         self.tasks.spawn(quorate_raft::vital("the management agent panicked", agent.run(self.stop.now.clone())));
+        let distributor = Arc::new(Distributor::default());
+        let distributing = distributor.clone().run(seat.clone(), self.databases.clone(), self.config.outcome_retention);
+        let distributing = self.stop.now.clone().run_until_cancelled_owned(distributing);
+        self.managing.spawn(quorate_raft::vital("the distribution of databases panicked", distributing));
         tracing::info!(grid = membership.name, instance = membership.instance, incarnation, "running");
-        let running =
-            Arc::new(Running { membership, peers: self.peers.clone(), elements, seat, raft, stop: self.stop.clone() });
+        let running = Arc::new(Running {
+            membership,
+            peers: self.peers.clone(),
+            elements,
+            seat,
+            raft,
+            distributor,
+            stop: self.stop.clone(),
+        });
         self.running.send_replace(Some(running.clone()));
         Ok(running)
     }
@@ -393,7 +407,7 @@ impl Instance {
             moved_to: identity.moved.then(|| self.spec.location()),
         };
         let seat = Seat::new(surroundings, identity.seat);
-        seat.look_for_new_era().await;
+        seat.look_for_news().await;
         seat.follow_orders().await?;
         let runtime = tokio::runtime::Handle::current();
         self.peers.register(

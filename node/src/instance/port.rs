@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_management::distribution::Progress;
 use quorate_management::era::Position;
 use quorate_management::inquiry::{Answer, Question};
-use quorate_management::model::Database;
+use quorate_management::model::{Database, SetId};
 use quorate_management::service::{Port, PortError, SetHashes};
 use quorate_management::status::LiveView;
 use quorate_management::survey::Survey;
 use quorate_management::{Command, InstanceNumber, Millis, Model, Refused, Reply};
 use quorate_proto::admin as pb;
 use quorate_raft::peers::Peers;
-use quorate_sql::exec::IndexReport;
+use quorate_sql::exec::{IndexReport, OrphanReport};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -213,5 +214,27 @@ impl Port for OperatorPort {
             surplus,
         };
         Ok(reports.into_iter().map(told).collect())
+    }
+
+    async fn orphans(&self, database: &Database, delete: bool) -> Result<Vec<pb::Orphans>, String> {
+        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        let reports = known.orphans(delete).await.map_err(|error| error.message.clone())?;
+        let told = |OrphanReport { table, constraint, parent, rows, examples }| pb::Orphans {
+            table,
+            constraint,
+            parent,
+            rows,
+            examples,
+        };
+        Ok(reports.into_iter().map(told).collect())
+    }
+
+    async fn census(&self, database: &Database, set: SetId) -> Result<Vec<pb::TableRows>, String> {
+        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        known.census(set).await.map_err(|error| error.message.clone())
+    }
+
+    fn progress(&self, database: &Database) -> Option<Progress> {
+        self.running()?.distributor.progress(database)
     }
 }

@@ -148,14 +148,12 @@ impl Seat {
         others
     }
 
-    /// Before a member is started: managers that come back together must not go on with an era that is over.
-    pub async fn look_for_new_era(&self) {
-        if self.surroundings.orders.newest().is_none()
-            || !self.managers().contains(&self.surroundings.membership.instance)
-        {
+    /// Before a member or an element is started: instances that come back together must not go on with an era, or a replica set, that is over.
+    pub async fn look_for_news(&self) {
+        if self.surroundings.orders.newest().is_none() {
             return;
         }
-        let known = Position { sequence: u64::MAX, ..self.surroundings.orders.position() };
+        let known = self.surroundings.orders.position();
         // Those who did not answer the introduction a moment ago are not waited for again.
         let met = self.surroundings.raft.peers().levels();
         let asked = self.informants().into_iter().filter(|other| met.contains_key(other));

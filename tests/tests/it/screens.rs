@@ -1,9 +1,11 @@
-//! What operators type when management instances fail, and what they see: the scripts in `tests/screens`, while a client writes and must notice nothing.
+//! What operators type when instances are lost, and what they see: the scripts in `tests/screens`. While only managers fail, a client writes and must
+//! notice nothing.
 //!
 //! | Line | Meaning |
 //! |---|---|
 //! | `// …` | a comment |
-//! | `N$ COMMAND` | `quorate-admin` at instance N. What follows is its screen, and `[exit C]` unless that is 0. `mgmtExamine` is repeated until it shows that |
+//! | `N$ COMMAND` | `quorate-admin` at instance N. What follows is its screen, and `[exit C]` unless that is 0. `mgmtExamine` and `dbStatus` are repeated until they show that |
+//! | `N$ sql STATEMENTS` | the same for `quorate sql` |
 //! | `! paste` | gives the commands that were recommended last to a shell |
 //! | `! kill N…`, `! lose N…`, `! start N…` | ends processes, ends them for good, starts them again |
 //! | `! add N…` | starts one more instance, with these `management_peers`, and waits until it is up |
@@ -13,12 +15,13 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use quorate_tests::admin::Ended;
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::instance::program;
 use quorate_tests::wait::eventually;
 
 fn agrees(wanted: &[String], screen: &str) -> bool {
-    let shown: Vec<&str> = screen.lines().filter(|line| !line.is_empty() && !line.starts_with("---")).collect();
+    let shown: Vec<&str> = screen.lines().filter(|line| !line.is_empty() && !line.starts_with("--")).collect();
     shown.len() == wanted.len()
         && wanted.iter().zip(shown).all(|(wanted, shown)| {
             let mut words = shown.split_whitespace();
@@ -33,6 +36,17 @@ async fn paste(screen: &str) {
     let path = format!("{}:/usr/bin:/bin", program("quorate-admin").parent().unwrap().display());
     let ended = tokio::process::Command::new("sh").args(["-ec", commands]).env("PATH", path).output().await.unwrap();
     assert!(ended.status.success(), "{commands}{ended:?}");
+}
+
+async fn sql(port: u16, statements: &str) -> Ended {
+    let mut client = tokio::process::Command::new(program("quorate"));
+    let ended = client
+        .args(["sql", "-qAt", &format!("postgres://127.0.0.1:{port}/demo"), "-c", statements])
+        .output()
+        .await
+        .unwrap();
+    let [out, err] = [ended.stdout, ended.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    Ended { code: ended.status.code().unwrap(), out, err }
 }
 
 async fn act(grid: &mut Grid, action: &str, screen: &str) {
@@ -70,10 +84,17 @@ async fn follow(grid: &mut Grid, script: &str) {
             wanted.push((1..=size).fold(shown.to_owned(), placed));
         }
         let (at, command) = line.split_once("$ ").unwrap();
-        let admin = grid.admin_at(at.parse().unwrap());
+        let (admin, port) = (grid.admin_at(at.parse().unwrap()), grid.instance(at.parse().unwrap()).sql_port);
         let attempt = async || {
-            let ended = admin.run(&command.split(' ').collect::<Vec<_>>()).await;
-            let shown = ended.err + &ended.out;
+            let ended = match command.strip_prefix("sql ") {
+                Some(statements) => sql(port, statements).await,
+                None => admin.run(&command.split(' ').collect::<Vec<_>>()).await,
+            };
+            // How far a command has come is said only if it takes its time.
+            let notes = ended.err.lines().filter(|line| {
+                ended.code != 0 || !command.ends_with("-yes") || !line.starts_with("  ") || line.ends_with('.')
+            });
+            let shown = notes.map(|line| format!("{line}\n")).collect::<String>() + &ended.out;
             let exit = if ended.code == 0 { String::new() } else { format!("[exit {}]", ended.code) };
             anyhow::ensure!(
                 agrees(&wanted, &format!("{shown}{exit}")),
@@ -82,8 +103,11 @@ async fn follow(grid: &mut Grid, script: &str) {
             );
             Ok(shown)
         };
-        screen =
-            if command == "mgmtExamine" { eventually(line, SETTLE, attempt).await } else { attempt().await.unwrap() };
+        screen = if command == "mgmtExamine" || command.starts_with("dbStatus") {
+            eventually(line, SETTLE, attempt).await
+        } else {
+            attempt().await.unwrap()
+        };
         if screen.contains("No action required") {
             let before = std::mem::replace(&mut sequence, admin.display().await.unwrap().sequence);
             assert!(sequence >= before, "the sequence fell from {before} to {sequence}");
@@ -137,4 +161,21 @@ async fn t121_t128_t129_t130_t132_lost_managers_are_replaced_while_a_majority_li
 #[tokio::test(flavor = "multi_thread")]
 async fn t123_t136_what_was_recommended_repairs_the_loss_of_most_managers_and_of_all() {
     run(3, include_str!("../../screens/lost_managers")).await;
+}
+
+/// Runs a script on so many instances that all manage, and hold two replica sets.
+async fn run_on_data(instances: usize, script: &str) {
+    let mut grid = Grid::start_with(Options { instances, replica_sets: 2, ..Options::default() }).await;
+    follow(&mut grid, script).await;
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_of_three_copies_are_lost_and_the_third_is_revived() {
+    run_on_data(3, include_str!("../../screens/revival")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t10_two_of_three_copies_are_lost_and_their_set_is_evicted() {
+    run_on_data(6, include_str!("../../screens/eviction")).await;
 }

@@ -113,7 +113,7 @@ fn assume_success(model: &mut Model) -> Result<(), Refused> {
     for element in model.elements.values_mut().filter(|element| model.instances[&element.instance].up) {
         if model.databases[&element.database].target == Target::Destroyed {
             element.status = Status::Destroyed;
-        } else if !element.founder && !element.status.is_failed() {
+        } else if !element.founder && !element.status.is_failed() && !element.is_out() {
             (element.status, element.created) = (Status::Loaded, true);
         }
     }

@@ -6,16 +6,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_management::Status;
 use quorate_management::orders::{ElementOrder, Goal};
 use quorate_management::repair::LOST_FILES;
+use quorate_management::{ElementNumber, Status};
 use quorate_raft::{Group, GroupId, GroupOptions, Member};
 use quorate_txn::failpoint;
+use quorate_txn::protocol::SetId;
 use tokio::time::Instant;
 
 use super::{Elements, Entry, State, Surroundings};
 use crate::data::duties::Duties;
 use crate::data::element::{self, Element, OpenError};
+use crate::data::revival;
 use crate::files::may_exist;
 
 /// How often an element's transactions look at their timers.
@@ -105,6 +107,11 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) -> 
         {
             false
         }
+        (Goal::Open | Goal::Loaded, _)
+            if !running && seed(elements, order).is_some_and(|(seed, _)| !elements.has_evicted(seed)) =>
+        {
+            false
+        }
         (Goal::Open | Goal::Loaded, _) if !running => {
             load(elements, entry, order).await;
             true
@@ -166,9 +173,17 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) -> 
             true
         }
         (Goal::Unloaded | Goal::Destroyed, _) if running => {
-            elements.set_status(entry, Status::Unloading, "");
+            elements.set_status(
+                entry,
+                if order.recorded.is_evicted() { Status::EvictedUnloading } else { Status::Unloading },
+                "",
+            );
             drop(state);
             unload(elements, entry, order).await;
+            true
+        }
+        (Goal::Unloaded, status) if order.recorded.is_evicted() && status != Status::Evicted => {
+            elements.set_status(entry, Status::Evicted, "");
             true
         }
         (Goal::Unloaded, Status::Unloading | Status::LoadFailed) => {
@@ -203,12 +218,26 @@ fn loading(group: &Group) -> Option<String> {
     (!group.has_vote()).then(|| "waiting for its vote in the replica set".to_owned())
 }
 
+/// The copy from which an element is still to be made, and its set.
+fn seed(elements: &Elements, order: &ElementOrder) -> Option<(ElementNumber, SetId)> {
+    order.seed.filter(|_| !order.created && !element::is_made(&elements.surroundings.directory.element(order.element)))
+}
+
 async fn load(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) {
     let surroundings = &elements.surroundings;
     let directory = surroundings.directory.element(order.element);
     let creating = !order.created && !element::is_made(&directory);
     elements.set_status(entry, if creating { Status::Creating } else { Status::Loading }, "");
     entry.state.lock().made |= creating;
+    if let Some(seed) = seed(elements, order)
+        && let Err(error) = tokio::task::block_in_place(|| revival::found(surroundings, order, seed))
+    {
+        return elements.set_status(
+            entry,
+            Status::CreateFailed,
+            format!("founding from element {}: {error:#}", seed.0),
+        );
+    }
     let (set, clock, memory) = (order.set, surroundings.clock.clone(), surroundings.memory.clone());
     let (patience, existed) = (surroundings.patience, order.created);
     let witness = order.witnesses().contains(&order.element);

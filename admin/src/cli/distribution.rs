@@ -1,0 +1,174 @@
+//! The grammar of `dbDistribute`, in which `-replaceWith` belongs to the option before it.
+
+use clap::error::ErrorKind;
+use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Args, Command, Error, FromArgMatches};
+use quorate_proto::admin::Departure;
+
+/// What `dbDistribute` is told.
+#[derive(Clone, Debug, Args)]
+#[command(group(ArgGroup::new("action")), group(ArgGroup::new("marks").multiple(true).args(["add", "remove", "evict", "replica_sets", "balance"])))]
+pub struct DistributeArgs {
+    /// Name of the database.
+    pub database: String,
+    /// Show the distribution map, what is marked, and how far a distribution is. This is the default.
+    #[arg(long)]
+    pub list: bool,
+    /// Every k of these instances make a new replica set: HOST[.INSTANCE], or all that have no element.
+    #[arg(long, value_name = "INSTANCE")]
+    pub add: Vec<String>,
+    /// Instances that go.
+    #[command(flatten)]
+    pub departures: Departures,
+    /// Of the replica sets on the instances that are removed or evicted, only the one with this number; may be repeated.
+    #[arg(long, value_name = "N", requires = "going")]
+    pub only: Vec<u32>,
+    /// So many replica sets, more or fewer; the grid places them.
+    #[arg(long = "replica-sets", value_name = "N", conflicts_with = "balance")]
+    pub replica_sets: Option<u32>,
+    /// As many replica sets as the size and the present load of the database ask for.
+    #[arg(long)]
+    pub balance: bool,
+    /// Carry out all that is marked, and wait for that.
+    #[arg(long, group = "action")]
+    pub apply: bool,
+    /// Show what -apply would do, and change nothing.
+    #[arg(long = "dry-run")]
+    pub dry_run: bool,
+    /// Forget what is marked.
+    #[arg(long, group = "action", conflicts_with_all = ["marks", "dry_run"])]
+    pub reset: bool,
+    /// After an -apply that failed: say how it ended. One that is paused is rolled back.
+    #[arg(long, group = "action", conflicts_with_all = ["marks", "dry_run"])]
+    pub resync: bool,
+    /// Move no more rows until -resume.
+    #[arg(long, group = "action", conflicts_with_all = ["marks", "dry_run", "wait"])]
+    pub pause: bool,
+    /// Go on with what was paused.
+    #[arg(long, group = "action", conflicts_with_all = ["marks", "dry_run"])]
+    pub resume: bool,
+    /// Go back to the map from before the distribution that is under way, and wait for that.
+    #[arg(long, group = "action", conflicts_with_all = ["marks", "dry_run"])]
+    pub cancel: bool,
+    /// The most MiB of rows a second, from now on; 0: no limit.
+    #[arg(long, value_name = "MIB", conflicts_with = "dry_run")]
+    pub bandwidth: Option<u32>,
+    /// How to go about it.
+    #[command(flatten)]
+    pub manner: Manner,
+}
+
+/// Whether a change of replica sets asks before it gives rows up, and how long it is waited for.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct Manner {
+    /// Do not ask before rows are given up: the machines that do not answer are off for good.
+    #[arg(long)]
+    pub yes: bool,
+    /// Wait until it is done, or for so many seconds; 0: no limit.
+    #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "0")]
+    pub wait: Option<u64>,
+    /// Return at once.
+    #[arg(long, conflicts_with = "wait")]
+    pub nowait: bool,
+}
+
+impl DistributeArgs {
+    /// The word of the protocol.
+    #[must_use]
+    pub fn action(&self) -> &'static str {
+        let actions = [
+            (self.dry_run, "dry-run"),
+            (self.apply, "apply"),
+            (self.reset, "reset"),
+            (self.resync, "resync"),
+            (self.pause, "pause"),
+            (self.resume, "resume"),
+            (self.cancel, "cancel"),
+        ];
+        actions.into_iter().find_map(|(given, word)| given.then_some(word)).unwrap_or_default()
+    }
+}
+
+/// `-remove` and `-evict`, each with its `-replaceWith`.
+#[derive(Clone, Debug, Default)]
+pub struct Departures {
+    /// Their rows are kept.
+    pub remove: Vec<Departure>,
+    /// Their rows are given up.
+    pub evict: Vec<Departure>,
+}
+
+impl Args for Departures {
+    fn augment_args(command: Command) -> Command {
+        let named = |name, help| Arg::new(name).long(name).value_name("INSTANCE").action(ArgAction::Append).help(help);
+        command
+            .arg(named(
+                "remove",
+                "Take the replica sets out that are on these instances alone; their rows go to the others",
+            ))
+            .arg(named("evict", "Give up the replica sets that are on these instances alone, with their rows"))
+            .arg(named(
+                "replace-with",
+                "Takes the place of the instance before it: gets its rows after -remove, begins empty after -evict",
+            ))
+            .group(ArgGroup::new("going").multiple(true).args(["remove", "evict"]))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for Departures {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
+        let given = |name| {
+            let values = matches.get_many::<String>(name).into_iter().flatten();
+            matches.indices_of(name).into_iter().flatten().zip(values).map(move |(place, value)| (place, name, value))
+        };
+        let mut all: Vec<_> = ["remove", "evict", "replace-with"].into_iter().flat_map(given).collect();
+        all.sort_unstable();
+        let (mut departures, mut all) = (Self::default(), all.into_iter().peekable());
+        while let Some((_, option, instance)) = all.next() {
+            let replacement = all.next_if(|(_, next, _)| *next == "replace-with").map(|(.., new)| new.clone());
+            let departure = Departure { instance: instance.clone(), replacement };
+            match option {
+                "remove" => departures.remove.push(departure),
+                "evict" => departures.evict.push(departure),
+                _ => {
+                    let text = "each -replaceWith follows a -remove or an -evict of its own\n";
+                    return Err(Error::raw(ErrorKind::ArgumentConflict, text));
+                }
+            }
+        }
+        Ok(departures)
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {
+        Self::from_arg_matches(matches).map(|departures| *self = departures)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use crate::cli::{Cli, Command};
+
+    #[test]
+    fn a_replacement_belongs_to_the_option_before_it() {
+        let parse = |options: &str| {
+            Cli::try_parse_from(format!("a dbDistribute demo {options}").split(' ')).map(|cli| cli.command)
+        };
+        let Ok(Command::DbDistribute(args)) = parse("--evict a --remove b --replace-with c --evict d --replace-with e")
+        else {
+            panic!("it is not understood");
+        };
+        let pairs: Vec<_> = args.departures.evict.iter().chain(&args.departures.remove).collect();
+        let pairs: Vec<_> = pairs.iter().map(|one| (one.instance.as_str(), one.replacement.as_deref())).collect();
+        assert_eq!(pairs, [("a", None), ("d", Some("e")), ("b", Some("c"))]);
+        for wrong in
+            ["--replace-with a --evict b", "--evict a --replace-with b --replace-with c", "--only 1", "--add a --reset"]
+        {
+            assert!(parse(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,288 @@
+//! The commands that change the replica sets of a database, and their screens. Waiting only looks: the grid goes on without this program.
+//!
+//! What gives rows up is asked twice: first for what would be lost, which is shown, and then, once the operator has agreed, for exactly that.
+
+use std::io::BufRead as _;
+use std::time::Duration;
+
+use quorate_proto::Refused;
+use quorate_proto::admin as pb;
+use tokio::time::Instant;
+
+use super::{Session, VERIFY_LIMIT, note, show};
+use crate::cli::{DistributeArgs, Manner};
+use crate::client::{Failure, Kind};
+use crate::table::{self, number, text};
+use crate::wait::{INTERVAL, PATIENCE};
+use crate::zone::Zone;
+use crate::{Exit, plain};
+
+/// How long one request may take: rows are counted for some, and logs gone through.
+const LIMIT: Duration = Duration::from_secs(60);
+/// Between two lines of progress at least.
+const PROGRESS: Duration = Duration::from_secs(1);
+
+const LOST_SIGHT: &str = "Distribution failed, error message lost due to process failure";
+
+fn refused(text: impl Into<String>, hint: String) -> Failure {
+    Failure::Refused(Refused { number: 0, text: text.into(), hint })
+}
+
+impl Session {
+    pub(super) async fn db_distribute(&self, args: &DistributeArgs) -> Result<Exit, Failure> {
+        let request = pb::DbDistributeRequest {
+            database: args.database.clone(),
+            add: args.add.clone(),
+            remove: args.departures.remove.clone(),
+            evict: args.departures.evict.clone(),
+            only: args.only.clone(),
+            replica_sets: args.replica_sets,
+            balance: args.balance,
+            action: args.action().to_owned(),
+            bandwidth: args.bandwidth,
+            confirmed: Vec::new(),
+        };
+        let ask = async |confirmed| {
+            let request = pb::DbDistributeRequest { confirmed, ..request.clone() };
+            let send = async |mut client: pb::AdminClient<_>| client.db_distribute(request.clone()).await;
+            self.grid.call(if args.apply { Kind::Change } else { Kind::Question }, LIMIT, send).await
+        };
+        if args.dry_run {
+            return self.dry_run(&ask(Vec::new()).await?);
+        }
+        let reply = self.confirmed(ask, args.manner).await?;
+        if args.apply || args.cancel || args.manner.wait.is_some() {
+            return self.see_through(reply, args.manner, args.cancel).await;
+        }
+        self.print(&reply, || match args.reset || args.resync {
+            true => lines(&reply.messages),
+            false => list(&reply),
+        })?;
+        Ok(Exit::Done)
+    }
+
+    pub(super) async fn db_revive(
+        &self,
+        request: pb::DbReviveRequest,
+        dry_run: bool,
+        manner: Manner,
+    ) -> Result<Exit, Failure> {
+        let ask = async |confirmed| {
+            let request = pb::DbReviveRequest { confirmed, ..request.clone() };
+            let send = async |mut client: pb::AdminClient<_>| client.db_revive(request.clone()).await;
+            self.grid.call(Kind::Change, LIMIT, send).await
+        };
+        if dry_run {
+            return self.dry_run(&ask(Vec::new()).await?);
+        }
+        self.see_through(self.confirmed(ask, manner).await?, manner, false).await
+    }
+
+    fn dry_run(&self, reply: &pb::DbDistributeReply) -> Result<Exit, Failure> {
+        self.print(reply, || {
+            let lost = reply.loss.iter().map(|lost| loss(lost, self.zone)).collect::<String>();
+            let plan = if reply.plan.is_empty() {
+                String::new()
+            } else {
+                format!("Would be done:\n  {}\n", reply.plan.join("\n  "))
+            };
+            format!("{lost}{plan}Nothing was changed\n")
+        })?;
+        Ok(Exit::Done)
+    }
+
+    /// Asks, and if that would give rows up, again with the operator's consent.
+    async fn confirmed(
+        &self,
+        ask: impl AsyncFn(Vec<u64>) -> Result<pb::DbDistributeReply, Failure>,
+        manner: Manner,
+    ) -> Result<pb::DbDistributeReply, Failure> {
+        let reply = ask(Vec::new()).await?;
+        let Some(lost) = &reply.loss else { return Ok(reply) };
+        let name = plain::text(&reply.database);
+        // Not with the answer: it has to be seen also by who reads that as JSON, or not at all.
+        loss(lost, self.zone).lines().for_each(|line| note(&plain::text(line)));
+        if !manner.yes {
+            note(&format!("This cannot be undone. To go on, type the name of the database ({name}):"));
+            let typed = std::io::stdin().lock().lines().next().and_then(Result::ok).unwrap_or_default();
+            if typed.trim() != reply.database {
+                let hint = "Type the name of the database when you are asked, or give -yes".to_owned();
+                return Err(refused("Not confirmed; nothing was changed", hint));
+            }
+        }
+        let reply = ask(lost.replica_sets.iter().map(|set| set.group).collect()).await?;
+        match reply.loss {
+            None => Ok(reply),
+            Some(_) => Err(refused(
+                "Other replica sets are concerned by now; nothing was changed",
+                "Repeat the command".to_owned(),
+            )),
+        }
+    }
+
+    /// Says what has begun, waits for its end, and says that.
+    async fn see_through(&self, began: pb::DbDistributeReply, manner: Manner, cancels: bool) -> Result<Exit, Failure> {
+        let name = plain::text(&began.database).into_owned();
+        if manner.nowait {
+            let look = format!("Distribution started; see how far it is: quorate-admin dbDistribute {name} -list\n");
+            self.print(&began, || lines(&began.messages) + if began.goal == 0 { "" } else { &look })?;
+            return Ok(Exit::Done);
+        }
+        if !self.json {
+            // It is waited for also when nobody reads this.
+            drop(show(&lines(&began.messages)));
+        }
+        let (messages, plan, was_under_way) = (began.messages.clone(), began.plan.clone(), began.goal != 0);
+        let ended = pb::DbDistributeReply { messages, plan, ..self.await_goal(began, manner.wait.unwrap_or(0)).await? };
+        let rolled_back = was_under_way && ended.rolled_back;
+        self.print(&ended, || match (was_under_way || !ended.messages.is_empty(), rolled_back) {
+            (false, _) => "No DbDistribute is currently in progress\n".to_owned(),
+            (true, true) => "Distribution map Rolled Back\n".to_owned(),
+            (true, false) => format!("Distribution map updated\n{}", lines(&ended.notes)),
+        })?;
+        Ok(if rolled_back && !cancels { Exit::Refused } else { Exit::Done })
+    }
+
+    async fn await_goal(&self, mut now: pb::DbDistributeReply, seconds: u64) -> Result<pb::DbDistributeReply, Failure> {
+        let request = pb::DbDistributeRequest { database: now.database.clone(), ..Default::default() };
+        let name = plain::text(&request.database);
+        let look = async |mut client: pb::AdminClient<_>| client.db_distribute(request.clone()).await;
+        let start = Instant::now();
+        let (mut answered, mut quiet_until, mut said) = (start, start + PROGRESS, String::new());
+        while now.goal != 0 {
+            let state = plain::text(&progress(&now)).into_owned();
+            if seconds != 0 && start.elapsed().as_secs() >= seconds {
+                let hint =
+                    format!("The grid goes on with it; see how far it is: quorate-admin dbDistribute {name} -list");
+                return Err(Failure::TimedOut { seconds, state, hint });
+            }
+            if state != said && Instant::now() >= quiet_until {
+                note(&format!("  {state}"));
+                (said, quiet_until) = (state, Instant::now() + PROGRESS);
+            }
+            tokio::time::sleep(INTERVAL).await;
+            match self.grid.call(Kind::Question, super::LIMIT, look).await {
+                Ok(reply) => (now, answered) = (reply, Instant::now()),
+                // It has a number if it is about the database, which may have been destroyed.
+                Err(Failure::Refused(refusal)) if refusal.number != 0 => return Err(Failure::Refused(refusal)),
+                Err(_) if answered.elapsed() > PATIENCE => {
+                    let hint =
+                        format!("It goes on when management is back. Then: quorate-admin dbDistribute {name} -resync");
+                    return Err(refused(LOST_SIGHT, hint));
+                }
+                Err(_) => "management does not answer".clone_into(&mut now.state),
+            }
+        }
+        Ok(now)
+    }
+
+    pub(super) async fn db_orphans(&self, database: &str, delete: bool) -> Result<Exit, Failure> {
+        let request = pb::DbOrphansRequest { database: database.to_owned(), delete };
+        let send = async |mut client: pb::AdminClient<_>| client.db_orphans(request.clone()).await;
+        // Also a question where it deletes: done twice, it is the same.
+        let reply = self.grid.call(Kind::Question, VERIFY_LIMIT, send).await?;
+        let printed = self.print(&reply, || orphans(&reply));
+        if delete || reply.foreign_keys.is_empty() {
+            return printed.map(|()| Exit::Done);
+        }
+        let hint = format!(
+            "Insert the parents again, drop the constraints, or delete these rows: quorate-admin dbVerify {} -orphans -delete",
+            plain::text(database)
+        );
+        Err(refused("there are child rows without parents", hint))
+    }
+}
+
+fn lines(lines: &[String]) -> String {
+    lines.iter().map(|line| format!("{line}\n")).collect()
+}
+
+fn progress(reply: &pb::DbDistributeReply) -> String {
+    let pb::DbDistributeReply { state, rows_done, rows, bytes_done, .. } = reply;
+    if *rows == 0 {
+        return state.clone();
+    }
+    let left = reply.seconds_left.filter(|_| !reply.paused).map(|seconds| format!(", about {seconds} s left"));
+    format!("{state}: {rows_done} of {rows} rows, {} MiB{}", bytes_done >> 20, left.unwrap_or_default())
+}
+
+fn list(reply: &pb::DbDistributeReply) -> String {
+    let shown = |number: u64| if number == 0 { String::new() } else { number.to_string() };
+    let row = |entry: &pb::MapEntry| {
+        let [set, group, slots] = [entry.replica_set, entry.data_space_group, entry.slots].map(|n| shown(n.into()));
+        vec![set, group, shown(entry.element), entry.host.clone(), entry.instance.clone(), slots, entry.pending.clone()]
+    };
+    let columns =
+        [number("RS"), number("DS"), number("Elem"), text("Host"), text("Instance"), number("Slots"), text("Pending")];
+    let rows: Vec<_> = reply.map.iter().map(row).collect();
+    let mut screen = format!("Distribution map version {}\n{}", reply.version, table::render(&columns, &rows));
+    if let Some(sets) = reply.replica_sets {
+        screen += &format!("Pending: {sets} replica sets\n");
+    }
+    if reply.goal != 0 {
+        screen += &format!("On the way to version {}, {}\n", reply.goal, progress(reply));
+    }
+    if reply.bandwidth != 0 {
+        screen += &format!("Rows move at {} MiB/s at most\n", reply.bandwidth);
+    }
+    screen
+}
+
+/// What an operator has to know before agreeing.
+fn loss(loss: &pb::Loss, zone: Zone) -> String {
+    let mut screen = String::new();
+    for set in &loss.replica_sets {
+        let state = match set.since_ms {
+            0 => "still has a majority".to_owned(),
+            since => format!("has had no majority since {}", zone.event(since)),
+        };
+        screen += &format!(
+            "Replica set {} ({} of 4096 slots, on {}) {state}.\n",
+            set.number,
+            set.slots,
+            set.instances.join(", ")
+        );
+        screen += &match (set.survivor.as_str(), set.complete_ms) {
+            ("", _) => "  All its rows will be lost.\n".to_owned(),
+            (survivor, 0) => format!("  The copy on {survivor} survives, and has never been written to.\n"),
+            (survivor, complete) => format!(
+                "  The copy on {survivor} survives. It is complete up to {}; of later transactions it may have all, a part or nothing.\n",
+                zone.event(complete)
+            ),
+        };
+    }
+    if !loss.tables.is_empty() {
+        let row = |lost: &pb::TableRows| {
+            let rows = format!("{} {}", if lost.at_least { "more than" } else { "about" }, lost.rows);
+            vec![lost.table.clone(), rows, lost.referenced_by.join(", ")]
+        };
+        let rows: Vec<_> = loss.tables.iter().map(row).collect();
+        screen += &table::render(&[text("Table"), number("Rows lost"), text("Referred to by")], &rows);
+    }
+    if !loss.tables_message.is_empty() {
+        screen += &format!("The rows could not be counted: {}\n", loss.tables_message);
+    }
+    if !loss.silent.is_empty() {
+        screen += &format!(
+            "Make sure that the machine of each of these is off: {}.\n  If it is only cut off, it may still answer clients, and all that they commit there is lost too.\n",
+            loss.silent.join(", ")
+        );
+    }
+    screen
+}
+
+fn orphans(reply: &pb::DbOrphansReply) -> String {
+    if reply.foreign_keys.is_empty() {
+        return "Every child row has its parent\n".to_owned();
+    }
+    let of_key = |pb::Orphans { table, constraint, parent, rows, examples }: &pb::Orphans| {
+        let verb = if reply.deleted { "deleted" } else { "found" };
+        let more = rows.saturating_sub(examples.len() as u64);
+        let more = if more == 0 { String::new() } else { format!("  and {more} more\n") };
+        let examples: String = examples.iter().map(|example| format!("  {example}\n")).collect();
+        format!(
+            "Table {table:?}, constraint {constraint:?}: {rows} {verb} without a parent in {parent:?}\n{examples}{more}"
+        )
+    };
+    reply.foreign_keys.iter().map(of_key).collect()
+}

@@ -1,0 +1,323 @@
+//! `dbDistribute`: from an operator's words to marks, and from the model to what the operator is shown.
+//!
+//! Every change is tried on a copy of the model first, which tells what it would do.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_proto::admin as pb;
+use tokio::time::Instant;
+
+use super::{AdminService, LOOK_AGAIN, Port, PortError};
+use crate::command::{Command, Refused};
+use crate::distribution::{Change, Departures, Marks, Objection, Purpose};
+use crate::inquiry;
+use crate::layout::SETS_MAX;
+use crate::model::{Database, ElementNumber, Instance, InstanceNumber, Model, ReplicaSet, SetId};
+
+/// How long `-resync` waits for a distribution that is about to end.
+const RESYNC_MAX: Duration = Duration::from_secs(5);
+
+/// `-balance` keeps sets below this size, so that a lost copy is replaced within minutes.
+const SET_BYTES_MAX: u64 = 32 << 30;
+/// A set that applies more entries than this in [`LOAD_SAMPLE`] is busy.
+const BUSY_ENTRIES: u64 = 100;
+const LOAD_SAMPLE: Duration = Duration::from_secs(1);
+
+impl<P: Port> AdminService<P> {
+    pub(super) async fn distribute(&self, wish: &pb::DbDistributeRequest) -> Result<pb::DbDistributeReply, PortError> {
+        let name = &wish.database;
+        let is_question = *wish == pb::DbDistributeRequest { database: name.clone(), ..Default::default() };
+        let _one_at_a_time = if is_question { None } else { Some(self.sparing.lock().await) };
+        if let Some(mib) = wish.bandwidth {
+            self.steer(name, Change::Limit(u64::from(mib) << 20)).await?;
+        }
+        let messages = match wish.action.as_str() {
+            "reset" => {
+                self.steer(name, Change::Mark(Marks::default())).await?;
+                vec!["Distribution settings discarded".to_owned()]
+            }
+            "resync" => vec![self.resync(name).await?.to_owned()],
+            "pause" | "resume" | "cancel" => {
+                let change =
+                    if wish.action == "cancel" { Change::Cancel } else { Change::Pause(wish.action == "pause") };
+                self.steer(name, change).await?;
+                Vec::new()
+            }
+            "" | "apply" | "dry-run" => return self.mark(wish).await,
+            other => return Err(PortError::Failed(format!("dbDistribute knows no action {other:?}"))),
+        };
+        Ok(pb::DbDistributeReply { messages, ..self.shown(&*self.port.read().await?, name)? })
+    }
+
+    pub(super) async fn steer(&self, name: &str, change: Change) -> Result<(), PortError> {
+        let command = Command::Distribute { name: name.to_owned(), change, at_ms: self.port.now_ms() };
+        // An older program, which may manage beside this one, must not find it in the log.
+        Model::clone(&*self.port.read().await?).apply(&command)?;
+        self.port.propose(command).await??;
+        Ok(())
+    }
+
+    async fn mark(&self, wish: &pb::DbDistributeRequest) -> Result<pb::DbDistributeReply, PortError> {
+        let (name, (before, _)) = (&wish.database, self.as_it_is().await?);
+        let database = before.existing(name)?;
+        let mut marks = edit(&before, database, wish)?;
+        if wish.balance {
+            marks.sets = Some(self.balanced(&before, database).await?);
+        }
+        let applies = !wish.action.is_empty();
+        if !applies && marks == database.distribution.marks {
+            return Ok(self.shown(&before, name)?);
+        }
+        // The repetition of an eviction follows the recovery that it began.
+        if marks == Marks::default() && !wish.evict.is_empty() {
+            let again = |one: &pb::Departure| {
+                format!("Element {} is evicted already; others of it can be after dbDestroy -instance", one.instance)
+            };
+            let messages = wish.evict.iter().map(again).collect();
+            return Ok(pb::DbDistributeReply { messages, ..self.shown(&before, name)? });
+        }
+        let change = if applies { Change::Apply(marks.clone()) } else { Change::Mark(marks.clone()) };
+        let mut after = before.clone();
+        after.apply(&Command::Distribute { name: name.clone(), change: change.clone(), at_ms: 0 })?;
+        let plan = plan(&before, &after, name)?;
+        let evicted = if applies { before.evicted_by(database.number, &marks)? } else { Vec::new() };
+        if !evicted.is_empty()
+            && (wish.action == "dry-run" || !super::loss::is_confirmed(database, &evicted, &wish.confirmed))
+        {
+            let loss = self.loss_by_eviction(&before, database, &evicted).await;
+            return Ok(pb::DbDistributeReply { plan, loss: Some(loss), ..self.shown(&before, name)? });
+        }
+        if wish.action == "dry-run" {
+            return Ok(pb::DbDistributeReply { plan, ..self.shown(&before, name)? });
+        }
+        self.steer(name, change).await?;
+        let messages = if applies { done(&before, wish, &marks) } else { Vec::new() };
+        Ok(pb::DbDistributeReply { messages, plan, ..self.shown(&*self.port.read().await?, name)? })
+    }
+
+    /// Whoever manages goes on with a distribution, so there is nothing to mend but one that was left paused.
+    async fn resync(&self, name: &str) -> Result<&'static str, PortError> {
+        let (model, _) = self.as_it_is().await?;
+        let distribution = &model.existing(name)?.distribution;
+        if distribution.goal.is_none() {
+            return Ok("No DbDistribute is currently in progress");
+        }
+        if !model.instances.values().any(|instance| instance.spec.data && instance.up) {
+            return Err(Refused::from(Objection::NoDataInstance).into());
+        }
+        if distribution.paused {
+            self.steer(name, Change::Cancel).await?;
+        }
+        let until = Instant::now() + RESYNC_MAX;
+        while Instant::now() < until {
+            let now = self.shown(&*self.port.read().await?, name)?;
+            if now.goal == 0 {
+                return Ok(if now.rolled_back { "Distribution map Rolled Back" } else { "Distribution map updated" });
+            }
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+        Ok("Distribute is still in progress. Wait for dbDistribute to complete, then call resync")
+    }
+
+    /// The number of sets that size and load ask for.
+    async fn balanced(&self, model: &Model, database: &Database) -> Result<u32, PortError> {
+        let look = async || {
+            let details = inquiry::details(&*self.port, model, &database.name).await?.elements;
+            Ok::<_, PortError>(details.into_iter().map(|element| (element.number, element)).collect())
+        };
+        let first = look().await?;
+        tokio::time::sleep(LOAD_SAMPLE).await;
+        Ok(sets_for(model, database, &first, &look().await?))
+    }
+
+    pub(super) fn shown(&self, model: &Model, name: &str) -> Result<pb::DbDistributeReply, Refused> {
+        let database = model.existing(name)?;
+        let distribution = &database.distribution;
+        let progress = distribution.goal.as_ref().map(|_| self.port.progress(database).unwrap_or_default());
+        let state = match &progress {
+            None => "",
+            Some(_) if distribution.paused => "paused",
+            Some(_) if database.target < crate::Target::Loaded => "waiting until the database is loaded",
+            Some(progress) if progress.state.is_empty() => "beginning",
+            Some(progress) => &progress.state,
+        };
+        let (state, progress) = (state.to_owned(), progress.unwrap_or_default());
+        Ok(pb::DbDistributeReply {
+            database: name.to_owned(),
+            version: database.map.version,
+            map: entries(model, database),
+            replica_sets: distribution.marks.sets,
+            goal: distribution.goal.as_ref().map_or(0, |goal| goal.version),
+            state,
+            rows_done: progress.rows_done,
+            rows: progress.rows,
+            bytes_done: progress.bytes_done,
+            seconds_left: progress.seconds_left,
+            paused: distribution.paused,
+            bandwidth: distribution.bandwidth >> 20,
+            rolled_back: distribution.ending.as_ref().is_some_and(|ending| ending.purpose == Purpose::RollBack),
+            notes: distribution.ending.iter().flat_map(|ending| ending.notes.clone()).collect(),
+            ..Default::default()
+        })
+    }
+}
+
+type Details = BTreeMap<ElementNumber, pb::ElementDetails>;
+
+/// Enough that every instance has a copy, and none is too large; for a busy database one for every instance to lead. Never fewer than there are:
+/// that is for an operator to want.
+fn sets_for(model: &Model, database: &Database, first: &Details, second: &Details) -> u32 {
+    let most = |set: &ReplicaSet, of: &dyn Fn(&ElementNumber) -> Option<u64>| set.members.iter().filter_map(of).max();
+    let bytes: u64 = database.sets.iter().filter_map(|set| most(set, &|copy| Some(second.get(copy)?.bytes))).sum();
+    let applied = |copy: &ElementNumber| Some(second.get(copy)?.applied.saturating_sub(first.get(copy)?.applied));
+    let is_busy = database.sets.iter().any(|set| most(set, &applied) > Some(BUSY_ENTRIES));
+    let hosts = model.staying().filter(|host| host.up && host.spec.data).count() as u64;
+    let by_load = if is_busy { hosts } else { hosts / u64::from(model.k()) };
+    let sets = by_load.max(bytes.div_ceil(SET_BYTES_MAX)).max(database.sets.len() as u64);
+    u32::try_from(sets).unwrap_or(u32::MAX).min(SETS_MAX)
+}
+
+/// The marks after a request.
+fn edit(model: &Model, database: &Database, wish: &pb::DbDistributeRequest) -> Result<Marks, Refused> {
+    let mut marks = database.distribution.marks.clone();
+    for name in &wish.add {
+        if name == "all" {
+            let free = model.staying().filter(|host| host.spec.data && !model.is_in_map(database.number, host.number));
+            marks.add.extend(free.map(|host| host.number));
+        } else {
+            marks.add.insert(model.named_instance(name)?.number);
+        }
+    }
+    let departures = |named: &[pb::Departure]| -> Result<Departures, Refused> {
+        let number = |name: &String| model.named_instance(name).map(|instance| instance.number);
+        named
+            .iter()
+            .map(|one| Ok((number(&one.instance)?, one.replacement.as_ref().map(number).transpose()?)))
+            .collect()
+    };
+    marks.remove.extend(departures(&wish.remove)?);
+    let evict = departures(&wish.evict)?;
+    if !is_repeated(model, database, &evict) {
+        marks.evict.extend(evict);
+        for number in &wish.only {
+            marks.only.insert(database.numbered(*number)?.id);
+        }
+    }
+    marks.sets = wish.replica_sets.or(marks.sets);
+    Ok(marks)
+}
+
+/// Whether these instances were evicted before, and have no set that has failed since. What else they hold is not meant then: it has moved up to
+/// the number that the evicted set had, or was put there in its place.
+fn is_repeated(model: &Model, database: &Database, evict: &Departures) -> bool {
+    let was_evicted = |host: &InstanceNumber| {
+        model.elements_of(database.number).any(|element| element.instance == *host && element.status.is_evicted())
+    };
+    let is_named = |set: &&ReplicaSet| model.copies(set).all(|copy| evict.contains_key(&copy.instance));
+    !evict.is_empty()
+        && evict.keys().all(was_evicted)
+        && !database.sets.iter().filter(is_named).any(|set| model.has_lost_majority(set))
+}
+
+/// The specification's lines for what was applied: first in the order and the words of the request, then what was marked before.
+fn done(model: &Model, wish: &pb::DbDistributeRequest, marks: &Marks) -> Vec<String> {
+    let name = |number: &InstanceNumber| model.instances.get(number).map(Instance::full_name).unwrap_or_default();
+    let number = |name: &String| model.named_instance(name).ok().map(|instance| instance.number);
+    let mut evicted: Vec<_> = wish.evict.iter().filter_map(|one| number(&one.instance)).collect();
+    evicted.extend(marks.evict.keys().filter(|marked| !evicted.contains(marked)).collect::<Vec<_>>());
+    let given = |added| wish.add.iter().find(|given| number(given) == Some(added)).cloned();
+    let added = marks.add.iter().map(|added| given(*added).unwrap_or_else(|| name(added)));
+    let removed = marks.remove.iter().map(|(old, new)| match new {
+        Some(new) => format!("Element {} replaced with {}", name(old), name(new)),
+        None => format!("Element {} removed", name(old)),
+    });
+    let evicted = evicted.iter().map(|old| format!("Element {} evicted", name(old)));
+    evicted.chain(removed).chain(added.map(|added| format!("Element {added} is added"))).collect()
+}
+
+/// What a change does to the sets, for people.
+pub(super) fn plan(before: &Model, after: &Model, name: &str) -> Result<Vec<String>, Refused> {
+    let (old, new) = (before.existing(name)?, after.existing(name)?);
+    let Some(goal) = new.distribution.goal.as_ref().filter(|goal| Some(*goal) != old.distribution.goal.as_ref()) else {
+        return Ok(Vec::new());
+    };
+    let mut steps = Vec::new();
+    if old.distribution.goal.as_ref().is_some_and(|goal| goal.slots != old.map.slots) {
+        steps.push("take back the distribution that is under way".to_owned());
+    }
+    for (set, number) in new.sets.iter().zip(1..) {
+        if old.number_of(set.id).is_none() {
+            steps.push(format!("found replica set {number} on {}", hosts(after, set).join(", ")));
+        } else if !goal.slots.contains(&set.id) {
+            steps.push(format!("empty replica set {number}, and take it out"));
+        }
+    }
+    let moved = new.map.slots.iter().zip(&goal.slots).filter(|(from, to)| from != to).count();
+    steps.extend((moved > 0).then(|| format!("move the rows of {moved} of {} slots", goal.slots.len())));
+    for (set, element, to) in after.replacements(new) {
+        let (number, from) = (new.number_of(set.id).unwrap_or(0), after.instances[&element.instance].full_name());
+        steps.push(format!("move the element of replica set {number} from {from} to {}", to.full_name()));
+    }
+    Ok(steps)
+}
+
+/// Where the copies of a set are.
+pub(super) fn hosts(model: &Model, set: &ReplicaSet) -> Vec<String> {
+    model.copies(set).map(|copy| model.instances[&copy.instance].full_name()).collect()
+}
+
+pub(super) fn slots_of(database: &Database, set: SetId) -> u32 {
+    database.map.slots.iter().map(|owner| u32::from(*owner == set)).sum()
+}
+
+fn entries(model: &Model, database: &Database) -> Vec<pb::MapEntry> {
+    let marks = &database.distribution.marks;
+    let entry = |instance: &Instance, pending: String| pb::MapEntry {
+        data_space_group: instance.group,
+        host: instance.spec.host.clone(),
+        instance: instance.spec.name.clone(),
+        pending,
+        ..Default::default()
+    };
+    let pending = |set: &ReplicaSet, host: InstanceNumber| {
+        let named = [("evict", &marks.evict), ("remove", &marks.remove)];
+        let (verb, new) = named.into_iter().find_map(|(verb, marked)| Some((verb, marked.get(&host)?)))?;
+        match new.and_then(|new| model.instances.get(&new)) {
+            Some(new) if verb == "remove" => Some(format!("replace with {}", new.full_name())),
+            _ if !marks.only.is_empty() && !marks.only.contains(&set.id) => None,
+            Some(new) => Some(format!("evict, replace with {}", new.full_name())),
+            None => Some(verb.to_owned()),
+        }
+    };
+    let members = database.sets.iter().zip(1..).flat_map(|(set, replica_set)| {
+        let slots = slots_of(database, set.id);
+        model.members(set).map(move |member| pb::MapEntry {
+            replica_set,
+            element: member.number,
+            slots,
+            data_space_group: member.group,
+            ..entry(&model.instances[&member.instance], pending(set, member.instance).unwrap_or_default())
+        })
+    });
+    let added = marks.add.iter().filter_map(|added| Some(entry(model.instances.get(added)?, "add".to_owned())));
+    members.chain(added).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::loaded;
+
+    #[test]
+    fn the_grid_chooses_by_size_and_load_and_never_fewer() {
+        let choice = |sets, bytes, applied: u64| {
+            let model = loaded(6, 3, Some(sets));
+            let details = |applied| {
+                (1..=3).map(|number| (number, pb::ElementDetails { bytes, applied, ..Default::default() })).collect()
+            };
+            sets_for(&model, &model.databases[&1], &details(7), &details(7 + applied))
+        };
+        assert_eq!([choice(1, 0, 0), choice(1, 0, 500), choice(1, 100 << 30, 0), choice(9, 0, 500)], [2, 6, 4, 9]);
+    }
+}

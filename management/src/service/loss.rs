@@ -1,0 +1,178 @@
+//! What an operator is told before rows are given up, and the choice of the copies from which `dbRevive` founds replica sets anew.
+//!
+//! A request that would give something up does nothing but say so, unless it names exactly those sets as confirmed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::join_all;
+use quorate_proto::admin as pb;
+
+use super::distribution::{hosts, plan, slots_of};
+use super::{AdminService, Port, PortError, loaded};
+use crate::command::{Command, Refused};
+use crate::distribution::{Change, Objection};
+use crate::era::ERAS_LEVEL;
+use crate::inquiry::{self, Answer, Question, Remains};
+use crate::model::{Database, ElementNumber, Model, ReplicaSet, SetId};
+use crate::upgrade::require;
+
+fn group(database: &Database, set: SetId) -> u64 {
+    u64::from(database.number) << 32 | u64::from(set)
+}
+
+pub(super) fn is_confirmed(database: &Database, sets: &[SetId], confirmed: &[u64]) -> bool {
+    sets.iter().map(|set| group(database, *set)).collect::<BTreeSet<_>>() == confirmed.iter().copied().collect()
+}
+
+/// Those of a goal that is under way may have moved there already.
+fn slots_at_stake(database: &Database, set: SetId) -> u32 {
+    let wanted = database.distribution.goal.as_ref().map_or(&database.map.slots, |goal| &goal.slots);
+    database.map.slots.iter().zip(wanted).map(|(is, will)| u32::from(*is == set || *will == set)).sum()
+}
+
+fn loss(model: &Model, database: &Database, lost: &[SetId]) -> pb::Loss {
+    let sets = || database.sets.iter().zip(1..).filter(|(set, _)| lost.contains(&set.id));
+    let described = sets().map(|(set, number)| {
+        let mut failures: Vec<_> =
+            model.members(set).filter(|member| !member.status.is_loaded()).map(|member| member.since_ms).collect();
+        failures.sort_unstable();
+        pb::LostSet {
+            number,
+            group: group(database, set.id),
+            slots: slots_at_stake(database, set.id),
+            instances: hosts(model, set),
+            since_ms: failures.get(set.members.len() / 2).copied().unwrap_or(0),
+            ..Default::default()
+        }
+    });
+    let members = sets().flat_map(|(set, _)| model.members(set)).map(|member| &model.instances[&member.instance]);
+    let silent: BTreeSet<String> = members.filter(|host| !host.up).map(|host| host.full_name()).collect();
+    pb::Loss { replica_sets: described.collect(), silent: silent.into_iter().collect(), ..Default::default() }
+}
+
+impl<P: Port> AdminService<P> {
+    /// Slots are filled alike, so a set that works tells what the lost ones held.
+    pub(super) async fn loss_by_eviction(&self, model: &Model, database: &Database, evicted: &[SetId]) -> pb::Loss {
+        let mut loss = loss(model, database, evicted);
+        let lost: u32 = loss.replica_sets.iter().map(|set| set.slots).sum();
+        let samples = database.sets.iter().filter(|set| model.is_available(set) && slots_of(database, set.id) > 0);
+        let Some(sample) = samples.min_by_key(|set| !evicted.contains(&set.id)) else {
+            "no replica set works".clone_into(&mut loss.tables_message);
+            return loss;
+        };
+        let scale = f64::from(lost) / f64::from(slots_of(database, sample.id));
+        let scaled = |table: pb::TableRows| pb::TableRows { rows: (table.rows as f64 * scale).round() as u64, ..table };
+        match self.port.census(database, sample.id).await {
+            Ok(tables) => loss.tables = tables.into_iter().map(scaled).collect(),
+            Err(why) => loss.tables_message = why,
+        }
+        loss
+    }
+
+    pub(super) async fn revive(&self, wish: &pb::DbReviveRequest) -> Result<pb::DbDistributeReply, PortError> {
+        let _one_at_a_time = self.sparing.lock().await;
+        let (name, (model, _)) = (&wish.database, self.as_it_is().await?);
+        require("dbRevive", ERAS_LEVEL, model.level)?;
+        let database = loaded(&model, name)?;
+        let named = wish.only.iter().map(|number| database.numbered(*number).map(|set| set.id));
+        let named = named.collect::<Result<Vec<_>, _>>().map_err(Refused::from)?;
+        let chosen = database.sets.iter().filter(|set| named.is_empty() || named.contains(&set.id));
+        let sets: Vec<&ReplicaSet> = chosen.filter(|set| model.has_lost_majority(set)).collect();
+        match (&sets[..], database.distribution.is_recovering()) {
+            // Its repetition follows the recovery that it began.
+            ([], true) => return Ok(self.shown(&model, name)?),
+            ([], false) => return Err(Refused::from(Objection::NothingLost(name.clone())).into()),
+            _ => {}
+        }
+        let lost: Vec<SetId> = sets.iter().map(|set| set.id).collect();
+        let remains = self.remains(&model, database, &lost).await;
+        let survivors = sets.iter().map(|set| survivor(&model, database, set, &remains, wish.force));
+        let survivors = survivors.collect::<Result<Vec<_>, _>>().map_err(Refused::from)?;
+        let change = Change::Revive(survivors.iter().map(|copy| copy.element).collect());
+        let mut after = model.clone();
+        after.apply(&Command::Distribute { name: name.clone(), change: change.clone(), at_ms: 0 })?;
+        let (plan, mut loss) = (plan(&model, &after, name)?, loss(&model, database, &lost));
+        for (set, copy) in loss.replica_sets.iter_mut().zip(&survivors) {
+            set.survivor = model.instances[&model.elements[&copy.element].instance].full_name();
+            set.complete_ms = copy.undecided_ms.unwrap_or(copy.until_ms);
+        }
+        if !is_confirmed(database, &lost, &wish.confirmed) {
+            return Ok(pb::DbDistributeReply { plan, loss: Some(loss), ..self.shown(&model, name)? });
+        }
+        self.steer(name, change).await?;
+        let said = |set: &pb::LostSet| format!("Replica set {} revived from {}", set.number, set.survivor);
+        let messages = loss.replica_sets.iter().map(said).collect();
+        Ok(pb::DbDistributeReply { messages, plan, ..self.shown(&*self.port.read().await?, name)? })
+    }
+
+    /// What all copies of a database have that are in memory and answer.
+    async fn remains(&self, model: &Model, database: &Database, lost: &[SetId]) -> BTreeMap<ElementNumber, Remains> {
+        let hosts = model.instances.values().filter(|host| model.is_in_map(database.number, host.number));
+        let question = Question::Remains { database: database.number, lost: lost.to_vec() };
+        let answers = join_all(hosts.map(|host| inquiry::ask(&*self.port, host, question.clone()))).await;
+        let told = answers.into_iter().filter_map(|answer| match answer {
+            Ok(Answer::Remains(remains)) => Some(remains),
+            _ => None,
+        });
+        told.flatten().map(|copy| (copy.element, copy)).collect()
+    }
+}
+
+/// The copy with the highest last log id, unless it is too far behind.
+fn survivor(
+    model: &Model,
+    database: &Database,
+    set: &ReplicaSet,
+    remains: &BTreeMap<ElementNumber, Remains>,
+    force: bool,
+) -> Result<Remains, Objection> {
+    let refuse =
+        |why: String| Objection::NoSurvivor(database.name.clone(), database.number_of(set.id).unwrap_or(0), why);
+    let name = |copy: ElementNumber| model.instances[&model.elements[&copy].instance].full_name();
+    // One that runs may be the best, and is not passed over because it is slow.
+    let runs = |copy: &&crate::model::Element| model.instances[&copy.instance].up && !copy.status.is_failed();
+    if let Some(slow) = model.copies(set).filter(runs).find(|copy| !remains.contains_key(&copy.number)) {
+        return Err(refuse(format!("the one on {} has not said what it has; repeat the command", name(slow.number))));
+    }
+    let copies = model.copies(set).filter_map(|copy| remains.get(&copy.number)).filter(|copy| copy.last.1 > 0);
+    let best =
+        copies.max_by_key(|copy| copy.last).ok_or_else(|| refuse("none that has anything is in memory".into()))?;
+    let others =
+        remains.values().filter(|other| model.elements.get(&other.element).is_some_and(|other| other.set != set.id));
+    let forgotten = others.map(|other| other.forgotten_ms).max();
+    if !force && best.undecided_ms.is_some() && best.undecided_ms <= forgotten {
+        return Err(refuse(format!(
+            "the one on {} is further behind than outcome_retention, and would take back its half of committed transactions; -force takes it all the same",
+            name(best.element)
+        )));
+    }
+    Ok(*best)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{instance_down, loaded};
+
+    #[test]
+    fn the_survivor_has_the_highest_term_then_index_and_is_not_too_far_behind() {
+        let mut model = loaded(5, 5, Some(2));
+        (3..=5).for_each(|instance| instance_down(&mut model, instance));
+        let database = &model.databases[&1];
+        let choose = |copies: &[Remains], force| {
+            let remains = copies.iter().map(|copy| (copy.element, *copy)).collect();
+            survivor(&model, database, &database.sets[0], &remains, force)
+                .map(|copy| copy.element)
+                .map_err(|why| why.to_string())
+        };
+        let copy = |element, last| Remains { element, last, undecided_ms: Some(50), ..Remains::default() };
+        assert_eq!(choose(&[copy(1, (3, 900)), copy(2, (4, 800))], false), Ok(2));
+        assert!(choose(&[copy(1, (3, 900))], false).unwrap_err().contains("host2.instance1 has not said"));
+        let behind = |forgotten_ms| {
+            [copy(1, (3, 9)), copy(2, (3, 8)), Remains { element: 6, forgotten_ms, ..Remains::default() }]
+        };
+        assert_eq!(choose(&behind(49), false), Ok(1));
+        assert!(choose(&behind(50), false).unwrap_err().contains("outcome_retention"));
+        assert_eq!(choose(&behind(50), true), Ok(1));
+    }
+}

@@ -1,0 +1,198 @@
+//! Scans over replica sets, a page at a time: one set after the other, or all at once and merged.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use quorate_sql::error::Error;
+use quorate_sql::program;
+use quorate_sql::storage::{Placement, Scan, ScanCursor, ScanPage, StoredRow};
+use quorate_txn::apply::next_key;
+use quorate_txn::coordinator::{self, ScanProgram, ScanRange};
+use quorate_txn::protocol::SetId;
+
+use super::SessionTransaction;
+
+/// Bounds of one page of a scan.
+const PAGE_ROWS: u32 = 4096;
+const PAGE_BYTES: u32 = 1 << 20;
+/// Bounds of what a program is run over for one page.
+const PROGRAM_ROWS: u32 = 65_536;
+const PROGRAM_BYTES: u32 = 16 << 20;
+/// The fewest rows of a page of which some are passed over.
+const SIFTED_ROWS: u32 = 64;
+
+impl SessionTransaction {
+    async fn scan_set(
+        &mut self,
+        set: SetId,
+        start: Bytes,
+        end: Bytes,
+        scan: &Scan,
+    ) -> Result<coordinator::Page, Error> {
+        let wanted = scan.limit.and_then(|limit| u32::try_from(limit).ok()).unwrap_or(PAGE_ROWS);
+        let sifts = scan.placement != Placement::Duplicate && self.hides_rows(set);
+        let range = ScanRange {
+            start,
+            end,
+            reverse: scan.reverse,
+            rows_max: wanted.clamp(if sifts { SIFTED_ROWS } else { 1 }, PAGE_ROWS),
+            bytes_max: PAGE_BYTES,
+            program: scan.program.clone().filter(|_| !sifts).map(|code| ScanProgram {
+                code,
+                rows_max: PROGRAM_ROWS,
+                bytes_max: PROGRAM_BYTES,
+            }),
+        };
+        let mut page = self.txn.scan(set, &range).await.map_err(self.fail())?;
+        if sifts {
+            page.rows = self.served_by(set, page.rows)?;
+        }
+        Ok(page)
+    }
+
+    /// One set after the other. The cursor names the map's routing (8 bytes), the set (4) and where its scan goes on. One from a transaction with
+    /// another map begins anew, as rows that it has not seen may have moved behind it.
+    pub(super) async fn scan_in_turn(
+        &mut self,
+        sets: &[SetId],
+        scan: &Scan,
+        from: Option<ScanCursor>,
+    ) -> Result<ScanPage, Error> {
+        let (routing, mut at, mut position) = (self.known.map.routing, 0, None);
+        if let Some(ScanCursor(mut cursor)) = from
+            && cursor.try_get_u64() == Ok(routing)
+            && let Ok(set) = cursor.try_get_u32()
+        {
+            // Rows that every set has are gone on with in any.
+            let is_anywhere = scan.placement == Placement::Duplicate;
+            at = if is_anywhere { 0 } else { sets.partition_point(|other| *other < set) };
+            position = (!cursor.is_empty() && (is_anywhere || sets.get(at) == Some(&set))).then_some(cursor);
+        }
+        let Some(set) = sets.get(at).copied() else { return Ok(ScanPage::default()) };
+        let (start, end) = bounds(scan, position);
+        let page = self.scan_set(set, start, end, scan).await?;
+        let (page, output) = match page {
+            // Rows that were not gone through where they were read, in an order: the first wrong one ends those before it, as it does there.
+            page if scan.ordered && scan.program.is_some() && page.output.is_none() => {
+                let part = Part::new(page, scan)?;
+                if let Some(error) = part.wrong {
+                    return Err(error);
+                }
+                let output = Some(program::from_keyed_rows(&part.rows)?);
+                (coordinator::Page { rows: Vec::new(), output: None, resume: part.resume }, output)
+            }
+            mut page => {
+                let output = page.output.take().transpose().map_err(|wrong| program::decode_error(&wrong))?;
+                (page, output)
+            }
+        };
+        let next = match page.resume {
+            Some(resume) => Some(cursor(routing, set, &resume)),
+            None => sets.get(at + 1).map(|next| cursor(routing, *next, &[])),
+        };
+        Ok(ScanPage { rows: rows(page.rows), output, next })
+    }
+
+    /// All sets at once, merged. Each gives a page; what lies beyond the first page to end is read again with the next. The cursor is the
+    /// position in key order.
+    pub(super) async fn scan_merged(
+        &mut self,
+        sets: &[SetId],
+        scan: &Scan,
+        from: Option<ScanCursor>,
+    ) -> Result<ScanPage, Error> {
+        let (start, end) = bounds(scan, from.map(|cursor| cursor.0));
+        let mut merged: Vec<(Bytes, Bytes)> = Vec::new();
+        let mut edge: Option<Bytes> = None;
+        let mut failed: Option<(Bytes, Error)> = None;
+        for set in sets {
+            let page = self.scan_set(*set, start.clone(), end.clone(), scan).await?;
+            let mut part = Part::new(page, scan)?;
+            merged.append(&mut part.rows);
+            if let Some(resume) = part.resume {
+                let first = edge.as_ref().is_none_or(|edge| if scan.reverse { resume > *edge } else { resume < *edge });
+                if first {
+                    failed = part.wrong.map(|error| (resume.clone(), error));
+                    edge = Some(resume);
+                }
+            }
+        }
+        if let Some(edge) = &edge {
+            // Ascending, the edge is the first key not seen; descending, the first key above everything not seen.
+            merged.retain(|(key, _)| if scan.reverse { key >= edge } else { key < edge });
+        }
+        merged.sort_unstable_by(|a, b| if scan.reverse { b.0.cmp(&a.0) } else { a.0.cmp(&b.0) });
+        let next = match failed {
+            // The rows before the one that is wrong come first; nobody may want more than those.
+            Some((behind, _)) if !merged.is_empty() => Some(ScanCursor(at_row(&behind, scan.reverse))),
+            Some((_, error)) => return Err(error),
+            None => edge.map(ScanCursor),
+        };
+        if scan.program.is_some() {
+            return Ok(ScanPage { rows: Vec::new(), output: Some(program::from_keyed_rows(&merged)?), next });
+        }
+        Ok(ScanPage { rows: rows(merged), output: None, next })
+    }
+}
+
+/// What one set gives to a merged page: stored rows, or with a program what it makes of them.
+struct Part {
+    rows: Vec<(Bytes, Bytes)>,
+    resume: Option<Bytes>,
+    /// What is wrong with the row just before `resume`; no others come then.
+    wrong: Option<Error>,
+}
+
+impl Part {
+    fn new(page: coordinator::Page, scan: &Scan) -> Result<Part, Error> {
+        let coordinator::Page { mut rows, output, resume } = page;
+        match (output, &scan.program) {
+            (Some(Ok(output)), _) => Ok(Part { rows: program::keyed_rows(&output)?, resume, wrong: None }),
+            (Some(Err(wrong)), _) => {
+                let wrong = program::decode_error(&wrong);
+                // A page that fails without a row to blame fails at once.
+                if resume.is_none() { Err(wrong) } else { Ok(Part { rows: Vec::new(), resume, wrong: Some(wrong) }) }
+            }
+            (None, None) => Ok(Part { rows, resume, wrong: None }),
+            (None, Some(program)) => {
+                let (output, stopped) = program::over(program, &rows)?;
+                let done = program::keyed_rows(&output)?;
+                let Some(stopped) = stopped else { return Ok(Part { rows: done, resume, wrong: None }) };
+                let (key, _) = rows.swap_remove(stopped.at);
+                // Ascending scans begin with a key, descending ones end behind it; behind a row it is the other way round.
+                let part = if stopped.at == 0 {
+                    let behind = if scan.reverse { key } else { next_key(&key) };
+                    Part { rows: Vec::new(), resume: Some(behind), wrong: Some(stopped.error) }
+                } else {
+                    let before = if scan.reverse { next_key(&key) } else { key };
+                    Part { rows: done, resume: Some(before), wrong: None }
+                };
+                Ok(part)
+            }
+        }
+    }
+}
+
+/// Where a scan goes on that shall meet a row again, by where it would go on behind it.
+fn at_row(behind: &Bytes, reverse: bool) -> Bytes {
+    if reverse { next_key(behind) } else { behind.slice(..behind.len() - 1) }
+}
+
+fn bounds(scan: &Scan, position: Option<Bytes>) -> (Bytes, Bytes) {
+    let (start, end) = (scan.range.start.clone(), scan.range.end.clone());
+    match position {
+        None => (start, end),
+        Some(position) if scan.reverse => (start, position),
+        Some(position) => (position, end),
+    }
+}
+
+fn cursor(routing: u64, set: SetId, position: &[u8]) -> ScanCursor {
+    let mut out = BytesMut::with_capacity(12 + position.len());
+    out.put_u64(routing);
+    out.put_u32(set);
+    out.put_slice(position);
+    ScanCursor(out.freeze())
+}
+
+fn rows(pairs: Vec<(Bytes, Bytes)>) -> Vec<StoredRow> {
+    pairs.into_iter().map(|(key, value)| StoredRow { key, value }).collect()
+}

@@ -1,0 +1,223 @@
+//! The active manager's work on the databases themselves: it brings their maps to the goals in the model, and lets their sets forget old outcomes.
+//!
+//! Nothing here has to be the only one at work, or to end well: the next active manager goes on from what is stored.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use quorate_management::distribution::{Change, Progress};
+use quorate_management::era::ERAS_LEVEL;
+use quorate_management::lifecycle::Target;
+use quorate_management::model::{self, DatabaseNumber};
+use quorate_management::{Command, Model};
+use quorate_txn::distribution::{Goal, Overseer, Phase};
+use quorate_txn::traits::Sets as _;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::databases::KnownDatabases;
+use crate::data::database::Database;
+use crate::management::group::{ManagementGroup, now_ms};
+use crate::management::seat::Seat;
+
+/// Between two looks at the model, and two attempts at a goal.
+const LOOK: Duration = Duration::from_millis(250);
+
+/// Outcomes are released so many times within their retention.
+const RELEASES: u32 = 10;
+
+/// See the module's text.
+#[derive(Default)]
+pub(crate) struct Distributor {
+    at_work: Mutex<BTreeMap<DatabaseNumber, (Arc<Errand>, AbortOnDropHandle<()>)>>,
+}
+
+/// The work for one goal.
+struct Errand {
+    manager: Arc<ManagementGroup>,
+    database: Arc<Database>,
+    number: DatabaseNumber,
+    version: u64,
+    tally: Mutex<Tally>,
+}
+
+#[derive(Default)]
+struct Tally {
+    progress: Progress,
+    /// While rows are copied: since when, without the time in which that was paused.
+    copying_since: Option<Instant>,
+    /// When what was copied so far is within the bandwidth.
+    paid_until: Option<Instant>,
+}
+
+impl Distributor {
+    /// How far the goal of a database is, if it is worked on here.
+    pub(crate) fn progress(&self, database: &model::Database) -> Option<Progress> {
+        let version = database.distribution.goal.as_ref()?.version;
+        let at_work = self.at_work.lock();
+        let (errand, _) = at_work.get(&database.number).filter(|(errand, _)| errand.version == version)?;
+        Some(errand.tally.lock().progress.clone())
+    }
+
+    /// Runs until it is dropped.
+    pub(crate) async fn run(self: Arc<Self>, seat: Arc<Seat>, databases: Arc<KnownDatabases>, retention: Duration) {
+        // The tasks end with this, whoever else holds the distributor.
+        let this = Ending(self);
+        let active = || seat.member().filter(|member| member.group().term().is_some());
+        let distributing = async {
+            loop {
+                tokio::time::sleep(LOOK).await;
+                this.0.follow(active(), &databases);
+            }
+        };
+        let releasing = async {
+            loop {
+                tokio::time::sleep(retention / RELEASES).await;
+                if let Some(model) = active().map(|manager| manager.last_known()) {
+                    release_outcomes(&model, &databases, retention).await;
+                }
+            }
+        };
+        tokio::join!(distributing, releasing);
+    }
+
+    /// Has a task at work for each goal, and no others.
+    fn follow(&self, manager: Option<Arc<ManagementGroup>>, databases: &KnownDatabases) {
+        let mut at_work = self.at_work.lock();
+        let mut before = std::mem::take(&mut *at_work);
+        let Some(manager) = manager else { return };
+        for (recorded, database) in loaded(&manager.last_known(), databases) {
+            let Some(goal) = &recorded.distribution.goal else { continue };
+            let (number, version) = (recorded.number, goal.version);
+            let work = before.remove(&number).filter(|(errand, _)| errand.version == version).unwrap_or_else(|| {
+                let errand =
+                    Arc::new(Errand { manager: manager.clone(), database, number, version, tally: Mutex::default() });
+                let counts = |set: &u32| recorded.distribution.is_recovering() || recorded.map.slots.contains(set);
+                let from = recorded.sets.iter().map(|set| set.id).filter(counts).collect();
+                let work = errand.clone().run(recorded.name.clone(), Goal { version, slots: goal.slots.clone(), from });
+                (errand, AbortOnDropHandle::new(tokio::spawn(quorate_raft::vital("a distribution panicked", work))))
+            });
+            at_work.insert(number, work);
+        }
+    }
+}
+
+/// Ends the tasks of a distributor when it is dropped.
+struct Ending(Arc<Distributor>);
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        self.0.at_work.lock().clear();
+    }
+}
+
+/// The databases that are to be in memory, once this instance's orders know of all their losses.
+fn loaded<'m>(model: &'m Model, databases: &KnownDatabases) -> Vec<(&'m model::Database, Arc<Database>)> {
+    let wanted = model.databases.values().filter(|recorded| matches!(recorded.target, Target::Loaded | Target::Open));
+    let known = wanted.filter_map(|recorded| Some((recorded, databases.find(&recorded.name)?)));
+    known
+        .filter(|(recorded, known)| known.router().successions().len() == recorded.distribution.successions.len())
+        .collect()
+}
+
+async fn release_outcomes(model: &Model, databases: &KnownDatabases, retention: Duration) {
+    for (recorded, database) in loaded(model, databases).into_iter().filter(|_| model.level >= ERAS_LEVEL) {
+        let sets: Vec<_> = recorded.sets.iter().map(|set| set.id).collect();
+        if let Err(error) = database.release_outcomes(&sets, retention).await {
+            tracing::debug!(database = recorded.name, %error, "outcomes are kept until all replica sets answer");
+        }
+    }
+}
+
+impl Errand {
+    async fn run(self: Arc<Self>, name: String, goal: Goal) {
+        let notes = loop {
+            self.pace(0, 0).await;
+            match self.database.reach(&goal, &*self).await {
+                Ok(Some(notes)) => break notes,
+                Ok(None) => self.say("the stored map is newer than this goal".to_owned()),
+                Err(why) => {
+                    tracing::info!(database = name, why = ?why, "the distribution is tried again");
+                    self.say(format!("waiting: {why}"));
+                }
+            }
+            tokio::time::sleep(LOOK).await;
+        };
+        // Until the model has no such goal any more, which ends this task.
+        loop {
+            let model = self.manager.last_known();
+            if model.databases.get(&self.number).is_some_and(|database| model.replacements(database).next().is_some()) {
+                self.say("moving elements".to_owned());
+            } else {
+                let change = Change::Reached { version: self.version, notes: notes.clone() };
+                let recorded =
+                    self.manager.propose(Command::Distribute { name: name.clone(), change, at_ms: now_ms() }).await;
+                tracing::info!(
+                    database = name,
+                    version = self.version,
+                    recorded = recorded.is_ok(),
+                    "the distribution map is as wanted"
+                );
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+
+    fn say(&self, state: String) {
+        self.tally.lock().progress.state = state;
+    }
+
+    /// Whether operators have paused the goal, and the bytes a second that they allow it.
+    fn limits(&self) -> (bool, u64) {
+        let model = self.manager.last_known();
+        let distribution = model.databases.get(&self.number).map(|database| &database.distribution);
+        distribution.map_or((false, 0), |distribution| (distribution.paused, distribution.bandwidth))
+    }
+}
+
+#[async_trait]
+impl Overseer for Errand {
+    fn phase(&self, phase: Phase) {
+        let Tally { progress, copying_since, .. } = &mut *self.tally.lock();
+        (*copying_since, progress.seconds_left) = ((phase == Phase::Copying).then(Instant::now), None);
+        progress.state = match phase {
+            Phase::Waiting(set) => {
+                format!("waiting for replica set {}", self.database.router().number_of(set).unwrap_or(set))
+            }
+            Phase::Switching => "changing the map".to_owned(),
+            Phase::Counting(rows) => {
+                (progress.rows, progress.rows_done) = (rows, 0);
+                "counting rows".to_owned()
+            }
+            Phase::Copying => "copying rows".to_owned(),
+            Phase::Purging => "deleting rows that have moved".to_owned(),
+            Phase::Mending => "making indexes agree with their tables".to_owned(),
+        };
+    }
+
+    async fn pace(&self, rows: u64, bytes: u64) {
+        let (now, (_, bandwidth)) = (Instant::now(), self.limits());
+        let paid_until = {
+            let Tally { progress, copying_since, paid_until } = &mut *self.tally.lock();
+            if let Some(since) = copying_since {
+                (progress.rows_done, progress.bytes_done) = (progress.rows_done + rows, progress.bytes_done + bytes);
+                // Rows are inserted meanwhile.
+                progress.rows = progress.rows.max(progress.rows_done);
+                let left = since.elapsed().as_secs_f64() * (progress.rows - progress.rows_done) as f64
+                    / progress.rows_done as f64;
+                progress.seconds_left = left.is_finite().then_some(left.ceil() as u64);
+            }
+            let cost =
+                if bandwidth == 0 { Duration::ZERO } else { Duration::from_secs_f64(bytes as f64 / bandwidth as f64) };
+            *paid_until.insert((paid_until.unwrap_or(now) + cost).max(now))
+        };
+        tokio::time::sleep_until(paid_until).await;
+        while self.limits().0 {
+            tokio::time::sleep(LOOK).await;
+            self.tally.lock().copying_since.iter_mut().for_each(|since| *since += LOOK);
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Replica sets are lost for good: the others serve, and what is left is whole afterwards. What operators see of it is in `screens`.
+
+use std::collections::BTreeSet;
+
+use anyhow::ensure;
+use quorate_tests::check::bank::Bank;
+use quorate_tests::grid::{DATABASE, Grid, Options, SETTLE};
+use quorate_tests::wait::eventually;
+
+use crate::distribution::{ALL_KINDS, map, refused};
+use crate::lifecycle::{count, until};
+
+/// The command that `dbStatus` names for a loss, once it does.
+async fn last_resort(grid: &Grid) -> String {
+    eventually("dbStatus names the last resort", SETTLE, async || {
+        let steps = grid.status().await?.next_steps;
+        let named =
+            steps.iter().find_map(|step| step.strip_prefix("if what is missing is lost for good: quorate-admin "));
+        named.map(str::to_owned).ok_or_else(|| anyhow::anyhow!("{steps:?}"))
+    })
+    .await
+}
+
+async fn numbers(grid: &Grid, gateway: usize, query: &str) -> BTreeSet<i64> {
+    let rows = grid.session(gateway).rows(query).await.unwrap();
+    rows.iter().map(|row| row[0].as_ref().unwrap().parse().unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t43_t67_t91_t92_t98_t100_t101_the_others_serve_before_and_after_an_eviction() {
+    let mut grid = Grid::start_with(Options { managers: Some(1), k: 1, ..Options::default() }).await;
+    let mut session = grid.session(1);
+    session.batch(ALL_KINDS).await.unwrap();
+    grid.kill(3);
+    let command = last_resort(&grid).await;
+    assert_eq!(session.refused("SELECT count(*) FROM parent").await, "58000");
+
+    let mut psql = tokio::process::Command::new(quorate_tests::instance::program("quorate"));
+    psql.args(["sql", "-qAt", &format!("postgres://127.0.0.1:{}/demo", grid.instance(2).sql_port)]);
+    let said =
+        psql.args(["-c", "SET partial_results = on", "-c", "SELECT count(*) FROM parent"]).output().await.unwrap();
+    let set = command.split(' ').skip_while(|word| *word != "-only").nth(1).unwrap();
+    let notice = format!("NOTICE:  the result is partial: replica set {set} is down\n");
+    assert_eq!(String::from_utf8_lossy(&said.stderr), notice);
+    let parents = numbers(&grid, 1, "SET partial_results = on; SELECT id FROM parent").await;
+    let children = numbers(&grid, 2, "SET partial_results = on; SELECT parent FROM child ORDER BY id").await;
+    assert!(
+        (150..250).contains(&parents.len())
+            && String::from_utf8_lossy(&said.stdout).trim() == parents.len().to_string()
+    );
+    session.batch("SET partial_results = on").await.unwrap();
+    let by_email: Vec<String> = (1..=30).map(|id| format!("'{id}@x'")).collect();
+    let found = session.rows(&format!("SELECT id FROM parent WHERE email IN ({})", by_email.join(", "))).await.unwrap();
+    assert!((1..27).contains(&found.len()), "{found:?}");
+    assert_eq!(session.number("SELECT count(*) FROM kind").await.unwrap(), 5);
+    assert_eq!(session.refused("DELETE FROM heap").await, "58000", "only queries go on without a set");
+
+    refused(&grid, &command, "Not confirmed").await;
+    let kept = parents.first().unwrap();
+    let reader = async {
+        while grid.status().await.unwrap().health != "Normal" {
+            assert_eq!(session.number(&format!("SELECT id FROM parent WHERE id = {kept}")).await.unwrap(), *kept);
+        }
+    };
+    let confirmed = format!("{command} -yes");
+    tokio::join!(grid.admin().must(&confirmed), reader);
+    assert_eq!(numbers(&grid, 2, "SELECT id FROM parent").await, parents);
+    grid.verify().await;
+    let mut session = grid.session(2);
+    for id in (1..=30).filter(|id| id % 10 > 0) {
+        let inserted = session.batch(&format!("INSERT INTO parent (email) VALUES ('{id}@x')")).await;
+        assert_eq!(inserted.is_ok(), !parents.contains(&id), "{id}: {inserted:?}");
+    }
+    assert_eq!(session.number("SELECT count(*) FROM parent WHERE kind IS NULL AND id <= 300").await.unwrap(), 0);
+
+    let orphans = children.difference(&parents).count();
+    let listed = grid.admin().run(&["dbVerify", "demo", "-orphans"]).await;
+    assert!(listed.code == 1 && listed.out.contains(&format!(": {orphans} found without a parent")), "{}", listed.out);
+    grid.admin().must("dbVerify demo -orphans -delete").await;
+    assert_eq!(numbers(&grid, 1, "SELECT parent FROM child").await, &children & &parents);
+
+    grid.restart(3);
+    let freeing = until(&grid, DATABASE, "its files can go", |status| {
+        status.next_steps.iter().any(|step| step.contains("dbDestroy"))
+    })
+    .await;
+    let step = freeing.next_steps.iter().find(|step| step.contains("dbDestroy")).unwrap();
+    grid.admin().must(&format!("{} -wait", step.split_once("quorate-admin ").unwrap().1)).await;
+    grid.admin().must("dbDistribute demo -add localhost.instance3 -apply").await;
+    assert_eq!(numbers(&grid, 3, "SELECT parent FROM child").await, &children & &parents);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t51_t94_t95_t99_a_set_that_works_is_evicted_and_replaced_on_request() {
+    let mut grid =
+        Grid::start_with(Options { instances: 4, managers: Some(1), k: 2, replica_sets: 2, ..Options::default() })
+            .await;
+    grid.session(1).batch(ALL_KINDS).await.unwrap();
+    let entries = map(&grid, "it is shown", |_| true).await.map;
+    let of = |set| entries.iter().filter(move |entry| entry.replica_set == set && entry.data_space_group > 0);
+    let [going, staying] =
+        [2, 1].map(|set| of(set).map(|entry| format!("localhost.{}", entry.instance)).collect::<Vec<_>>());
+    refused(&grid, &format!("dbDistribute demo -evict {} -apply -yes", going[0]), "Error 47").await;
+    let both =
+        format!("-evict {} -replaceWith {} -evict {} -replaceWith {}", going[0], staying[0], going[1], staying[1]);
+    grid.admin().must(&format!("dbDistribute demo {both} -only 2 -apply -yes -nowait")).await;
+    grid.kill(1);
+    grid.restart(1);
+    map(&grid, "it is recovered", |reply| reply.goal == 0).await;
+    until(&grid, DATABASE, "all have left memory", |status| count(status, "evicted") == 3).await;
+    let events = grid.admin().must("gridEvents --last 200").await;
+    let places = ["evicted (loaded)", "evicted (unloading)"].map(|status| events.find(status));
+    assert!(places[0].is_some() && places[0] < places[1], "{events}");
+    assert!((100..200).contains(&grid.session(3).number("SELECT count(*) FROM parent").await.unwrap()));
+    assert_eq!(grid.status().await.unwrap().replica_sets.len(), 2);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t52_a_copy_that_lags_waits_for_the_others_or_is_revived_whoever_is_killed() {
+    let options = Options { instances: 4, managers: Some(1), dedicated: true, replica_sets: 2, ..Options::default() };
+    let mut grid = Grid::start_with(options).await;
+    Bank::create(&grid.gateways(), 100).await.unwrap();
+    grid.kill(2);
+    grid.session(3).batch("CREATE TABLE later (id int); INSERT INTO later VALUES (1)").await.unwrap();
+    (3..=4).for_each(|number| grid.kill(number));
+    grid.restart(2);
+    until(&grid, DATABASE, "the older copies wait", |status| count(status, "waiting for seed") == 2).await;
+    (3..=4).for_each(|number| grid.restart(number));
+    grid.settled().await;
+    assert_eq!(grid.session(2).number("SELECT count(*) FROM later").await.unwrap(), 1);
+
+    // In the middle of commits; and the survivor dies while the first set is founded from it.
+    let bank = Bank::start(&grid.gateways(), 100, 4, 0, 52);
+    bank.progress(100).await;
+    (2..=4).for_each(|number| grid.kill(number));
+    drop(bank);
+    grid.restart_with(2, &["element.while_creating=exit".to_owned()]);
+    let command = last_resort(&grid).await;
+    eventually("it is accepted", SETTLE, async || {
+        grid.admin().run(&["dbRevive", "demo", "-yes", "-nowait"]).await.done()
+    })
+    .await;
+    grid.instance(2).ended(SETTLE).await;
+    grid.kill(1);
+    (1..=2).for_each(|number| grid.restart(number));
+    eventually("its repetition follows it", SETTLE, async || {
+        let ended = grid.admin().run(&["dbRevive", "demo", "-yes"]).await;
+        Ok(ensure!(ended.code == 0 || ended.err.starts_with("Error 51"), "{command}: {}", ended.err))
+    })
+    .await;
+    map(&grid, "it is recovered", |reply| reply.goal == 0).await;
+    let mut session = grid.session(2);
+    assert_eq!(session.number("SELECT count(*) FROM account").await.unwrap(), 100);
+    session.batch("UPDATE account SET balance = 0; ALTER TABLE later ADD note text").await.unwrap();
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t105_a_set_whose_files_are_all_gone_is_founded_anew_by_the_command_that_is_named() {
+    let mut grid =
+        Grid::start_with(Options { instances: 2, managers: Some(1), k: 1, replica_sets: 2, ..Options::default() })
+            .await;
+    grid.session(1).batch(ALL_KINDS).await.unwrap();
+    grid.kill(2);
+    grid.expect_error("load failed");
+    std::fs::remove_dir_all(grid.instance(2).data().join("elements/2")).unwrap();
+    grid.restart(2);
+    until(&grid, DATABASE, "loading fails", |status| count(status, "load failed") == 1).await;
+    refused(&grid, "dbRevive demo -yes", "Error 52").await;
+    let command = last_resort(&grid).await.replace(" -only", " -replaceWith localhost.instance2 -only");
+    grid.admin().must(&format!("{command} -yes")).await;
+    assert_eq!(grid.session(2).number("SELECT count(*) FROM kind").await.unwrap(), 5);
+    grid.session(2).batch("INSERT INTO parent (kind) SELECT 1 FROM generate_series(1, 50)").await.unwrap();
+    grid.finish().await;
+}
