@@ -15,15 +15,15 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::store::{LogStore, entry_key, purged_key, vote_key};
-use super::writer::Operation;
+use super::writer::{Lane, Operation};
 use crate::codec::{self, LogIdForm, VoteForm};
 use crate::types::{GroupId, RaftEntry, RaftLogId, RaftVote, Types};
 
 /// Most bytes that one read for replication or for applying returns (one entry may exceed it); more follow in the next.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// Entries deleted by one step of a purge.
-const PURGE_STEP: u64 = 4096;
+/// Entries deleted by one step of a purge, which is as much as an append waits for.
+pub(super) const PURGE_STEP: u64 = 1024;
 
 /// What all handles of one group share.
 pub(super) struct GroupState {
@@ -133,7 +133,7 @@ impl GroupLog {
     async fn write(&self, puts: Vec<(Vec<u8>, Bytes)>, deletes: Vec<Vec<u8>>) -> Result<(), io::Error> {
         let (done, written) = oneshot::channel();
         let done = Box::new(move |result| drop(done.send(result)));
-        self.store.writer.submit(Operation { puts, deletes, done });
+        self.store.writer.submit(Lane::Fast, Operation { puts, deletes, done });
         written.await.map_err(|_| io::Error::other("the log writer has ended"))?
     }
 
@@ -296,7 +296,7 @@ impl RaftLogStorage<Types> for GroupLog {
             }
             callback.io_completed(result);
         });
-        self.store.writer.submit(Operation { puts, deletes: Vec::new(), done });
+        self.store.writer.submit(Lane::Fast, Operation { puts, deletes: Vec::new(), done });
         Ok(())
     }
 
@@ -342,14 +342,14 @@ impl RaftLogStorage<Types> for GroupLog {
             tail.check();
             (from, end)
         };
-        let submit = |puts, deletes| {
-            self.store.writer.submit(Operation { puts, deletes, done: Box::new(drop) });
+        let submit = |lane, puts, deletes| {
+            self.store.writer.submit(lane, Operation { puts, deletes, done: Box::new(drop) });
         };
         // The mark first: entries below it are gone for every reader, whatever a crash leaves of them.
-        submit(vec![(purged_key(self.id), codec::to_bytes(&LogIdForm::from(&log_id)))], Vec::new());
+        submit(Lane::Fast, vec![(purged_key(self.id), codec::to_bytes(&LogIdForm::from(&log_id)))], Vec::new());
         while from < end {
             let to = end.min(from + PURGE_STEP);
-            submit(Vec::new(), (from..to).map(|index| entry_key(self.id, index)).collect());
+            submit(Lane::Slow, Vec::new(), (from..to).map(|index| entry_key(self.id, index)).collect());
             from = to;
         }
         Ok(())

@@ -19,7 +19,7 @@ use rocksdb::{
 
 use super::group::{GroupLog, GroupState};
 use super::tail;
-use super::writer::{Operation, Writer};
+use super::writer::{Lane, Operation, Writer};
 use crate::codec::{self, LogIdForm, VoteForm};
 use crate::types::{GroupId, RaftEntry, RaftLogId};
 
@@ -164,7 +164,7 @@ impl LogStore {
     fn wait_for_writer(&self) -> Result<(), io::Error> {
         let (done, written) = std::sync::mpsc::channel();
         let done = Box::new(move |result| drop(done.send(result)));
-        self.writer.submit(Operation { puts: Vec::new(), deletes: Vec::new(), done });
+        self.writer.submit(Lane::Slow, Operation { puts: Vec::new(), deletes: Vec::new(), done });
         written.recv().map_err(|_| io::Error::other("the log writer has ended"))?
     }
 

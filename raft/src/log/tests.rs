@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -15,7 +15,9 @@ use rocksdb::DB;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 
+use super::group::PURGE_STEP;
 use super::store::entry_key;
+use super::writer::{Lane, Operation};
 use super::{GroupLog, LogOptions, LogStore};
 use crate::codec::{log_id, put_entry};
 use crate::types::{Batch, GroupId, RaftEntry, RaftVote, Types};
@@ -408,6 +410,39 @@ async fn what_a_cut_purge_leaves_is_not_visible_and_goes_at_open() {
         assert_eq!(log.purged_index(), Some(11));
     }
     tamper(&path, |db| assert_eq!(left(db), (12..20).collect::<Vec<u64>>()));
+}
+
+#[tokio::test]
+async fn an_append_does_not_wait_for_a_long_purge() {
+    const STEPS: u64 = 20;
+    const END: u64 = STEPS * PURGE_STEP;
+    let (_guard, path) = temporary();
+    {
+        let store = open(&path);
+        let mut log = store.group(ONE).unwrap();
+        append(&mut log, (0..=END).map(|index| entry(1, index, 1)).collect()).await;
+        // The writer stands still until all is queued, and again when it reports what came behind the purge.
+        let stop_writer = || {
+            let ((reached, is_reached), (go, held)) = (mpsc::channel(), mpsc::channel::<()>());
+            let done = Box::new(move |_| {
+                reached.send(()).unwrap();
+                held.recv().unwrap_err();
+            });
+            store.writer.submit(Lane::Fast, Operation { puts: Vec::new(), deletes: Vec::new(), done });
+            (is_reached, go)
+        };
+        let (is_reached, go) = stop_writer();
+        is_reached.recv().unwrap();
+        let before = store.written().unwrap();
+        log.purge(log_id(1, END - 1)).await.unwrap();
+        let (is_reached, go_on) = stop_writer();
+        drop(go);
+        is_reached.recv().unwrap();
+        let written = store.written().unwrap() - before;
+        drop(go_on);
+        assert_eq!(written, 1 + PURGE_STEP, "the mark and one step");
+    }
+    tamper(&path, |db| assert!((0..END).all(|index| db.get(entry_key(ONE, index)).unwrap().is_none())));
 }
 
 #[tokio::test]

@@ -1,5 +1,8 @@
 //! The one thread that writes the log: takes all that waits, writes it as one batch with one fsync, then reports in order.
+//!
+//! What nobody is in a hurry for goes by the [`Lane::Slow`], one operation a write, so that commits never wait behind much of it.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +23,14 @@ const WRITE_BYTES_MAX: usize = 8 << 20;
 /// Called once, after the fsync that covers the operation, with its result.
 pub(super) type Done = Box<dyn FnOnce(Result<(), io::Error>) + Send>;
 
-/// One step for the writer. Operations are never reordered.
+/// Operations of one lane are never reordered, and none is written before a fast one that was submitted earlier.
+#[derive(Clone, Copy)]
+pub(super) enum Lane {
+    Fast,
+    Slow,
+}
+
+/// One step for the writer.
 pub(super) struct Operation {
     pub puts: Vec<(Vec<u8>, Bytes)>,
     pub deletes: Vec<Vec<u8>>,
@@ -35,7 +45,7 @@ impl Operation {
 }
 
 pub(super) struct Writer {
-    queue: Mutex<Option<Sender<Operation>>>,
+    queue: Mutex<Option<Sender<(Lane, Operation)>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
     progress: Arc<Progress>,
 }
@@ -76,10 +86,10 @@ impl Writer {
     }
 
     /// Queues an operation. After the store was closed the operation is refused through its callback.
-    pub(super) fn submit(&self, operation: Operation) {
+    pub(super) fn submit(&self, lane: Lane, operation: Operation) {
         let queue = self.queue.lock();
         let refused = match queue.as_ref() {
-            Some(queue) => queue.send(operation).err().map(|e| e.0),
+            Some(queue) => queue.send((lane, operation)).err().map(|e| e.0.1),
             None => Some(operation),
         };
         drop(queue);
@@ -101,22 +111,32 @@ impl Drop for Writer {
 fn run(
     db: &DB,
     options: &WriteOptions,
-    operations: &Receiver<Operation>,
+    operations: &Receiver<(Lane, Operation)>,
     before_sync: Option<fn()>,
     progress: &Progress,
 ) {
-    while let Ok(first) = operations.recv() {
-        let mut size = first.size();
-        let mut waiting = vec![first];
-        while size < WRITE_BYTES_MAX {
-            match operations.try_recv() {
-                Ok(operation) => {
+    let mut slow = VecDeque::new();
+    loop {
+        let first = if slow.is_empty() {
+            let Ok(first) = operations.recv() else { return };
+            Some(first)
+        } else {
+            None
+        };
+        let (mut waiting, mut size) = (Vec::new(), 0);
+        for (lane, operation) in first.into_iter().chain(operations.try_iter()) {
+            match lane {
+                Lane::Slow => slow.push_back(operation),
+                Lane::Fast => {
                     size += operation.size();
                     waiting.push(operation);
                 }
-                Err(_) => break,
+            }
+            if size >= WRITE_BYTES_MAX {
+                break;
             }
         }
+        waiting.extend(slow.pop_front());
         let mut batch = WriteBatch::default();
         if let Some((key, value)) = progress.rider.lock().take() {
             batch.put(key, value);
