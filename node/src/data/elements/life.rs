@@ -46,7 +46,7 @@ pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
         }
         tokio::select! {
             () = entry.news.notified() => {}
-            () = tokio::time::sleep(TICK), if state.element.is_some() || is_waiting(&state, &order) => {
+            () = tokio::time::sleep(until_tick(&elements.surroundings)), if state.element.is_some() || is_waiting(&state, &order) => {
                 let Some(element) = state.element.clone() else { continue };
                 duties.perform(&element, &order, confirmed, &elements.surroundings).await;
                 *entry.moved.lock() = duties.membership.outcome;
@@ -78,6 +78,11 @@ pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
             }
         }
     }
+}
+
+/// All elements tick at the same moments, which wakes an idle instance once instead of once for each.
+fn until_tick(surroundings: &Surroundings) -> Duration {
+    TICK - Duration::from_nanos_u128(surroundings.clock.time().monotonic().as_nanos() % TICK.as_nanos())
 }
 
 /// What is to be loaded, and neither is nor has failed, waits for the element that it replaces to be gone.
