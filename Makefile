@@ -4,9 +4,10 @@
 #   make test     build, then all tests, those with real instances too                      (ARGS="name of a test")
 #   make check    formatting, clippy and docs, warnings denied; reads only
 #   make fix      writes what `make check` would ask for and a tool can do
-#   make bench    pgbench against a grid and against PostgreSQL with synchronous standbys   (ARGS="--short …")
+#   make bench    pgbench and sysbench on a grid, on PostgreSQL with standbys, and on etcd  (ARGS="--short …")
 #   make compare  pgbench and TPC-H against this program and another one, in turn           (ARGS="--baseline PROGRAM …")
 #   make bench-indexes  changes of the schema and the build of an index under pgbench       (ARGS="--scale 10 …")
+#   make bench-instructions  instructions of one statement on the hot paths, by callgrind   (ARGS="--baseline PROGRAM")
 #   make torture  every fault of docs/testing.md for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
 #   make build    the programs quorate, quorate-admin and quorate-torture
 
@@ -81,13 +82,18 @@ fix:
 .PHONY: bench
 bench:
 	@scripts/install-prerequisites build bench
-	cargo build $(CARGO_SCOPE) --bins
-	@exec bench/run --quorate "$(BIN)/quorate" $(ARGS)
+	cargo build $(CARGO_SCOPE) --bins --example etcd_load
+	@exec bench/run --quorate "$(BIN)/quorate" --etcd-load "$(BIN)/examples/etcd_load" $(ARGS)
 
 .PHONY: bench-indexes
 bench-indexes: build
 	@scripts/install-prerequisites bench
 	@exec bench/indexes --quorate "$(BIN)/quorate" $(ARGS)
+
+.PHONY: bench-instructions
+bench-instructions: build
+	@scripts/install-prerequisites bench
+	@exec bench/instructions --quorate "$(BIN)/quorate" $(ARGS)
 
 .PHONY: compare
 compare:

@@ -1,20 +1,15 @@
-"""One run of pgbench with its figures, and the state of the machine around it."""
-import glob
+"""One run of a workload with its figures, and the state of the machine around it."""
 import os
-import re
 import resource
 import shutil
 import subprocess
 import tempfile
+import threading
 import time
 
-WORKLOADS = {"select-only": "-S", "simple-update": "-N", "tpcb-like": "TPC-B"}
-# One row is updated, and with it its entries in so many indexes.
-INDEXED = {"update-0": 0, "update-1": 1, "update-3": 3}
-INDEXED_ROWS = 100_000
+import loads
+
 TICK = os.sysconf("SC_CLK_TCK")
-# Latencies of this share of the transactions are logged: all would cost a fast client more than its work.
-SAMPLING = {"select-only": 0.1}
 
 
 def machine_busy():
@@ -57,22 +52,41 @@ def fdatasyncs(folder, seconds=1.5):
     return count / seconds
 
 
-def load_indexed(server, workload):
-    """Makes the table of one of INDEXED."""
-    table = f"indexed{INDEXED[workload]}"
-    server.sql(f"CREATE TABLE {table} (id int PRIMARY KEY, a int, b int, c int)")
-    server.sql(f"INSERT INTO {table} SELECT i, i, i, i FROM generate_series(1, {INDEXED_ROWS}) i")
-    for column in "abc"[:INDEXED[workload]]:
-        server.sql(f"CREATE INDEX ON {table} ({column})")
+class Pauses:
+    """The longest time for which the machine itself stood still: a thread that needs next to nothing makes one block durable, again and again."""
+
+    REST = 0.02  # seconds
+
+    def __init__(self, folder):
+        self.path, self.longest_ms, self.over = os.path.join(folder, "pauses"), 0, threading.Event()
+        self.thread = threading.Thread(target=self.watch)
+
+    def watch(self):
+        with open(self.path, "wb", buffering=0) as file:
+            last = time.time()
+            while not self.over.wait(self.REST):
+                os.pwrite(file.fileno(), b"x" * 4096, 0)
+                os.fdatasync(file)
+                before, last = last, time.time()
+                self.longest_ms = max(self.longest_ms, (last - before - self.REST) * 1000)
+
+    def __enter__(self):
+        self.thread.start()
+        return self
+
+    def __exit__(self, *_):
+        self.over.set()
+        self.thread.join()
 
 
-def script(workload):
-    if workload in WORKLOADS:
-        return ["-b", workload]
-    return ["-f", os.path.join(os.path.dirname(__file__), "indexed.pgbench"), "-D", f"indexes={INDEXED[workload]}", "-D", f"rows={INDEXED_ROWS}"]
+def idle_share(server, seconds=10):
+    """The share of a core that all processes of a server take without clients."""
+    before = server.cpu()
+    time.sleep(seconds)
+    return (server.cpu() - before) / seconds
 
 
-def pgbench(server, case, seconds, protocol, quiet):
+def one_run(server, case, seconds, protocol, quiet):
     """Runs one case and gives its row. A run that fails gives a row with the reason under `failed`."""
     server.before_run()
     cores_before = quiet.wait()
@@ -80,57 +94,37 @@ def pgbench(server, case, seconds, protocol, quiet):
     # The logs lie in memory: on the data's disk they would slow the servers' writes.
     logs = tempfile.mkdtemp(prefix="quorate-bench-", dir="/dev/shm" if os.path.isdir("/dev/shm") else None)
     try:
-        commands = []
-        for index, port in enumerate(ports):
-            clients = case["clients"] // len(ports) + (index < case["clients"] % len(ports))
-            if clients:
-                commands.append(["pgbench", *server.pgbench_address(port), "-n", "-M", protocol, "-c", str(clients), "-j", str(min(clients, 2)),
-                                 "-T", str(max(1, round(seconds))), *script(case["workload"]), "--max-tries", "1000", "-l",
-                                 "--log-prefix", f"{logs}/{index}", f"--sampling-rate={SAMPLING.get(case['workload'], 1)}", server.database])
-        server_before, machine_before = server.cpu(), machine_busy()
-        client_before, start = resource.getrusage(resource.RUSAGE_CHILDREN), time.time()
+        load = loads.maker(server, case["workload"], max(1, round(seconds)), protocol, logs)
+        shares = [case["clients"] // len(ports) + (index < case["clients"] % len(ports)) for index in range(len(ports))]
+        commands = [load.command(port, clients) for port, clients in zip(ports, shares) if clients]
+        server_before, machine_before, client_before, start = server.cpu(), machine_busy(), clients_cpu(), time.time()
         running = [subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) for command in commands]
         said = [process.communicate()[0] for process in running]
-        ended, client_after = time.time(), resource.getrusage(resource.RUSAGE_CHILDREN)
+        elapsed, client_cpu = time.time() - start, clients_cpu() - client_before
         time.sleep(0.3)  # PostgreSQL counts the CPU of a session's process when it has ended
         server_cpu, machine = server.cpu() - server_before, machine_busy() - machine_before
         row = dict(case, seconds=seconds, protocol=protocol, time=time.strftime("%Y-%m-%dT%H:%M:%S"), cores_before=round(cores_before, 2))
         if any(process.returncode for process in running):
             return dict(row, failed=" ".join(said)[-600:].strip())
-        return dict(row, **figures(said, logs, server_cpu, machine, client_before, client_after, ended - start))
+        return dict(row, **figures(*load.results(said), server_cpu, machine, client_cpu, elapsed))
     finally:
         shutil.rmtree(logs, ignore_errors=True)
 
 
-def figures(said, logs, server_cpu, machine, client_before, client_after, elapsed):
-    def total(pattern, kind=int, default=None):
-        found = [re.search(pattern, text) for text in said]
-        if default is not None:
-            return sum(kind(match[1]) if match else default for match in found)
-        return sum(kind(match[1]) for match in found)
+def clients_cpu():
+    used = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return used.ru_utime + used.ru_stime
 
-    transactions = total(r"actually processed: (\d+)")
-    latencies = sorted(latency for path in glob.glob(f"{logs}/*") for latency in logged(path))
-    client_cpu = client_after.ru_utime + client_after.ru_stime - client_before.ru_utime - client_before.ru_stime
+
+def figures(counts, latencies, server_cpu, machine, client_cpu, elapsed):
+    latencies, transactions = sorted(latencies), counts["transactions"]
     at = lambda share: latencies[min(len(latencies) - 1, int(len(latencies) * share))] if latencies else None
     per_thousand = lambda cpu: round(cpu * 1000 / transactions, 4) if transactions else None
     return {
-        "transactions": transactions,
-        "tps": total(r"tps = ([\d.]+) \(without", float),
-        "failed_transactions": total(r"failed transactions: (\d+)", default=0),
-        "retried_transactions": total(r"transactions retried: (\d+)", default=0),
+        **counts,
         "p50_ms": at(0.5), "p95_ms": at(0.95), "p99_ms": at(0.99), "max_ms": latencies[-1] if latencies else None,
         "server_cpu_per_1000": per_thousand(server_cpu),
         "client_cpu_per_1000": per_thousand(client_cpu),
         "server_cores": round(server_cpu / elapsed, 2),
         "other_cores": round((machine - server_cpu - client_cpu) / elapsed, 2),
     }
-
-
-def logged(path):
-    """Latencies in milliseconds; a failed transaction has a word in its place."""
-    with open(path, encoding="utf-8") as file:
-        for line in file:
-            fields = line.split()
-            if len(fields) > 2 and fields[2].isdigit():
-                yield int(fields[2]) / 1000

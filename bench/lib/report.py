@@ -27,15 +27,15 @@ def medians(rows):
                 lost=sum(row["failed_transactions"] for row in good))
 
 
-def table(rows, workloads):
-    """A markdown table: one row for each case of Quorate, with PostgreSQL's figures of the same workload and clients beside it."""
-    heads = ["workload", "clients", "gateway", "tps", "PostgreSQL", "ratio", "p50 ms", "PostgreSQL", "p99 ms", "PostgreSQL",
-             "CPU s/1000", "PostgreSQL", "ratio", "failed", "runs"]
+def table(rows, workloads, rival="postgres"):
+    """A markdown table: one row for each case of Quorate, with the rival's figures of the same workload and clients beside it."""
+    name = {"postgres": "PostgreSQL"}.get(rival, rival)
+    heads = ["workload", "clients", "gateway", "tps", name, "ratio", "p50 ms", name, "p99 ms", name, "CPU s/1000", name, "ratio", "failed", "runs"]
     lines = []
     for workload, clients in dict.fromkeys((row["workload"], row["clients"]) for row in rows):
         pick = lambda server, gateway: medians([row for row in rows if (row["server"], row["workload"], row["clients"], row["gateway"])
                                                 == (server, workload, clients, gateway)])
-        theirs = pick("postgres", "one")
+        theirs = pick(rival, "one")
         gateways = list(dict.fromkeys(row["gateway"] for row in rows if row["server"] == "quorate")) or ["one"]
         for gateway in gateways:
             ours = pick("quorate", gateway)

@@ -1,5 +1,7 @@
-"""The two servers under comparison: each is started, loaded, and stopped here, and knows its processes and its gateways."""
+"""The servers under comparison: each is started, loaded, and stopped here, and knows its processes and its gateways."""
 import glob
+import http.client
+import json
 import os
 import pwd
 import re
@@ -40,7 +42,7 @@ def processes():
 
 
 class Server:
-    """What both have in common. `ports` are the gateways; `roots` the processes whose trees make up the server."""
+    """What all have in common. `ports` are the gateways; `roots` the processes whose trees make up the server."""
 
     name, user, database, ports, roots = "", "", "", [], []
 
@@ -109,10 +111,11 @@ class Quorate(Server):
         self.program, self.folder, self.instances, self.replica_sets = program, folder, instances, replica_sets
         self.process = None
 
-    def start(self):
+    def start(self, under=()):
+        """`under` is a command that runs the program."""
         base = self.ports[0] if self.ports else free_ports(20)
         self.ports = list(range(base, base + self.instances))
-        command = [self.program, "demo", "--no-shell", "--data", self.folder, "--base-port", str(base),
+        command = [*under, self.program, "demo", "--no-shell", "--data", self.folder, "--base-port", str(base),
                    "--instances", str(self.instances), "--replica-sets", str(self.replica_sets)]
         self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
         self.roots = [self.process.pid]
@@ -228,3 +231,52 @@ synchronous_commit = on
             except RuntimeError as error:
                 print(error, file=sys.stderr)
         self.started = []
+
+
+class Etcd(Server):
+    """Three members with their defaults. The first port is the leader's."""
+
+    name = "etcd"
+
+    def __init__(self, folder, loader):
+        self.folder, self.loader, self.members = folder, loader, []
+
+    def start(self):
+        first = free_ports(6)
+        self.ports = list(range(first, first + 3))
+        url = "http://127.0.0.1:{}".format
+        cluster = ",".join(f"m{port}={url(port + 3)}" for port in self.ports)
+        os.makedirs(self.folder)
+        for port in self.ports:
+            flags = {"name": f"m{port}", "data-dir": f"{self.folder}/{port}", "listen-client-urls": url(port), "advertise-client-urls": url(port),
+                     "listen-peer-urls": url(port + 3), "initial-advertise-peer-urls": url(port + 3), "initial-cluster": cluster}
+            with open(f"{self.folder}/{port}.log", "w", encoding="utf-8") as log:
+                self.members.append(subprocess.Popen(["etcd", *(f"--{name}={value}" for name, value in flags.items())], stdout=log, stderr=log))
+        self.roots = [member.pid for member in self.members]
+        self.before_run()
+
+    def before_run(self):
+        until = time.time() + 60
+        while not (leaders := list(filter(self.leads, self.ports))):
+            if time.time() > until:
+                raise RuntimeError("etcd has no leader")
+            time.sleep(0.2)
+        self.ports.sort(key=lambda port: port not in leaders)
+
+    @staticmethod
+    def leads(port):
+        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=5)
+        try:
+            connection.request("POST", "/v3/maintenance/status", "{}")
+            status = json.load(connection.getresponse())
+            return status["leader"] == status["header"]["member_id"]
+        except (OSError, ValueError, KeyError):
+            return False
+        finally:
+            connection.close()
+
+    def stop(self):
+        for member in self.members:
+            member.kill()
+            member.wait()
+        self.members = []
