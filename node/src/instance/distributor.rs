@@ -32,8 +32,11 @@ const RELEASES: u32 = 10;
 /// See the module's text.
 #[derive(Default)]
 pub(crate) struct Distributor {
-    at_work: Mutex<BTreeMap<DatabaseNumber, (Arc<Errand>, AbortOnDropHandle<()>)>>,
+    at_work: Mutex<BTreeMap<DatabaseNumber, Work>>,
 }
+
+/// An errand and the task that runs it.
+type Work = (Arc<Errand>, AbortOnDropHandle<()>);
 
 /// The work for one goal.
 struct Errand {

@@ -76,7 +76,11 @@ async fn t28_one_replica_set_becomes_six_under_load() {
     };
     let commits = async |more: usize| {
         let wanted = acknowledged.lock().unwrap().len() + more;
-        eventually("commits go on", SETTLE, async || Ok(ensure!(acknowledged.lock().unwrap().len() >= wanted))).await;
+        eventually("commits go on", SETTLE, async || {
+            ensure!(acknowledged.lock().unwrap().len() >= wanted);
+            Ok(())
+        })
+        .await;
         acknowledged.lock().unwrap().len()
     };
     let operator = async {
@@ -144,6 +148,7 @@ async fn t29_t30_t33_t34_t35_t37_everything_moves_and_can_be_held_and_taken_back
     let (admin, mut session, mut block) = (grid.admin(), grid.session(1), grid.session(2));
     session.batch(ALL_KINDS).await.unwrap();
     fill(&grid, "t", 12_000).await;
+    session.batch("CREATE TABLE price (amount numeric(10, 2) UNIQUE)").await.unwrap();
     let committed = session.number("SELECT txid_current()").await.unwrap();
     block.batch("BEGIN").await.unwrap();
     let aborted = block.number("SELECT txid_current()").await.unwrap();
@@ -176,7 +181,8 @@ async fn t29_t30_t33_t34_t35_t37_everything_moves_and_can_be_held_and_taken_back
     map(&grid, "rows are copied", copying).await;
     let (resync, ()) = tokio::join!(admin.must("dbDistribute demo -resync"), async {
         let changes = "CREATE INDEX ON heap (n); ALTER TABLE heap ALTER n TYPE bigint; CREATE TABLE late (id int, u int UNIQUE); \
-            INSERT INTO late SELECT i, i FROM generate_series(1, 50) AS g(i); ALTER TABLE late ADD PRIMARY KEY (id)";
+            INSERT INTO late SELECT i, i FROM generate_series(1, 50) AS g(i); ALTER TABLE late ADD PRIMARY KEY (id); \
+            ALTER TABLE price ALTER amount TYPE numeric; INSERT INTO price SELECT i + 0.001 FROM generate_series(1, 50) AS g(i)";
         session.batch(changes).await.unwrap();
         admin.must("dbDistribute demo -pause").await;
     });
@@ -188,7 +194,8 @@ async fn t29_t30_t33_t34_t35_t37_everything_moves_and_can_be_held_and_taken_back
         assert_eq!(grid.session(3).number("SELECT count(*) FROM late").await.unwrap(), 50);
         for (txid, status) in [(committed, "committed"), (aborted, "aborted")] {
             eventually(status, SETTLE, async || {
-                Ok(ensure!(grid.session(3).value(&format!("SELECT txid_status({txid})")).await? == status))
+                ensure!(grid.session(3).value(&format!("SELECT txid_status({txid})")).await? == status);
+                Ok(())
             })
             .await;
         }
@@ -218,7 +225,8 @@ async fn t31_t32_a_distribution_ends_right_whoever_is_killed_under_load() {
         victims.for_each(|number| grid.restart(number));
         eventually("-resync finds it done", SETTLE, async || {
             let said = grid.admin().run(&["dbDistribute", "demo", "-resync"]).await.done()?;
-            Ok(ensure!(said.contains("Distribution map updated") || said.contains("No DbDistribute"), "{said}"))
+            ensure!(said.contains("Distribution map updated") || said.contains("No DbDistribute"), "{said}");
+            Ok(())
         })
         .await;
         grid.admin().must(&command).await;
@@ -259,10 +267,23 @@ async fn t36_t61_t62_instances_are_added_to_the_map_replaced_and_removed() {
     (2..=4).for_each(|number| grid.kill(number));
     eventually("nobody can be asked", SETTLE, async || {
         let said = grid.admin().run(&["dbDistribute", "demo", "-resync"]).await;
-        Ok(ensure!(said.err.contains("Could not connect to data instance"), "{}{}", said.out, said.err))
+        ensure!(said.err.contains("Could not connect to data instance"), "{}{}", said.out, said.err);
+        Ok(())
     })
     .await;
     (2..=4).for_each(|number| grid.restart(number));
     assert_eq!((holders(&grid).await.as_str(), counts(&grid).await), ("instance2 instance3 instance4", 300));
+
+    // A gateway that starts finds the map without the sets that the database was made with.
+    (2..=4).for_each(|number| grid.kill(number));
+    grid.restart(4);
+    let left = eventually("the newest set answers", SETTLE, async || {
+        let mut session = grid.session(4);
+        session.batch("SET partial_results = on").await?;
+        let rows = session.number("SELECT count(*) FROM parent").await?;
+        ensure!(rows > 0, "it is still loading");
+        Ok(rows)
+    });
+    assert!((50..150).contains(&left.await));
     grid.finish().await;
 }

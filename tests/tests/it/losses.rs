@@ -147,7 +147,8 @@ async fn t52_a_copy_that_lags_waits_for_the_others_or_is_revived_whoever_is_kill
     (1..=2).for_each(|number| grid.restart(number));
     eventually("its repetition follows it", SETTLE, async || {
         let ended = grid.admin().run(&["dbRevive", "demo", "-yes"]).await;
-        Ok(ensure!(ended.code == 0 || ended.err.starts_with("Error 51"), "{command}: {}", ended.err))
+        ensure!(ended.code == 0 || ended.err.starts_with("Error 51"), "{command}: {}", ended.err);
+        Ok(())
     })
     .await;
     map(&grid, "it is recovered", |reply| reply.goal == 0).await;
@@ -163,6 +164,12 @@ async fn t105_a_set_whose_files_are_all_gone_is_founded_anew_by_the_command_that
         Grid::start_with(Options { instances: 2, managers: Some(1), k: 1, replica_sets: 2, ..Options::default() })
             .await;
     grid.session(1).batch(ALL_KINDS).await.unwrap();
+    // So many that some are counted in the set that is lost.
+    for n in 0..24 {
+        let invoices =
+            format!("CREATE SEQUENCE s{n}; CREATE TABLE invoice{n} (code text DEFAULT 'I' || nextval('s{n}'))");
+        grid.session(1).batch(&invoices).await.unwrap();
+    }
     grid.kill(2);
     grid.expect_error("load failed");
     std::fs::remove_dir_all(grid.instance(2).data().join("elements/2")).unwrap();
@@ -170,7 +177,8 @@ async fn t105_a_set_whose_files_are_all_gone_is_founded_anew_by_the_command_that
     until(&grid, DATABASE, "loading fails", |status| count(status, "load failed") == 1).await;
     refused(&grid, "dbRevive demo -yes", "Error 52").await;
     let command = last_resort(&grid).await.replace(" -only", " -replaceWith localhost.instance2 -only");
-    grid.admin().must(&format!("{command} -yes")).await;
+    let said = grid.admin().must(&format!("{command} -yes")).await;
+    assert!(said.contains("set it with setval") && !said.contains("parent_id_seq"), "{said}");
     assert_eq!(grid.session(2).number("SELECT count(*) FROM kind").await.unwrap(), 5);
     grid.session(2).batch("INSERT INTO parent (kind) SELECT 1 FROM generate_series(1, 50)").await.unwrap();
     grid.finish().await;

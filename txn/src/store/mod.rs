@@ -375,7 +375,7 @@ impl Batch {
     }
 
     pub(crate) fn put_released(&mut self, up_to: Timestamp) {
-        self.put(Family::Meta, KEY_RELEASED, up_to.0.to_be_bytes().to_vec());
+        self.put(Family::Meta, KEY_RELEASED, up_to.0.to_be_bytes());
     }
 
     pub(crate) fn put_started(&mut self, instance: u32, incarnation: u32) {
