@@ -285,7 +285,11 @@ impl Session {
             let progress = |state: &str| note(&format!("  {state}"));
             wait::until_done(&self.grid, &reply, goal, limit, progress).await?;
             if !self.json {
-                show(&format!("Database {} is {}\n", reply.database, goal.word()))?;
+                let end = match goal {
+                    Goal::Cleared => "has nothing there any more but the elements of its replica sets".to_owned(),
+                    goal => format!("is {}", goal.word()),
+                };
+                show(&format!("Database {} {end}\n", reply.database))?;
             }
         }
         Ok(Exit::Done)

@@ -39,6 +39,17 @@ pub struct Marks {
     pub sets: Option<u32>,
 }
 
+/// Sets that an operator has made go, in the words of the command. The same words may mean other sets afterwards, since those that are left move up.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Dismissal {
+    /// As in [`Marks`].
+    pub remove: Departures,
+    /// As in [`Marks`].
+    pub evict: Departures,
+    /// The numbers that the sets had.
+    pub only: BTreeSet<u32>,
+}
+
 /// What the stored map of a database is being brought to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Goal {
@@ -90,6 +101,8 @@ pub struct Ending {
 pub struct Distribution {
     /// Not applied yet.
     pub marks: Marks,
+    /// Applied since the last reset or new set: a command that is repeated must not take further sets.
+    pub dismissals: Vec<Dismissal>,
     /// Being carried out.
     pub goal: Option<Goal>,
     /// Only grows, and keeps its order: replica sets tell by its length who knows more.
@@ -271,6 +284,17 @@ impl Database {
         self.sets.iter().map(|set| set.id).filter(|set| holders.contains(set)).collect()
     }
 
+    fn note_dismissal(&mut self, marks: &Marks) {
+        let only = marks.only.iter().filter_map(|set| self.number_of(*set)).collect();
+        let dismissals = &mut self.distribution.dismissals;
+        if !marks.add.is_empty() || marks.sets.is_some() {
+            dismissals.clear();
+        }
+        if !marks.evict.is_empty() || marks.remove.values().any(Option::is_none) {
+            dismissals.push(Dismissal { remove: marks.remove.clone(), evict: marks.evict.clone(), only });
+        }
+    }
+
     fn aim_at(&mut self, slots: Vec<SetId>, purpose: Purpose, replace: BTreeMap<InstanceNumber, InstanceNumber>) {
         let version = self.distribution.goal.as_ref().map_or(self.map.version, |goal| goal.version) + 1;
         self.distribution.goal = Some(Goal { version, slots, replace, purpose });
@@ -307,6 +331,12 @@ impl Model {
             database.distribution.first_sets.get_or_insert(sets);
         }
         Ok(match change {
+            Change::Mark(marks)
+                if *marks == Marks::default() && (!running || database.distribution.is_recovering()) =>
+            {
+                (database.distribution.marks, database.distribution.dismissals) = Default::default();
+                "the marks of its distribution map are dropped".to_owned()
+            }
             Change::Mark(marks) | Change::Apply(marks) if running && marks.evict.is_empty() => {
                 return Err(Objection::Running(name).into());
             }
@@ -318,6 +348,7 @@ impl Model {
             }
             Change::Apply(marks) => {
                 database.distribution.marks = Marks::default();
+                database.note_dismissal(marks);
                 if marks.evict.is_empty() { self.resize(number, marks, at)? } else { self.evict(number, marks, at)? }
             }
             Change::Revive(seeds) => self.revive(number, seeds, at)?,
@@ -334,6 +365,7 @@ impl Model {
             }
             Change::Cancel => {
                 if database.distribution.goal.as_ref().is_some_and(|goal| goal.purpose != Purpose::RollBack) {
+                    database.distribution.dismissals.retain(|dismissal| !dismissal.evict.is_empty());
                     database.aim_at(database.map.slots.clone(), Purpose::RollBack, BTreeMap::new());
                 }
                 "its distribution is rolled back".to_owned()

@@ -115,6 +115,10 @@ impl Model {
     fn recover(&mut self, number: DatabaseNumber) {
         let database = self.database_mut(number);
         database.map.slots = deal(&database.map.slots, &database.holders());
+        if database.distribution.goal.as_ref().is_some_and(|goal| goal.purpose == Purpose::Remove) {
+            // It is taken back, so its repetition is meant.
+            database.distribution.dismissals.retain(|dismissal| !dismissal.evict.is_empty());
+        }
         database.aim_at(database.map.slots.clone(), Purpose::Recover, BTreeMap::new());
         let k = self.k();
         if self.databases[&number].sets.iter().any(|set| self.copies(set).count() != k as usize) {

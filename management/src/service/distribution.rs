@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{AdminService, LOOK_AGAIN, Port, PortError};
 use crate::command::{Command, Refused};
-use crate::distribution::{Change, Departures, Marks, Objection, Purpose};
+use crate::distribution::{Change, Departures, Dismissal, Marks, Objection, Purpose};
 use crate::inquiry;
 use crate::layout::SETS_MAX;
 use crate::model::{Database, ElementNumber, Instance, InstanceNumber, Model, ReplicaSet, SetId};
@@ -61,6 +61,15 @@ impl<P: Port> AdminService<P> {
     async fn mark(&self, wish: &pb::DbDistributeRequest) -> Result<pb::DbDistributeReply, PortError> {
         let (name, (before, _)) = (&wish.database, self.as_it_is().await?);
         let database = before.existing(name)?;
+        if is_repeated(&before, database, wish)? {
+            let messages = vec![
+                "This was applied before, and is not done again.".to_owned(),
+                format!(
+                    "If the replica sets that are there now are meant, first: quorate-admin dbDistribute {name} -reset"
+                ),
+            ];
+            return Ok(pb::DbDistributeReply { messages, ..self.shown(&before, name)? });
+        }
         let mut marks = edit(&before, database, wish)?;
         if wish.balance {
             marks.sets = Some(self.balanced(&before, database).await?);
@@ -68,14 +77,6 @@ impl<P: Port> AdminService<P> {
         let applies = !wish.action.is_empty();
         if !applies && marks == database.distribution.marks {
             return Ok(self.shown(&before, name)?);
-        }
-        // The repetition of an eviction follows the recovery that it began.
-        if marks == Marks::default() && !wish.evict.is_empty() {
-            let again = |one: &pb::Departure| {
-                format!("Element {} is evicted already; others of it can be after dbDestroy -instance", one.instance)
-            };
-            let messages = wish.evict.iter().map(again).collect();
-            return Ok(pb::DbDistributeReply { messages, ..self.shown(&before, name)? });
         }
         let change = if applies { Change::Apply(marks.clone()) } else { Change::Mark(marks.clone()) };
         let mut after = before.clone();
@@ -189,35 +190,27 @@ fn edit(model: &Model, database: &Database, wish: &pb::DbDistributeRequest) -> R
             marks.add.insert(model.named_instance(name)?.number);
         }
     }
-    let departures = |named: &[pb::Departure]| -> Result<Departures, Refused> {
-        let number = |name: &String| model.named_instance(name).map(|instance| instance.number);
-        named
-            .iter()
-            .map(|one| Ok((number(&one.instance)?, one.replacement.as_ref().map(number).transpose()?)))
-            .collect()
-    };
-    marks.remove.extend(departures(&wish.remove)?);
-    let evict = departures(&wish.evict)?;
-    if !is_repeated(model, database, &evict) {
-        marks.evict.extend(evict);
-        for number in &wish.only {
-            marks.only.insert(database.numbered(*number)?.id);
-        }
+    marks.remove.extend(departures(model, &wish.remove)?);
+    marks.evict.extend(departures(model, &wish.evict)?);
+    for number in &wish.only {
+        marks.only.insert(database.numbered(*number)?.id);
     }
     marks.sets = wish.replica_sets.or(marks.sets);
     Ok(marks)
 }
 
-/// Whether these instances were evicted before, and have no set that has failed since. What else they hold is not meant then: it has moved up to
-/// the number that the evicted set had, or was put there in its place.
-fn is_repeated(model: &Model, database: &Database, evict: &Departures) -> bool {
-    let was_evicted = |host: &InstanceNumber| {
-        model.elements_of(database.number).any(|element| element.instance == *host && element.status.is_evicted())
-    };
-    let is_named = |set: &&ReplicaSet| model.copies(set).all(|copy| evict.contains_key(&copy.instance));
-    !evict.is_empty()
-        && evict.keys().all(was_evicted)
-        && !database.sets.iter().filter(is_named).any(|set| model.has_lost_majority(set))
+fn departures(model: &Model, named: &[pb::Departure]) -> Result<Departures, Refused> {
+    let number = |name: &String| model.named_instance(name).map(|instance| instance.number);
+    named.iter().map(|one| Ok((number(&one.instance)?, one.replacement.as_ref().map(number).transpose()?))).collect()
+}
+
+fn is_repeated(model: &Model, database: &Database, wish: &pb::DbDistributeRequest) -> Result<bool, Refused> {
+    let (remove, evict) = (departures(model, &wish.remove)?, departures(model, &wish.evict)?);
+    Ok(database.distribution.dismissals.contains(&Dismissal {
+        remove,
+        evict,
+        only: wish.only.iter().copied().collect(),
+    }))
 }
 
 /// The specification's lines for what was applied: first in the order and the words of the request, then what was marked before.

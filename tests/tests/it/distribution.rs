@@ -147,7 +147,7 @@ async fn t29_t30_t33_t34_t35_t37_everything_moves_and_can_be_held_and_taken_back
     let grid = Grid::start_with(Options { replica_sets: 2, ..Options::default() }).await;
     let (admin, mut session, mut block) = (grid.admin(), grid.session(1), grid.session(2));
     session.batch(ALL_KINDS).await.unwrap();
-    fill(&grid, "t", 12_000).await;
+    fill(&grid, "t", 24_000).await;
     session.batch("CREATE TABLE price (amount numeric(10, 2) UNIQUE)").await.unwrap();
     let committed = session.number("SELECT txid_current()").await.unwrap();
     block.batch("BEGIN").await.unwrap();
@@ -184,9 +184,9 @@ async fn t29_t30_t33_t34_t35_t37_everything_moves_and_can_be_held_and_taken_back
             INSERT INTO late SELECT i, i FROM generate_series(1, 50) AS g(i); ALTER TABLE late ADD PRIMARY KEY (id); \
             ALTER TABLE price ALTER amount TYPE numeric; INSERT INTO price SELECT i + 0.001 FROM generate_series(1, 50) AS g(i)";
         session.batch(changes).await.unwrap();
-        admin.must("dbDistribute demo -pause").await;
     });
     assert!(resync.contains("Distribute is still in progress"), "{resync}");
+    admin.must("dbDistribute demo -pause").await;
     admin.must("dbDistribute demo -resume -bandwidth 0 -wait").await;
     for sets in [5, 1, 3] {
         admin.must(&format!("dbDistribute demo -replicaSets {sets} -apply")).await;
@@ -263,7 +263,8 @@ async fn t36_t61_t62_instances_are_added_to_the_map_replaced_and_removed() {
     grid.admin().must("dbDistribute demo -remove localhost.instance4 -replaceWith localhost.instance3 -apply").await;
     assert_eq!((holders(&grid).await.as_str(), counts(&grid).await), ("instance2 instance3", 300));
 
-    grid.admin().must("dbDistribute demo -add localhost.instance4 -apply -nowait").await;
+    fill(&grid, "t", 24_000).await;
+    grid.admin().must("dbDistribute demo -bandwidth 1 -add localhost.instance4 -apply -nowait").await;
     (2..=4).for_each(|number| grid.kill(number));
     eventually("nobody can be asked", SETTLE, async || {
         let said = grid.admin().run(&["dbDistribute", "demo", "-resync"]).await;
@@ -271,6 +272,7 @@ async fn t36_t61_t62_instances_are_added_to_the_map_replaced_and_removed() {
         Ok(())
     })
     .await;
+    grid.admin().must("dbDistribute demo -bandwidth 0").await;
     (2..=4).for_each(|number| grid.restart(number));
     assert_eq!((holders(&grid).await.as_str(), counts(&grid).await), ("instance2 instance3 instance4", 300));
 

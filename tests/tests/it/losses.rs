@@ -93,9 +93,9 @@ async fn t43_t67_t91_t92_t98_t100_t101_the_others_serve_before_and_after_an_evic
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t51_t94_t95_t99_a_set_that_works_is_evicted_and_replaced_on_request() {
-    let mut grid =
-        Grid::start_with(Options { instances: 4, managers: Some(1), k: 2, replica_sets: 2, ..Options::default() })
-            .await;
+    let failpoints = (1..=4).map(|number| (number, "element.close=hold".to_owned())).collect();
+    let options = Options { instances: 4, managers: Some(1), k: 2, replica_sets: 2, failpoints, ..Options::default() };
+    let mut grid = Grid::start_with(options).await;
     grid.session(1).batch(ALL_KINDS).await.unwrap();
     let entries = map(&grid, "it is shown", |_| true).await.map;
     let of = |set| entries.iter().filter(move |entry| entry.replica_set == set && entry.data_space_group > 0);
@@ -105,13 +105,15 @@ async fn t51_t94_t95_t99_a_set_that_works_is_evicted_and_replaced_on_request() {
     let both =
         format!("-evict {} -replaceWith {} -evict {} -replaceWith {}", going[0], staying[0], going[1], staying[1]);
     grid.admin().must(&format!("dbDistribute demo {both} -only 2 -apply -yes -nowait")).await;
-    grid.kill(1);
-    grid.restart(1);
+    until(&grid, DATABASE, "all are leaving memory", |status| count(status, "evicted (unloading)") == 3).await;
+    (1..=4).for_each(|number| grid.kill(number));
+    (1..=4).for_each(|number| grid.restart(number));
     map(&grid, "it is recovered", |reply| reply.goal == 0).await;
     until(&grid, DATABASE, "all have left memory", |status| count(status, "evicted") == 3).await;
     let events = grid.admin().must("gridEvents --last 200").await;
     let places = ["evicted (loaded)", "evicted (unloading)"].map(|status| events.find(status));
     assert!(places[0].is_some() && places[0] < places[1], "{events}");
+    grid.settled().await;
     assert!((100..200).contains(&grid.session(3).number("SELECT count(*) FROM parent").await.unwrap()));
     assert_eq!(grid.status().await.unwrap().replica_sets.len(), 2);
     grid.finish().await;
@@ -181,5 +183,44 @@ async fn t105_a_set_whose_files_are_all_gone_is_founded_anew_by_the_command_that
     assert!(said.contains("set it with setval") && !said.contains("parent_id_seq"), "{said}");
     assert_eq!(grid.session(2).number("SELECT count(*) FROM kind").await.unwrap(), 5);
     grid.session(2).batch("INSERT INTO parent (kind) SELECT 1 FROM generate_series(1, 50)").await.unwrap();
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_command_takes_no_set_that_has_moved_up_to_its_number() {
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 5, ..Options::default() }).await;
+    let sets = async || grid.status().await.unwrap().replica_sets.len();
+    let [remove, evict] =
+        ["remove", "evict"].map(|verb| format!("dbDistribute demo -{verb} localhost.instance1 -only 1 -apply -yes"));
+    for (command, left) in [(&remove, 4), (&remove, 4), (&evict, 3), (&evict, 3), (&remove, 3)] {
+        let before = sets().await;
+        let said = grid.admin().must(command).await;
+        assert_eq!((sets().await, said.contains("is not done again")), (left, left == before), "{command}: {said}");
+    }
+    grid.admin().must("dbDistribute demo -reset").await;
+    grid.admin().must(&evict).await;
+    assert_eq!(sets().await, 2);
+    let freed = grid.admin().must("dbDestroy demo -instance localhost.instance1 -wait").await;
+    assert!(!freed.contains("demo is destroyed"), "{freed}");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t26_a_host_that_hardly_runs_costs_time_and_no_element_under_load() {
+    let mut grid = Grid::start().await;
+    let mut gateways = grid.gateways();
+    gateways.ports.truncate(2);
+    Bank::create(&gateways, 500).await.unwrap();
+    let bank = Bank::start(&gateways, 500, 2, 1, 26);
+    // A hundredth of a processor.
+    for (signal, lasts) in [("STOP", 990), ("CONT", 10)].repeat(5) {
+        grid.instance(3).signal(signal);
+        tokio::time::sleep(std::time::Duration::from_millis(lasts)).await;
+    }
+    bank.progress(20).await;
+    let states = bank.finish().await.unwrap().states.lock().unwrap().clone();
+    assert!(states.iter().all(|state| state == "40001"), "{states:?}");
+    grid.settled().await;
+    assert!(grid.status().await.unwrap().elements.iter().map(|element| element.number).eq(1..=9));
     grid.finish().await;
 }

@@ -183,6 +183,9 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) -> 
                 if order.recorded.is_evicted() { Status::EvictedUnloading } else { Status::Unloading },
                 "",
             );
+            if order.recorded.is_evicted() && order.goal == Goal::Unloaded && failpoint::holds("element.close") {
+                return false;
+            }
             drop(state);
             unload(elements, entry, order).await;
             true

@@ -381,9 +381,9 @@ fn every_rule_of_moves_and_losses_left_out_is_noticed() {
         ("16: what is copied is read again", 2, &[], &[Resize], |b| b.mover.copy = true),
         ("16: strays go before slots come", 9, &[], &[Resize, Evict], |b| b.mover.purge = true),
         ("16: a mover reads the map too", 57, &[Slow], &[Resize], |b| b.mover.fence = true),
-        ("16: a set stays until its outcomes are known", 1, &[Lossy], &[Resize], |b| b.mover.linger = true),
-        ("18: an orphan is sealed", 300, &[Lossy], &[Evict, Revive], |b| b.element.seal = true),
-        ("18: all who are left are heard", 66, &[Lossy], &[Evict], |b| b.element.all_heirs = true),
+        ("16: a set stays until its outcomes are known", 982, &[Lossy], &[Resize], |b| b.mover.linger = true),
+        ("18: an orphan is sealed", 302, &[Lossy], &[Evict, Revive], |b| b.element.seal = true),
+        ("18: all who are left are heard", 23, &[Lossy], &[Evict], |b| b.element.all_heirs = true),
         ("19: commits are kept for copies that lag", 26, &[], &[Revive], |b| b.element.keep = true),
     ];
     let mut missed = Vec::new();
