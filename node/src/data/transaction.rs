@@ -57,6 +57,8 @@ pub struct SessionTransaction {
     holding: HashSet<u32>,
     /// The set that the transaction read first.
     read_from: Option<SetId>,
+    /// A set that it has waited for in vain, and gone on without.
+    found_down: Option<SetId>,
     /// Sets that the transaction locked or wrote in; the last is where rows without a key go.
     wrote_to: Vec<SetId>,
     recorded: bool,
@@ -98,6 +100,7 @@ impl SessionTransaction {
             expected: Vec::new(),
             holding: HashSet::new(),
             read_from: None,
+            found_down: None,
             wrote_to: Vec::new(),
             recorded: false,
             cut: CutAt::None,
@@ -223,7 +226,7 @@ impl SessionTransaction {
         let mut others = self.instead_of(set);
         let rows = loop {
             match (self.txn.get_to_check(set, keys).await, others.pop()) {
-                (Err(TxnError::Unavailable { .. }), Some(other)) => set = other,
+                (Err(TxnError::Unavailable { set: down }), Some(other)) => (self.found_down, set) = (Some(down), other),
                 (read, _) => break read.map_err(self.fail())?,
             }
         };
@@ -273,8 +276,8 @@ impl Transaction for SessionTransaction {
         if self.altered.is_some() || !self.is_untouched() {
             return Ok(true);
         }
-        self.database.refresh_anywhere().await?;
-        Ok(self.database.known().version == self.known.version)
+        let newest = self.database.refresh_catalog(self.reading_set()).await?;
+        Ok(newest.version == self.known.version)
     }
 
     async fn catalog_is_current(&mut self) -> Result<bool, Error> {
@@ -306,6 +309,10 @@ impl Transaction for SessionTransaction {
         if self.altered.is_none() {
             // While the rows of the catalog are still those that it was planned with.
             self.compare_pending().await?;
+            // It needs all sets, and the client shall not wait twice for the same answer.
+            if let Some(set) = self.found_down {
+                return Err(self.fail()(TxnError::Unavailable { set }));
+            }
             // Read in every set, so that two changes of the catalog conflict wherever they meet.
             for set in &sets {
                 let row = self.txn.get(*set, &[VersionRow::key()]).await.map_err(self.fail())?.pop().flatten();
