@@ -1,7 +1,6 @@
 //! Deferred constraints: which ones a transaction lets wait, and the doubts that have to be cleared before it commits.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::StatementContext;
 use super::integrity::{Doubt, admit_kept};
@@ -21,11 +20,12 @@ struct Modes {
 pub(crate) struct Deferred {
     modes: Modes,
     /// Cleared ones stay, since going back to a savepoint may take back what cleared them.
-    doubts: Vec<Arc<Doubt>>,
+    doubts: Vec<Doubt>,
     /// Values in them.
     kept: usize,
-    /// So many of the first are cleared, or come again behind them.
-    cleared: usize,
+    /// Places in `doubts`: each is either open, or among those that were cleared, in that order.
+    open: BTreeSet<usize>,
+    cleared: Vec<usize>,
 }
 
 /// What a savepoint brings back.
@@ -45,26 +45,38 @@ impl Deferred {
 
     pub(super) fn keep(&mut self, doubt: Doubt) -> Result<(), Error> {
         self.kept += doubt.values.len();
-        self.doubts.push(Arc::new(doubt));
+        self.open.insert(self.doubts.len());
+        self.doubts.push(doubt);
         admit_kept(self.kept)
     }
 
     pub(crate) fn has_doubts(&self) -> bool {
-        self.cleared < self.doubts.len()
+        !self.open.is_empty()
     }
 
     /// Whether a constraint is still to be checked.
     pub(super) fn doubts(&self, constraint: u32) -> bool {
-        self.doubts[self.cleared..].iter().any(|doubt| doubt.constraint == constraint)
+        self.open.iter().any(|at| self.doubts[*at].constraint == constraint)
+    }
+
+    fn clear(&mut self, places: Vec<usize>) {
+        self.cleared.extend(places.into_iter().filter(|at| self.open.remove(at)));
     }
 
     pub(crate) fn mark(&self) -> DeferredMark {
-        DeferredMark { modes: self.modes.clone(), doubts: self.doubts.len(), kept: self.kept, cleared: self.cleared }
+        DeferredMark {
+            modes: self.modes.clone(),
+            doubts: self.doubts.len(),
+            kept: self.kept,
+            cleared: self.cleared.len(),
+        }
     }
 
     pub(crate) fn restore(&mut self, mark: &DeferredMark) {
         self.doubts.truncate(mark.doubts);
-        (self.modes, self.kept, self.cleared) = (mark.modes.clone(), mark.kept, mark.cleared);
+        self.open.extend(self.cleared.drain(mark.cleared.min(self.cleared.len())..));
+        drop(self.open.split_off(&mark.doubts));
+        (self.modes, self.kept) = (mark.modes.clone(), mark.kept);
     }
 }
 
@@ -99,28 +111,23 @@ pub(crate) async fn clear_doubts(
 ) -> Result<(), Error> {
     // Those about one constraint together, since looking for children may take a scan.
     let mut due: BTreeMap<(u32, bool), Doubt> = BTreeMap::new();
-    let mut waiting = Vec::new();
+    let mut places = Vec::new();
     {
         let deferred = context.deferred();
-        for doubt in &deferred.doubts[deferred.cleared..] {
+        for (at, doubt) in deferred.open.iter().map(|at| (*at, &deferred.doubts[*at])) {
             if !all && deferred.defers(doubt, &context.catalog) {
-                waiting.push(doubt.clone());
                 continue;
             }
+            places.push(at);
             let joined =
-                due.entry((doubt.constraint, doubt.of_parent)).or_insert(Doubt { values: Vec::new(), ..**doubt });
+                due.entry((doubt.constraint, doubt.of_parent)).or_insert(Doubt { values: Vec::new(), ..*doubt });
             joined.values.extend_from_slice(&doubt.values);
         }
-    }
-    if due.is_empty() {
-        return Ok(());
     }
     for mut doubt in due.into_values() {
         doubt.narrow(context, transaction).await?;
         doubt.refuse(false, context, transaction).await?;
     }
-    let mut deferred = context.deferred();
-    deferred.cleared = deferred.doubts.len();
-    deferred.doubts.append(&mut waiting);
+    context.deferred().clear(places);
     Ok(())
 }

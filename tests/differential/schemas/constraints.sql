@@ -164,6 +164,16 @@ INSERT INTO parent VALUES (70)
 SET CONSTRAINTS is_due IMMEDIATE
 ALTER TABLE early ALTER parent TYPE bigint
 COMMIT
+-- What was checked behind a savepoint is open again after it, and what has waited all the time still does.
+BEGIN
+INSERT INTO early VALUES (72)
+INSERT INTO tardy VALUES (73)
+INSERT INTO parent VALUES (73)
+SAVEPOINT before_parent
+INSERT INTO parent VALUES (72)
+SET CONSTRAINTS is_due IMMEDIATE
+ROLLBACK TO before_parent
+COMMIT
 DROP TABLE early, tardy
 
 -- Times are read once, by the session that writes the constraint.
