@@ -343,6 +343,7 @@ impl Model {
             Change::Mark(marks) => {
                 self.evicted_by(number, marks)?;
                 marks.add.iter().try_for_each(|instance| self.check_addition(number, *instance))?;
+                marks.sets.map_or(Ok(()), resize::check_count)?;
                 self.database_mut(number).distribution.marks = marks.clone();
                 "the marks of its distribution map are changed".to_owned()
             }

@@ -51,6 +51,10 @@ impl Session {
             return self.dry_run(&ask(Vec::new()).await?);
         }
         let reply = self.confirmed(ask, args.manner).await?;
+        if args.apply && reply.goal == 0 && reply.messages.is_empty() {
+            self.print(&reply, || "The distribution map is as wanted already\n".to_owned())?;
+            return Ok(Exit::Done);
+        }
         if args.apply || args.cancel || args.manner.wait.is_some() {
             return self.see_through(reply, args.manner, args.cancel).await;
         }

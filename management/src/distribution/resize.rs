@@ -23,10 +23,7 @@ impl Model {
         let mut sets: Vec<SetId> = before.iter().copied().filter(|set| !removed.contains(set)).collect();
         sets.extend(self.add_sets(number, &marks.add, at)?);
         if let Some(wanted) = marks.sets {
-            if wanted == 0 || wanted > SETS_MAX {
-                let why = format!("the number of replica sets is from 1 to {SETS_MAX}, not {wanted}");
-                return Err(Objection::NoPlace(why).into());
-            }
+            check_count(wanted)?;
             sets.truncate(wanted as usize);
             while sets.len() < wanted as usize {
                 let hosts = self.staying().filter(|host| !marks.remove.contains_key(&host.number));
@@ -196,6 +193,13 @@ impl Model {
         let members: Vec<_> = posts.into_iter().map(|post| self.new_element(number, id, post, true, at)).collect();
         Ok(ReplicaSet { id, preferred_leader: members[preferred], members, moving: None })
     }
+}
+
+pub(super) fn check_count(sets: u32) -> Result<(), Objection> {
+    if sets == 0 || sets > SETS_MAX {
+        return Err(Objection::NoPlace(format!("the number of replica sets is from 1 to {SETS_MAX}, not {sets}")));
+    }
+    Ok(())
 }
 
 fn too_close(instance: &Instance) -> Objection {

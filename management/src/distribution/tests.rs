@@ -131,6 +131,7 @@ fn t96_t97_what_cannot_be_is_refused() {
         Err(49)
     );
     assert_eq!([0, 1025].map(|number| apply(&mut model, sets(number))), [Err(49); 2]);
+    assert_eq!(change(&mut model, Change::Mark(sets(0))).map(drop), Err(49));
     assert_eq!(change(&mut model, Change::Revive(vec![4])), Err(51));
     (5..=6).for_each(|instance| instance_down(&mut model, instance));
     assert_eq!(apply(&mut model, sets(1)), Err(50));
