@@ -137,14 +137,19 @@ async fn release_outcomes(model: &Model, databases: &KnownDatabases, retention: 
 
 impl Errand {
     async fn run(self: Arc<Self>, name: String, goal: Goal) {
+        let mut logged = String::new();
         let notes = loop {
             self.pace(0, 0).await;
             match self.database.reach(&goal, &*self).await {
                 Ok(Some(notes)) => break notes,
                 Ok(None) => self.say("the stored map is newer than this goal".to_owned()),
                 Err(why) => {
-                    tracing::info!(database = name, why = ?why, "the distribution is tried again");
                     self.say(format!("waiting: {why}"));
+                    // A set may be down for days.
+                    if why != logged {
+                        tracing::info!(database = name, why = ?why, "the distribution is tried again");
+                        logged = why;
+                    }
                 }
             }
             tokio::time::sleep(LOOK).await;
