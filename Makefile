@@ -4,11 +4,14 @@
 #   make test     build, then all tests, those with real instances too                      (ARGS="name of a test")
 #   make check    formatting, clippy and docs, warnings denied; reads only
 #   make fix      writes what `make check` would ask for and a tool can do
-#   make bench    pgbench and sysbench on a grid, on PostgreSQL with standbys, and on etcd  (ARGS="--short …")
+#   make bench    pgbench and sysbench on a grid, on PostgreSQL with standbys, on etcd; TLS (ARGS="--short …")
 #   make compare  pgbench and TPC-H against this program and another one, in turn           (ARGS="--baseline PROGRAM …")
 #   make bench-indexes  changes of the schema and the build of an index under pgbench       (ARGS="--scale 10 …")
+#   make bench-epochs   durability 0 beside 1, and a GiB backed up and restored             (ARGS="--mib 100 …")
 #   make bench-instructions  instructions of one statement on the hot paths, by callgrind   (ARGS="--baseline PROGRAM")
 #   make torture  every fault of docs/testing.md for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
+#   make soak     a million generated statements, for bugs and panics
+#   make package  a Debian package and a tar archive, for any x86-64 Linux since glibc 2.28, in dist/
 #   make build    the programs quorate, quorate-admin and quorate-torture
 
 SHELL := /bin/bash
@@ -33,6 +36,11 @@ build:
 	@scripts/install-prerequisites build
 	cargo build $(CARGO_SCOPE) --bins
 
+.PHONY: package
+package:
+	@scripts/install-prerequisites build package
+	@programs=$$(scripts/build-portable) && scripts/package "$$programs" dist
+
 .PHONY: demo
 demo: build
 	@exec "$(BIN)/quorate" demo $(ARGS)
@@ -42,7 +50,7 @@ demo: build
 .PHONY: test
 test:
 	@scripts/install-prerequisites build test
-	cargo build $(CARGO_SCOPE) --bins --tests
+	cargo build $(CARGO_SCOPE) --bins --tests --example manuals
 	@if cargo nextest --version >/dev/null 2>&1; then \
 		echo "cargo nextest run $(CARGO_SCOPE) $(ARGS)"; \
 		cargo nextest run $(CARGO_SCOPE) --no-fail-fast $(ARGS); \
@@ -66,6 +74,10 @@ torture: build
 	done
 	$(if $(OLD),"$(BIN)/quorate-torture" run --faults upgrade --old-quorate "$(OLD)" --time $(TIME) $(ARGS))
 
+.PHONY: soak
+soak: build
+	QUORATE_STATEMENTS=1000000 cargo test $(CARGO_SCOPE) --test it generated::
+
 .PHONY: check
 check:
 	@scripts/install-prerequisites build
@@ -83,12 +95,18 @@ fix:
 bench:
 	@scripts/install-prerequisites build bench
 	cargo build $(CARGO_SCOPE) --bins --example etcd_load
-	@exec bench/run --quorate "$(BIN)/quorate" --etcd-load "$(BIN)/examples/etcd_load" $(ARGS)
+	@bench/run --quorate "$(BIN)/quorate" --etcd-load "$(BIN)/examples/etcd_load" $(ARGS)
+	@exec bench/tls --quorate "$(BIN)/quorate" $(filter --short,$(ARGS))
 
 .PHONY: bench-indexes
 bench-indexes: build
 	@scripts/install-prerequisites bench
 	@exec bench/indexes --quorate "$(BIN)/quorate" $(ARGS)
+
+.PHONY: bench-epochs
+bench-epochs: build
+	@scripts/install-prerequisites bench
+	@exec bench/epochs --quorate "$(BIN)/quorate" $(ARGS)
 
 .PHONY: bench-instructions
 bench-instructions: build

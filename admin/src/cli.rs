@@ -1,9 +1,13 @@
 //! The grammar of the command line, and with it every help text.
 
+mod backup;
 mod distribution;
+mod export;
 
+pub use backup::{BackupArgs, RestoreArgs, Transfer};
 use clap::{Args, Parser, Subcommand};
 pub use distribution::{DistributeArgs, Manner};
+pub use export::{ExportArgs, ImportArgs, Tables};
 use quorate_proto::DEFAULT_PEER_PORT;
 
 /// Names the variable that is used when `--at` is not given.
@@ -33,6 +37,12 @@ pub struct Cli {
     #[arg(long, global = true, value_name = "HOST:PORT[,…]", value_delimiter = ',', default_values_t = default_at(),
         value_parser = address)]
     pub at: Vec<String>,
+    /// For grids with TLS: a directory as quorate cert operator makes it; with ca.crt alone, --user counts.
+    #[arg(long, global = true, value_name = "DIRECTORY", env = "QUORATE_CERTIFICATES")]
+    pub certificates: Option<std::path::PathBuf>,
+    /// The role for dbExport and dbImport, and for all commands without a certificate. Its password is taken from PGPASSWORD.
+    #[arg(long, global = true, value_name = "ROLE", env = "PGUSER", default_value = "quorate")]
+    pub user: String,
     /// Print answers as JSON.
     #[arg(long, global = true)]
     pub json: bool,
@@ -71,6 +81,20 @@ pub enum Command {
         /// Copies of every row: 1, 2 (and a witness), 3 or 5.
         #[arg(short, long, default_value_t = 3)]
         k: u32,
+    },
+    /// Have sessions of SQL prove their roles from now on, and give a superuser a password. Sessions that were believed are ended.
+    GridSecure {
+        /// The role; it is made if it is not there.
+        #[arg(long, value_name = "NAME", default_value = "postgres")]
+        superuser: String,
+        /// Its first line is the password. Default: one is drawn, and printed once.
+        #[arg(long, value_name = "FILE")]
+        password_file: Option<std::path::PathBuf>,
+    },
+    /// Have all instances refuse a certificate, for good.
+    GridRevoke {
+        /// Its key, as quorate cert show and the audit log name it.
+        key: String,
     },
     /// Show the grid and its instances.
     GridDisplay,
@@ -207,6 +231,9 @@ pub enum Command {
         /// Number of replica sets. Default: data instances / k; one for each if they make no equal groups.
         #[arg(long = "replica-sets", value_name = "N")]
         replica_sets: Option<u32>,
+        /// The level that its sessions begin with. Default: serializable; most applications are written for readCommitted.
+        #[arg(long, value_name = "LEVEL", conflicts_with = "instance", value_parser = ["serializable", "repeatableRead", "readCommitted"])]
+        isolation: Option<String>,
         /// Repeat the creation that failed, on this instance only: HOST[.INSTANCE].
         #[arg(long, value_name = "INSTANCE", conflicts_with = "replica_sets")]
         instance: Option<String>,
@@ -224,6 +251,17 @@ pub enum Command {
         /// Whether to wait.
         #[command(flatten)]
         wait: WaitArgs,
+    },
+    /// Set when the commits of a running database are synced.
+    DbDurability {
+        /// Name of the database.
+        database: String,
+        /// 1: before they are acknowledged. 0: by the next epoch; a power cut on most copies of a replica set loses what came later.
+        #[arg(value_parser = clap::value_parser!(u32).range(0..=1))]
+        durability: u32,
+        /// Wait until it holds for so many seconds at most; 0: no limit.
+        #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "0", default_value = "0")]
+        wait: u64,
     },
     /// Let clients into a loaded database; repeat what failed to open.
     DbOpen {
@@ -298,6 +336,14 @@ pub enum Command {
         #[command(flatten)]
         manner: Manner,
     },
+    /// Back a running database up as it is at one moment; show, steer or verify its backups.
+    DbBackup(BackupArgs),
+    /// Make a new database from a backup, in any grid; dbBackup shows and steers that too.
+    DbRestore(RestoreArgs),
+    /// Write tables as CSV or Parquet files, for other tools.
+    DbExport(ExportArgs),
+    /// Add the rows of CSV or Parquet files to tables.
+    DbImport(ImportArgs),
     /// List all databases, and whether they are loaded and open.
     DbList,
     /// Show the state of a database, or of all.
@@ -416,6 +462,9 @@ pub struct SectionArgs {
     /// The sessions on all instances.
     #[arg(long)]
     pub connections: bool,
+    /// Which epochs can be read, and which each replica set has.
+    #[arg(long)]
+    pub epochs: bool,
 }
 
 impl SectionArgs {
@@ -428,7 +477,12 @@ impl SectionArgs {
     /// With `-all` and the default spelt out.
     #[must_use]
     pub fn resolved(self) -> Self {
-        let none = !(self.shows_status() || self.all || self.details || self.load_readiness || self.connections);
+        let none = !(self.shows_status()
+            || self.all
+            || self.details
+            || self.load_readiness
+            || self.connections
+            || self.epochs);
         Self {
             summary: self.summary || self.all || none,
             element: self.element || self.all,

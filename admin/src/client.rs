@@ -5,10 +5,12 @@
 //! sent to a port for SQL, where nobody can have taken it.
 
 use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use quorate_proto::admin::AdminClient;
-use quorate_proto::{ANSWER_BYTES_MAX, DEFAULT_PEER_PORT, DEFAULT_SQL_PORT, Refused};
+use quorate_proto::{ANSWER_BYTES_MAX, DEFAULT_PEER_PORT, DEFAULT_SQL_PORT, NEEDS_CERTIFICATE, Refused};
+use quorate_tls::Stream;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -17,6 +19,7 @@ use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 
+use crate::pass::Pass;
 use crate::{Exit, plain};
 
 /// How long connecting to one instance may take.
@@ -119,26 +122,39 @@ pub enum Kind {
 pub struct Grid {
     addresses: Vec<String>,
     exact: bool,
+    pass: Option<Pass>,
 }
 
 impl Grid {
     /// Asks these, `host:port`, in this order. Texts in their answers are given `exact`, or as a terminal may have them.
     #[must_use]
     pub fn new(addresses: &[String], exact: bool) -> Self {
-        Self { addresses: addresses.to_vec(), exact }
+        Self { addresses: addresses.to_vec(), exact, pass: None }
+    }
+
+    /// Speaks TLS, with this.
+    #[must_use]
+    pub fn showing(self, pass: Option<Pass>) -> Self {
+        Self { pass, ..self }
+    }
+
+    /// What it speaks TLS with.
+    #[must_use]
+    pub fn pass(&self) -> Option<&Pass> {
+        self.pass.as_ref()
     }
 
     /// The first instance alone, for commands that are about the instance that is asked.
     #[must_use]
     pub fn first(&self) -> Self {
-        Self::new(self.addresses.get(..1).unwrap_or_default(), self.exact)
+        Self { addresses: self.addresses.iter().take(1).cloned().collect(), ..self.clone() }
     }
 
     /// With more instances, which are asked last.
     #[must_use]
     pub fn with(&self, others: &[String]) -> Self {
         let others = others.iter().filter(|other| !self.addresses.contains(other));
-        Self { addresses: self.addresses.iter().chain(others).cloned().collect(), exact: self.exact }
+        Self { addresses: self.addresses.iter().chain(others).cloned().collect(), ..self.clone() }
     }
 
     /// Sends a request to the first instance that answers.
@@ -154,18 +170,29 @@ impl Grid {
         let mut reasons = Vec::new();
         let mut advice = None;
         // The advice of somebody who answered counts more.
-        let mut elsewhere = None;
+        let (mut elsewhere, mut unwelcome) = (None, None);
         let mut queue: VecDeque<_> = self.addresses.iter().map(|address| (address, false)).collect();
         while let Some((address, put_off)) = queue.pop_front() {
             // Before anything is sent, so that a change can still go elsewhere.
-            if !put_off && !queue.is_empty() && tokio::time::timeout(PROMPT, greet(address)).await.is_err() {
+            if !put_off && !queue.is_empty() && tokio::time::timeout(PROMPT, greet(address, self.pass())).await.is_err()
+            {
                 queue.push_back((address, true));
                 continue;
             }
-            let client = match connect(address).await {
+            let client = match connect(address, self.pass()).await {
                 Ok(client) => client,
-                Err(reason) => {
+                Err(Apart::Unreachable(reason)) => {
                     reasons.push(format!("  {address}: {reason}"));
+                    continue;
+                }
+                Err(Apart::Unwelcome(reason)) => {
+                    match for_sql(address).await {
+                        Some(sql) => {
+                            reasons.push(format!("  {address}: {}", sql.reason));
+                            elsewhere = Some(sql.advice);
+                        }
+                        None => unwelcome = Some(format!("{address}: {reason}")),
+                    }
                     continue;
                 }
             };
@@ -185,6 +212,10 @@ impl Grid {
             if broken && let Some(sql) = for_sql(address).await {
                 reasons.push(format!("  {address}: {}", sql.reason));
                 elsewhere = Some(sql.advice);
+                continue;
+            }
+            if broken && self.pass.is_none() && needs_certificate(address).await {
+                unwelcome = Some(format!("{address}: {NEEDS_CERTIFICATE}"));
                 continue;
             }
             match (status.code(), said, kind) {
@@ -208,6 +239,11 @@ impl Grid {
                 _ => return Err(Failure::Refused(refused)),
             }
         }
+        if let Some(text) = unwelcome.filter(|_| advice.is_none()) {
+            let hint = "Who you are is said by --certificates DIRECTORY, or by its ca.crt with --user and PGPASSWORD"
+                .to_owned();
+            return Err(Failure::Refused(Refused { number: 0, text, hint }));
+        }
         Err(Failure::Unreachable { answered: advice.is_some(), advice: advice.or(elsewhere), reasons })
     }
 }
@@ -221,24 +257,81 @@ fn unknown(address: &str, why: &str) -> Refused {
 }
 
 /// Waits for the first byte that a server of HTTP/2 says. The machine of a process that hangs still takes connections.
-async fn greet(address: &str) -> std::io::Result<u8> {
-    let mut stream = TcpStream::connect(address).await?;
+async fn greet(address: &str, pass: Option<&Pass>) -> std::io::Result<Stream> {
+    let mut stream = match pass {
+        Some(pass) => pass.clone().dial(address.to_owned()).await?,
+        None => TcpStream::connect(address).await?.into(),
+    };
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await?;
-    stream.read_u8().await
+    stream.read_u8().await.map(|_| stream)
 }
 
-async fn connect(address: &str) -> Result<AdminClient<Channel>, String> {
-    let endpoint =
-        Endpoint::from_shared(format!("http://{address}")).map_err(|_| "this is not HOST:PORT".to_owned())?;
+/// Whether an instance refuses whoever comes without TLS: then it has read no request of this program.
+async fn needs_certificate(address: &str) -> bool {
+    let mut said = Vec::new();
+    let heard = async { greet(address, None).await?.take(ERROR_BYTES).read_to_end(&mut said).await };
+    tokio::time::timeout(PROMPT, heard).await.is_ok() && String::from_utf8_lossy(&said).contains(NEEDS_CERTIFICATE)
+}
+
+/// Whether an instance lets this program in with TLS. A refusal shows only after the handshake, where a change would count as perhaps made.
+async fn knock(address: &str, pass: &Pass) -> std::io::Result<()> {
+    let mut stream = greet(address, Some(pass)).await?;
+    // The rest of the length of its first frame: only a refusal begins without settings.
+    if stream.read_u16().await? > 0 {
+        return Ok(());
+    }
+    let mut said = Vec::new();
+    stream.take(ERROR_BYTES).read_to_end(&mut said).await?;
+    let text = String::from_utf8_lossy(said.get(REFUSAL_AT..).unwrap_or_default());
+    Err(std::io::Error::new(
+        if text.contains("certificate") { ErrorKind::PermissionDenied } else { ErrorKind::Other },
+        text,
+    ))
+}
+
+/// From there to its text: the rest of that frame, and the head of a GOAWAY.
+const REFUSAL_AT: usize = 23;
+
+/// Why there is no connection to an instance.
+enum Apart {
+    Unreachable(String),
+    /// One of the two does not take the other for what it has to be.
+    Unwelcome(String),
+}
+
+impl From<std::io::Error> for Apart {
+    fn from(error: std::io::Error) -> Apart {
+        let text = plain::text(error.to_string().trim_end()).into();
+        match error.kind() {
+            ErrorKind::PermissionDenied | ErrorKind::InvalidData => Apart::Unwelcome(text),
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
+                Apart::Unreachable("it hangs up: it may have no TLS at this port".to_owned())
+            }
+            _ => Apart::Unreachable(text),
+        }
+    }
+}
+
+async fn connect(address: &str, pass: Option<&Pass>) -> Result<AdminClient<Channel>, Apart> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        .map_err(|_| Apart::Unreachable("this is not HOST:PORT".to_owned()))?;
     let endpoint =
         endpoint.connect_timeout(CONNECT_TIMEOUT).http2_keep_alive_interval(LIFE.0).keep_alive_timeout(LIFE.1);
-    match tokio::time::timeout(CONNECT_TIMEOUT, endpoint.connect()).await {
-        Ok(Ok(channel)) => Ok(AdminClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX as usize)),
-        Ok(Err(error)) => {
-            let cause = root(&error);
-            Err(if is_foreign(&cause) { FOREIGN.to_owned() } else { cause })
+    // The answer to a password is put off after wrong ones.
+    let limit = CONNECT_TIMEOUT * if matches!(pass, Some(Pass::Password(..))) { 4 } else { 1 };
+    let connecting = async {
+        let Some(pass) = pass.cloned() else { return Ok(endpoint.connect().await) };
+        knock(address, &pass).await?;
+        let address = address.to_owned();
+        Ok(quorate_proto::connect_by(endpoint, move || pass.clone().dial(address.clone())).await)
+    };
+    match tokio::time::timeout(limit, connecting).await {
+        Ok(Ok(Ok(channel))) => Ok(AdminClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX as usize)),
+        Ok(Ok(Err(error))) => {
+            Err(Apart::Unreachable(Some(root(&error)).filter(|cause| !is_foreign(cause)).unwrap_or(FOREIGN.to_owned())))
         }
-        Err(_) => Err(format!("no connection within {} s", CONNECT_TIMEOUT.as_secs())),
+        Ok(Err(apart)) => Err(apart),
+        Err(_) => Err(Apart::Unreachable(format!("no connection within {} s", limit.as_secs()))),
     }
 }
 

@@ -1,8 +1,11 @@
 //! What each command does: ask, print, and say by the exit code what happened.
 
+mod backup;
 mod distribution;
+mod export;
 mod instances;
 mod managers;
+mod secure;
 mod topology;
 
 use std::cell::Cell;
@@ -31,13 +34,19 @@ const VERIFY_NOTICE: Duration = Duration::from_secs(2);
 
 /// Runs a command and prints what comes of it.
 pub async fn run(cli: &Cli) -> Exit {
+    let pass = cli.certificates.as_deref().map(|directory| crate::pass::Pass::open(directory, &cli.user)).transpose();
     let session = Session {
-        grid: Grid::new(&cli.at, cli.json),
+        grid: Grid::new(&cli.at, cli.json).showing(pass.as_ref().ok().cloned().flatten()),
+        user: cli.user.clone(),
         json: cli.json,
         zone: Zone::of_operator(),
         printed: Cell::new(false),
     };
-    match session.run(&cli.command).await {
+    let ran = match pass {
+        Ok(_) => session.run(&cli.command).await,
+        Err(error) => Err(Failure::Other(error.to_string())),
+    };
+    match ran {
         Ok(exit) => exit,
         Err(failure) => {
             if !matches!(failure, Failure::Unread) {
@@ -57,10 +66,14 @@ struct StatusDocument {
     details: Option<Vec<pb::DbDetailsReply>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     connections: Option<Vec<pb::DbConnectionsReply>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    epochs: Option<Vec<pb::DbEpochsReply>>,
 }
 
 struct Session {
     grid: Grid,
+    /// The role of its sessions of SQL.
+    user: String,
     json: bool,
     zone: Zone,
     /// Standard output has its one JSON document.
@@ -71,6 +84,10 @@ impl Session {
     async fn run(&self, command: &Command) -> Result<Exit, Failure> {
         match command {
             Command::GridCreate { name, k } => self.grid_create(name, *k).await,
+            Command::GridSecure { superuser, password_file } => {
+                self.grid_secure(superuser, password_file.as_deref()).await
+            }
+            Command::GridRevoke { key } => self.grid_revoke(key).await,
             Command::GridDisplay => self.grid_display().await,
             Command::GridEvents { last } => self.grid_events(*last).await,
             Command::GridUpgrade { finalize } => self.grid_upgrade(*finalize).await,
@@ -121,15 +138,24 @@ impl Session {
             &Command::GridBalance { start, pause, cancel, bandwidth, wait } => {
                 self.grid_balance(pb::GridBalanceRequest { start, pause, cancel, bandwidth, plan: true }, wait).await
             }
-            Command::DbCreate { database, replica_sets, instance, wait } => {
+            Command::DbCreate { database, replica_sets, isolation, instance, wait } => {
                 let request = pb::DbCreateRequest {
                     database: database.clone(),
                     replica_sets: *replica_sets,
                     instance: instance.clone(),
+                    isolation: isolation.clone(),
                 };
                 let send = async |mut client: pb::AdminClient<_>| client.db_create(request.clone()).await;
                 let words = ["creation started", "exists already"];
                 self.change(Goal::Loaded, words, *wait, send).await
+            }
+            Command::DbDurability { database, durability, wait } => {
+                let request = pb::DbDurabilityRequest { database: database.clone(), durability: *durability };
+                let send = async |mut client: pb::AdminClient<_>| client.db_durability(request.clone()).await;
+                let reply = self.grid.call(Kind::Change, LIMIT, send).await?;
+                wait::until_done(&self.grid, &reply, Goal::Durability(*durability), *wait, |_| {}).await?;
+                self.print(&reply, || format!("Database {} has durability {durability}\n", reply.database))?;
+                Ok(Exit::Done)
             }
             Command::DbLoad { database, instance, wait } => {
                 let request = pb::DbLoadRequest { database: database.clone(), instance: instance.clone() };
@@ -195,6 +221,10 @@ impl Session {
             }
             Command::DbVerify { database, orphans: true, delete } => self.db_orphans(database, *delete).await,
             Command::DbVerify { database, .. } => self.db_verify(database).await,
+            Command::DbBackup(args) => self.db_backup(args).await,
+            Command::DbRestore(args) => self.db_restore(args).await,
+            Command::DbExport(args) => self.db_export(args).await,
+            Command::DbImport(args) => self.db_import(args).await,
             Command::DbDistribute(args) => self.db_distribute(args).await,
             Command::DbRevive { database, only, force, dry_run, manner } => {
                 let (database, only, force) = (database.clone(), only.clone(), *force);
@@ -221,6 +251,7 @@ impl Session {
                     managers.join(", ")
                 ),
             };
+            let first = if self.grid.pass().is_some() { format!("quorate-admin gridSecure; {first}") } else { first };
             // One for each instance to lead.
             let sets = match stores.max(reply.k as usize) {
                 0 | 1 => String::new(),
@@ -363,11 +394,12 @@ impl Session {
                 parts.push(inspect::load_readiness(status, self.zone));
             }
         }
+        parts.extend(reply.warnings.iter().map(|warning| format!("Warning: {warning}\n")));
         if reply.databases.is_empty() {
             parts.push("No database exists yet. Create one: quorate-admin dbCreate NAME\n".to_owned());
         }
         let stale = reply.stale.is_some();
-        let mut document = StatusDocument { status: reply, details: None, connections: None };
+        let mut document = StatusDocument { status: reply, details: None, connections: None, epochs: None };
         // What is recorded is shown although the instances cannot be asked.
         let asked = self.inspect(&mut document, sections, &mut parts).await;
         self.print(&document, || parts.join("\n"))?;
@@ -390,6 +422,13 @@ impl Session {
                 let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
                 parts.push(inspect::details(&reply, self.zone));
                 document.details.get_or_insert_default().push(reply);
+            }
+            if sections.epochs {
+                let request = pb::DbEpochsRequest { database: database.clone() };
+                let send = async |mut client: pb::AdminClient<_>| client.db_epochs(request.clone()).await;
+                let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
+                parts.push(backup::epochs(&reply, self.zone));
+                document.epochs.get_or_insert_default().push(reply);
             }
             if sections.connections {
                 let reply = self.connections(&database, false).await?;

@@ -1,10 +1,10 @@
 //! `quorate-admin`: the operators' tool.
 //!
-//! It speaks the gRPC contract of `quorate-proto` and nothing else, so it builds and runs without the server.
+//! It speaks the gRPC contract of `quorate-proto`, and SQL for exports and imports, so it builds and runs without the server.
 //!
 //! - [`argv`] makes the spellings that operators are used to into those that the parser knows
 //! - [`cli`] is the grammar, and with it the help
-//! - [`client`] finds an instance that answers, and sorts failures by what they mean
+//! - [`client`] finds an instance that answers, and sorts failures by what they mean; [`pass`] says who asks
 //! - [`commands`] is what each command does
 //! - [`wait`] follows a change until it is done
 //! - [`render`], [`inspect`] and [`table`] make text of answers, [`zone`] of times; [`plain`] keeps what users wrote from commanding the terminal
@@ -16,6 +16,7 @@ pub mod cli;
 pub mod client;
 pub mod commands;
 pub mod inspect;
+pub mod pass;
 pub mod plain;
 pub mod render;
 pub mod table;

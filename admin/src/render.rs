@@ -10,8 +10,9 @@ use crate::zone::Zone;
 #[must_use]
 pub fn database(status: &pb::DatabaseStatus, sections: SectionArgs, zone: Zone) -> String {
     let mut parts = vec![verdict(&format!("Database {}", status.name), &status.verdict, &status.next_steps)];
+    parts[0].extend(status.warnings.iter().map(|warning| format!("  Warning: {warning}\n")));
     if sections.summary {
-        parts.push(summary(status, zone));
+        parts.push(summary(status, zone) + &status.durability.map(|is| durability(is, zone)).unwrap_or_default());
     }
     if sections.element {
         parts.push(elements(status, zone));
@@ -31,6 +32,18 @@ fn verdict(of: &str, text: &str, next_steps: &[String]) -> String {
         output += &format!("  Next: {step}\n");
     }
     output
+}
+
+fn durability(durability: pb::Durability, zone: Zone) -> String {
+    let changing = if durability.changing { " (in progress)" } else { "" };
+    let mode = if durability.read_only { "read-only" } else { "read-write" };
+    let went_back = durability.went_back.map(|pb::Epoch { number, time_ms }| {
+        format!(
+            "Last went back to epoch {number} of {}; nothing acknowledged before it was lost\n",
+            zone.event(time_ms)
+        )
+    });
+    format!("\nDurability: {}{changing}, {mode}\n{}", durability.wanted, went_back.unwrap_or_default())
 }
 
 fn summary(status: &pb::DatabaseStatus, zone: Zone) -> String {

@@ -37,13 +37,15 @@ pub enum Goal {
     Destroyed,
     /// Nothing of the database is left outside the map on an instance.
     Cleared,
+    /// This durability holds, whichever elements are in memory.
+    Durability(u32),
 }
 
 impl Goal {
     fn is_reached(self, status: &str) -> bool {
         let open = matches!(status, "opening" | "opened" | "closing" | "close failed");
         match self {
-            Self::Loaded => open || matches!(status, "loaded" | "open failed"),
+            Self::Loaded | Self::Durability(_) => open || matches!(status, "loaded" | "open failed"),
             Self::Open => status == "opened",
             Self::Closed => !open,
             Self::Unloaded => matches!(status, "unloaded" | "uncreated" | "create failed"),
@@ -57,7 +59,7 @@ impl Goal {
             Self::Loaded => matches!(status, "create failed" | "load failed"),
             Self::Open => matches!(status, "create failed" | "load failed" | "open failed"),
             Self::Closed => status == "close failed",
-            Self::Unloaded => false,
+            Self::Unloaded | Self::Durability(_) => false,
             Self::Destroyed | Self::Cleared => status == "destroy failed",
         }
     }
@@ -66,7 +68,7 @@ impl Goal {
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
-            Self::Loaded => "loaded",
+            Self::Loaded | Self::Durability(_) => "loaded",
             Self::Open => "open",
             Self::Closed => "closed",
             Self::Unloaded => "unloaded",
@@ -77,7 +79,7 @@ impl Goal {
     /// Whether the database is still meant to get there.
     fn is_wanted(self, wanted: &str) -> bool {
         match self {
-            Self::Loaded => matches!(wanted, "loaded" | "open"),
+            Self::Loaded | Self::Durability(_) => matches!(wanted, "loaded" | "open"),
             Self::Open => wanted == "open",
             Self::Closed => wanted != "open",
             Self::Unloaded => wanted == "unloaded",
@@ -160,6 +162,20 @@ fn judge(status: &pb::DatabaseStatus, change: &pb::DbChangeReply, goal: Goal) ->
             String::new(),
         ));
     }
+    let durability = status.durability.unwrap_or(pb::Durability { wanted: 1, ..Default::default() });
+    if let Goal::Durability(wanted) = goal {
+        let hint = format!("See what can be done: quorate-admin dbStatus {}", status.name);
+        return match durability {
+            pb::Durability { wanted: other, .. } if other != wanted => {
+                Err(refused(format!("Database {} is meanwhile to have durability {other}", status.name), String::new()))
+            }
+            pb::Durability { read_only: true, .. } => Err(refused(
+                format!("Database {} is read-only, and gets this durability when that ends", status.name),
+                hint,
+            )),
+            pb::Durability { changing, .. } => Ok(!changing && status.heard_sequence >= status.sequence),
+        };
+    }
     let concerned: Vec<&pb::Element> = status
         .elements
         .iter()
@@ -182,7 +198,8 @@ fn judge(status: &pb::DatabaseStatus, change: &pb::DbChangeReply, goal: Goal) ->
     }
     // Clients are let in, or not any more, by every instance, also by those that have no element of the database.
     let everywhere = !matches!(goal, Goal::Open | Goal::Closed) || status.heard_sequence >= change.sequence;
-    Ok(everywhere && concerned.iter().all(|element| goal.is_reached(&element.status)))
+    let takes_changes = !durability.read_only || goal != Goal::Loaded;
+    Ok(everywhere && takes_changes && concerned.iter().all(|element| goal.is_reached(&element.status)))
 }
 
 /// With `--json` the grid's texts come as they are, but this goes to the terminal.

@@ -1,6 +1,6 @@
 //! Times in the operator's zone, with the zone's usual abbreviation.
 
-use chrono::{DateTime, Local, Utc};
+use chrono::{DateTime, Local, NaiveDateTime, Utc};
 use chrono_tz::Tz;
 
 /// A time zone.
@@ -39,6 +39,24 @@ impl Zone {
         if ms == 0 { String::new() } else { self.format(ms, "%Y-%m-%d %H:%M:%S") }
     }
 
+    /// Reads `2018-02-22 07:37[:25]` in this zone, or with an offset behind it.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub fn parse(self, text: &str) -> Result<i64, String> {
+        let (text, forms) = (text.replacen('T', " ", 1), ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%d %H:%M"]);
+        if let Some(time) = forms.iter().find_map(|form| DateTime::parse_from_str(&text, &format!("{form}%#z")).ok()) {
+            return Ok(time.timestamp_millis());
+        }
+        let local = forms.iter().find_map(|form| NaiveDateTime::parse_from_str(&text, form).ok());
+        let local = local.ok_or("a time is written as '2026-12-24 14:03' or '2026-12-24 14:03:25+01'")?;
+        let time = match self {
+            Self::Named(zone) => local.and_local_timezone(zone).single().map(|time| time.timestamp_millis()),
+            Self::Local => local.and_local_timezone(Local).single().map(|time| time.timestamp_millis()),
+        };
+        time.ok_or_else(|| "clocks were changed then: write the offset behind it".to_owned())
+    }
+
     fn format(self, ms: i64, format: &str) -> String {
         let Some(time) = DateTime::<Utc>::from_timestamp_millis(ms) else { return format!("({ms} ms)") };
         match self {
@@ -58,6 +76,10 @@ mod tests {
         assert_eq!(zone.ctime(1_519_313_848_000), "Thu Feb 22 07:37:28 PST 2018");
         assert_eq!(zone.event(1_519_313_845_000), "2018-02-22 07:37:25");
         assert_eq!(zone.event(0), "");
+        for text in ["2018-02-22 07:37:25", "2018-02-22T15:37:25Z", "2018-02-22 16:37:25+01"] {
+            assert_eq!(zone.parse(text), Ok(1_519_313_845_000), "{text}");
+        }
+        assert!(zone.parse("2018-11-04 01:30").is_err() && zone.parse("yesterday").is_err());
         assert_eq!(Zone::Named(Tz::UTC).ctime(1_517_443_200_000), "Thu Feb  1 00:00:00 UTC 2018");
     }
 }

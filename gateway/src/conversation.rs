@@ -5,19 +5,23 @@
 //! made before them.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::session::{CommandTag, Execution, RowStream, Session, TransactionStatus};
+use quorate_sql::session::{CommandTag, Execution, Notification, RowStream, Session, TransactionStatus};
 use quorate_sql::types::Type;
 
 use crate::extended::Portals;
 use crate::io::{Close, Io};
 use crate::message::{self, Formats, Frame, violation};
+use crate::metrics::Metrics;
 use crate::registry::Member;
 use crate::reply::{self, Severity};
 use crate::values;
+
+/// How long ReadyForQuery waits for notifications that are known of.
+const NOTIFICATIONS_PATIENCE: Duration = Duration::from_millis(300);
 
 /// What stops the work on a message.
 pub(crate) enum Trouble {
@@ -54,6 +58,7 @@ pub struct Conversation {
     pub(crate) session: Session,
     pub(crate) portals: Portals,
     member: Arc<Member>,
+    metrics: Arc<Metrics>,
     /// An error was sent: skip to the next Sync.
     skipping: bool,
     /// ReadyForQuery was the last that the client was told: it is its turn.
@@ -62,9 +67,9 @@ pub struct Conversation {
 
 impl Conversation {
     /// A session whose greeting is in the output buffer.
-    pub fn new(mut io: Io, session: Session, member: Arc<Member>) -> Conversation {
+    pub fn new(mut io: Io, session: Session, member: Arc<Member>, metrics: Arc<Metrics>) -> Conversation {
         io.flush_wanted = true;
-        Conversation { io, session, portals: Portals::default(), member, skipping: false, idle: true }
+        Conversation { io, session, portals: Portals::default(), member, metrics, skipping: false, idle: true }
     }
 
     /// Runs the session to its end. `farewell` bounds the time for the last message.
@@ -79,7 +84,12 @@ impl Conversation {
                     }
                     let answered = match self.answer_at_once(&frame) {
                         Some(result) => self.finish(result).await,
-                        None => self.answer(frame).await,
+                        None => {
+                            let began = matches!(frame.kind, b'Q' | b'E').then(Instant::now);
+                            let answered = self.answer(frame).await;
+                            began.into_iter().for_each(|began| self.metrics.note_request(began.elapsed()));
+                            answered
+                        }
                     };
                     if let Err(close) = answered {
                         break close;
@@ -111,16 +121,50 @@ impl Conversation {
     /// The next message, unless the client takes longer than the session's settings allow.
     async fn next(&mut self) -> Result<Frame, Close> {
         let in_transaction = self.session.status() != TransactionStatus::Idle;
-        let Some(limit) = self.session.idle_timeout().filter(|_| self.idle) else { return self.io.next().await };
+        let Some(limit) = self.session.idle_timeout().filter(|_| self.idle) else { return self.message().await };
         // A client that is still taking its results is not idle.
         self.io.flush().await?;
-        tokio::time::timeout(limit, self.io.next()).await.unwrap_or_else(|_| {
+        tokio::time::timeout(limit, self.message()).await.unwrap_or_else(|_| {
             let (code, what) = match in_transaction {
                 true => (SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT, "idle-in-transaction"),
                 false => (SqlState::IDLE_SESSION_TIMEOUT, "idle-session"),
             };
             Err(Close::Fatal(Error::new(code, format!("terminating connection due to {what} timeout"))))
         })
+    }
+
+    /// The next message; meanwhile a client that listens gets its notifications.
+    async fn message(&mut self) -> Result<Frame, Close> {
+        while self.idle && self.session.is_listening() {
+            let notifications = tokio::select! {
+                biased;
+                frame = self.io.next() => return frame,
+                notifications = Box::pin(self.session.notifications()) => notifications,
+            };
+            self.notify(notifications).await?;
+        }
+        self.io.next().await
+    }
+
+    /// [`Conversation::ready`], behind the notifications that are known of.
+    async fn ready_when_notified(&mut self) -> Result<(), Close> {
+        if self.session.is_notified() {
+            // While their replica set is down, statements that need others are not held up.
+            let read = tokio::time::timeout(NOTIFICATIONS_PATIENCE, Box::pin(self.session.notifications()));
+            if let Ok(notifications) = self.io.drive(read).await {
+                self.notify(notifications).await?;
+            }
+        }
+        self.ready();
+        Ok(())
+    }
+
+    async fn notify(&mut self, notifications: Result<Vec<Notification>, Error>) -> Result<(), Close> {
+        for notification in notifications.map_err(Close::Fatal)? {
+            reply::notification(notification, &mut self.io.output);
+        }
+        // A client that does not read gets no more.
+        self.io.flush().await
     }
 
     /// Answers the messages that wait for nothing; `None` for the others.
@@ -136,7 +180,7 @@ impl Conversation {
                 self.io.flush_wanted = true;
                 Ok(())
             }
-            b'S' if !self.session.sync_commits() => {
+            b'S' if !self.session.sync_commits() && !self.session.is_notified() => {
                 self.skipping = false;
                 self.ready();
                 Ok(())
@@ -154,15 +198,13 @@ impl Conversation {
                 self.portals.close("");
                 let result = self.simple_query(&body).await;
                 self.settle(result).await?;
-                self.ready();
-                return Ok(());
+                return self.ready_when_notified().await;
             }
             b'S' => {
                 self.skipping = false;
                 let result = self.io.drive(self.session.sync()).await.map_err(Trouble::from);
                 self.settle(result).await?;
-                self.ready();
-                return Ok(());
+                return self.ready_when_notified().await;
             }
             b'P' => self.parse(&body).await,
             b'E' => self.execute(&body).await,
@@ -191,11 +233,13 @@ impl Conversation {
 
     /// Sends the error that a message ended with, if any; false then.
     async fn settle(&mut self, result: Result<(), Trouble>) -> Result<bool, Close> {
-        let error = match result {
+        let mut error = match result {
             Ok(()) => return Ok(true),
             Err(Trouble::Close(close)) => return Err(close),
             Err(Trouble::Statement(error)) => error,
         };
+        self.session.conceal(&mut error);
+        self.metrics.note_error(error.code);
         // The session has done so for its own errors, and does it once.
         self.io.drive(self.session.fail(&error)).await;
         // A statement that was cancelled because the session has to end: say that, not that it was cancelled.

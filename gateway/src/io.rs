@@ -3,15 +3,16 @@
 //! Answers collect in one buffer and go out in one write, when all messages that the client has sent so far are dealt with, or above
 //! [`OUTPUT_BYTES_MAX`], which is also the backpressure of large results. A statement that has to wait lets the finished answers before it go first.
 //!
-//! The stream is shared with the gateway's watch over clients that hang up while their statement runs; all reading and writing is here.
+//! The stream is shared with the gateway's watch over clients that hang up while their statement runs; all reading and writing is here, that through TLS too.
 
 use std::future::Future;
-use std::io;
+use std::io::{self, BufRead as _, Write as _};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
 use quorate_sql::error::Error;
+use quorate_tls::Encryption;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
@@ -50,6 +51,7 @@ impl From<Ending> for Close {
 /// Socket and buffers.
 pub struct Io {
     stream: Arc<TcpStream>,
+    encryption: Option<Box<Encryption>>,
     member: Arc<Member>,
     input: BytesMut,
     /// Where answers are written.
@@ -61,9 +63,15 @@ pub struct Io {
 
 impl Io {
     /// Wraps a socket; `input` is what was already read from it.
-    pub fn new(stream: Arc<TcpStream>, member: Arc<Member>, input: BytesMut, message_bytes_max: usize) -> Io {
+    pub fn new(
+        (stream, encryption): (Arc<TcpStream>, Option<Box<Encryption>>),
+        member: Arc<Member>,
+        input: BytesMut,
+        message_bytes_max: usize,
+    ) -> Io {
         Io {
             stream,
+            encryption,
             member,
             input,
             output: BytesMut::with_capacity(READ_BYTES),
@@ -77,7 +85,7 @@ impl Io {
         message::next_frame(&mut self.input, self.message_bytes_max).map_err(Close::Fatal)
     }
 
-    /// The next message. Before it waits for the client, everything it waits for is written.
+    /// The next message. Before it waits for the client, everything it waits for is written. May be dropped at any point.
     pub async fn next(&mut self) -> Result<Frame, Close> {
         loop {
             self.member.check()?;
@@ -126,12 +134,11 @@ impl Io {
 
     /// [`Io::flush`] without looking at the session's end: for the last words.
     pub async fn flush_at_end(&mut self) -> io::Result<()> {
-        loop {
-            if self.write_some()? {
-                return Ok(());
-            }
+        while !self.write_some()? {
             self.stream.writable().await?;
         }
+        self.encryption.iter_mut().for_each(|encryption| encryption.send_close_notify());
+        self.write_some().map(drop)
     }
 
     /// Says that nothing more comes, and forgets what the client sends until it hangs up. Closing a socket with something unread takes back what was
@@ -167,6 +174,9 @@ impl Io {
 
     /// Writes what the socket takes; true when nothing is left.
     fn write_some(&mut self) -> io::Result<bool> {
+        if let Some(encryption) = &mut self.encryption {
+            return write_encrypted(encryption, &self.stream, &mut self.output);
+        }
         while !self.output.is_empty() {
             match self.stream.try_write(&self.output) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
@@ -185,10 +195,16 @@ impl Io {
             self.input = BytesMut::new();
         }
         self.input.reserve(READ_BYTES);
+        /// The wait may also be dropped, for a notification.
+        struct Waiting<'a>(&'a mut Io);
+        impl Drop for Waiting<'_> {
+            fn drop(&mut self) {
+                self.0.member.busy();
+            }
+        }
         self.member.idle();
-        let result = std::future::poll_fn(|context| self.poll_fill(context)).await;
-        self.member.busy();
-        result
+        let waiting = Waiting(self);
+        std::future::poll_fn(|context| waiting.0.poll_fill(context)).await
     }
 
     fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Close>> {
@@ -196,9 +212,22 @@ impl Io {
             if let Poll::Ready(ending) = self.member.poll_ending(context) {
                 return Poll::Ready(Err(ending.into()));
             }
+            // What TLS has decrypted does not make the socket ready.
+            if let Some(encryption) = &mut self.encryption
+                && take_decrypted(encryption, &mut self.input)?
+            {
+                return Poll::Ready(Ok(()));
+            }
             ready!(self.stream.poll_read_ready(context))?;
-            match read_some(&self.stream, &mut self.input) {
+            let read = match &mut self.encryption {
+                Some(encryption) => encryption.read_tls(&mut Socket(&self.stream)),
+                None => read_some(&self.stream, self.input.capacity() - self.input.len(), || {
+                    self.stream.try_read_buf(&mut self.input)
+                }),
+            };
+            match read {
                 Ok(0) => return Poll::Ready(Err(Close::Gone)),
+                Ok(_) if self.encryption.is_some() => {}
                 Ok(_) => return Poll::Ready(Ok(())),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return Poll::Ready(Err(error.into())),
@@ -207,13 +236,74 @@ impl Io {
     }
 }
 
+/// A socket as TLS reads and writes it: nothing waits.
+struct Socket<'a>(&'a TcpStream);
+
+impl io::Read for Socket<'_> {
+    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+        read_some(self.0, room.len(), || self.0.try_read(room))
+    }
+}
+
+impl io::Write for Socket<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.try_write(bytes)
+    }
+
+    fn write_vectored(&mut self, pieces: &[io::IoSlice<'_>]) -> io::Result<usize> {
+        self.0.try_write_vectored(pieces)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// As [`Io::write_some`].
+fn write_encrypted(encryption: &mut Encryption, stream: &TcpStream, output: &mut BytesMut) -> io::Result<bool> {
+    loop {
+        while encryption.wants_write() {
+            match encryption.write_tls(&mut Socket(stream)) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(_) => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
+                Err(error) => return Err(error),
+            }
+        }
+        if output.is_empty() {
+            output.clear();
+            return Ok(true);
+        }
+        match encryption.writer().write(output)? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            taken => output.advance(taken),
+        }
+    }
+}
+
+/// Adds to `input` what can be decrypted of all that was read; whether there was any.
+fn take_decrypted(encryption: &mut Encryption, input: &mut BytesMut) -> io::Result<bool> {
+    let state = encryption.process_new_packets().map_err(io::Error::other)?;
+    let (mut reader, mut left) = (encryption.reader(), state.plaintext_bytes_to_read());
+    if left == 0 && state.peer_has_closed() {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    while left > 0 {
+        let piece = reader.fill_buf()?;
+        let length = piece.len();
+        input.extend_from_slice(piece);
+        reader.consume(length);
+        left -= length;
+    }
+    Ok(state.plaintext_bytes_to_read() > 0)
+}
+
 /// Reads once. A read that gave less than there was room for has emptied the socket: its readiness is taken back at once, which saves the next
 /// read that would only say so.
-fn read_some(stream: &TcpStream, input: &mut BytesMut) -> io::Result<usize> {
-    let room = input.capacity() - input.len();
+fn read_some(stream: &TcpStream, room: usize, read: impl FnOnce() -> io::Result<usize>) -> io::Result<usize> {
     let mut short = None;
     let result = stream.try_io(Interest::READABLE, || {
-        let count = stream.try_read_buf(input)?;
+        let count = read()?;
         if count > 0 && count < room {
             short = Some(count);
             return Err(io::ErrorKind::WouldBlock.into());

@@ -2,6 +2,7 @@
 //!
 //! - [`Gateway`] accepts connections, keeps their number in bounds and ends them
 //! - [`startup`] reads the first messages of a connection, [`message`] all later ones, [`reply`] writes the answers
+//! - `authentication` finds out who a client is, with `scram`; `openings` bounds those of whom that is not known yet; `operators` lends it to `quorate-admin`
 //! - [`io`] holds a socket with its buffers: one write per answer, backpressure, hanging up
 //! - [`conversation`] is the life of a session: simple queries, errors, ReadyForQuery; `extended` adds Parse to Sync with portals, `copy` COPY
 //! - [`registry`] knows the sessions: cancel requests, limits, disconnecting
@@ -12,8 +13,7 @@
 //! end of the instance is a FATAL ErrorResponse and the connection closes; a client that leaves takes its open transaction with it. One task runs
 //! one session, so a panic in it ends that session only.
 //!
-//! Left out: TLS and passwords (every client is trusted; listeners on open addresses are refused by the configuration), the replication and function-call
-//! protocols, binary COPY.
+//! Left out: the replication and function-call protocols, binary COPY, other passwords than SCRAM.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -22,30 +22,43 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures::future::BoxFuture;
+use quorate_sql::catalog::Roles;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::exec::relational::Engine;
 use quorate_sql::session::{Environment, Session, Timer};
 use quorate_sql::storage::Database;
+use quorate_tls::Credentials;
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+mod authentication;
 pub mod conversation;
 mod copy;
 mod extended;
 pub mod io;
 pub mod message;
+pub mod metrics;
+mod openings;
+mod operators;
 pub mod registry;
 pub mod reply;
+mod scram;
 pub mod startup;
 mod timer;
 mod values;
 
+use authentication::Failures;
 use conversation::Conversation;
 use io::Io;
-use registry::{Applicant, Ending, Registry, Ticket};
+use metrics::Metrics;
+pub use openings::Openings;
+pub use operators::Operator;
+use registry::{Applicant, Ending, Member, Registry, Ticket};
 use reply::Severity;
-use startup::{Opening, Parameters, Refusal};
+use startup::{Client, Opening, Parameters, Refusal};
 
 pub use registry::{ConnectionInfo, TransactionInfo};
 pub use timer::TokioTimer;
@@ -67,16 +80,22 @@ pub struct Config {
     pub max_connections: usize,
     /// What bounds them, as those who are refused are told.
     pub connections_bound: String,
-    /// Connections beyond `max_connections` that may be in their opening (cancel requests among them).
+    /// Connections beyond `max_connections` that may be in their opening (cancel requests among them); for each further one another has to go.
     pub opening_connections_max: usize,
     /// Bytes of one message from a client: a statement's text, its parameters, a piece of COPY data (54000 beyond it).
     pub message_bytes_max: usize,
-    /// How long a new connection may take until its startup message is complete.
+    /// How long a new connection may take until it is known who it is.
     pub startup_timeout: Duration,
     /// How long sessions get to end when the gateway stops, before they are dropped.
     pub shutdown_grace: Duration,
     /// Bytes that one statement may hold for sorting, grouping and held-back results.
     pub work_memory: usize,
+    /// For TLS.
+    pub credentials: Option<Arc<Credentials>>,
+    /// Clients on other machines may do without TLS.
+    pub without_tls: bool,
+    /// They are believed, as those on this one are, until the grid is secured.
+    pub without_passwords: bool,
 }
 
 impl Default for Config {
@@ -89,6 +108,9 @@ impl Default for Config {
             startup_timeout: Duration::from_secs(10),
             shutdown_grace: Duration::from_secs(5),
             work_memory: 16 * 1024 * 1024,
+            credentials: None,
+            without_tls: false,
+            without_passwords: false,
         }
     }
 }
@@ -100,6 +122,17 @@ pub trait Databases: Send + Sync {
     /// # Errors
     /// 3D000 when there is none of that name, 57P03 while it is not open.
     fn open(&self, name: &str) -> Result<Arc<dyn Database>, Error>;
+
+    /// The roles that clients may be.
+    ///
+    /// # Errors
+    /// 57P03 as long as they are not known.
+    fn roles(&self) -> Result<Arc<Roles>, Error>;
+
+    /// The number of this gateway among those of the same databases, below 2048.
+    fn gateway_number(&self) -> u32 {
+        0
+    }
 }
 
 /// What the clients of ended sessions hear.
@@ -119,12 +152,25 @@ pub struct Gateway {
     engine: Arc<dyn Engine>,
     registry: Arc<Registry>,
     timer: Arc<dyn Timer>,
+    failures: Failures,
+    metrics: Arc<Metrics>,
 }
 
 impl Gateway {
     /// A gateway without connections yet.
     pub fn new(config: Config, databases: Arc<dyn Databases>, engine: Arc<dyn Engine>) -> Gateway {
-        Gateway { config, databases, engine, registry: Arc::new(Registry::default()), timer: Arc::new(TokioTimer) }
+        let (registry, failures, metrics) = Default::default();
+        Gateway { config, databases, engine, registry, timer: Arc::new(TokioTimer), failures, metrics }
+    }
+
+    /// What it has counted.
+    pub fn metrics(&self) -> &Metrics {
+        &self.metrics
+    }
+
+    /// Has all sessions end with 57P01, and does not wait for that.
+    pub fn end_all(&self) {
+        self.registry.end(Ending::Disconnected, |_| true);
     }
 
     /// Accepts connections until `shutdown`, then tells all sessions 57P01, waits for them up to the grace, and drops the rest. All tasks
@@ -134,7 +180,7 @@ impl Gateway {
     }
 
     async fn accept_until(self: Arc<Self>, listener: TcpListener, shutdown: CancellationToken) {
-        let mut sessions = JoinSet::new();
+        let (mut sessions, mut openings) = (JoinSet::new(), Openings::default());
         let mut watch = tokio::time::interval(WATCH_INTERVAL);
         watch.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -146,9 +192,9 @@ impl Gateway {
                 accepted = listener.accept() => match accepted {
                     Ok((stream, client)) => {
                         let crowded = sessions.len() >= self.config.max_connections + self.config.opening_connections_max;
-                        let gateway = self.clone();
+                        let (gateway, sent_away) = (self.clone(), openings.enter(client.ip(), |_| crowded));
                         let opening_ends = shutdown.clone();
-                        sessions.spawn(async move { gateway.connection(stream, client, crowded, opening_ends).await });
+                        sessions.spawn(async move { gateway.connection(stream, client, sent_away, opening_ends).await });
                     }
                     Err(error) => {
                         // Out of file descriptors, most likely: without a pause this would spin.
@@ -195,7 +241,7 @@ impl Gateway {
         let connections = self.registry.connections();
         let present: HashSet<i32> =
             connections.iter().filter(|info| info.database == database).map(|info| info.process_id).collect();
-        // Numbers are given anew only after two thousand million others.
+        // Numbers are given anew only after a million others.
         let chosen = |info: &ConnectionInfo| present.contains(&info.process_id);
         let end = || match farewell {
             Farewell::Told => self.registry.end(Ending::Disconnected, chosen),
@@ -239,56 +285,104 @@ impl Gateway {
     /// One connection, from its first byte to its last.
     async fn connection(
         self: Arc<Self>,
-        mut stream: TcpStream,
-        client: SocketAddr,
-        crowded: bool,
+        socket: TcpStream,
+        address: SocketAddr,
+        sent_away: oneshot::Receiver<()>,
         shutdown: CancellationToken,
     ) {
-        if let Err(error) = prepare_socket(&stream) {
-            tracing::debug!(%error, %client, "prepare socket");
+        if let Err(error) = prepare_socket(&socket) {
+            tracing::debug!(%error, client = %address, "prepare socket");
         }
-        let mut input = BytesMut::with_capacity(1024);
-        let opening = if crowded {
-            Err(Refusal::Error(self.too_many()))
-        } else {
-            tokio::select! {
-                biased;
-                opening = tokio::time::timeout(self.config.startup_timeout, startup::open(&mut stream, &mut input)) => match opening {
-                    Ok(opening) => opening,
-                    Err(_) => Err(Refusal::Error(message::violation("no complete startup packet within the startup timeout"))),
-                },
-                () = shutdown.cancelled() => Err(Refusal::Error(Ending::Shutdown.error())),
+        let mut client = Some(Client::new(socket, address));
+        let opened = tokio::select! {
+            biased;
+            opened = tokio::time::timeout(self.config.startup_timeout, Box::pin(self.open(&mut client))) => opened.unwrap_or_else(|_| {
+                Err(message::violation("no complete startup packet and authentication within the startup timeout").into())
+            }),
+            _ = sent_away => Err(self.too_many().into()),
+            () = shutdown.cancelled() => Err(Ending::Shutdown.error().into()),
+        };
+        let (parameters, proved, client) = match (opened, client) {
+            (Ok(Some((parameters, proved))), Some(client)) => (parameters, proved, client),
+            (Err(Refusal::Error(error)), Some(client)) => return self.refuse(client, &error).await,
+            (Err(Refusal::Io(error)), _) => {
+                return tracing::debug!(%error, client = %address, "connection failed in its opening");
             }
+            _ => return,
         };
-        let parameters = match opening {
-            Ok(Opening::Session(parameters)) => parameters,
-            Ok(Opening::Cancel { process_id, secret }) => return self.registry.cancel(process_id, secret),
-            Ok(Opening::Nothing) => return,
-            Err(Refusal::Io(error)) => return tracing::debug!(%error, %client, "connection failed in its opening"),
-            Err(Refusal::Error(error)) => return refuse(&stream, &error).await,
-        };
-        let stream = Arc::new(stream);
+        let (socket, encryption) = client.stream.into_parts();
+        let socket = Arc::new(socket);
         let applicant = Applicant {
+            gateway: (self.databases.gateway_number() % 2048) as u16,
             user: parameters.user.clone(),
             database: parameters.database.clone(),
             application_name: parameters.setting("application_name").unwrap_or("").to_string(),
-            client,
+            client: address,
         };
         // Entered before the database is asked for: whoever closes a database and then disconnects its sessions misses none.
-        let ticket = match self.registry.enter(applicant, &stream, self.config.max_connections) {
-            Ok(Some(ticket)) => ticket,
-            Ok(None) => return refuse(&stream, &self.too_many()).await,
-            Err(error) => return refuse(&stream, &error).await,
+        let entered = self.registry.enter(applicant, &socket, self.config.max_connections);
+        let ticket = entered.and_then(|ticket| ticket.ok_or_else(|| self.too_many()));
+        let member =
+            ticket.as_ref().map_or_else(|_| Arc::new(Member::new(String::new())), |ticket| ticket.member.clone());
+        let mut io = Io::new((socket, encryption), member.clone(), client.input, self.config.message_bytes_max);
+        let session = match &ticket {
+            Ok(ticket) => self.session(parameters, proved, ticket).await,
+            Err(error) => Err(error.clone()),
         };
-        let session = match self.session(parameters, &ticket) {
+        match session {
             Ok((session, greeting)) => {
-                let mut io = Io::new(stream.clone(), ticket.member.clone(), input, self.config.message_bytes_max);
                 io.output.extend_from_slice(&greeting);
-                Conversation::new(io, session, ticket.member.clone())
+                Conversation::new(io, session, member, self.metrics.clone()).run(FAREWELL_TIMEOUT).await;
             }
-            Err(error) => return refuse(&stream, &error).await,
-        };
-        session.run(FAREWELL_TIMEOUT).await;
+            Err(error) => {
+                io.output = self.refusal(&error);
+                farewell(io.flush_at_end()).await;
+            }
+        }
+    }
+
+    /// What a client wants a session with, and the OID of the role that it has proved to be; `None` if it wants none. The client is away during its handshake.
+    async fn open(&self, client: &mut Option<Client>) -> Result<Option<(Parameters, Option<u32>)>, Refusal> {
+        while let Some(opening) = client {
+            match startup::open(opening, self.config.credentials.is_some()).await? {
+                Opening::Session(parameters) => {
+                    opening.admit_channel(&self.config)?;
+                    let roles = self.databases.roles()?;
+                    let proved = opening.authenticate(&parameters.user, &roles, &self.config, &self.failures).await?;
+                    return Ok(Some((parameters, proved)));
+                }
+                Opening::Tls => {
+                    if let Some((plain, credentials)) = client.take().zip(self.config.credentials.as_ref()) {
+                        *client = Some(plain.encrypt(credentials).await?);
+                    }
+                }
+                Opening::Cancel { process_id, secret } => {
+                    self.registry.cancel(process_id, secret);
+                    // Its client waits for the end, and takes one without TLS's last word for a failure.
+                    opening.stream.shutdown().await?;
+                    break;
+                }
+                Opening::Nothing => break,
+            }
+        }
+        Ok(None)
+    }
+
+    /// What a client is told that gets no session.
+    fn refusal(&self, error: &Error) -> BytesMut {
+        tracing::debug!(code = %error.code, "connection refused");
+        self.metrics.note_refusal(error.code);
+        let mut output = BytesMut::new();
+        reply::error(error, Severity::Fatal, &mut output);
+        output
+    }
+
+    async fn refuse(&self, mut client: Client, error: &Error) {
+        farewell(async {
+            client.stream.write_all(&self.refusal(error)).await?;
+            client.stream.shutdown().await
+        })
+        .await;
     }
 
     fn too_many(&self) -> Error {
@@ -299,7 +393,12 @@ impl Gateway {
     }
 
     /// Opens the database and makes the session, with what the client is told about it.
-    fn session(&self, parameters: Parameters, ticket: &Ticket) -> Result<(Session, BytesMut), Error> {
+    async fn session(
+        &self,
+        parameters: Parameters,
+        proved: Option<u32>,
+        ticket: &Ticket,
+    ) -> Result<(Session, BytesMut), Error> {
         let database = self.databases.open(&parameters.database)?;
         let environment = Environment {
             timer: self.timer.clone(),
@@ -308,7 +407,9 @@ impl Gateway {
             work_memory: self.config.work_memory,
             engine: self.engine.clone(),
         };
-        let session = Session::new(database, parameters.user, parameters.database, environment)?;
+        let mut session = Session::new(database, parameters.user, parameters.database, environment)?;
+        proved.into_iter().for_each(|oid| session.authenticated_as(oid));
+        session.start().await?;
         ticket.member.set_session(&session);
         let mut greeting = BytesMut::with_capacity(1024);
         if let Some(unknown) = &parameters.negotiate {
@@ -335,24 +436,9 @@ fn prepare_socket(stream: &TcpStream) -> std::io::Result<()> {
     socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
-/// Tells a client why it gets no session.
-async fn refuse(stream: &TcpStream, error: &Error) {
-    tracing::debug!(code = %error.code, message = %error.message, "connection refused");
-    let mut output = BytesMut::new();
-    reply::error(error, Severity::Fatal, &mut output);
-    let written = tokio::time::timeout(FAREWELL_TIMEOUT, async {
-        let mut rest = &output[..];
-        while !rest.is_empty() {
-            stream.writable().await?;
-            match stream.try_write(rest) {
-                Ok(count) => rest = &rest[count..],
-                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    });
-    if let Ok(Err(error)) = written.await {
+/// Waits a moment for last words to be sent.
+async fn farewell(sending: impl Future<Output = std::io::Result<()>>) {
+    if let Ok(Err(error)) = tokio::time::timeout(FAREWELL_TIMEOUT, sending).await {
         tracing::debug!(%error, "refusal not sent");
     }
 }

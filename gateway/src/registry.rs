@@ -14,11 +14,14 @@ use futures::FutureExt;
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::session::{CancelHandle, Session, TransactionStatus};
+use quorate_sql::session::{CancelHandle, Session, Termination, TransactionStatus};
 use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
+
+/// Process ids of one gateway: the millions of an id are its gateway's number, so that it is unique in the grid.
+const PROCESS_IDS: i32 = 1_000_000;
 
 /// Why the gateway ends a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +32,10 @@ pub enum Ending {
     Disconnected,
     /// An operator ends its transaction.
     TransactionEnded,
+    /// `pg_terminate_backend`.
+    Terminated,
+    /// An advisory lock was taken from it.
+    LockLost,
 }
 
 impl Ending {
@@ -41,6 +48,12 @@ impl Ending {
             }
             Ending::Disconnected => error.with_detail("The database's sessions were disconnected."),
             Ending::TransactionEnded => error.with_detail("An operator rolled its transaction back."),
+            Ending::Terminated => error,
+            Ending::LockLost => {
+                Error::new(SqlState::ADMIN_SHUTDOWN, "terminating connection: an advisory lock was lost")
+                    .with_detail("Its gateway was out of reach for seconds, and another session has taken the lock.")
+                    .with_hint("Connect and take the lock again. The last transaction was not committed.")
+            }
         }
     }
 }
@@ -122,7 +135,7 @@ pub struct Member {
 }
 
 impl Member {
-    fn new(application_name: String) -> Member {
+    pub(crate) fn new(application_name: String) -> Member {
         // A session starts working: with its startup message.
         Member {
             ending: AtomicU8::new(0),
@@ -191,7 +204,9 @@ impl Member {
             0 => None,
             1 => Some(Ending::Shutdown),
             2 => Some(Ending::Disconnected),
-            _ => Some(Ending::TransactionEnded),
+            3 => Some(Ending::TransactionEnded),
+            4 => Some(Ending::Terminated),
+            _ => Some(Ending::LockLost),
         }
     }
 
@@ -212,8 +227,12 @@ impl Member {
         name.clone_into(&mut self.application_name.lock());
     }
 
-    /// Makes the session's statements cancellable, and its transactions visible.
-    pub fn set_session(&self, session: &Session) {
+    /// Makes the session's statements cancellable, its transactions visible, and lets others end it.
+    pub fn set_session(self: &Arc<Self>, session: &Session) {
+        let member = Arc::clone(self);
+        session.on_termination(move |why| {
+            member.end(if why == Termination::Asked { Ending::Terminated } else { Ending::LockLost });
+        });
         let handles = Handles { cancel: session.cancellation(), transaction_id: session.transaction_id() };
         *self.session.lock() = Some(handles);
     }
@@ -229,6 +248,8 @@ impl Member {
             Ending::Shutdown => 1,
             Ending::Disconnected => 2,
             Ending::TransactionEnded => 3,
+            Ending::Terminated => 4,
+            Ending::LockLost => 5,
         };
         // The first reason stays.
         let _ = self.ending.compare_exchange(0, value, Ordering::AcqRel, Ordering::Relaxed);
@@ -317,6 +338,8 @@ impl Drop for Ticket {
 
 /// Who wants in.
 pub struct Applicant {
+    /// The number of this gateway in its grid, below 2048.
+    pub gateway: u16,
     /// User.
     pub user: String,
     /// Database.
@@ -343,13 +366,14 @@ impl Registry {
             return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the instance is shutting down")
                 .with_hint("Connect to another instance."));
         }
-        if table.entries.len() >= connections_max {
+        if table.entries.len() >= connections_max.min(PROCESS_IDS as usize - 1) {
             return Ok(None);
         }
         let process_id = loop {
-            table.last_process_id = table.last_process_id.checked_add(1).unwrap_or(1);
-            if !table.entries.contains_key(&table.last_process_id) {
-                break table.last_process_id;
+            table.last_process_id = table.last_process_id % (PROCESS_IDS - 1) + 1;
+            let process_id = i32::from(applicant.gateway) * PROCESS_IDS + table.last_process_id;
+            if !table.entries.contains_key(&process_id) {
+                break process_id;
             }
         };
         let (secret, member) = (rand::random(), Arc::new(Member::new(applicant.application_name)));
@@ -491,6 +515,7 @@ mod tests {
 
     fn applicant(database: &str) -> Applicant {
         Applicant {
+            gateway: 0,
             user: "ann".into(),
             database: database.into(),
             application_name: String::new(),

@@ -6,10 +6,10 @@
 use bytes::{BufMut, BytesMut};
 use pgwire::messages::Message;
 use pgwire::messages::copy::{CopyInResponse, CopyOutResponse};
-use pgwire::messages::response::{ErrorResponse, NoticeResponse};
+use pgwire::messages::response::{ErrorResponse, NoticeResponse, NotificationResponse};
 use pgwire::messages::startup::{Authentication, BackendKeyData, ParameterStatus, SecretKey};
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::session::{Column, CommandTag, CopyFormat, Notice, TransactionStatus};
+use quorate_sql::session::{Column, CommandTag, CopyFormat, Notice, Notification, TransactionStatus};
 
 use crate::message::Formats;
 
@@ -97,6 +97,19 @@ fn put_text(text: &str, out: &mut BytesMut) {
     // A zero byte inside would end the string early and break the message; no identifier or tag has one.
     out.put_slice(text.split('\0').next().unwrap_or("").as_bytes());
     out.put_u8(0);
+}
+
+/// Steps of [`authentication`].
+pub(crate) const SASL: i32 = 10;
+pub(crate) const SASL_CONTINUE: i32 = 11;
+pub(crate) const SASL_FINAL: i32 = 12;
+
+/// A message of the authentication.
+pub(crate) fn authentication(step: i32, data: &[u8], out: &mut BytesMut) {
+    let start = begin(b'R', out);
+    out.put_i32(step);
+    out.put_slice(data);
+    end(start, out);
 }
 
 /// CommandComplete.
@@ -196,6 +209,11 @@ pub fn notice(notice: &Notice, out: &mut BytesMut) {
     ];
     fields.extend(notice.hint.as_ref().map(|hint| (b'H', hint.to_string())));
     put(&NoticeResponse::new(clean(fields)), out);
+}
+
+/// NotificationResponse.
+pub fn notification(Notification { process_id, channel, payload }: Notification, out: &mut BytesMut) {
+    put(&NotificationResponse::new(process_id, channel, payload), out);
 }
 
 /// Zero bytes, which a message may quote from the client's data, would break the protocol's strings.

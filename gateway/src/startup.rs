@@ -1,8 +1,9 @@
-//! The start of a connection: refusing encryption, cancel requests, and the startup message.
+//! The start of a connection: TLS, cancel requests, and the startup message.
 //!
 //! No byte of a stranger is trusted: the first message is at most [`STARTUP_BYTES_MAX`] long and has to come within the startup timeout.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use bytes::{Buf, BytesMut};
 use pgwire::messages::startup::Startup;
@@ -10,6 +11,7 @@ use pgwire::messages::{DecodeContext, Message, ProtocolVersion};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::parse::MAX_NAME_BYTES;
 use quorate_sql::settings::shown_name;
+use quorate_tls::{Accepted, Credentials, Stream, Subject};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -34,6 +36,8 @@ pub enum Opening {
         /// Its secret.
         secret: i32,
     },
+    /// TLS, which it was promised.
+    Tls,
     /// Nothing: it closed.
     Nothing,
 }
@@ -79,10 +83,51 @@ impl From<Error> for Refusal {
     }
 }
 
-/// Reads the first messages of a connection. Bytes after them stay in `input`.
-pub async fn open(stream: &mut TcpStream, input: &mut BytesMut) -> Result<Opening, Refusal> {
+/// A connection that is no session yet.
+#[derive(Debug)]
+pub(crate) struct Client {
+    pub stream: Stream,
+    pub address: SocketAddr,
+    /// Read and not dealt with yet.
+    pub input: BytesMut,
+    /// What it has shown in the handshake.
+    pub certificate: Option<Subject>,
+    /// The channel binding of its TLS.
+    pub end_point: Option<Vec<u8>>,
+}
+
+impl Client {
+    pub(crate) fn new(socket: TcpStream, address: SocketAddr) -> Client {
+        Client {
+            stream: socket.into(),
+            address,
+            input: BytesMut::with_capacity(1024),
+            certificate: None,
+            end_point: None,
+        }
+    }
+
+    pub(crate) fn is_encrypted(&self) -> bool {
+        matches!(self.stream, Stream::Tls(_))
+    }
+
+    pub(crate) fn is_local(&self) -> bool {
+        self.address.ip().to_canonical().is_loopback()
+    }
+
+    /// The handshake, after [`Opening::Tls`].
+    pub(crate) async fn encrypt(self, credentials: &Credentials) -> std::io::Result<Client> {
+        let Accepted { stream, caller, end_point, .. } = credentials.accept_client(self.stream.into_parts().0).await?;
+        Ok(Client { stream, certificate: caller, end_point, ..self })
+    }
+}
+
+/// Reads the first messages of a connection. Bytes after them stay in its input.
+pub(crate) async fn open(client: &mut Client, offers_tls: bool) -> Result<Opening, Refusal> {
+    let is_encrypted = client.is_encrypted();
+    let Client { stream, input, .. } = client;
     // Each kind of encryption may be asked for once.
-    let (mut ssl_asked, mut gss_asked) = (false, false);
+    let (mut ssl_asked, mut gss_asked) = (is_encrypted, is_encrypted);
     loop {
         let Some(mut packet) = packet(stream, input).await? else { return Ok(Opening::Nothing) };
         let code = u32::from_be_bytes(packet[4..8].try_into().expect("a packet has eight bytes"));
@@ -106,12 +151,16 @@ pub async fn open(stream: &mut TcpStream, input: &mut BytesMut) -> Result<Openin
             // Else a man in the middle could slip bytes in before the encryption that the client believes in.
             return Err(violation("received unencrypted data after the request for encryption").into());
         }
+        if code == SSL_REQUEST && offers_tls {
+            stream.write_all(b"S").await?;
+            return Ok(Opening::Tls);
+        }
         stream.write_all(b"N").await?;
     }
 }
 
 /// The next packet with its length; `None` at the end of the stream.
-async fn packet(stream: &mut TcpStream, input: &mut BytesMut) -> Result<Option<BytesMut>, Refusal> {
+async fn packet(stream: &mut Stream, input: &mut BytesMut) -> Result<Option<BytesMut>, Refusal> {
     loop {
         if let Some(length) = input.get(..4) {
             let length = u32::from_be_bytes(length.try_into().expect("four bytes")) as usize;

@@ -3,7 +3,7 @@
 //! Values are written straight into the output buffer; their formats are the SQL crate's.
 
 use bytes::{BufMut, BytesMut};
-use quorate_sql::error::Error;
+use quorate_sql::error::{Error, SqlState};
 use quorate_sql::format::{self, FormatSettings};
 use quorate_sql::session::{Column, Row};
 use quorate_sql::types::Type;
@@ -11,6 +11,9 @@ use quorate_sql::value::Value;
 
 use crate::message::{self, Formats};
 use crate::reply;
+
+/// As in PostgreSQL; drivers take no larger message.
+const ROW_BYTES_MAX: usize = 1 << 30;
 
 /// DataRow. On an error nothing of it stays in `out`.
 pub fn put_row(
@@ -41,7 +44,12 @@ pub fn put_row(
             out.truncate(whole);
             return Err(error);
         }
-        let length = i32::try_from(out.len() - from).expect("values are far below 2 GiB");
+        if out.len() - start > ROW_BYTES_MAX {
+            out.truncate(whole);
+            let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "a row of the result is larger than 1 GiB");
+            return Err(error.with_hint("Ask for fewer columns, or for parts of them."));
+        }
+        let length = i32::try_from(out.len() - from).expect("it is within the limit of rows");
         out[from - 4..from].copy_from_slice(&length.to_be_bytes());
     }
     reply::end(start, out);

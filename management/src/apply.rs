@@ -3,8 +3,10 @@
 //! Deterministic: the same commands in the same order give the same model and the same replies on every management
 //! instance. A refused command changes nothing, not even the sequence. What an instance reports is in `report`.
 
+use crate::backup::Backups;
 use crate::command::{Command, Refused, Reply};
 use crate::distribution::{Distribution, Objection};
+use crate::durability::{Durability, Phase};
 use crate::era::ERAS_LEVEL;
 use crate::layout::{default_layout, free_layout};
 use crate::lifecycle::{Status, Target, allowed};
@@ -43,7 +45,14 @@ impl Model {
             Command::InstanceDown { instance, incarnation, message, .. } => {
                 self.instance_down(*instance, *incarnation, message, at)
             }
-            Command::CreateDatabase { name, replica_sets, .. } => self.create_database(name, *replica_sets, at),
+            Command::CreateDatabase { name, replica_sets, isolation, .. } => {
+                if isolation.is_some() {
+                    require("An isolation level for a database", ERAS_LEVEL, self.level)?;
+                }
+                let (number, reply) = (self.next.database, self.create_database(name, *replica_sets, at)?);
+                self.database_mut(number).isolation = *isolation;
+                Ok(reply)
+            }
             Command::CreateElements { name, instance, .. } => self.create_elements(name, instance, at),
             Command::LoadDatabase { name, instance, .. } => self.load(name, instance.as_deref(), at),
             Command::OpenDatabase { name, .. } => self.open(name, at),
@@ -64,6 +73,10 @@ impl Model {
             Command::Relocate { instance, to, .. } => self.relocate(*instance, to, at),
             Command::Topology { change, .. } => self.change_topology(change, at),
             Command::Distribute { name, change, .. } => self.distribute(name, change, at),
+            Command::Backup { name, change, .. } => self.change_backups(name, change, at),
+            Command::Durability { name, change, .. } => self.change_durability(name, *change, at),
+            Command::Keys { change, .. } => self.change_keys(change, at),
+            Command::Roles { change, .. } => self.change_roles(change, at),
             Command::AddManager { instance, .. } => self.add_manager(*instance, at),
             Command::RemoveManager { instance, .. } => self.remove_manager(*instance, at),
             Command::SeatsTaken { seats, .. } => Ok(self.seats_taken(seats, at)),
@@ -212,7 +225,12 @@ impl Model {
         (1..=k).min_by_key(|group| data().filter(|instance| instance.group == *group).count()).expect("k is at least 1")
     }
 
-    fn create_database(&mut self, name: &str, replica_sets: Option<u32>, at: Millis) -> Result<Reply, Refused> {
+    pub(crate) fn create_database(
+        &mut self,
+        name: &str,
+        replica_sets: Option<u32>,
+        at: Millis,
+    ) -> Result<Reply, Refused> {
         check_name("Database", name)?;
         if let Some(known) = self.database(name).filter(|known| !self.gives_up_name(known)) {
             return Err(match known.target {
@@ -261,6 +279,9 @@ impl Model {
                 sets,
                 map: DistributionMap::first(&ids),
                 distribution: Distribution::default(),
+                backups: Backups::default(),
+                durability: Durability::default(),
+                isolation: None,
                 created_ms: at,
                 disconnect: None,
             },
@@ -305,7 +326,10 @@ impl Model {
                 created: false,
                 founder,
                 replaced_by: None,
+                is_joining: false,
                 seed: None,
+                back_to: None,
+                recollection: None,
             },
         );
         number
@@ -363,11 +387,16 @@ impl Model {
             self.set_target(database, Target::Loaded);
         }
         self.repeat(&failed);
+        if unloaded && self.has_to_go_back(&self.databases[&database]) {
+            self.enter(database, Phase::GoingBack);
+            return Ok(self.changed(at, format!("database {name} is to be loaded as it was at its last epoch")));
+        }
         Ok(self.changed(at, format!("database {name} is to be loaded")))
     }
 
     fn open(&mut self, name: &str, at: Millis) -> Result<Reply, Refused> {
         let database = self.existing(name)?;
+        database.check_complete()?;
         let (number, target) = (database.number, database.target);
         let failed = self.in_status(number, Status::OpenFailed);
         match target {
@@ -483,7 +512,7 @@ impl Model {
         if old.replaced_by.is_some() || self.is_moving(old) {
             return Ok(self.already());
         }
-        if old.status != Status::LoadFailed || self.set_of(old).is_none() {
+        if !matches!(old.status, Status::LoadFailed | Status::WaitingForSeed) || self.set_of(old).is_none() {
             return Err(Refused::Forbidden {
                 element: number,
                 from: old.status.word().to_owned(),
@@ -492,6 +521,7 @@ impl Model {
         }
         let (database, set, post) = (old.database, old.set, old.post());
         let new = self.new_element(database, set, post, false, at);
+        self.elements.get_mut(&new).expect("it was just made").is_joining = self.level >= ERAS_LEVEL;
         let database = self.databases.get_mut(&database).expect("elements belong to databases");
         let set = database.sets.iter_mut().find(|known| known.id == set).expect("the element is in a set");
         set.substitute(number, new);
@@ -534,6 +564,7 @@ impl Model {
         element.status = to;
         element.since_ms = at;
         element.failed_at = None;
+        element.is_joining &= !to.is_loaded();
         message.clone_into(&mut element.message);
         match to {
             Status::Loading => element.created = true,

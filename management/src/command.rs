@@ -8,7 +8,6 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use crate::disconnect::DisconnectMode;
-use crate::distribution;
 use crate::era::ERAS_LEVEL;
 use crate::lifecycle::Status;
 use crate::managers::{Objection, Seats};
@@ -16,6 +15,7 @@ use crate::model::{DatabaseNumber, ElementNumber, InstanceNumber, InstanceSpec, 
 use crate::relocation::Location;
 use crate::topology::Change;
 use crate::upgrade::{FIRST_LEVEL, FeatureLevel, first_level, is_first_level};
+use crate::{backup, distribution, durability, keys, roles};
 
 /// A change of the model.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +73,9 @@ pub enum Command {
         name: String,
         /// Number of replica sets; `None`: data instances / k.
         replica_sets: Option<u32>,
+        /// The level that its sessions begin with.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        isolation: Option<crate::model::Isolation>,
         /// Proposer's time.
         at_ms: Millis,
     },
@@ -207,6 +210,38 @@ pub enum Command {
         /// Proposer's time.
         at_ms: Millis,
     },
+    /// A database is to be backed up, or made from a backup.
+    Backup {
+        /// Its name.
+        name: String,
+        /// What.
+        change: backup::Change,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
+    /// The durability of a database changes, or its phase.
+    Durability {
+        /// Its name.
+        name: String,
+        /// What.
+        change: durability::Change,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
+    /// The roles of SQL change.
+    Roles {
+        /// How.
+        change: roles::Change,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
+    /// The keys of certificates change.
+    Keys {
+        /// How.
+        change: keys::Change,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
     /// An instance runs elsewhere now.
     Relocate {
         /// Which.
@@ -271,6 +306,10 @@ impl Command {
             | Self::Relocate { at_ms, .. }
             | Self::Topology { at_ms, .. }
             | Self::Distribute { at_ms, .. }
+            | Self::Backup { at_ms, .. }
+            | Self::Durability { at_ms, .. }
+            | Self::Roles { at_ms, .. }
+            | Self::Keys { at_ms, .. }
             | Self::AddManager { at_ms, .. }
             | Self::RemoveManager { at_ms, .. }
             | Self::SeatsTaken { at_ms, .. }
@@ -287,6 +326,10 @@ impl Command {
             Self::InstanceUp { start: Some(_), .. } => 2,
             Self::Topology { .. }
             | Self::Distribute { .. }
+            | Self::Backup { .. }
+            | Self::Durability { .. }
+            | Self::Roles { .. }
+            | Self::Keys { .. }
             | Self::Relocate { .. }
             | Self::AddManager { .. }
             | Self::RemoveManager { .. }
@@ -309,6 +352,9 @@ pub struct ElementReport {
     /// At which attempt it failed, if the status is a failure.
     #[serde(default)]
     pub failed_at: Option<u32>,
+    /// What it has, if it waits for seed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recollection: Option<durability::Recollection>,
 }
 
 /// Answer to an accepted command.
@@ -550,6 +596,15 @@ pub enum Refused {
     /// The replica sets of a database cannot be changed so.
     #[error(transparent)]
     Distribution(#[from] distribution::Objection),
+    /// A backup cannot be taken or restored so.
+    #[error(transparent)]
+    Backup(#[from] backup::Objection),
+    /// The durability of a database forbids it.
+    #[error(transparent)]
+    Durability(#[from] durability::Objection),
+    /// About roles.
+    #[error(transparent)]
+    Roles(#[from] roles::Objection),
 }
 
 /// Why nothing is taken from this start of an instance.
@@ -602,6 +657,9 @@ impl Refused {
             Self::Impossible(_) => 43,
             Self::Managers(objection) => objection.number(),
             Self::Distribution(objection) => objection.number(),
+            Self::Backup(objection) => objection.number(),
+            Self::Durability(objection) => objection.number(),
+            Self::Roles(objection) => objection.number(),
         }
     }
 
@@ -617,6 +675,9 @@ impl Refused {
             Self::NeedsLevel { .. } => "quorate-admin gridUpgrade".to_owned(),
             Self::Managers(objection) => objection.hint(),
             Self::Distribution(objection) => objection.hint(),
+            Self::Backup(objection) => objection.hint(),
+            Self::Durability(objection) => objection.hint(),
+            Self::Roles(_) => String::new(),
             Self::Impossible(_) => "Repair that, or add instances, and repeat the command. What is wanted so far is shown by: quorate-admin gridBalance".to_owned(),
             Self::Indispensable { .. } => "Wait until the other instances are up and loaded, or stop it all the same with -force".to_owned(),
             Self::NoInstance(_) | Self::AmbiguousInstance { .. } => {

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::command::{Refused, Reply};
+use crate::durability::{self, Phase};
 use crate::era::ERAS_LEVEL;
 use crate::lifecycle::{Status, Target};
 use crate::model::{Database, DatabaseNumber, ElementNumber, InstanceNumber, Millis, Model, ReplicaSet, SetId};
@@ -50,6 +51,22 @@ pub struct Dismissal {
     pub only: BTreeSet<u32>,
 }
 
+impl Dismissal {
+    /// Whether it says something, and nothing that `earlier` has not said: that may have been put together from several commands.
+    pub(crate) fn repeats(&self, earlier: &Dismissal) -> bool {
+        let within = |own: &Departures, all: &Departures| own.iter().all(|(old, new)| all.get(old) == Some(new));
+        self.is_ambiguous()
+            && within(&self.remove, &earlier.remove)
+            && within(&self.evict, &earlier.evict)
+            && self.only.is_subset(&earlier.only)
+    }
+
+    /// Whether it could do harm the second time. Instances that are removed with all they have lose nothing, however often.
+    fn is_ambiguous(&self) -> bool {
+        !self.evict.is_empty() || !self.only.is_empty()
+    }
+}
+
 /// What the stored map of a database is being brought to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Goal {
@@ -75,6 +92,8 @@ pub enum Purpose {
     RollBack,
     /// The slots of lost sets get served again.
     Recover,
+    /// The same for all sets, which have gone back to one epoch.
+    GoBack,
 }
 
 /// A replica set that will never answer again.
@@ -101,8 +120,12 @@ pub struct Ending {
 pub struct Distribution {
     /// Not applied yet.
     pub marks: Marks,
-    /// Applied since the last reset or new set: a command that is repeated must not take further sets.
+    /// Applied since the last reset: a command that is repeated must not take further sets.
     pub dismissals: Vec<Dismissal>,
+    /// What the goal was made of, if an operator's marks.
+    pub applied: Option<Marks>,
+    /// For each set that was founded from a copy, when the last thing happened that this knew of.
+    pub survivors: BTreeMap<SetId, Millis>,
     /// Being carried out.
     pub goal: Option<Goal>,
     /// Only grows, and keeps its order: replica sets tell by its length who knows more.
@@ -125,7 +148,7 @@ impl Distribution {
     /// Whether slots of lost sets are still to be served again.
     #[must_use]
     pub fn is_recovering(&self) -> bool {
-        self.goal.as_ref().is_some_and(|goal| goal.purpose == Purpose::Recover)
+        self.goal.as_ref().is_some_and(|goal| matches!(goal.purpose, Purpose::Recover | Purpose::GoBack))
     }
 }
 
@@ -152,8 +175,8 @@ pub enum Change {
     Mark(Marks),
     /// These are carried out, and no others are left.
     Apply(Marks),
-    /// The sets of these copies are founded anew from them.
-    Revive(Vec<ElementNumber>),
+    /// The sets of these copies are founded anew from them; each with the time of the last thing that it knows of.
+    Revive(Vec<(ElementNumber, Millis)>),
     /// Holds the rows where they are, or lets them go on.
     Pause(bool),
     /// Bytes a second.
@@ -209,6 +232,9 @@ pub enum Objection {
     /// Database, and the instance.
     #[error("A replica set of database {0} is being founded from the evicted copy on {1}")]
     Seed(String, String),
+    /// The words of a command that was carried out may mean other sets by now.
+    #[error("This was applied to database {0} before, and is not done again")]
+    Repeated(String),
     /// Nobody can be asked for the stored map.
     #[error("Could not connect to data instance to retrieve partition table version")]
     NoDataInstance,
@@ -229,6 +255,7 @@ impl Objection {
             Self::NoSet(..) => 53,
             Self::Final(_) => 54,
             Self::Seed(..) => 55,
+            Self::Repeated(_) => 56,
             // The specification words it without one.
             Self::NoDataInstance => 0,
         }
@@ -259,6 +286,9 @@ impl Objection {
             Self::NoSurvivor(name, set, _) => format!(
                 "Start an instance that has a copy, or give the rows up: quorate-admin dbDistribute {name} -evict HOST … -only {set} -apply"
             ),
+            Self::Repeated(name) => format!(
+                "Replica sets move up when one goes. If those that are there now are meant, first: quorate-admin dbDistribute {name} -reset"
+            ),
             Self::Final(name) => format!("See how far it is: quorate-admin dbDistribute {name} -list"),
             Self::NoDataInstance => "Start the data instances; the distribution goes on by itself then".to_owned(),
         }
@@ -286,19 +316,24 @@ impl Database {
 
     fn note_dismissal(&mut self, marks: &Marks) {
         let only = marks.only.iter().filter_map(|set| self.number_of(*set)).collect();
-        let dismissals = &mut self.distribution.dismissals;
-        if !marks.add.is_empty() || marks.sets.is_some() {
-            dismissals.clear();
-        }
-        if !marks.evict.is_empty() || marks.remove.values().any(Option::is_none) {
-            dismissals.push(Dismissal { remove: marks.remove.clone(), evict: marks.evict.clone(), only });
-        }
+        let dismissal = Dismissal { remove: marks.remove.clone(), evict: marks.evict.clone(), only };
+        self.distribution.dismissals.extend(Some(dismissal).filter(Dismissal::is_ambiguous));
     }
 
     fn aim_at(&mut self, slots: Vec<SetId>, purpose: Purpose, replace: BTreeMap<InstanceNumber, InstanceNumber>) {
         let version = self.distribution.goal.as_ref().map_or(self.map.version, |goal| goal.version) + 1;
         self.distribution.goal = Some(Goal { version, slots, replace, purpose });
-        self.distribution.paused = false;
+        (self.distribution.paused, self.distribution.applied) = (false, None);
+    }
+
+    /// The goal is given up for another. If it was to remove sets, the repetition of its command is meant.
+    fn take_back(&mut self) {
+        if self.distribution.goal.as_ref().is_some_and(|goal| goal.purpose == Purpose::Remove)
+            && self.distribution.applied.as_ref().is_some_and(|marks| !marks.only.is_empty())
+        {
+            let dismissals = &mut self.distribution.dismissals;
+            dismissals.iter().rposition(|dismissal| dismissal.evict.is_empty()).map(|last| dismissals.remove(last));
+        }
     }
 }
 
@@ -327,6 +362,7 @@ impl Model {
             if database.target < Target::Loaded {
                 return Err(Refused::NotLoaded(name));
             }
+            database.check_complete()?;
             let sets = u32::try_from(database.sets.len()).unwrap_or(u32::MAX);
             database.distribution.first_sets.get_or_insert(sets);
         }
@@ -348,9 +384,18 @@ impl Model {
                 "the marks of its distribution map are changed".to_owned()
             }
             Change::Apply(marks) => {
+                if marks.evict.is_empty() && database.durability.phase != Phase::Synced {
+                    return Err(durability::Objection::Relaxed(name).into());
+                }
                 database.distribution.marks = Marks::default();
                 database.note_dismissal(marks);
-                if marks.evict.is_empty() { self.resize(number, marks, at)? } else { self.evict(number, marks, at)? }
+                let text = match marks.evict.is_empty() {
+                    true => self.resize(number, marks, at)?,
+                    false => self.evict(number, marks, at)?,
+                };
+                let distribution = &mut self.database_mut(number).distribution;
+                distribution.applied = distribution.goal.as_ref().map(|_| marks.clone());
+                text
             }
             Change::Revive(seeds) => self.revive(number, seeds, at)?,
             Change::Pause(_) | Change::Cancel if database.distribution.is_recovering() => {
@@ -366,7 +411,7 @@ impl Model {
             }
             Change::Cancel => {
                 if database.distribution.goal.as_ref().is_some_and(|goal| goal.purpose != Purpose::RollBack) {
-                    database.distribution.dismissals.retain(|dismissal| !dismissal.evict.is_empty());
+                    database.take_back();
                     database.aim_at(database.map.slots.clone(), Purpose::RollBack, BTreeMap::new());
                 }
                 "its distribution is rolled back".to_owned()
@@ -385,9 +430,12 @@ impl Model {
         let Some(goal) = database.distribution.goal.take_if(|goal| goal.version == version && !is_replacing) else {
             return String::new();
         };
+        // They are about what a loss has torn.
+        let notes = if goal.purpose == Purpose::GoBack { &[] } else { notes };
         (database.map.version, database.map.slots) = (version, goal.slots);
         database.distribution.ending = Some(Ending { purpose: goal.purpose, notes: notes.to_vec() });
-        database.distribution.paused = false;
+        (database.distribution.paused, database.distribution.applied) = (false, None);
+        database.distribution.survivors.clear();
         let holders = database.holders();
         let (staying, empty) =
             std::mem::take(&mut database.sets).into_iter().partition(|set| holders.contains(&set.id));

@@ -128,7 +128,10 @@ mod tests {
         let mut all = [old, left, right, later];
         for model in &mut all {
             for name in ["a", "b"] {
-                accept(model, Command::CreateDatabase { name: name.into(), replica_sets: Some(3), at_ms: THEN });
+                accept(
+                    model,
+                    Command::CreateDatabase { name: name.into(), replica_sets: Some(3), isolation: None, at_ms: THEN },
+                );
             }
         }
         assert!(all.is_sorted_by(|a, b| a.position() < b.position() && a.sequence < b.sequence));

@@ -87,7 +87,7 @@ pub enum Answer {
 }
 
 /// What a copy has, with all that is in its log. Times are those of its set's timestamps.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Remains {
     /// The copy.
     pub element: ElementNumber,
@@ -99,6 +99,21 @@ pub struct Remains {
     pub undecided_ms: Option<Millis>,
     /// Its set may have forgotten what was committed up to then.
     pub forgotten_ms: Millis,
+    /// Its tables, by their ids.
+    pub tables: BTreeMap<u32, StoredTable>,
+    /// Its distribution map, unless that is the first: a number that rises with every change, and the set of each slot.
+    pub map: Option<(u64, Vec<SetId>)>,
+}
+
+/// A table as one copy knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredTable {
+    /// Its name.
+    pub name: String,
+    /// Rises with every change.
+    pub version: u32,
+    /// Under which its rows are; another one after they were written anew.
+    pub storage_id: u32,
 }
 
 /// A transaction that is prepared for so long, and has no session, is shown as in doubt. Outcomes usually arrive within a few milliseconds.

@@ -15,6 +15,8 @@
 //! - [`managers`]: who is in the management group; [`era`]: how it begins anew when its majority is lost
 //! - [`topology`]: instances that come and go, and elements that move
 //! - [`distribution`]: more and fewer replica sets, and new ones for those that are lost
+//! - [`backup`]: backups and restores
+//! - [`roles`]: the roles of SQL; [`keys`]: certificates that count no more
 //! - [`relocation`]: instances under other names and addresses
 //! - [`survey`], [`examine`]: what the instances say of management, and what to do about it
 //! - [`status`]: what operators are told
@@ -28,12 +30,15 @@
 //! `dbStatus` shows `opened`. Every arrow may be repeated or lost: targets, orders and reports are levels, not edges.
 
 mod apply;
+pub mod backup;
 pub mod command;
 pub mod disconnect;
 pub mod distribution;
+pub mod durability;
 pub mod era;
 pub mod examine;
 pub mod inquiry;
+pub mod keys;
 pub mod layout;
 pub mod lifecycle;
 pub mod managers;
@@ -43,6 +48,7 @@ pub mod orders;
 pub mod relocation;
 pub mod repair;
 mod report;
+pub mod roles;
 pub mod service;
 pub mod snapshot;
 pub mod status;

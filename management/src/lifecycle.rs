@@ -253,6 +253,8 @@ const REPORTED: &[(Status, Status)] = &[
     (Destroying, DestroyFailed),
     // An element whose files are lost or damaged is destroyed and replaced by one with a new number.
     (LoadFailed, Destroying),
+    // And so is one that may have forgotten what it has acknowledged.
+    (WaitingForSeed, Destroying),
     // A database may be destroyed although some of its elements never came into being.
     (CreateFailed, Destroying),
     (Uncreated, Destroying),
@@ -352,7 +354,7 @@ creating → uncreated, create failed, loading, down, evicted
 create failed → creating, evicted, destroying
 loading → load failed, waiting for seed, loaded, down, evicted (loaded), evicted
 load failed → loading, unloading, down, evicted, destroying
-waiting for seed → loading, unloading, down, evicted
+waiting for seed → loading, unloading, down, evicted, destroying
 loaded → opening, unloading, unloaded, down, evicted (loaded)
 opening → open failed, opened, down, evicted (loaded)
 open failed → loaded, down, evicted (loaded)

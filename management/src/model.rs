@@ -8,8 +8,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::backup::Backups;
 use crate::disconnect::Disconnect;
 use crate::distribution::Distribution;
+use crate::durability::{Durability, Recollection};
 use crate::era::Era;
 use crate::lifecycle::{Status, Target};
 use crate::managers::Seats;
@@ -159,6 +161,27 @@ impl ReplicaSet {
     }
 }
 
+/// The isolation level that the sessions of a database begin with, where that is not serializable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Isolation {
+    /// READ COMMITTED.
+    ReadCommitted,
+    /// REPEATABLE READ.
+    RepeatableRead,
+}
+
+impl Isolation {
+    /// As SQL says it.
+    #[must_use]
+    pub fn words(self) -> &'static str {
+        match self {
+            Isolation::ReadCommitted => "read committed",
+            Isolation::RepeatableRead => "repeatable read",
+        }
+    }
+}
+
 /// One database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Database {
@@ -177,6 +200,15 @@ pub struct Database {
     /// What is to become of that.
     #[serde(default, skip_serializing_if = "Distribution::is_untouched")]
     pub distribution: Distribution,
+    /// Its backups, and the restore that it comes from.
+    #[serde(default, skip_serializing_if = "Backups::is_untouched")]
+    pub backups: Backups,
+    /// When its commits are synced.
+    #[serde(default, skip_serializing_if = "Durability::is_untouched")]
+    pub durability: Durability,
+    /// As it was created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub isolation: Option<Isolation>,
     /// When it was defined.
     pub created_ms: Millis,
     /// The newest wish to disconnect its sessions.
@@ -217,12 +249,26 @@ pub struct Element {
     pub witness: bool,
     /// The element that took its place, or one that goes on without it; its own files are to be destroyed.
     pub replaced_by: Option<ElementNumber>,
+    /// It has taken the place of another, and has never been loaded: no majority can count on it. Recorded from feature level 2 on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_joining: bool,
     /// It founds its set alone, from what this element of the generation before has on the same instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seed: Option<ElementNumber>,
+    /// With the rows as they were at the epoch with this timestamp.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub back_to: Option<u64>,
+    /// What it had when it last waited for seed, unless it has run since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recollection: Option<Recollection>,
 }
 
 impl Element {
+    /// Whether it can be one of a majority, if its instance runs.
+    pub(crate) fn can_vote(&self) -> bool {
+        !(self.status.is_failed() || self.is_joining || self.is_forgetful())
+    }
+
     /// Whether it has left its replica set, or never will be in it.
     pub(crate) fn is_out(&self) -> bool {
         self.replaced_by.is_some() || self.status.is_evicted() || self.status.is_gone()
@@ -270,6 +316,12 @@ pub struct Model {
     /// Instances that come and go.
     #[serde(default, skip_serializing_if = "Topology::is_untouched")]
     pub topology: Topology,
+    /// Those of SQL.
+    #[serde(default, skip_serializing_if = "crate::roles::Roles::is_untouched")]
+    pub roles: crate::roles::Roles,
+    /// Those of certificates.
+    #[serde(default, skip_serializing_if = "crate::keys::Keys::is_empty")]
+    pub keys: crate::keys::Keys,
     /// Rises with every accepted change, and leaps with a new era.
     pub sequence: u64,
     /// Rises when instances, databases, sets or elements come, go or change their places.
@@ -296,6 +348,8 @@ impl Default for Model {
             era: Era::default(),
             seats: None,
             topology: Topology::default(),
+            roles: Default::default(),
+            keys: Default::default(),
             sequence: 0,
             version: 0,
             changed_ms: 0,

@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use crate::disconnect::DisconnectMode;
 use crate::distribution::Succession;
+use crate::durability::Phase;
 use crate::era::{ERAS_LEVEL, Era, Position};
 use crate::lifecycle::{Status, Target};
 use crate::model::{
@@ -99,6 +100,30 @@ pub struct DatabaseDirectory {
     /// Slots of those are still to be served again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recovering: bool,
+    /// How many restores lie between it and a database that was created empty.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub lineage: u16,
+    /// Unless it is 1, and has always been.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub durability: Option<DurabilityOrder>,
+    /// The level that its sessions begin with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub isolation: Option<crate::model::Isolation>,
+}
+
+/// What a gateway must know of the durability of a database.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DurabilityOrder {
+    /// How commits are acknowledged.
+    pub phase: Phase,
+    /// See [`Durability::since`](crate::durability::Durability::since).
+    pub since: u64,
+    /// A set has no majority, perhaps the one whose leader makes the epochs.
+    pub has_lost_set: bool,
+}
+
+fn is_zero(number: &u16) -> bool {
+    *number == 0
 }
 
 /// One replica set: the Raft group of its database's number and its id.
@@ -172,6 +197,15 @@ pub struct ElementOrder {
     /// It is not made empty, but from what this element of the generation before has here: its number, and its set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seed: Option<(ElementNumber, SetId)>,
+    /// As that was at the epoch with this timestamp.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub back_to: Option<u64>,
+    /// It may acknowledge commits that it has not synced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_relaxed: bool,
+    /// It is not to run, but to wait for seed and say what it has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_halted: bool,
 }
 
 /// What a data instance should have.
@@ -221,6 +255,10 @@ pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<ElementOrder> {
                     departed: model.topology.departed.keys().copied().collect(),
                 }),
                 level: model.level,
+                back_to: element.back_to,
+                is_relaxed: !element.witness
+                    && model.set_of(element).is_some_and(|set| model.is_relaxed(database, set)),
+                is_halted: !element.witness && database.durability.phase == Phase::GoingBack,
                 seed: element.seed.map(|seed| (seed, element.set - (1 << ID_BITS))),
             }
         })
@@ -285,6 +323,13 @@ pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirecto
                 .collect(),
             map: database.map.clone(),
             first_sets: database.distribution.first_sets,
+            lineage: database.backups.lineage,
+            isolation: database.isolation,
+            durability: (!database.durability.is_untouched()).then(|| DurabilityOrder {
+                phase: database.durability.phase,
+                since: database.durability.since,
+                has_lost_set: model.has_lost_set(database),
+            }),
             successions: database.distribution.successions.clone(),
             recovering: database.distribution.is_recovering(),
         })

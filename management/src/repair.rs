@@ -4,8 +4,9 @@
 //! does no harm, so it may die between any two steps.
 
 use crate::command::Command;
+use crate::durability::Phase;
 use crate::lifecycle::{Status, Target};
-use crate::model::{Element, Millis, Model};
+use crate::model::{Element, InstanceNumber, Millis, Model};
 use crate::topology::planner::{self, Next};
 
 /// How an instance starts the message of a `load failed` whose files are gone or fail their checksums: such an element
@@ -14,14 +15,20 @@ pub const LOST_FILES: &str = "files lost or damaged";
 
 impl Element {
     pub(crate) fn has_lost_files(&self) -> bool {
-        self.status == Status::LoadFailed && self.message.starts_with(LOST_FILES)
+        (self.status == Status::LoadFailed && self.message.starts_with(LOST_FILES))
+            || (self.status == Status::WaitingForSeed && self.is_forgetful())
     }
 }
 
-/// Commands to propose now.
+/// Commands to propose now. An instance `is_current` if it has reported since it heard of this very model.
 #[must_use]
-pub fn due(model: &Model, now: Millis) -> Vec<Command> {
-    let replaceable = model.elements.values().filter(|element| is_replaceable(model, element));
+pub fn due(model: &Model, now: Millis, is_current: impl Fn(InstanceNumber) -> bool) -> Vec<Command> {
+    let replaceable = model.elements.values().filter(|element| {
+        // A forgetful copy has rows that may be needed. What is recorded of the others may be from before they lost their power too.
+        let helps =
+            |other: &Element| other.status.is_loaded() && (!element.is_forgetful() || is_current(other.instance));
+        is_replaceable(model, element, helps)
+    });
     let step = match planner::next(model, now) {
         Next::Do(command) => Some(command),
         Next::Wait(_) | Next::Done => None,
@@ -33,28 +40,26 @@ pub fn due(model: &Model, now: Millis) -> Vec<Command> {
             at_ms: now,
         })
         .chain(step)
+        .chain(model.going_back(now))
         .collect()
-}
-
-/// Whether an element is beyond repair while a majority of its set can feed and let in a new one.
-fn is_replaceable(model: &Model, element: &Element) -> bool {
-    is_replaceable_by(model, element, Status::is_loaded)
 }
 
 /// Whether an element will be replaced without being asked for, now or once others are loaded that are about to be.
 #[must_use]
 pub fn will_be_replaced(model: &Model, element: &Element) -> bool {
-    is_replaceable_by(model, element, |status| status.is_loaded() || status == Status::Loading)
+    is_replaceable(model, element, |other| other.status.is_loaded() || other.status == Status::Loading)
 }
 
-/// `helps` tells what the others have to be.
-fn is_replaceable_by(model: &Model, element: &Element, helps: fn(Status) -> bool) -> bool {
+/// Whether an element is beyond repair while a majority of its set `helps` to feed and let in a new one.
+fn is_replaceable(model: &Model, element: &Element, helps: impl Fn(&Element) -> bool) -> bool {
     if !element.has_lost_files() || model.is_moving(element) {
         return false;
     }
-    let wanted = matches!(model.databases[&element.database].target, Target::Loaded | Target::Open);
+    let database = &model.databases[&element.database];
+    // It may be the best that there is to go back from.
+    let wanted = database.target >= Target::Loaded && database.durability.phase != Phase::GoingBack;
     let Some(set) = model.set_of(element) else { return false };
-    let helpers = set.members.iter().filter(|member| helps(model.elements[member].status)).count();
+    let helpers = model.members(set).filter(|member| helps(member)).count();
     wanted && helpers * 2 > set.members.len()
 }
 
@@ -68,7 +73,7 @@ mod tests {
         let mut model = testing::a1_open();
         report(&mut model, 2, &[(5, Status::LoadFailed, "files lost or damaged: elements/5 is missing")]);
         assert_eq!(
-            due(&model, 9),
+            due(&model, 9, |_| true),
             [Command::ReplaceElement {
                 element: 5,
                 message: "files lost or damaged: elements/5 is missing".to_owned(),
@@ -78,14 +83,14 @@ mod tests {
         assert!(will_be_replaced(&model, &model.elements[&5]));
         testing::instance_down(&mut model, 3);
         assert!(!will_be_replaced(&model, &model.elements[&5]));
-        assert_eq!(due(&model, 9), [], "one of three cannot let a new element in");
+        assert_eq!(due(&model, 9, |_| true), [], "one of three cannot let a new element in");
     }
 
     #[test]
     fn what_can_be_repaired_is_left_to_the_operator() {
         let mut model = testing::a1_open();
         report(&mut model, 2, &[(5, Status::LoadFailed, "permission denied")]);
-        assert_eq!(due(&model, 9), []);
+        assert_eq!(due(&model, 9, |_| true), []);
         assert!(!will_be_replaced(&model, &model.elements[&5]));
     }
 }

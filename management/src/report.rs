@@ -57,7 +57,8 @@ impl Model {
         // Progress of what goes on is shown from the live view; of the rest only another failure is worth a log entry.
         let failure = (&report.message, report.failed_at) != (&element.message, element.failed_at);
         let failed_anew = report.status.is_failed() && failure;
-        (report.status != element.status || failed_anew) && !self.has_not_begun(element, report.status)
+        let recalls_anew = report.recollection.is_some() && report.recollection != element.recollection;
+        (report.status != element.status || failed_anew || recalls_anew) && !self.has_not_begun(element, report.status)
     }
 
     /// Whether the instance has merely not acted yet on what the management group decided about the element.
@@ -250,6 +251,9 @@ impl Model {
         }
         report.message.clone_into(&mut element.message);
         element.failed_at = report.failed_at;
+        if report.recollection.is_some() || report.status == Status::Loading || report.status.is_loaded() {
+            element.recollection.clone_from(&report.recollection);
+        }
     }
 
     /// Drops records that nobody needs: of elements that another one replaced, and of databases that are no more.

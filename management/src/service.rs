@@ -7,7 +7,10 @@
 //! What a failed request means is exact, since tools act on it: UNAVAILABLE: nothing was decided, ask again; ABORTED: the outcome
 //! is unknown, look at the status first; every other code is a refusal.
 
+mod access;
+mod backup;
 mod distribution;
+mod guard;
 mod loss;
 mod managers;
 mod refusal;
@@ -28,11 +31,14 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status as GrpcStatus};
 use tracing::{info, warn};
 
+pub use backup::BackupPort;
+pub use guard::{Caller, Clearance, Guarded};
 use refusal::refusal;
 
 use crate::command::{Command, Refused, Reply};
 use crate::disconnect::DisconnectMode;
 use crate::distribution::Progress;
+use crate::durability;
 use crate::era::Position;
 use crate::examine::examine;
 use crate::inquiry::{self, Question};
@@ -97,7 +103,7 @@ pub struct SetHashes {
 }
 
 /// A running management group, as the service sees it. Implemented by the server.
-pub trait Port: Send + Sync + 'static {
+pub trait Port: BackupPort + Send + Sync + 'static {
     /// The newest state, after proof that this instance still leads the group.
     fn read(&self) -> impl Future<Output = Result<Arc<Model>, PortError>> + Send;
 
@@ -159,7 +165,10 @@ pub trait Port: Send + Sync + 'static {
         delete: bool,
     ) -> impl Future<Output = Result<Vec<pb::Orphans>, String>> + Send;
 
-    /// How many rows of each table that is spread over the sets are in one that works, within a few seconds.
+    /// The set of each slot by the stored map, which is read in a set that works.
+    fn owners(&self, database: &Database, set: SetId) -> impl Future<Output = Result<Vec<SetId>, String>> + Send;
+
+    /// How many rows of each table that is spread over the sets are owned by one that works, within a few seconds.
     fn census(
         &self,
         database: &Database,
@@ -168,6 +177,19 @@ pub trait Port: Send + Sync + 'static {
 
     /// How far this instance has brought the database towards its goal.
     fn progress(&self, database: &Database) -> Option<Progress>;
+
+    /// Connects to the service of another instance, `HOST:PORT`.
+    fn connect(
+        &self,
+        endpoint: Endpoint,
+        address: &str,
+    ) -> impl Future<Output = Result<Channel, tonic::transport::Error>> + Send;
+
+    /// [`Model::takes`], by the newest model at hand.
+    fn takes(&self, proof: &crate::keys::Proof) -> bool;
+
+    /// Adds a line to the audit log.
+    fn audit(&self, entry: &str);
 }
 
 /// Implements `quorate.admin.v1.Admin` over a [`Port`].
@@ -203,10 +225,11 @@ impl<P: Port> AdminService<P> {
         loop {
             match here().await {
                 Err(PortError::NotActive { active: Some(address) }) if !forwarded => {
-                    match connect(&address).await {
+                    match connect(&*self.port, &address).await {
                         Ok(client) => {
                             let mut copy = Request::new(request.get_ref().clone());
                             copy.metadata_mut().insert(FORWARDED, MetadataValue::from(hops + 1));
+                            guard::on_behalf_of(request, &mut copy);
                             match there(client, copy).await {
                                 // It had just stepped down: nothing was decided there.
                                 Err(status) if is_not_active(&status) => reason = status.message().to_owned(),
@@ -367,12 +390,13 @@ enum Answer<T> {
     There(Result<Response<T>, GrpcStatus>),
 }
 
-async fn connect(address: &str) -> Result<AdminClient<Channel>, tonic::transport::Error> {
+async fn connect(port: &impl Port, address: &str) -> Result<AdminClient<Channel>, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(LIFE.0)
         .keep_alive_timeout(LIFE.1);
-    Ok(AdminClient::new(endpoint.connect().await?).max_decoding_message_size(quorate_proto::ANSWER_BYTES_MAX as usize))
+    Ok(AdminClient::new(port.connect(endpoint, address).await?)
+        .max_decoding_message_size(quorate_proto::ANSWER_BYTES_MAX as usize))
 }
 
 /// How often a request was forwarded until it came here.
@@ -426,6 +450,20 @@ impl<P: Port> pb::Admin for AdminService<P> {
             k: shown.k,
             instances: shown.instances,
         }))
+    }
+
+    async fn grid_secure(
+        &self,
+        request: Request<pb::GridSecureRequest>,
+    ) -> Result<Response<pb::GridSecureReply>, GrpcStatus> {
+        self.secure(request).await
+    }
+
+    async fn grid_revoke(
+        &self,
+        request: Request<pb::GridRevokeRequest>,
+    ) -> Result<Response<pb::GridRevokeReply>, GrpcStatus> {
+        self.revoke(request).await
     }
 
     async fn grid_display(
@@ -544,9 +582,17 @@ impl<P: Port> pb::Admin for AdminService<P> {
         &self,
         request: Request<pb::DbCreateRequest>,
     ) -> Result<Response<pb::DbChangeReply>, GrpcStatus> {
-        let pb::DbCreateRequest { database, replica_sets, instance } = request.get_ref().clone();
+        let pb::DbCreateRequest { database, replica_sets, instance, isolation } = request.get_ref().clone();
+        let isolation = match isolation.as_deref() {
+            None | Some("serializable") => None,
+            Some("repeatableRead") => Some(crate::model::Isolation::RepeatableRead),
+            Some("readCommitted") => Some(crate::model::Isolation::ReadCommitted),
+            Some(_) => {
+                return Err(GrpcStatus::invalid_argument("isolation is serializable, repeatableRead or readCommitted"));
+            }
+        };
         let command = |at_ms| match &instance {
-            None => Command::CreateDatabase { name: database.clone(), replica_sets, at_ms },
+            None => Command::CreateDatabase { name: database.clone(), replica_sets, isolation, at_ms },
             Some(instance) => Command::CreateElements { name: database.clone(), instance: instance.clone(), at_ms },
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_create(request).await };
@@ -558,6 +604,19 @@ impl<P: Port> pb::Admin for AdminService<P> {
         let command = |at_ms| Command::LoadDatabase { name: database.clone(), instance: instance.clone(), at_ms };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_load(request).await };
         self.change(request, (database.clone(), instance.clone()), command, there).await
+    }
+
+    async fn db_durability(
+        &self,
+        request: Request<pb::DbDurabilityRequest>,
+    ) -> Result<Response<pb::DbChangeReply>, GrpcStatus> {
+        let pb::DbDurabilityRequest { database, durability } = request.get_ref().clone();
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_durability(request).await };
+        let change = durability::Change::Set(durability);
+        let command = |at_ms| Command::Durability { name: database.clone(), change, at_ms };
+        // An older program, which may manage beside this one, must not find it in the log.
+        let allowed = || async { Ok(Model::clone(&*self.port.read().await?).apply(&command(0)).map(drop)?) };
+        self.change_if(request, (database.clone(), None), allowed, command, there).await
     }
 
     async fn db_open(&self, request: Request<pb::DbOpenRequest>) -> Result<Response<pb::DbChangeReply>, GrpcStatus> {
@@ -683,7 +742,7 @@ impl<P: Port> pb::Admin for AdminService<P> {
                 Some(name) => vec![status::database_status(model, name, live)?],
                 None => status::all_statuses(model, live)?,
             };
-            Ok(pb::DbStatusReply { databases, stale: None })
+            Ok(pb::DbStatusReply { databases, stale: None, warnings: status::warnings(model, live) })
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_status(request).await };
         self.question(request, answer, there, |reply, stale| reply.stale = Some(stale)).await
@@ -703,6 +762,33 @@ impl<P: Port> pb::Admin for AdminService<P> {
     ) -> Result<Response<pb::DbDistributeReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_revive(request).await };
         self.inquire(&request, || self.revive(request.get_ref()), there).await.map_err(forwarded_change)
+    }
+
+    async fn db_epochs(
+        &self,
+        request: Request<pb::DbEpochsRequest>,
+    ) -> Result<Response<pb::DbEpochsReply>, GrpcStatus> {
+        let name = request.get_ref().database.clone();
+        let here =
+            || async { self.port.epochs(loaded(&*self.port.read().await?, &name)?).await.map_err(PortError::Failed) };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_epochs(request).await };
+        self.inquire(&request, here, there).await.map_err(forwarded_change)
+    }
+
+    async fn db_backup(
+        &self,
+        request: Request<pb::DbBackupRequest>,
+    ) -> Result<Response<pb::DbBackupReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_backup(request).await };
+        self.inquire(&request, || self.backup(request.get_ref()), there).await.map_err(forwarded_change)
+    }
+
+    async fn db_restore(
+        &self,
+        request: Request<pb::DbRestoreRequest>,
+    ) -> Result<Response<pb::DbBackupReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_restore(request).await };
+        self.inquire(&request, || self.restore(request.get_ref()), there).await.map_err(forwarded_change)
     }
 
     async fn db_orphans(

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_proto::admin as pb;
 
 use crate::command::Refused;
+use crate::durability::{Epoch, Phase};
 use crate::lifecycle::{Status, Target};
 use crate::model::{
     Database, DatabaseNumber, Element, ElementNumber, Event, Instance, InstanceNumber, Millis, Model, SetId,
@@ -41,6 +42,27 @@ pub struct LiveView {
     pub hanging_disks: BTreeSet<InstanceNumber>,
     /// Copies that lack entries which their witness has not kept.
     pub outrun: BTreeSet<ElementNumber>,
+    /// Databases at durability 0, each with an instance whose last attempt at an epoch has failed.
+    pub failed_epochs: BTreeSet<(DatabaseNumber, InstanceNumber)>,
+    /// When the certificates of instances end, and what else these say of them.
+    pub certificates: BTreeMap<InstanceNumber, (Millis, Vec<String>)>,
+}
+
+/// What needs attention in the grid as a whole.
+#[must_use]
+pub fn warnings(model: &Model, live: &LiveView) -> Vec<String> {
+    const DAY: Millis = 86_400_000;
+    const NOTICE: Millis = 30 * DAY;
+    let mut warnings = Vec::new();
+    for (instance, (ends, notes)) in &live.certificates {
+        let Some(name) = model.instances.get(instance).map(|instance| instance.full_name()) else { continue };
+        let left = ends - live.now_ms;
+        let when = if left < 0 { "has ended".to_owned() } else { format!("ends within {} days", left / DAY + 1) };
+        let advice = "The grid goes on, but clients that verify it do not: make a new one with quorate cert instance";
+        warnings.extend((left < NOTICE).then(|| format!("The certificate of {name} {when}. {advice}")));
+        warnings.extend(notes.iter().map(|note| format!("{name} {note}")));
+    }
+    warnings
 }
 
 /// Why an instance counts as gone although its process is there.
@@ -189,9 +211,37 @@ impl<'a> View<'a> {
             health: verdict.health.to_owned(),
             verdict: verdict.text,
             next_steps: verdict.next_steps,
+            warnings: self
+                .database
+                .backups
+                .warnings(self.live.now_ms)
+                .into_iter()
+                .chain(self.without_epochs())
+                .collect(),
+            durability: self.durability(),
             elements: seen.iter().map(|seen| self.row(seen)).collect(),
             replica_sets: sets,
         }
+    }
+
+    /// A warning if epochs fail although all sets are there.
+    fn without_epochs(&self) -> Option<String> {
+        let first = self.database.sets.iter().map(|set| set.id).min()?;
+        let maker = self.model.elements[&self.leader(first)?].instance;
+        let fails = self.live.failed_epochs.contains(&(self.database.number, maker));
+        (fails && self.database.durability.phase == Phase::Relaxed)
+            .then(|| "the last epoch has failed; until one is made, a power cut may take all that was committed since the one before".to_owned())
+    }
+
+    fn durability(&self) -> Option<pb::Durability> {
+        let durability = Some(&self.database.durability).filter(|durability| !durability.is_untouched())?;
+        let shown = |epoch: &Epoch| pb::Epoch { number: epoch.number, time_ms: epoch.time_ms };
+        Some(pb::Durability {
+            wanted: u32::from(!durability.is_zero),
+            changing: durability.phase == Phase::Changing,
+            read_only: durability.is_read_only(),
+            went_back: durability.went_back.as_ref().map(shown),
+        })
     }
 
     fn see(&self, element: &'a Element) -> Seen<'a> {
@@ -222,8 +272,7 @@ impl<'a> View<'a> {
     /// Whether an element cannot learn what its set has committed, since too few of the others run. Each of those may have more than it has.
     fn lacks_seed(&self, element: &Element) -> bool {
         self.model.set_of(element).is_some_and(|set| {
-            let running =
-                self.model.members(set).filter(|member| self.is_up(member.instance) && !member.status.is_failed());
+            let running = self.model.members(set).filter(|member| self.is_up(member.instance) && member.can_vote());
             running.count() * 2 <= set.members.len()
         })
     }

@@ -85,6 +85,7 @@ pub fn try_report(
             element: *element,
             status: *status,
             message: (*message).to_owned(),
+            recollection: None,
             failed_at: status.is_failed().then(|| model.elements[element].attempt),
         })
         .collect();
@@ -108,7 +109,10 @@ pub fn all_report(model: &mut Model, status: Status) {
 /// `demo` with so many sets, loaded, not open.
 pub fn loaded(instances: u32, k: u32, sets: Option<u32>) -> Model {
     let mut model = grid(instances, k);
-    accept(&mut model, Command::CreateDatabase { name: "demo".to_owned(), replica_sets: sets, at_ms: THEN });
+    accept(
+        &mut model,
+        Command::CreateDatabase { name: "demo".to_owned(), replica_sets: sets, isolation: None, at_ms: THEN },
+    );
     all_report(&mut model, Status::Loaded);
     model
 }

@@ -27,6 +27,10 @@ pub const MEMORY_LIMIT_MIN: u64 = 128 << 20;
 
 /// Keys whose rules also use another key: if that one cannot be read, nothing is said about them.
 const DEPENDS: &[(&str, &str)] = &[
+    ("sql_listen", "certificates"),
+    ("peer_listen", "certificates"),
+    ("peer_listen", "peer_tls"),
+    ("peer_tls", "certificates"),
     ("sql_address", "sql_listen"),
     ("peer_address", "peer_listen"),
     ("management_peers", "roles"),
@@ -45,6 +49,19 @@ pub enum Role {
     Data,
     /// Is a member of the management group.
     Management,
+}
+
+/// How far an instance has come on the way to TLS with the others. Neighbouring steps work together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PeerTls {
+    /// There is none.
+    Off,
+    /// It takes calls with and without, and calls without.
+    Accept,
+    /// It takes both, and calls with it.
+    Prefer,
+    /// Instances and operators need a certificate.
+    Require,
 }
 
 /// Everything that one instance is told by its operator.
@@ -74,8 +91,16 @@ pub struct Config {
     pub management_peers: Vec<Address>,
     /// Counts as a machine of its own although other instances share its host.
     pub single_host: bool,
-    /// Listens on addresses that others can reach although there is neither TLS nor password.
-    pub insecure: bool,
+    /// The directory with its certificate, its key and the trusted authorities.
+    pub certificates: Option<PathBuf>,
+    /// TLS with other instances and operators.
+    pub peer_tls: PeerTls,
+    /// Other machines may connect without TLS.
+    pub without_tls: bool,
+    /// They need not prove who they are, as long as nothing else demands it.
+    pub without_passwords: bool,
+    /// Where it answers probes and Prometheus.
+    pub http_listen: Option<Address>,
     /// `host` and addresses may differ from those that the grid knows.
     pub moved: bool,
     /// The data directory is an old copy, and is to be used all the same.
@@ -110,6 +135,12 @@ pub struct Config {
     pub log_retention_time: Duration,
     /// How long commits in several replica sets are remembered after all sets have had them; the active manager's value counts.
     pub outcome_retention: Duration,
+    /// Between two epochs of a database whose first replica set is led here; zero: none are made by themselves.
+    pub epoch_interval: Duration,
+    /// How far back the replica sets that are led here can be read.
+    pub history_retention: Duration,
+    /// Bytes of older versions that each of them keeps for that.
+    pub history_size: u64,
 }
 
 /// A configuration that cannot be used.
@@ -231,16 +262,36 @@ impl Config {
                 wrong.push((key, what));
             }
         };
-        for (key, address) in [("sql_listen", &self.sql_listen), ("peer_listen", &self.peer_listen)] {
-            rule(
-                key,
-                address.is_loopback() || self.insecure,
-                format!(
-                    "{address} can be reached from other machines, and there is neither TLS nor a password yet: \
-                     listen on a loopback address, or set insecure = true"
-                ),
+        let doors = [
+            ("sql_listen", &self.sql_listen, self.certificates.is_some() || self.without_tls),
+            // Without TLS nobody says who it is there.
+            (
+                "peer_listen",
+                &self.peer_listen,
+                self.peer_tls == PeerTls::Require || (self.without_tls && self.without_passwords),
+            ),
+        ];
+        for (key, address, may_be_open) in doors {
+            let remedy = if self.certificates.is_some() {
+                "set peer_tls = \"require\""
+            } else {
+                "name certificates (see quorate cert)"
+            };
+            let what = format!(
+                "{address} can be reached from other machines, without TLS: {remedy}, listen on a loopback address, or set insecure = true"
             );
+            rule(key, address.is_loopback() || may_be_open, what);
         }
+        rule(
+            "peer_tls",
+            self.peer_tls == PeerTls::Off || self.certificates.is_some(),
+            "it needs certificates".to_owned(),
+        );
+        rule(
+            "http_listen",
+            self.http_listen.as_ref().is_none_or(|own| ![&self.sql_listen, &self.peer_listen].contains(&own)),
+            "it needs a port of its own".to_owned(),
+        );
         rule(
             "peer_listen",
             self.peer_listen != self.sql_listen,
@@ -293,7 +344,7 @@ impl Config {
             "durability",
             self.durability == 1,
             format!(
-                "{} is not available, only 1: a commit is on the disks of a majority before it is acknowledged",
+                "{} is not available here, only 1: for a database there is quorate-admin dbDurability",
                 self.durability
             ),
         );
@@ -330,6 +381,11 @@ impl Config {
         rule("log_retention", self.log_retention >= 16 << 20, "at least 16MiB".to_owned());
         rule("log_retention_time", self.log_retention_time >= ms(1000), "at least 1s".to_owned());
         rule("outcome_retention", self.outcome_retention >= ms(1000), "at least 1s".to_owned());
+        rule(
+            "epoch_interval",
+            self.epoch_interval.is_zero() || self.epoch_interval >= ms(100),
+            "0s or at least 100ms, since each epoch holds writers up for a moment".to_owned(),
+        );
     }
 }
 
@@ -349,6 +405,11 @@ pub struct Draft {
     management_peers: Option<Vec<Address>>,
     single_host: bool,
     insecure: bool,
+    certificates: Option<PathBuf>,
+    peer_tls: Option<PeerTls>,
+    without_tls: bool,
+    without_passwords: bool,
+    http_listen: Option<Address>,
     moved: bool,
     old_copy: bool,
     durability: u32,
@@ -366,6 +427,9 @@ pub struct Draft {
     log_retention: u64,
     log_retention_time: Duration,
     outcome_retention: Duration,
+    epoch_interval: Duration,
+    history_retention: Duration,
+    history_size: u64,
 }
 
 impl Draft {
@@ -403,7 +467,15 @@ impl Draft {
             peer_address,
             management_peers: self.management_peers.unwrap_or(alone),
             single_host: self.single_host,
-            insecure: self.insecure,
+            peer_tls: self.peer_tls.unwrap_or(if self.certificates.is_some() {
+                PeerTls::Require
+            } else {
+                PeerTls::Off
+            }),
+            certificates: self.certificates,
+            without_tls: self.without_tls || self.insecure,
+            without_passwords: self.without_passwords || self.insecure,
+            http_listen: self.http_listen,
             moved: self.moved,
             old_copy: self.old_copy,
             durability: self.durability,
@@ -421,6 +493,9 @@ impl Draft {
             log_retention: self.log_retention,
             log_retention_time: self.log_retention_time,
             outcome_retention: self.outcome_retention,
+            epoch_interval: self.epoch_interval,
+            history_retention: self.history_retention,
+            history_size: self.history_size,
         }
     }
 }

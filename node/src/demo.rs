@@ -78,6 +78,8 @@ async fn run_demo(args: DemoArgs) -> anyhow::Result<()> {
                 let pid = children.pid(instance.number).map_or("-".to_owned(), |pid| pid.to_string());
                 say(&format!("{} pid {pid} {} admin {}", instance.name, instance.url(), instance.peer_address()));
             }
+            say(&format!("for applications: {}?{READ_COMMITTED}", layout.url()));
+            say("open to everybody on this machine: no passwords, no TLS");
             say("ready");
             let foreground = async {
                 if args.no_shell {
@@ -112,6 +114,9 @@ async fn run_demo(args: DemoArgs) -> anyhow::Result<()> {
     }
     ended
 }
+
+/// What a URL says to get the level that applications are written for.
+const READ_COMMITTED: &str = "options=-c%20default_transaction_isolation%3Dread%5C%20committed";
 
 /// Waits until an instance is given up, and says so as an error; restarts are reported on the way.
 async fn given_up(events: &mut mpsc::UnboundedReceiver<Event>) -> anyhow::Error {

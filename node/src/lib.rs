@@ -1,5 +1,6 @@
 //! The server: joins consensus, transactions, SQL and management into instances of a grid.
 //!
+//! - [`cli`]: the command line; [`certificates`]: `quorate cert`
 //! - [`config`]: what an operator configures
 //! - [`instance`]: one instance from its data directory to its doors; the only place that knows every part
 //! - [`data`]: elements, the way to leaders, databases for SQL sessions
@@ -8,6 +9,8 @@
 //! - [`files`]: what its files have in common
 //! - [`logging`]: the process's log, which nobody waits for
 
+pub mod certificates;
+pub mod cli;
 pub mod config;
 pub mod data;
 pub mod demo;

@@ -1,4 +1,4 @@
-//! `quorate`: starts an instance, a demo, or the SQL prompt.
+//! `quorate`: starts an instance, a demo, or the SQL prompt, and makes certificates.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::Write as _;
@@ -6,10 +6,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use clap::{Parser, Subcommand};
-use quorate_node::config::{Config, ConfigArgs, ConfigError};
+use clap::Parser as _;
+use quorate_node::cli::{Arguments, Command};
+use quorate_node::config::{Config, ConfigError};
 use quorate_node::logging::Log;
-use quorate_node::{demo, instance};
+use quorate_node::{certificates, demo, instance};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tracing_subscriber::EnvFilter;
@@ -24,33 +25,6 @@ const LOGS: &str = "info,openraft=off";
 
 /// How long the tasks that are left when an instance has ended may take to end too: what they do at that moment, since they are not waited for.
 const TASKS_END_MAX: Duration = Duration::from_secs(5);
-
-/// A distributed SQL database: a grid of replicated storage nodes with an embedded SQL engine.
-#[derive(Parser)]
-#[command(name = "quorate", version, arg_required_else_help = true)]
-struct Arguments {
-    #[command(subcommand)]
-    command: Command,
-}
-
-#[derive(Subcommand)]
-enum Command {
-    /// Run one instance of a grid
-    Start {
-        #[command(flatten)]
-        config: ConfigArgs,
-        /// End when standard input closes, so that the instance never outlives the process that started it
-        #[arg(long)]
-        exit_with_parent: bool,
-        /// For tests: crash when this point is reached
-        #[arg(long, value_name = "NAME=exit", hide = true)]
-        failpoint: Vec<String>,
-    },
-    /// Run a whole grid on this machine, with a sample database and a SQL prompt
-    Demo(demo::DemoArgs),
-    /// Open a SQL prompt, or run statements
-    Sql(quorate_shell::Args),
-}
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
@@ -138,6 +112,10 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
             let result = runtime.block_on(demo::run(args));
             runtime.shutdown_background();
             result.map(|()| ExitCode::SUCCESS)
+        }
+        Command::Cert(command) => {
+            writeln!(std::io::stdout(), "{}", certificates::run(command)?)?;
+            Ok(ExitCode::SUCCESS)
         }
         Command::Sql(args) => {
             let code = runtime.block_on(quorate_shell::run(args));

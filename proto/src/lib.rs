@@ -3,8 +3,10 @@
 //! Instances talk to each other in their own way; this crate holds only what `quorate-admin` speaks, so that the
 //! tool builds without the server. The generated types carry serde, which is what `quorate-admin --json` prints.
 
+mod channel;
 mod refusal;
 
+pub use channel::{NEEDS_CERTIFICATE, connect_by};
 pub use prost::Message;
 pub use refusal::Refused;
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -29,10 +29,13 @@ use crate::leadership::Leadership;
 use crate::log::GroupLog;
 use crate::machine::{self, Adapter, Durable, StateMachine};
 use crate::network::Network;
+use crate::notices::Demands;
 use crate::proof::Voters;
+use crate::pulse::{self, Timer};
 use crate::retirement::is_retiring;
 use crate::snapshot::{Copies, Incoming, Outgoing};
 use crate::types::{Batch, ElementId, GroupId, InstanceId, LeaderId, Member, StoredMembership, Types};
+use crate::window::{STUCK, Window};
 
 pub(crate) type RaftHandle = Raft<Types, Adapter>;
 
@@ -44,9 +47,6 @@ const BATCH_BYTES: usize = 1 << 20;
 /// must fit into a message, or the group would be stuck with an entry that it cannot send.
 pub const COMMAND_BYTES_MAX: usize = 48 << 20;
 const _: () = assert!(COMMAND_BYTES_MAX + 4 * BATCH_BYTES < crate::peers::MESSAGE_BYTES_MAX);
-
-/// Entries proposed and not yet applied; what comes meanwhile waits and shares the next one.
-const ENTRIES_UNDER_WAY: usize = 3;
 
 /// How many entries an element may be behind, and how long ago it may have answered, to be asked to lead.
 pub(crate) const UP_TO_DATE: u64 = 64;
@@ -93,6 +93,8 @@ pub(crate) struct Inner {
     pub(crate) witnesses: Mutex<Vec<ElementId>>,
     pub(crate) incoming: Incoming,
     pub(crate) outgoing: Arc<Outgoing>,
+    pub(crate) timer: Timer,
+    demands: Arc<Demands>,
     durable: Durable,
     /// Held by the one flush that is under way.
     purging: tokio::sync::Mutex<()>,
@@ -142,11 +144,13 @@ impl Group {
         let outgoing = Arc::new(Outgoing::default());
         let adapter = Adapter::open(machine.clone(), leadership.clone(), outgoing.clone(), tasks.token())?;
         let durable = adapter.durable.clone();
+        let demands = Arc::<Demands>::default();
         let network = Network {
             peers: host.peers().clone(),
             group: id,
             machine: machine.clone(),
             outgoing: outgoing.clone(),
+            demands: demands.clone(),
             scratch: scratch.join("outgoing"),
             tasks: tasks.clone(),
         };
@@ -165,6 +169,8 @@ impl Group {
             witnesses: Mutex::default(),
             incoming: Incoming::new(scratch.join("incoming")),
             outgoing,
+            timer: Timer::default(),
+            demands,
             durable,
             purging: tokio::sync::Mutex::default(),
             proposals,
@@ -176,6 +182,8 @@ impl Group {
         });
         inner.tasks.spawn(batch(inner.raft.clone(), queue, inner.stop.clone()));
         inner.tasks.spawn(follow(inner.clone()));
+        let heartbeat = Duration::from_millis(inner.raft.config().heartbeat_interval);
+        inner.tasks.spawn(inner.stop.clone().run_until_cancelled_owned(pulse::keep(inner.clone(), heartbeat)));
         Ok(Self { inner })
     }
 
@@ -251,6 +259,12 @@ impl Group {
     pub fn is_proved_by(&self, term: u64, voter: ElementId) -> bool {
         let both = BTreeSet::from([self.inner.element, voter]);
         self.inner.voters().is_quorum(&both) && self.inner.leadership.votes_for_itself(term)
+    }
+
+    /// Has the follower on `instance` hear without delay that entries up to `index` are committed: somebody there is about to wait for them.
+    /// Otherwise one that [may lag](StateMachine::may_lag) hears of it with the next append or heartbeat.
+    pub fn tell_committed(&self, instance: InstanceId, index: u64) {
+        self.inner.demands.of(instance).raise(index);
     }
 
     /// Index of the last entry applied here, with changes.
@@ -378,6 +392,7 @@ impl Group {
         }
         tracing::debug!(group = %id, "the leader's process has ended");
         let request = TransferLeaderRequest::new(metrics.vote, *element, None);
+        self.inner.timer.start(raft);
         match raft.handle_transfer_leader(request).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::debug!(group = %id, %error, "cannot succeed the leader now"),
@@ -502,8 +517,16 @@ pub(crate) fn was_heard(metrics: &RaftMetrics<Types>, member: ElementId) -> bool
 async fn batch(raft: RaftHandle, mut queue: mpsc::UnboundedReceiver<Proposal>, stop: CancellationToken) {
     let mut under_way = FuturesUnordered::new();
     let mut waiting: Vec<Proposal> = Vec::new();
+    let mut window = Window::default();
+    // One timer for many entries: setting one costs a system call.
+    let mut look = std::pin::pin!(pulse::beat(STUCK));
     loop {
-        while under_way.len() < ENTRIES_UNDER_WAY && !waiting.is_empty() {
+        while waiting.len() < BATCH_COMMANDS
+            && let Ok(proposal) = queue.try_recv()
+        {
+            waiting.push(proposal);
+        }
+        while under_way.len() < window.size() && !waiting.is_empty() {
             let term = waiting[0].term;
             let mut bytes = 0;
             let count = waiting
@@ -518,18 +541,28 @@ async fn batch(raft: RaftHandle, mut queue: mpsc::UnboundedReceiver<Proposal>, s
             let (commands, replies): (Vec<_>, Vec<_>) = waiting.drain(..count).map(|p| (p.command, p.reply)).unzip();
             let (responder, completed) = ProgressResponder::complete_only();
             let leader = LeaderId::new_committed(term, 0);
+            let began = Instant::now();
+            window.begin(commands.iter().map(Bytes::len).sum(), began);
             match raft.write(Batch { commands }).with_leader(leader).responder(responder).await {
-                Ok(()) => under_way.push(async move { deliver(completed.await.ok(), replies) }),
+                Ok(()) => under_way.push(async move {
+                    deliver(completed.await.ok(), replies);
+                    began
+                }),
                 Err(error) => tracing::warn!(%error, "Raft takes no proposals"),
             }
         }
         tokio::select! {
-            taken = queue.recv_many(&mut waiting, BATCH_COMMANDS), if waiting.len() < BATCH_COMMANDS => {
+            // What could not be sent yet need not wake this thread.
+            taken = queue.recv_many(&mut waiting, BATCH_COMMANDS), if under_way.len() < window.size() => {
                 if taken == 0 {
                     return;
                 }
             }
-            Some(()) = under_way.next() => {}
+            Some(began) = under_way.next() => window.end(began, Instant::now()),
+            () = &mut look, if window.size() == 1 && !under_way.is_empty() => {
+                look.set(pulse::beat(STUCK));
+                window.look(Instant::now());
+            }
             () = stop.cancelled() => return,
         }
     }

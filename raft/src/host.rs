@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
-use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::RwLock;
+use tokio::time::Instant;
 
 use crate::codec::{self, AppendAnswer, VoteAnswer, VoteAsk};
 use crate::group::{Group, GroupOptions};
@@ -75,6 +76,8 @@ impl RaftHost {
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             install_snapshot_timeout: 600_000,
+            // They are sent by `pulse`.
+            enable_heartbeat: false,
             enable_pre_vote: Some(true),
             // A leader that has lost its quorum is silent now and then: those that it still reaches would never vote for another otherwise.
             quorum_loss_probe_interval: Some(2 * times.election_max.as_millis() as u64),
@@ -209,7 +212,11 @@ async fn append(group: Group, from: InstanceId, message: Bytes) -> Result<Bytes,
     if let Some(committed) = committed_by(&request) {
         group.inner.hears(committed);
     }
+    let arrived = Instant::now();
     let response = group.inner.raft.append_entries(request).await.map_err(|e| e.to_string())?;
+    if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        group.inner.timer.hear(arrived);
+    }
     Ok(codec::to_marked(marks.own(), &AppendAnswer::from(response)))
 }
 
@@ -235,6 +242,7 @@ async fn vote(group: Group, message: Bytes, pre: bool) -> Result<Bytes, String> 
 async fn transfer(group: Group, message: Bytes) -> Result<Bytes, String> {
     let ask: TransferAsk = codec::from_bytes(&message, "transfer request").map_err(|e| e.to_string())?;
     let request = TransferLeaderRequest::new(ask.from.into(), ask.to, ask.last.map(Into::into));
+    group.inner.timer.start(&group.inner.raft);
     let response = group.inner.raft.handle_transfer_leader(request).await.map_err(|e| e.to_string())?;
     Ok(codec::to_bytes(&response.is_ok()))
 }

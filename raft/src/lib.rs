@@ -19,8 +19,10 @@ pub mod log;
 mod machine;
 mod members;
 mod network;
+mod notices;
 pub mod peers;
 mod proof;
+mod pulse;
 mod retirement;
 mod revival;
 mod snapshot;
@@ -28,12 +30,14 @@ mod succession;
 #[cfg(test)]
 mod suite;
 pub mod types;
+mod window;
 mod witness;
 
 pub use group::{COMMAND_BYTES_MAX, Group, GroupOptions, Lost, NOT_TAKEN, QUORUM_WAIT};
 pub use host::{RaftHost, RaftTimes};
 pub use machine::{Committed, MachineFailed, StateMachine};
 pub use network::FIRST_FREE_SERVICE;
+pub use pulse::beat;
 pub use revival::{Unapplied, first_state};
 pub use snapshot::{Copies, FREE_LEAST};
 pub use types::{ElementId, GroupId, InstanceId, Member};

@@ -61,6 +61,10 @@ pub trait StateMachine: Send + Sync + 'static {
     fn is_witness(&self) -> bool {
         false
     }
+    /// Whether followers may apply up to a heartbeat late, since whoever reads from them says what it needs ([`crate::Group::tell_committed`]).
+    fn may_lag(&self) -> bool {
+        false
+    }
 }
 
 /// What openraft passes around as a snapshot: ours is made only when somebody needs it.

@@ -25,6 +25,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::codec::{self, AppendAnswer, LogIdForm, VoteAnswer, VoteAsk, VoteForm};
 use crate::machine::{SnapshotData, StateMachine};
+use crate::notices::{Demands, Notices};
 use crate::peers::{Call, CallError, Class, Peers};
 use crate::snapshot;
 use crate::types::{ElementId, GroupId, Member, RaftLogId, RaftVote, Types};
@@ -59,6 +60,7 @@ pub(crate) struct Network {
     pub group: GroupId,
     pub machine: Arc<dyn StateMachine>,
     pub outgoing: Arc<snapshot::Outgoing>,
+    pub demands: Arc<Demands>,
     /// Where checkpoints for others are made.
     pub scratch: std::path::PathBuf,
     /// What uses the machine holds a token, so that the element's end can wait for it.
@@ -174,6 +176,7 @@ struct Sent {
 struct Pipeline<'c, S> {
     client: &'c Client,
     input: Option<S>,
+    notices: Notices,
     sent: VecDeque<Sent>,
 }
 
@@ -189,14 +192,21 @@ where
             && self.sent.len() < PIPELINE
             && self.sent.iter().map(|sent| sent.bytes).sum::<usize>() < PIPELINE_BYTES
         {
-            match input.poll_next_unpin(context) {
-                Poll::Ready(Some(request)) => {
-                    let (answer, bytes) = self.client.send_append(&request);
-                    let last = request.entries.last().map(|e| e.log_id).or(request.prev_log_id);
-                    self.sent.push_back(Sent { previous: request.prev_log_id, last, bytes, answer });
+            let request = match input.poll_next_unpin(context) {
+                Poll::Ready(Some(request)) => self.notices.admit(request),
+                Poll::Ready(None) => {
+                    self.input = None;
+                    self.notices.release()
                 }
-                Poll::Ready(None) => self.input = None,
-                Poll::Pending => break,
+                Poll::Pending => match self.notices.needed(context) {
+                    None => break,
+                    needed => needed,
+                },
+            };
+            if let Some(request) = request {
+                let (answer, bytes) = self.client.send_append(&request);
+                let last = request.entries.last().map(|e| e.log_id).or(request.prev_log_id);
+                self.sent.push_back(Sent { previous: request.prev_log_id, last, bytes, answer });
             }
         }
         let Some(first) = self.sent.front_mut() else {
@@ -239,7 +249,12 @@ impl RaftNetworkV2<Types> for Client {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        let mut pipeline = Pipeline { client: self, input: Some(input), sent: VecDeque::new() };
+        let demand = self.network.demands.of(self.instance);
+        if !self.network.machine.may_lag() {
+            demand.raise(u64::MAX);
+        }
+        let mut pipeline =
+            Pipeline { client: self, input: Some(input), notices: Notices::new(demand), sent: VecDeque::new() };
         let stream: BoxStream<'s, _> = Box::pin(futures::stream::poll_fn(move |context| pipeline.poll_next(context)));
         Box::pin(futures::future::ready(Ok(stream)))
     }

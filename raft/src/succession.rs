@@ -51,7 +51,7 @@ pub(crate) async fn make_way(peers: Peers, groups: Arc<Groups>) {
     let own = peers.identity().instance;
     let mut lonely = 0;
     loop {
-        tokio::time::sleep(LONELY_LOOK).await;
+        crate::beat(LONELY_LOOK).await;
         let led: Vec<Group> = match incoming.borrow().is_empty() {
             true => groups.read().values().filter(|group| group.term().is_some()).cloned().collect(),
             false => Vec::new(),

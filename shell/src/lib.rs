@@ -44,7 +44,7 @@ pub const EXIT_SCRIPT: i32 = 3;
     after_help = "Exit codes: 0 done, 1 a wrong URL, an unreadable file or no connection, 2 wrong flags or connection lost, 3 a statement failed."
 )]
 pub struct Args {
-    /// The database: postgres://[USER@]HOST:PORT[,HOST:PORT…]/DATABASE; with several hosts the next one is tried when one fails
+    /// The database: postgres://[USER@]HOST:PORT[,HOST:PORT…]/DATABASE; with several hosts the next one is tried when one fails. sslmode, sslrootcert and PGPASSWORD are as in psql
     #[allow(rustdoc::broken_intra_doc_links, reason = "the brackets are the help's")]
     #[arg(default_value = DEFAULT_URL)]
     pub url: String,

@@ -13,8 +13,11 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
+use postgres_protocol::authentication::sasl::{self, ChannelBinding};
 use postgres_protocol::message::backend::{DataRowBody, ErrorFields, Message, RowDescriptionBody};
 use postgres_protocol::message::frontend;
+use quorate_tls::Stream;
+use quorate_tls::postgres::SslMode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_postgres::config::Host;
@@ -79,13 +82,58 @@ pub struct Target {
     pub application_name: String,
     /// Limit for one attempt.
     pub connect_timeout: Duration,
+    /// `sslmode` and `sslrootcert`.
+    pub ssl_mode: SslMode,
+    /// `channel_binding=require`.
+    pub requires_binding: bool,
+    /// From the URL, else from the variable `PGPASSWORD`.
+    password: Option<Password>,
+}
+
+#[derive(Clone)]
+struct Password(Vec<u8>);
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Password")
+    }
+}
+
+/// Takes a parameter out of a URL that the library does not know in full; without it, the variable of libpq counts.
+fn take_parameter(url: &mut String, name: &str) -> Option<String> {
+    let (base, query, between) = match url.split_once('?') {
+        Some((base, query)) if base.starts_with("postgres") => (format!("{base}?"), query, "&"),
+        _ => (String::new(), url.as_str(), " "),
+    };
+    let (own, others): (Vec<&str>, _) = query
+        .split(between)
+        .partition(|pair| pair.split_once('=').is_some_and(|(own, value)| own == name && !value.is_empty()));
+    let Some((_, value)) = own.last().and_then(|pair| pair.split_once('=')) else {
+        // What is written in another way is left to the library.
+        return std::env::var(format!("PG{}", name.replace('_', "").to_uppercase()))
+            .ok()
+            .filter(|_| !query.contains(name));
+    };
+    let value = percent_encoding::percent_decode_str(value.trim_matches('\'')).decode_utf8_lossy().into_owned();
+    *url = base + &others.join(between);
+    Some(value)
 }
 
 impl FromStr for Target {
     type Err = Failure;
 
     fn from_str(url: &str) -> Result<Target, Failure> {
-        let config: tokio_postgres::Config = url.parse().map_err(|error| {
+        let mut rest = url.to_owned();
+        let [mode, authorities, certificate, key] =
+            ["sslmode", "sslrootcert", "sslcert", "sslkey"].map(|name| take_parameter(&mut rest, name));
+        if certificate.is_some() != key.is_some() {
+            return Err(Failure::Usage("sslcert and sslkey go together".to_owned()));
+        }
+        let binding = take_parameter(&mut rest, "channel_binding");
+        let own = certificate.as_ref().map(AsRef::as_ref).zip(key.as_ref().map(AsRef::as_ref));
+        // No error shows a password.
+        let url = if url.contains('@') || url.contains("password") { "…" } else { url };
+        let config: tokio_postgres::Config = rest.parse().map_err(|error| {
             Failure::Usage(format!("\"{url}\" is not a database URL, postgres://HOST:PORT/DATABASE: {error}"))
         })?;
         let ports = config.get_ports();
@@ -107,6 +155,11 @@ impl FromStr for Target {
         if servers.is_empty() {
             return Err(Failure::Usage(format!("\"{url}\" names no host")));
         }
+        let otherwise = match config.get_ssl_mode() {
+            tokio_postgres::config::SslMode::Disable => "disable",
+            tokio_postgres::config::SslMode::Prefer => "prefer",
+            _ => "require",
+        };
         Ok(Target {
             servers,
             user: config.get_user().map(str::to_string).unwrap_or_else(default_user),
@@ -114,12 +167,25 @@ impl FromStr for Target {
             options: config.get_options().map(str::to_string),
             application_name: config.get_application_name().unwrap_or("quorate sql").to_string(),
             connect_timeout: config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT),
+            ssl_mode: SslMode::new(mode.as_deref().unwrap_or(otherwise), authorities.as_ref().map(AsRef::as_ref), own)
+                .map_err(Failure::Usage)?,
+            requires_binding: binding.as_deref() == Some("require")
+                || config.get_channel_binding() == tokio_postgres::config::ChannelBinding::Require,
+            password: config
+                .get_password()
+                .map(Vec::from)
+                .or_else(|| Some(std::env::var("PGPASSWORD").ok()?.into_bytes()))
+                .map(Password),
         })
     }
 }
 
 fn default_user() -> String {
-    std::env::var("USER").ok().filter(|user| !user.is_empty()).unwrap_or_else(|| "quorate".to_string())
+    ["PGUSER", "USER"]
+        .into_iter()
+        .flat_map(std::env::var)
+        .find(|user| !user.is_empty())
+        .unwrap_or_else(|| "quorate".to_string())
 }
 
 /// State of the session's transaction, from ReadyForQuery.
@@ -278,7 +344,7 @@ pub struct Connection {
     pub state: TransactionState,
     /// ParameterStatus values.
     pub parameters: BTreeMap<String, String>,
-    stream: TcpStream,
+    stream: Stream,
     input: BytesMut,
     process_id: i32,
     secret_key: i32,
@@ -301,8 +367,7 @@ impl Connection {
     }
 
     async fn open_one(target: &Target, server: &Server) -> Result<Connection, Failure> {
-        let stream = TcpStream::connect((server.host.as_str(), server.port)).await?;
-        stream.set_nodelay(true)?;
+        let (stream, mut end_point) = target.ssl_mode.connect(&server.host, server.port).await?;
         let mut connection = Connection {
             server: server.clone(),
             state: TransactionState::Idle,
@@ -323,10 +388,21 @@ impl Connection {
             parameters.push(("options", options));
         }
         frontend::startup_message(parameters, &mut message)?;
-        connection.stream.write_all(&message).await?;
+        connection.send(&message).await?;
+        let mut is_bound = false;
         loop {
             match connection.receive().await? {
                 Message::AuthenticationOk => {}
+                Message::ReadyForQuery(_) if target.requires_binding && !is_bound => {
+                    return Err(Failure::Refused(
+                        "channel_binding=require, and the server has not bound the channel".to_owned(),
+                    ));
+                }
+                Message::AuthenticationSasl(offer) => {
+                    let binds = offer.mechanisms().any(|mechanism| Ok(mechanism == sasl::SCRAM_SHA_256_PLUS))?;
+                    is_bound = binds && end_point.is_some();
+                    connection.prove(target, end_point.take(), binds).await?;
+                }
                 Message::BackendKeyData(key) => {
                     connection.process_id = key.process_id();
                     connection.secret_key = key.secret_key();
@@ -343,16 +419,49 @@ impl Connection {
                 Message::NoticeResponse(_) => {}
                 Message::AuthenticationCleartextPassword
                 | Message::AuthenticationMd5Password(_)
-                | Message::AuthenticationSasl(_)
                 | Message::AuthenticationGss
                 | Message::AuthenticationSspi => {
                     return Err(Failure::Refused(
-                        "the server asks for a password, which this shell cannot give".to_string(),
+                        "the server asks for a password in another way than SCRAM".to_string(),
                     ));
                 }
                 _ => return Err(Failure::Lost("unexpected message at the start of the session".to_string())),
             }
         }
+    }
+
+    /// SCRAM, bound to the channel if both can. It ends well only if the server has proved to know the verifier.
+    async fn prove(&mut self, target: &Target, end_point: Option<Vec<u8>>, binds: bool) -> Result<(), Failure> {
+        let missing = || Failure::Refused("the server asks for a password: set the variable PGPASSWORD".to_owned());
+        let (mechanism, binding) = match end_point {
+            Some(end_point) if binds => (sasl::SCRAM_SHA_256_PLUS, ChannelBinding::tls_server_end_point(end_point)),
+            Some(_) => (sasl::SCRAM_SHA_256, ChannelBinding::unrequested()),
+            None => (sasl::SCRAM_SHA_256, ChannelBinding::unsupported()),
+        };
+        let mut scram = sasl::ScramSha256::new(&target.password.as_ref().ok_or_else(missing)?.0, binding);
+        let mut message = BytesMut::new();
+        frontend::sasl_initial_response(mechanism, scram.message(), &mut message)?;
+        loop {
+            self.send(&message.split()).await?;
+            match self.receive().await? {
+                Message::AuthenticationSaslContinue(body) => {
+                    scram.update(body.data())?;
+                    frontend::sasl_response(scram.message(), &mut message)?;
+                }
+                Message::AuthenticationSaslFinal(body) => return Ok(scram.finish(body.data())?),
+                Message::ErrorResponse(body) => {
+                    return Err(Failure::Refused(
+                        Report::from_fields(body.fields())?.render("").trim_end().to_string(),
+                    ));
+                }
+                _ => return Err(Failure::Lost("unexpected message in the authentication".to_string())),
+            }
+        }
+    }
+
+    async fn send(&mut self, message: &[u8]) -> Result<(), Failure> {
+        self.stream.write_all(message).await?;
+        Ok(self.stream.flush().await?)
     }
 
     /// What cancels a statement of this session.
@@ -369,7 +478,7 @@ impl Connection {
     pub async fn query(&mut self, sql: &str) -> Result<(), Failure> {
         let mut message = BytesMut::new();
         frontend::query(sql, &mut message)?;
-        Ok(self.stream.write_all(&message).await?)
+        self.send(&message).await
     }
 
     /// The next answer; `None` when the query is over and the session ready for another. May be dropped and called again.
@@ -423,7 +532,7 @@ impl Connection {
     pub async fn copy_data(&mut self, data: &[u8]) -> Result<(), Failure> {
         let mut message = BytesMut::with_capacity(data.len() + 5);
         frontend::CopyData::new(data)?.write(&mut message);
-        Ok(self.stream.write_all(&message).await?)
+        self.send(&message).await
     }
 
     /// Ends COPY data: well, or with the reason for giving up.
@@ -433,7 +542,7 @@ impl Connection {
             None => frontend::copy_done(&mut message),
             Some(reason) => frontend::copy_fail(reason, &mut message)?,
         }
-        Ok(self.stream.write_all(&message).await?)
+        self.send(&message).await
     }
 
     /// Says goodbye. Nobody waits for an answer.
@@ -441,7 +550,7 @@ impl Connection {
         let mut message = BytesMut::new();
         frontend::terminate(&mut message);
         // The server notices the end of the stream in any case.
-        let _ = self.stream.write_all(&message).await;
+        let _ = self.send(&message).await;
     }
 
     /// Reads one message. Safe to drop: what was read stays in the buffer.

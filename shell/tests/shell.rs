@@ -17,6 +17,10 @@ use tokio_util::sync::CancellationToken;
 struct OneDatabase(Arc<dyn Database>);
 
 impl Databases for OneDatabase {
+    fn roles(&self) -> Result<Arc<quorate_sql::catalog::Roles>, Error> {
+        Ok(self.0.roles())
+    }
+
     fn open(&self, _name: &str) -> Result<Arc<dyn Database>, Error> {
         Ok(self.0.clone())
     }

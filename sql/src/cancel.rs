@@ -8,9 +8,30 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
-use futures::future::BoxFuture;
+use chrono::{DateTime, Utc};
+use futures::future::{BoxFuture, Either, select};
 use futures::task::AtomicWaker;
+
+/// Time, as the session's host provides it: this crate has no runtime and no timers of its own.
+pub trait Timer: Send + Sync {
+    /// Completes after `duration` by a monotonic clock.
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
+
+    /// The wall clock, for `now()` and its kind. Only answers shown to people depend on it.
+    fn now(&self) -> DateTime<Utc> {
+        Utc::now()
+    }
+}
+
+/// What `work` gives, unless it takes longer than `limit`.
+pub(crate) async fn within<F: Future>(timer: &dyn Timer, limit: Duration, work: F) -> Option<F::Output> {
+    match select(Box::pin(work), timer.sleep(limit)).await {
+        Either::Left((output, _)) => Some(output),
+        Either::Right(_) => None,
+    }
+}
 
 #[derive(Debug, Default)]
 struct Shared {

@@ -6,6 +6,7 @@
 //! A table keeps its `id` for life. Its `storage_id`, with which its keys begin, is replaced by DROP, TRUNCATE and rewrites, so that
 //! these cost nothing and old rows can be collected later. Columns have ids that are never used again in their table.
 
+mod acl;
 mod constraint;
 pub(crate) mod definition;
 mod description;
@@ -13,6 +14,7 @@ mod edit;
 mod index;
 mod keys;
 pub mod oids;
+mod roles;
 mod sequence;
 mod successor;
 
@@ -23,11 +25,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
+pub use acl::DatabaseAcl;
+pub(crate) use acl::{Acl, Granted};
 pub(crate) use constraint::{Check, Constraint, ForeignKey, Link, Reference};
 pub use description::{Description, TableStatistics};
 pub(crate) use edit::admit_key;
 pub(crate) use index::{Index, IndexKey, Role, Statistics, entry_value, split_entry_value};
 pub(crate) use keys::show_values;
+pub use roles::{GridRole, Rights, Roles, RolesChange};
+pub(crate) use roles::{denied, no_role};
 pub use sequence::Sequence;
 pub(crate) use sequence::Steps;
 pub(crate) use successor::Successor;
@@ -55,6 +61,7 @@ pub struct Catalog {
     sequences: BTreeMap<u32, Arc<Sequence>>,
     /// Of tables and sequences.
     names: HashMap<String, u32>,
+    acl: Arc<DatabaseAcl>,
 }
 
 /// A table.
@@ -86,6 +93,8 @@ pub struct Table {
     pub(crate) references: Vec<Reference>,
     #[serde(skip)]
     pub(crate) successor: Option<Successor>,
+    #[serde(skip)]
+    pub(crate) acl: Acl,
 }
 
 /// A primary key.
@@ -133,8 +142,14 @@ impl Catalog {
     /// Puts a catalog together from its stored rows, in the order of their ids.
     pub fn new(version: u64, descriptions: impl IntoIterator<Item = Description>) -> Catalog {
         let stamp = STAMPS.fetch_add(1, Ordering::Relaxed);
-        let mut catalog =
-            Catalog { version, stamp, tables: BTreeMap::new(), sequences: BTreeMap::new(), names: HashMap::new() };
+        let mut catalog = Catalog {
+            version,
+            stamp,
+            tables: BTreeMap::new(),
+            sequences: BTreeMap::new(),
+            names: HashMap::new(),
+            acl: Arc::default(),
+        };
         descriptions.into_iter().for_each(|description| catalog.insert(description));
         catalog
     }
@@ -228,6 +243,24 @@ impl Catalog {
         name.cloned().or_else(|| Some(self.index(oid)?.1.name.clone()))
     }
 
+    /// The privileges that are not about single relations.
+    pub(crate) fn acl(&self) -> &DatabaseAcl {
+        &self.acl
+    }
+
+    /// Those on a table or a sequence; for an index those of its table.
+    pub(crate) fn acl_of(&self, oid: u32) -> Option<&Acl> {
+        let own = self.tables.get(&oid).map(|table| &table.acl).or_else(|| Some(&self.sequences.get(&oid)?.acl));
+        own.or_else(|| Some(&self.index(oid)?.0.acl))
+    }
+
+    pub(crate) fn acls(&self) -> impl Iterator<Item = &Acl> {
+        self.tables()
+            .map(|table| &table.acl)
+            .chain(self.sequences().map(|sequence| &sequence.acl))
+            .chain(self.acl.all())
+    }
+
     /// The ids of the stored rows that differ from those of `older`: for the server, which writes only those.
     pub fn changed_since<'a>(&'a self, older: &'a Catalog) -> impl Iterator<Item = u32> + 'a {
         fn changed<'m, T: Eq>(new: &'m BTreeMap<u32, T>, old: &'m BTreeMap<u32, T>) -> impl Iterator<Item = u32> + 'm {
@@ -239,6 +272,7 @@ impl Catalog {
         of_tables
             .filter(move |id| stored(self, *id) != stored(older, *id))
             .chain(changed(&self.sequences, &older.sequences))
+            .chain((self.acl != older.acl).then_some(DatabaseAcl::ID))
     }
 }
 

@@ -3,7 +3,8 @@
 #[cfg(test)]
 pub(crate) mod testing;
 
-use crate::catalog::{Catalog, Table};
+use crate::board::{AdvisoryLock, Signal};
+use crate::catalog::{Catalog, Rights, Table};
 use crate::error::Error;
 use crate::format::FormatSettings;
 use crate::types::Type;
@@ -22,6 +23,30 @@ pub enum SequenceCall {
     Set(u32, i64, bool),
     /// Where it stands; NULL if that number was not given out, unless `true` asks for it all the same.
     Position(u32, bool),
+}
+
+/// What a function wants of other sessions, or has for them.
+#[derive(Clone, Copy, Debug)]
+pub enum SessionCall<'a> {
+    /// `pg_advisory_lock` and its kin.
+    Lock {
+        /// Which, and how.
+        lock: AdvisoryLock,
+        /// It is given up when the transaction ends.
+        for_transaction: bool,
+        /// It is waited for, and not tried.
+        waits: bool,
+    },
+    /// `pg_advisory_unlock`.
+    Unlock(AdvisoryLock),
+    /// `pg_advisory_unlock_all`.
+    UnlockAll,
+    /// `pg_notify`, with channel and payload.
+    Notify(&'a str, &'a str),
+    /// `pg_cancel_backend` and `pg_terminate_backend`.
+    Signal(i32, Signal),
+    /// `pg_blocking_pids`.
+    Blockers(i32),
 }
 
 /// What evaluation may ask of the session. Times are microseconds since 2000-01-01 UTC, as in `Value::TimestampTz`.
@@ -51,6 +76,17 @@ pub trait EvalContext: Send + Sync {
     fn session_user(&self) -> &str {
         self.user()
     }
+    /// What the current user may do.
+    ///
+    /// # Errors
+    /// 28000 or 42501 if it is nobody any more.
+    fn rights(&self) -> Result<std::sync::Arc<Rights>, Error> {
+        Rights::of_session(Default::default(), self.user(), None, None).map(Into::into)
+    }
+    /// The OID of the database connected to.
+    fn database_oid(&self) -> u32 {
+        crate::catalog::oids::DATABASE
+    }
     /// The schema in which new tables are made; `None` if the search path names none that exists.
     fn schema(&self) -> Option<String> {
         Some("public".to_owned())
@@ -70,6 +106,13 @@ pub trait EvalContext: Send + Sync {
     /// # Errors
     /// 42809 for another relation, 25006, 2200H, 22003, 55000, and those of transactions.
     fn sequence(&self, call: SequenceCall) -> Result<Value, Error> {
+        Err(Error::internal(format!("{call:?} outside a session")))
+    }
+    /// Calls that concern other sessions.
+    ///
+    /// # Errors
+    /// 22023, 54000, 55P03, and those of transactions.
+    fn coordinate(&self, call: SessionCall<'_>) -> Result<Value, Error> {
         Err(Error::internal(format!("{call:?} outside a session")))
     }
     /// A stored expression over a table as PostgreSQL prints it; `ty` is that of the column which it fills.

@@ -111,6 +111,7 @@ states! {
     IN_FAILED_SQL_TRANSACTION = "25P02", "in failed SQL transaction";
     IDLE_IN_TRANSACTION_SESSION_TIMEOUT = "25P03", "idle in transaction session timeout";
     INVALID_SQL_STATEMENT_NAME = "26000", "invalid SQL statement name";
+    INVALID_GRANT_OPERATION = "0LP01", "invalid grant operation";
     INVALID_AUTHORIZATION_SPECIFICATION = "28000", "invalid authorization specification";
     INVALID_PASSWORD = "28P01", "invalid password";
     DEPENDENT_OBJECTS_STILL_EXIST = "2BP01", "dependent objects still exist";
@@ -178,6 +179,7 @@ states! {
     IDLE_SESSION_TIMEOUT = "57P05", "idle session timeout";
     SYSTEM_ERROR = "58000", "system error: for instance a replica set that cannot be reached";
     IO_ERROR = "58030", "input/output error";
+    SNAPSHOT_TOO_OLD = "72000", "snapshot too old";
     INTERNAL_ERROR = "XX000", "internal error";
     DATA_CORRUPTED = "XX001", "data corrupted";
 }

@@ -12,6 +12,7 @@ pub(crate) mod deferred;
 mod index_build;
 mod index_reader;
 mod integrity;
+pub(crate) mod locking;
 pub(crate) mod mend;
 mod old_rows;
 pub(crate) mod orphans;
@@ -59,7 +60,7 @@ pub struct Run {
     pub slots: Vec<Slot>,
     /// Bytes that each stage may hold.
     pub work_memory: usize,
-    /// Whether the transaction commits with the statement, so that what its commit finds is found by the statement.
+    /// Whether it can be left to the commit to find keys that are taken: that is part of the statement, and is repeated if it loses.
     pub commits: bool,
     /// Looked at between batches.
     pub cancel: CancelHandle,

@@ -21,6 +21,7 @@ pub mod key;
 pub mod parse;
 pub mod row;
 
+pub mod board;
 pub mod catalog;
 pub mod settings;
 
@@ -28,6 +29,7 @@ pub mod context;
 pub mod storage;
 
 pub mod cast;
+mod coordination;
 mod sequences;
 
 pub mod functions;

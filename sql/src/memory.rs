@@ -4,21 +4,29 @@
 //! as it would in a grid. Each [`MemoryDatabase`] handle is one gateway with a catalog cache of its own, which is only renewed when a
 //! transaction finds it outdated. Scans come in small pages.
 
+mod gateways;
+mod locks;
+
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Poll, Waker};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use crate::catalog::{Catalog, Sequence, Table};
+use crate::board::{Board, locked as lock};
+use crate::catalog::{Catalog, GridRole, Roles, RolesChange, Sequence, Table};
 use crate::error::Error;
 use crate::storage::{
-    Database, Placement, ReadMode, Scan, ScanCursor, ScanPage, SequenceBlocks, StoredRow, Transaction,
-    TransactionOptions,
+    Database, DetachedView, Epoch, Gateways, IfLocked, Isolation, Moment, Past, Placement, ReadMode, RowLock, Scan,
+    ScanCursor, ScanPage, SequenceBlocks, StatementOptions, StoredRow, Transaction, TransactionOptions,
 };
+use crate::value::timestamp_from_system;
+use locks::Locks;
 
 const SETS: usize = 3;
 /// Rows of a page of a scan.
@@ -39,10 +47,14 @@ struct State {
     next_txid: i64,
     next_age: u64,
     outcomes: HashMap<i64, &'static str>,
-    locks: HashMap<Bytes, u64>,
-    waiting: Vec<Waker>,
+    locks: Locks,
+    /// Of all gateways, by their numbers.
+    boards: Vec<Weak<Board>>,
     /// Commits that are still to fail with 40001, for tests.
     races_to_lose: u32,
+    /// Each with the newest commit in it. None is ever let go of.
+    epochs: Vec<(Epoch, u64)>,
+    roles: Arc<Roles>,
 }
 
 impl State {
@@ -57,13 +69,6 @@ impl State {
     fn at(&self, set: usize, key: &[u8], snapshot: u64) -> Option<Bytes> {
         version_at(self.sets[set].get(key)?, snapshot)
     }
-
-    fn unlock(&mut self, owner: u64) {
-        self.locks.retain(|_, holder| *holder != owner);
-        for waker in self.waiting.drain(..) {
-            waker.wake();
-        }
-    }
 }
 
 fn version_at(versions: &Versions, snapshot: u64) -> Option<Bytes> {
@@ -76,10 +81,8 @@ pub struct MemoryDatabase {
     state: Arc<Mutex<State>>,
     cached: Arc<Mutex<Arc<Catalog>>>,
     blocks: Arc<SequenceBlocks>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    number: u32,
+    board: Arc<Board>,
 }
 
 impl Default for MemoryDatabase {
@@ -101,40 +104,48 @@ impl MemoryDatabase {
             next_txid: 1,
             next_age: 1,
             outcomes: HashMap::new(),
-            locks: HashMap::new(),
-            waiting: Vec::new(),
+            locks: Locks::default(),
+            boards: Vec::new(),
             races_to_lose: 0,
+            epochs: Vec::new(),
+            roles: Arc::default(),
         };
-        MemoryDatabase {
-            blocks: Arc::default(),
-            state: Arc::new(Mutex::new(state)),
-            cached: Arc::new(Mutex::new(catalog)),
-        }
+        MemoryDatabase::gateway(Arc::new(Mutex::new(state)), catalog)
+    }
+
+    fn gateway(state: Arc<Mutex<State>>, catalog: Arc<Catalog>) -> MemoryDatabase {
+        let board = Arc::<Board>::default();
+        let number = {
+            let boards = &mut lock(&state).boards;
+            boards.push(Arc::downgrade(&board));
+            boards.len() as u32 - 1
+        };
+        MemoryDatabase { blocks: Arc::default(), state, cached: Arc::new(Mutex::new(catalog)), number, board }
     }
 
     /// Another gateway of the same database, with the catalog cache as it is now.
     pub fn another_gateway(&self) -> MemoryDatabase {
-        MemoryDatabase {
-            blocks: Arc::default(),
-            state: self.state.clone(),
-            cached: Arc::new(Mutex::new(lock(&self.cached).clone())),
-        }
+        MemoryDatabase::gateway(self.state.clone(), self.cached_catalog())
+    }
+
+    /// Sessions have to prove their roles from now on.
+    pub fn secure(&self) {
+        let state = &mut *lock(&self.state);
+        state.roles = Arc::new(Roles { seed: Some(rand::random::<[u8; 16]>().into()), ..(*state.roles).clone() });
     }
 
     /// Makes the next `count` commits fail with 40001.
     pub fn lose_races(&self, count: u32) {
         lock(&self.state).races_to_lose = count;
     }
-}
 
-#[async_trait]
-impl Database for MemoryDatabase {
-    fn begin(&self, options: &TransactionOptions) -> Result<Box<dyn Transaction>, Error> {
+    fn transaction(&self, options: &TransactionOptions) -> MemoryTransaction {
         let mut state = lock(&self.state);
         let age = options.age_of.unwrap_or(state.next_age);
         let owner = state.next_age;
         state.next_age += 1;
-        Ok(Box::new(MemoryTransaction {
+        MemoryTransaction {
+            past: None,
             database: self.clone(),
             age,
             owner,
@@ -151,12 +162,91 @@ impl Database for MemoryDatabase {
             altered: None,
             savepoints: Vec::new(),
             txid: None,
-            holds_locks: false,
-        }))
+            watched: options.id.clone(),
+            isolation: None,
+            view: None,
+            lock_timeout: None,
+        }
+    }
+}
+
+/// A database as it was after one commit.
+struct MemoryPast {
+    database: MemoryDatabase,
+    snapshot: u64,
+    catalog: Arc<Catalog>,
+}
+
+impl std::fmt::Debug for MemoryPast {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "after commit {}", self.snapshot)
+    }
+}
+
+impl Past for MemoryPast {
+    fn catalog(&self) -> Arc<Catalog> {
+        self.catalog.clone()
+    }
+
+    fn begin(&self) -> Box<dyn Transaction> {
+        let mut transaction = self.database.transaction(&TransactionOptions::default());
+        (transaction.snapshot, transaction.past) = (Some(self.snapshot), Some(self.catalog()));
+        Box::new(transaction)
+    }
+}
+
+#[async_trait]
+impl Database for MemoryDatabase {
+    fn begin(&self, options: &TransactionOptions) -> Result<Box<dyn Transaction>, Error> {
+        Ok(Box::new(self.transaction(options)))
+    }
+
+    async fn create_epoch(&self) -> Result<u64, Error> {
+        let mut state = lock(&self.state);
+        let (number, clock) = (state.epochs.len() as u64 + 1, state.clock);
+        state.epochs.push((Epoch { number, time: timestamp_from_system(std::time::SystemTime::now()) }, clock));
+        Ok(number)
+    }
+
+    async fn epochs(&self) -> Result<Vec<Epoch>, Error> {
+        Ok(lock(&self.state).epochs.iter().map(|(epoch, _)| *epoch).collect())
+    }
+
+    async fn past(&self, moment: Moment) -> Result<Arc<dyn Past>, Error> {
+        let state = lock(&self.state);
+        let found = state.epochs.iter().rfind(|(epoch, _)| match moment {
+            Moment::Epoch(number) => epoch.number == number,
+            Moment::Time(time) => epoch.time <= time,
+        });
+        let snapshot = found.ok_or_else(|| moment.is_not_kept())?.1;
+        let (_, catalog) = state.catalogs.iter().rfind(|(at, _)| *at <= snapshot).expect("there is one from the start");
+        Ok(Arc::new(MemoryPast { database: self.clone(), snapshot, catalog: catalog.clone() }))
     }
 
     fn cached_catalog(&self) -> Arc<Catalog> {
         lock(&self.cached).clone()
+    }
+
+    fn gateways(&self) -> &dyn Gateways {
+        self
+    }
+
+    fn roles(&self) -> Arc<Roles> {
+        lock(&self.state).roles.clone()
+    }
+
+    async fn change_roles(&self, change: RolesChange) -> Result<(), Error> {
+        let state = &mut *lock(&self.state);
+        if state.roles.version != change.version {
+            return Err(Error::retry("the roles were changed by another session"));
+        }
+        let mut roles = Roles { version: change.version + 1, ..(*state.roles).clone() };
+        for (name, role) in change.roles {
+            let oid = roles.all.remove(&name).map_or(FIRST_STORAGE_ID + roles.version as u32, |known| known.oid);
+            roles.all.extend(role.map(|role| (name, GridRole { oid, ..role })));
+        }
+        state.roles = Arc::new(roles);
+        Ok(())
     }
 
     fn sequence_blocks(&self) -> &SequenceBlocks {
@@ -181,6 +271,8 @@ struct MemoryTransaction {
     /// Differs from all others, repetitions included.
     owner: u64,
     snapshot: Option<u64>,
+    /// It reads at an epoch, which had this catalog.
+    past: Option<Arc<Catalog>>,
     keys_read: BTreeSet<(usize, Bytes)>,
     ranges_read: Vec<(usize, Range<Bytes>)>,
     /// Versions of the tables used, by their ids.
@@ -196,7 +288,13 @@ struct MemoryTransaction {
     altered: Option<Arc<Catalog>>,
     savepoints: Vec<Copy>,
     txid: Option<i64>,
-    holds_locks: bool,
+    watched: Option<Arc<AtomicU64>>,
+    /// Of its first statement.
+    isolation: Option<Isolation>,
+    /// Below serializable, the commit that its client reads at.
+    view: Option<u64>,
+    /// There is no clock here: who has one does not wait.
+    lock_timeout: Option<Duration>,
 }
 
 /// What a savepoint brings back.
@@ -236,7 +334,7 @@ impl MemoryTransaction {
 
     /// Whether everything read so far is still as it was at the snapshot.
     fn holds(&self, state: &State) -> bool {
-        let Some(snapshot) = self.snapshot else { return true };
+        let (Some(snapshot), None) = (self.snapshot, &self.past) else { return true };
         let catalog = state.catalog();
         let tables = self
             .tables_used
@@ -259,38 +357,58 @@ impl MemoryTransaction {
         tables && sequences && expected && whole && keys && self.ranges_read.iter().all(unchanged)
     }
 
-    async fn lock_key(&mut self, key: &Bytes) -> Result<(), Error> {
-        let (owner, age, holds) = (self.owner, self.age, self.holds_locks);
-        let state = self.database.state.clone();
-        std::future::poll_fn(move |context| {
-            let mut state = lock(&state);
-            match state.locks.get(key) {
-                Some(holder) if *holder != owner => {
-                    // Whoever holds locks and is younger gives way, so that no circle lasts.
-                    if holds && age > *holder {
-                        return Poll::Ready(Err(Error::retry(
-                            "could not serialize access: a row is locked by an older transaction",
-                        )));
-                    }
-                    state.waiting.push(context.waker().clone());
-                    Poll::Pending
-                }
-                _ => {
-                    state.locks.insert(key.clone(), owner);
-                    Poll::Ready(Ok(()))
-                }
-            }
-        })
-        .await?;
-        self.holds_locks = true;
-        Ok(())
+    /// Moves the snapshot up to now, if all that was read is unchanged; whether it is.
+    fn catch_up(&mut self, state: &State) -> bool {
+        let holds = self.holds(state);
+        if holds {
+            self.snapshot = Some(state.clock);
+        }
+        holds
+    }
+
+    /// What a read sees: the client's view, or the snapshot, which is the newest below serializable.
+    fn seen(&mut self, client: bool, state: &State) -> (u64, bool) {
+        match self.view {
+            Some(view) if client => return (view, false),
+            Some(_) => drop(self.catch_up(state)),
+            None => {}
+        }
+        (self.snapshot(state), true)
+    }
+
+    /// Locks a key and moves the snapshot up to its newest version; `false` if it is passed over.
+    async fn lock_key(&mut self, set: usize, key: &Bytes, how: RowLock, is_seen: bool) -> Result<bool, Error> {
+        if !self.lock(key.clone()..[key, &[0][..]].concat().into(), how).await? {
+            return Ok(false);
+        }
+        let database = self.database.clone();
+        let state = lock(&database.state);
+        let changed = state.newest(set, key).map_or(0, |(timestamp, _)| *timestamp);
+        let is_newer = is_seen
+            && self.isolation == Some(Isolation::RepeatableRead)
+            && self.own(set, key).is_none()
+            && self.view.is_some_and(|view| changed > view);
+        if is_newer || (changed > self.snapshot(&state) && !self.catch_up(&state)) {
+            return Err(Error::retry("could not serialize access due to concurrent update"));
+        }
+        Ok(true)
+    }
+
+    async fn lock(&mut self, range: Range<Bytes>, how: RowLock) -> Result<bool, Error> {
+        let (owner, age, state) = (self.owner, self.age, self.database.state.clone());
+        if let Some(watched) = &self.watched {
+            watched.store(owner, Ordering::Relaxed);
+        }
+        let wanted =
+            locks::Wanted { owner, age, range, how, is_weak: self.view.is_some(), waits: self.lock_timeout.is_none() };
+        std::future::poll_fn(|context| lock(&state).locks.poll(&wanted, context)).await
     }
 }
 
 impl Drop for MemoryTransaction {
     fn drop(&mut self) {
         let mut state = lock(&self.database.state);
-        state.unlock(self.owner);
+        state.locks.release(self.owner);
         if let Some(txid) = self.txid {
             state
                 .outcomes
@@ -302,8 +420,43 @@ impl Drop for MemoryTransaction {
 
 #[async_trait]
 impl Transaction for MemoryTransaction {
+    fn begin_statement(&mut self, options: StatementOptions) {
+        self.lock_timeout = options.lock_timeout;
+        let database = self.database.clone();
+        let state = lock(&database.state);
+        match self.isolation.get_or_insert(options.isolation) {
+            _ if self.past.is_some() => return,
+            Isolation::Serializable => return,
+            Isolation::ReadCommitted => self.view = Some(state.clock),
+            Isolation::RepeatableRead => self.view = self.view.or(Some(state.clock)),
+        }
+        self.renew_catalog(&state);
+        self.catch_up(&state);
+    }
+
+    async fn end_statement(&mut self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    async fn restart_statement(&mut self) -> Result<(), Error> {
+        self.validate().await
+    }
+
+    async fn detach_view(&mut self) -> Result<Option<DetachedView>, Error> {
+        Ok(Some(Box::new(self.view)))
+    }
+
+    fn swap_view(&mut self, view: &mut dyn Any) {
+        std::mem::swap(&mut self.view, view.downcast_mut().expect("it was detached here"));
+    }
+
+    async fn lock_range(&mut self, _: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
+        let if_locked = if wait { IfLocked::Wait } else { IfLocked::Fail };
+        self.lock(range, RowLock { shared: true, if_locked }).await.map(drop)
+    }
+
     async fn catalog(&mut self) -> Result<Arc<Catalog>, Error> {
-        let catalog = match &self.altered {
+        let catalog = match self.altered.as_ref().or(self.past.as_ref()) {
             Some(altered) => altered.clone(),
             None => self.database.cached_catalog(),
         };
@@ -374,22 +527,21 @@ impl Transaction for MemoryTransaction {
         let mut found = Vec::with_capacity(keys.len());
         for (placement, key) in keys {
             let set = Self::sets(*placement).start;
-            if mode == ReadMode::Lock {
-                self.lock_key(key).await?;
-                let database = self.database.clone();
-                let state = lock(&database.state);
-                let snapshot = self.snapshot(&state);
-                if state.newest(set, key).is_some_and(|(timestamp, _)| *timestamp > snapshot) {
-                    if !self.holds(&state) {
-                        return Err(Error::retry("could not serialize access due to concurrent update"));
-                    }
-                    self.snapshot = Some(state.clock);
-                }
+            let is_there = match mode {
+                ReadMode::Lock(how) => self.lock_key(set, key, how, !key.starts_with(&[0; 3])).await?,
+                ReadMode::Claim if self.view.is_some() => self.lock_key(set, key, RowLock::EXCLUSIVE, false).await?,
+                _ => true,
+            };
+            if !is_there {
+                found.push(None);
+                continue;
             }
             let database = self.database.clone();
             let state = lock(&database.state);
-            let snapshot = self.snapshot(&state);
-            self.keys_read.insert((set, key.clone()));
+            let (snapshot, binds) = self.seen(mode == ReadMode::Client, &state);
+            if binds {
+                self.keys_read.insert((set, key.clone()));
+            }
             found.push(match self.own(set, key) {
                 Some(own) => own.clone(),
                 None => state.at(set, key, snapshot),
@@ -401,12 +553,12 @@ impl Transaction for MemoryTransaction {
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
         let database = self.database.clone();
         let state = lock(&database.state);
-        let snapshot = self.snapshot(&state);
+        let (snapshot, binds) = self.seen(scan.client, &state);
         let sets = Self::sets(scan.placement);
         let mut rows: Vec<(usize, Bytes, Bytes)> = Vec::new();
         let mut wrote = false;
         for set in sets {
-            self.ranges_read.push((set, scan.range.clone()));
+            self.ranges_read.extend(binds.then(|| (set, scan.range.clone())));
             let mut merged: BTreeMap<Bytes, Option<Bytes>> = BTreeMap::new();
             for (key, versions) in state.sets[set].range(scan.range.clone()) {
                 merged.insert(key.clone(), version_at(versions, snapshot));
@@ -514,6 +666,10 @@ impl Transaction for MemoryTransaction {
         Err(Error::retry("could not serialize access: what was read has changed"))
     }
 
+    fn has_written(&self) -> bool {
+        !self.writes.is_empty() || self.altered.is_some()
+    }
+
     async fn commit(mut self: Box<Self>) -> Result<(), Error> {
         let database = self.database.clone();
         let mut state = lock(&database.state);
@@ -536,7 +692,7 @@ impl Transaction for MemoryTransaction {
             drop(state);
             return Err(failure);
         }
-        if !self.writes.is_empty() || self.altered.is_some() {
+        if self.has_written() {
             state.clock += 1;
             let now = state.clock;
             for ((set, key), value) in std::mem::take(&mut self.writes) {

@@ -8,11 +8,13 @@
 //! Positions are 1-based characters in the whole text, as PostgreSQL reports them.
 
 mod alter;
+mod as_of;
 mod check;
 mod clause;
 mod column_name;
 mod command;
 mod constraint;
+mod coordination;
 mod copy;
 mod cursor;
 mod data_type;
@@ -20,7 +22,9 @@ pub(crate) mod ddl;
 mod dialect;
 mod index;
 mod insert;
+pub(crate) mod privileges;
 mod refuse;
+pub(crate) mod roles;
 mod sequence;
 mod statement;
 pub(crate) mod stored;
@@ -33,13 +37,16 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
 
+pub use as_of::AsOf;
 pub use clause::refuse_clauses;
 pub(crate) use column_name::column_name;
+pub use coordination::{LockTables, Role, SetDefault, TableLock};
 pub use copy::{Copy, CopyRelation};
 pub use data_type::data_type;
 pub use ddl::Ddl;
 pub use insert::Insert;
 pub(crate) use insert::Overriding;
+pub use roles::{RoleStatement, Verifier};
 pub use statement::{Declare, Explain, Fetch, SetScope, SetValue, Statement, TableName, TransactionModes};
 
 use self::dialect::QuorateDialect;
@@ -50,18 +57,19 @@ const END_OF_INPUT: &str = "syntax error at end of input";
 /// How deep parentheses and subqueries may be nested.
 const MAX_NESTING: usize = 150;
 
-/// Maps the parser's line and column to a character position.
+/// Maps the parser's line and column to a character position, and says at which positions a statement reads the past.
 #[derive(Debug)]
 pub struct Positions {
     /// Characters before each line.
-    line_starts: Vec<u32>,
+    line_starts: Option<Arc<[u32]>>,
     /// Characters in all.
     length: u32,
+    as_of: Vec<AsOf>,
 }
 
 impl Positions {
     /// For what stands in no statement's text.
-    pub(crate) const NONE: &Positions = &Positions { line_starts: Vec::new(), length: 0 };
+    pub(crate) const NONE: &Positions = &Positions { line_starts: None, length: 0, as_of: Vec::new() };
 
     pub(crate) fn new(text: &str) -> Positions {
         let mut line_starts = vec![0];
@@ -72,13 +80,18 @@ impl Positions {
                 line_starts.push(after);
             }
         }
-        Positions { line_starts, length }
+        Positions { line_starts: Some(line_starts.into()), length, as_of: Vec::new() }
+    }
+
+    /// The statement's clauses AS OF SYSTEM TIME.
+    pub(crate) fn as_of(&self) -> &[AsOf] {
+        &self.as_of
     }
 
     /// The 1-based character at `location`; `None` for the parser's empty locations.
     pub fn at(&self, location: Location) -> Option<u32> {
         let line = usize::try_from(location.line.checked_sub(1)?).ok()?;
-        Some(self.line_starts.get(line)? + u32::try_from(location.column).ok()?)
+        Some(self.line_starts.as_ref()?.get(line)? + u32::try_from(location.column).ok()?)
     }
 }
 
@@ -124,6 +137,8 @@ pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
                 piece.truncate(piece.len() - 1);
                 piece.push(token);
             }
+            // `FOR UPDATE OF a, b`, of which the library takes one name: they become the parts of one.
+            Token::Comma if ends_with_locked_names(&piece) => piece.push(TokenWithSpan::new(Token::Period, token.span)),
             // `TRIM(BOTH FROM a)`, as pg_dump writes it, which the library knows without FROM.
             Token::Word(ref word)
                 if word.keyword == Keyword::FROM
@@ -146,8 +161,13 @@ pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
         .into_iter()
         .filter(|(piece, _)| !piece.is_empty())
         .map(|(piece, semicolon)| {
-            let statement = parse_statement(piece, &positions).map_err(|error| ended(error, semicolon, &positions))?;
-            Ok(Parsed { statement: Arc::new(statement), positions: positions.clone() })
+            let (statement, as_of) =
+                parse_statement(piece, &positions).map_err(|error| ended(error, semicolon, &positions))?;
+            let positions = match as_of.is_empty() {
+                true => positions.clone(),
+                false => Arc::new(Positions { line_starts: positions.line_starts.clone(), as_of, ..*positions }),
+            };
+            Ok(Parsed { statement: Arc::new(statement), positions })
         })
         .collect()
 }
@@ -229,12 +249,13 @@ impl From<Error> for Stop {
 }
 
 /// Reads one statement's tokens. Used by the grammar's own files through [`statement`].
-fn parse_statement(tokens: Vec<TokenWithSpan>, positions: &Positions) -> Result<Statement, Error> {
+fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Result<(Statement, Vec<AsOf>), Error> {
     if let Some(refusal) = refuse::by_first_words(&tokens) {
         return Err(at(refusal, tokens.first(), positions));
     }
     check::refuse_long_chains(&tokens)?;
     check::refuse_repeated_reading(&tokens)?;
+    let as_of = as_of::take(&mut tokens, positions)?;
     if let Some(word) = check::misplaced_word(&tokens) {
         return Err(unexpected(word, positions));
     }
@@ -245,7 +266,7 @@ fn parse_statement(tokens: Vec<TokenWithSpan>, positions: &Positions) -> Result<
     let parser = Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
     let mut reader = Reader { parser, dialect: &dialect, positions };
     let result = reader.statement(&kept).and_then(|statement| match reader.parser.peek_token_ref().token {
-        Token::EOF => Ok(statement),
+        Token::EOF => Ok((statement, as_of)),
         _ => {
             let found = reader.parser.peek_token();
             Err(Stop::Refusal(unexpected(&found, positions)))
@@ -261,6 +282,22 @@ fn parse_statement(tokens: Vec<TokenWithSpan>, positions: &Positions) -> Result<
 fn ends_with(tokens: &[TokenWithSpan], words: &[Keyword]) -> bool {
     let is = |(token, word): (&TokenWithSpan, &Keyword)| matches!(&token.token, Token::Word(w) if w.keyword == *word);
     tokens.len() >= words.len() && tokens[tokens.len() - words.len()..].iter().zip(words).all(is)
+}
+
+fn ends_with_locked_names(mut tokens: &[TokenWithSpan]) -> bool {
+    // Bounded, since it is asked at every comma.
+    for _ in 0..64 {
+        let [before @ .., TokenWithSpan { token: Token::Word(_), .. }] = tokens else { return false };
+        match before {
+            [rest @ .., TokenWithSpan { token: Token::Period, .. }] => tokens = rest,
+            _ => {
+                return [Keyword::UPDATE, Keyword::SHARE]
+                    .iter()
+                    .any(|how| ends_with(before, &[Keyword::FOR, *how, Keyword::OF]));
+            }
+        }
+    }
+    false
 }
 
 fn first_word(tokens: &[TokenWithSpan]) -> Keyword {
@@ -482,7 +519,6 @@ mod tests {
         for (text, name) in [
             ("create global temporary table t (a int)", "CREATE TEMPORARY TABLE"),
             ("create view v as select 1", "CREATE VIEW"),
-            ("listen x", "LISTEN"),
         ] {
             let (code, message, position) = error(text);
             assert_eq!(code, "0A000", "{text}");

@@ -11,8 +11,11 @@ pub mod expression;
 pub mod from;
 pub mod index_path;
 pub mod level;
+pub mod locking;
 pub(crate) mod lookup;
 pub mod name_scope;
+pub mod needs;
+pub(crate) mod past;
 pub(crate) mod portable;
 pub mod pushdown;
 pub mod recorded;
@@ -52,7 +55,9 @@ use crate::answer::Column;
 use crate::catalog::{Catalog, Sequence, Table};
 use crate::context::EvalContext;
 use crate::error::Error;
-use crate::parse::{Copy, CopyRelation, Parsed, Statement};
+use crate::parse::privileges::Privileges;
+use crate::parse::{Copy, CopyRelation, Parsed, Statement, TableLock};
+use crate::storage::Past;
 use crate::types::Type;
 
 /// A statement ready to run.
@@ -74,6 +79,12 @@ pub struct Plan {
     pub stamp: u64,
     /// Whether its answer shows what is in the catalog, so that an outdated one will not do.
     pub shows_catalog: bool,
+    /// Whether FOR UPDATE or FOR SHARE locks rows anywhere in it.
+    pub locks: bool,
+    /// Whether it may wait for an advisory lock.
+    pub may_wait: bool,
+    /// The privileges that it takes.
+    pub needs: Vec<needs::Need>,
 }
 
 /// What a plan does.
@@ -97,7 +108,7 @@ pub enum Body {
 }
 
 impl Plan {
-    /// Plans a statement.
+    /// Plans a statement. `pasts` has one for each of its clauses AS OF SYSTEM TIME; without, it is only good for describing the statement.
     ///
     /// # Errors
     /// Whatever is wrong with its names, types and clauses, with positions.
@@ -106,9 +117,19 @@ impl Plan {
         catalog: &Arc<Catalog>,
         context: &dyn EvalContext,
         parameters: &[Option<Type>],
+        pasts: &[Arc<dyn Past>],
     ) -> Result<Plan, Error> {
         let mut binder = Binder::new(catalog, context, &parsed.positions, parameters);
-        let body = match &*parsed.statement {
+        binder.pasts = pasts;
+        for clause in parsed.positions.as_of() {
+            binder.moment(&clause.moment)?;
+        }
+        let mut statement = &*parsed.statement;
+        if let Statement::With(with, change) = statement {
+            binder.bind_with(with, None)?;
+            statement = change;
+        }
+        let body = match statement {
             Statement::Query(query) => match recorded::without_expanded_keys(query) {
                 Some(query) => Body::Select(binder.query(&query)?),
                 None => Body::Select(binder.answer(query)?),
@@ -119,13 +140,27 @@ impl Plan {
             Statement::Copy(copy) => copy_plan(&mut binder, copy)?,
             Statement::Explain(explain) => {
                 let inner = Parsed { statement: explain.statement.clone(), positions: parsed.positions.clone() };
-                let plan = Plan::new(&inner, catalog, context, parameters)?;
+                let plan = Plan::new(&inner, catalog, context, parameters, pasts)?;
                 binder.parameters = plan.parameters.iter().cloned().map(Some).collect();
                 binder.tables.clone_from(&plan.tables);
+                binder.needs.clone_from(&plan.needs);
                 Body::Explain(explain::lines(&plan, explain.verbose))
             }
             Statement::SetConstraints { names, .. } => {
                 binder.shows_catalog = !names.is_empty();
+                Body::Utility(parsed.statement.clone())
+            }
+            Statement::Lock(lock) => {
+                let changes = Privileges::UPDATE | Privileges::DELETE | Privileges::TRUNCATE;
+                let privileges = match lock.mode {
+                    TableLock::AccessShare => changes | Privileges::SELECT,
+                    TableLock::RowExclusive => changes | Privileges::INSERT,
+                    _ => changes,
+                };
+                for name in &lock.tables {
+                    let table = binder.table(name)?;
+                    binder.need(&table, privileges, needs::On::Table);
+                }
                 Body::Utility(parsed.statement.clone())
             }
             _ => Body::Utility(parsed.statement.clone()),
@@ -147,6 +182,9 @@ impl Plan {
             sequences: std::mem::take(&mut binder.sequences),
             stamp: catalog.stamp(),
             shows_catalog: binder.shows_catalog,
+            locks: binder.locking > 0,
+            may_wait: binder.may_wait,
+            needs: std::mem::take(&mut binder.needs),
         })
     }
 
@@ -164,9 +202,10 @@ impl Plan {
     }
 }
 
-/// The columns of SHOW, which is the only utility that answers with rows. EXECUTE is replaced before it gets here.
-fn utility_columns(statement: &Statement) -> Option<Arc<[Column]>> {
+/// The columns of the utilities that answer with rows. EXECUTE is replaced before it gets here.
+pub(crate) fn utility_columns(statement: &Statement) -> Option<Arc<[Column]>> {
     match statement {
+        Statement::CreateEpoch => Some(Arc::from([Column::plain("epoch", Type::Int64)])),
         Statement::Show(Some(name)) => {
             Some(Arc::from([Column::plain(crate::settings::display_name(name), Type::Text)]))
         }

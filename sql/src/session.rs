@@ -10,13 +10,18 @@
 //!   the protocol among them, the gateway calls [`Session::fail`].
 //!
 //! Repeating: a statement that lost a race is run again as long as nothing of its transaction has been given out; that is, for the
-//! first statement of a transaction. For one that commits by itself, results up to 4 MiB are held back until the commit succeeded.
+//! first statement of a transaction. For one that commits by itself, results up to 4 MiB are held back until the commit succeeded. At READ
+//! COMMITTED later statements are run again too (`repeat`).
 
 mod api;
 mod cursors;
+mod epochs;
 mod indexes;
 mod losses;
+mod others;
 mod prepared;
+mod repeat;
+mod roles;
 mod savepoints;
 mod statement;
 mod streams;
@@ -29,9 +34,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 pub use crate::answer::{Column, CommandTag, Notice};
-pub use crate::cancel::CancelHandle;
+pub use crate::board::Termination;
+pub use crate::cancel::{CancelHandle, Timer};
+pub use crate::coordination::Notification;
 pub use crate::value::Row;
-pub use api::{CopyFormat, Environment, Timer, TransactionStatus};
+pub use api::{CopyFormat, Environment, TransactionStatus};
 pub use prepared::Prepared;
 pub use statement::HELD_BACK_BYTES_MAX;
 pub use streams::{CopyIn, CopyOut, Execution, RowStream, Script};
@@ -43,11 +50,12 @@ use statement::End;
 use transaction::{Block, Open};
 
 use crate::context::EvalContext;
+use crate::coordination::Coordination;
 use crate::error::{Error, SqlState};
 use crate::exec::context::{Identity, Remembered};
 use crate::format::FormatSettings;
 use crate::settings::Settings;
-use crate::storage::Database;
+use crate::storage::{Database, Past};
 use crate::types::Type;
 use crate::value::Value;
 
@@ -68,10 +76,14 @@ pub struct Session {
     /// `now()` of a block whose storage transaction has not begun.
     block_began: Option<i64>,
     open: Option<Open>,
+    /// What the block reads, if not the present.
+    past: Option<Arc<dyn Past>>,
+    /// An epoch is to be made behind the commit.
+    wants_epoch: bool,
     serial: u64,
     /// Of the block, the oldest first.
     savepoints: Vec<Savepoint>,
-    /// Savepoints made in this session.
+    /// Savepoints made in this session; each statement counts as one, since it may need one.
     savepoints_made: u64,
     /// What ended the transaction of a block with savepoints: there is nothing left to go on with, or to commit.
     lost: Option<Error>,
@@ -97,18 +109,22 @@ impl Session {
         environment: Environment,
     ) -> Result<Session, Error> {
         let settings = Settings::new(&user, &environment.startup_parameters)?;
-        let identity = Arc::new(Identity { user, database: database_name, process_id: environment.process_id });
+        let identity = Arc::new(Identity::new(user, database_name, environment.process_id));
+        let coordination =
+            Coordination::new(database.clone(), environment.timer.clone(), environment.process_id, &identity.user);
         Ok(Session {
             database,
             environment,
             identity,
             settings,
-            remembered: Arc::default(),
-            cancel: CancelHandle::default(),
-            transaction_id: Arc::default(),
+            cancel: coordination.member.cancel.clone(),
+            transaction_id: coordination.member.transaction.clone(),
+            remembered: Arc::new(Remembered::new(coordination)),
             block: Block::None,
             block_began: None,
             open: None,
+            past: None,
+            wants_epoch: false,
             serial: 0,
             savepoints: Vec::new(),
             savepoints_made: 0,
@@ -155,13 +171,7 @@ impl Session {
             return Ok(Arc::new(Prepared { compiled: None, parameters: Vec::new(), columns: None }));
         };
         self.refuse_in_failed_block(&parsed.statement)?;
-        let cached = matches!(
-            &*parsed.statement,
-            crate::parse::Statement::Query(_)
-                | crate::parse::Statement::Insert(_)
-                | crate::parse::Statement::Update(_)
-                | crate::parse::Statement::Delete(_)
-        );
+        let cached = parsed.statement.is_about_rows();
         let prepared = Arc::new(self.prepare_parsed(parsed, parameter_types).await?);
         if cached {
             self.cache.keep_prepared(sql, parameter_types, &prepared);
@@ -198,7 +208,12 @@ impl Session {
     /// # Errors
     /// What the commit reports.
     pub async fn sync(&mut self) -> Result<(), Error> {
-        if self.sync_commits() { self.commit().await } else { Ok(()) }
+        if !self.sync_commits() {
+            return Ok(());
+        }
+        let committed = self.commit().await;
+        self.release_locks().await;
+        committed
     }
 
     /// Whether there is anything for Sync to commit.
@@ -242,6 +257,7 @@ impl Session {
     /// Notices since the last call, to be sent before the end of the answer.
     pub fn notices(&mut self) -> Vec<Notice> {
         let mut notices = std::mem::take(&mut self.notices);
+        notices.append(&mut self.remembered.coordination.warnings());
         if !notices.is_empty() {
             match self.settings.get("client_min_messages").as_deref() {
                 Some("warning") => notices.retain(|notice| notice.severity == "WARNING"),
@@ -352,5 +368,7 @@ impl Session {
     /// Ends the session; what is open is rolled back.
     pub async fn close(mut self) {
         self.roll_back().await;
+        self.remembered.coordination.unlock_all();
+        self.release_locks().await;
     }
 }

@@ -17,10 +17,33 @@ use crate::parse::{MAX_NAME_BYTES, SetScope, SetValue, TransactionModes};
 
 pub use described::Described;
 pub use known::SERVER_VERSION;
-use known::{KNOWN, Kind, find};
+use known::{KNOWN, Kind, LEVELS, find};
 
 /// What is said of the current transaction: it ends with that, however it is said, and RESET ALL leaves it alone.
 const OF_TRANSACTION: [&str; 3] = ["transaction_deferrable", "transaction_isolation", "transaction_read_only"];
+
+/// What a transaction is kept from seeing of those beside it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Isolation {
+    /// Each statement sees a moment of its own.
+    ReadCommitted,
+    /// All statements see one moment, and change only rows that are still as they were then.
+    RepeatableRead,
+    /// Strictly.
+    #[default]
+    Serializable,
+}
+
+impl Isolation {
+    /// By its name as SHOW prints it.
+    fn of(name: &str) -> Isolation {
+        match name {
+            "read committed" | "read uncommitted" => Isolation::ReadCommitted,
+            "repeatable read" => Isolation::RepeatableRead,
+            _ => Isolation::Serializable,
+        }
+    }
+}
 
 /// A setting's name as SHOW spells it.
 pub fn display_name(name: &str) -> String {
@@ -36,9 +59,14 @@ struct Values {
     transaction_timeout: Option<Duration>,
     idle_in_transaction_timeout: Option<Duration>,
     idle_timeout: Option<Duration>,
+    lock_timeout: Option<Duration>,
+    isolation_default: Isolation,
+    isolation: Option<Isolation>,
     read_only_default: bool,
     read_only: Option<bool>,
     partial_results: bool,
+    create_epoch_at_commit: bool,
+    durable_commit: bool,
 }
 
 /// The settings at one moment; cheap to copy.
@@ -65,9 +93,40 @@ impl View {
         &self.0.format
     }
 
+    /// What SET ROLE has chosen.
+    pub fn role(&self) -> Option<&str> {
+        self.0.texts.get("role").map(String::as_str).filter(|role| *role != "none")
+    }
+
     /// `partial_results`.
     pub fn partial_results(&self) -> bool {
         self.0.partial_results
+    }
+
+    /// `lock_timeout`, if it is not 0.
+    pub fn lock_timeout(&self) -> Option<Duration> {
+        self.0.lock_timeout
+    }
+
+    /// The level of the transaction, or of the next one.
+    pub fn isolation(&self) -> Isolation {
+        self.0.isolation.unwrap_or(self.0.isolation_default)
+    }
+
+    /// A value as it is kept for later sessions.
+    ///
+    /// # Errors
+    /// As [`Settings::set`].
+    pub fn as_default(&self, name: &str, parts: &[String]) -> Result<String, Error> {
+        if OF_TRANSACTION.contains(&name) || find(name).is_some_and(|known| known.kind == Kind::Fixed) {
+            let error = Error::new(
+                SqlState::CANT_CHANGE_RUNTIME_PARAM,
+                format!("parameter \"{name}\" cannot be set for later sessions"),
+            );
+            let is_of_transaction = OF_TRANSACTION.contains(&name);
+            return Err(if is_of_transaction { error.with_hint(format!("Set default_{name}.")) } else { error });
+        }
+        self.changed(name, &join(name, parts))
     }
 
     /// What a setting would be after a change, as SHOW prints it.
@@ -139,8 +198,14 @@ impl Settings {
     /// # Errors
     /// 22023, 42704 for what the startup message asks.
     pub fn new(user: &str, startup: &[(String, String)]) -> Result<Settings, Error> {
+        Settings::of_user(user, true, startup)
+    }
+
+    /// The same for one who may be no superuser.
+    pub(crate) fn of_user(user: &str, is_superuser: bool, startup: &[(String, String)]) -> Result<Settings, Error> {
         let mut values = Values::default();
         values.texts.insert("session_authorization".to_owned(), user.to_owned());
+        values.texts.extend((!is_superuser).then(|| ("is_superuser".to_owned(), "off".to_owned())));
         for (name, value) in startup {
             values.set(&name.to_lowercase(), value)?;
         }
@@ -195,9 +260,14 @@ impl Settings {
                 let mut values = Values::clone(&self.initial);
                 let kept = OF_TRANSACTION.iter().filter_map(|name| self.current.texts.get_key_value(*name));
                 values.texts.extend(kept.map(|(name, value)| (name.clone(), value.clone())));
-                values.read_only = self.current.read_only;
-                self.pending = self.initial.clone();
-                self.current = Arc::new(values);
+                (values.read_only, values.isolation) = (self.current.read_only, self.current.isolation);
+                let mut pending = Values::clone(&self.initial);
+                // As in PostgreSQL, privileges that were given up do not come back so.
+                for (new, old) in [(&mut values, &self.current), (&mut pending, &self.pending)] {
+                    new.texts.remove("role");
+                    new.texts.extend(old.texts.get("role").map(|role| ("role".to_owned(), role.clone())));
+                }
+                (self.current, self.pending) = (Arc::new(values), Arc::new(pending));
                 Ok(())
             }
         }
@@ -216,6 +286,16 @@ impl Settings {
     /// How values are read and printed.
     pub fn format(&self) -> &FormatSettings {
         &self.current.format
+    }
+
+    /// `create_epoch_at_commit`.
+    pub fn create_epoch_at_commit(&self) -> bool {
+        self.current.create_epoch_at_commit
+    }
+
+    /// `durable_commit`.
+    pub fn durable_commit(&self) -> bool {
+        self.current.durable_commit
     }
 
     /// `statement_timeout`, if it is not 0.
@@ -238,8 +318,17 @@ impl Settings {
         self.current.read_only.unwrap_or(self.current.read_only_default)
     }
 
-    /// Whether this transaction is read-only is settled: other defaults count from the next one on.
-    pub fn settle_read_only(&mut self) {
+    /// The level of the transaction, or of the next one, as SHOW prints it.
+    pub fn isolation_name(&self) -> &'static str {
+        let name = self.get("transaction_isolation").unwrap_or_default();
+        LEVELS.iter().copied().find(|level| *level == name).unwrap_or(LEVELS[0])
+    }
+
+    /// The level of this transaction and whether it is read-only are settled: other defaults count from the next one on.
+    pub fn settle_modes(&mut self) {
+        if self.current.isolation.is_none() {
+            self.set_modes(TransactionModes { isolation: Some(self.isolation_name()), ..TransactionModes::default() });
+        }
         if self.current.read_only.is_none() {
             Arc::make_mut(&mut self.current).read_only = Some(self.current.read_only_default);
         }
@@ -252,6 +341,7 @@ impl Settings {
         }
         let values = Arc::make_mut(&mut self.current);
         if let Some(isolation) = modes.isolation {
+            values.isolation = Some(Isolation::of(isolation));
             values.texts.insert("transaction_isolation".to_owned(), isolation.to_owned());
         }
         if let Some(read_only) = modes.read_only {
@@ -268,6 +358,7 @@ impl Settings {
         for values in [&mut self.current, &mut self.pending] {
             let values = Arc::make_mut(values);
             if let Some(isolation) = modes.isolation {
+                values.isolation_default = Isolation::of(isolation);
                 values.texts.insert("default_transaction_isolation".to_owned(), isolation.to_owned());
             }
             if let Some(read_only) = modes.read_only {
@@ -405,10 +496,6 @@ impl Values {
                 number.to_string()
             }
             Kind::Milliseconds => print_milliseconds(milliseconds(value).ok_or_else(invalid)?),
-            Kind::NoLimit => match milliseconds(value).ok_or_else(invalid)? {
-                0 => "0".to_owned(),
-                _ => return Err(Error::unsupported(known.name, "Use statement_timeout or transaction_timeout.")),
-            },
             Kind::Word(words) => {
                 let lower = value.to_lowercase();
                 (*words.iter().find(|word| **word == lower).ok_or_else(invalid)?).to_owned()
@@ -427,8 +514,8 @@ impl Values {
             }
             Kind::Fixed => value.to_owned(),
         };
+        self.texts.insert(name.to_owned(), text.clone());
         self.derive(name, &text);
-        self.texts.insert(name.to_owned(), text);
         Ok(())
     }
 
@@ -461,9 +548,14 @@ impl Values {
             "transaction_timeout" => self.transaction_timeout = duration(),
             "idle_in_transaction_session_timeout" => self.idle_in_transaction_timeout = duration(),
             "idle_session_timeout" => self.idle_timeout = duration(),
+            "lock_timeout" => self.lock_timeout = duration(),
+            "default_transaction_isolation" => self.isolation_default = Isolation::of(text),
+            "transaction_isolation" => self.isolation = self.texts.contains_key(name).then(|| Isolation::of(text)),
             "extra_float_digits" => self.format.extra_float_digits = text.parse().unwrap_or(1),
             "default_transaction_read_only" => self.read_only_default = text == "on",
             "transaction_read_only" => self.read_only = Some(text == "on"),
+            "create_epoch_at_commit" => self.create_epoch_at_commit = text == "on",
+            "durable_commit" => self.durable_commit = text == "on",
             "partial_results" => self.partial_results = text == "on",
             _ => {}
         }
@@ -617,6 +709,6 @@ mod tests {
         assert_eq!(code("client_encoding", "LATIN1"), Err("0A000".to_owned()));
         assert_eq!(code("client_encoding", "'utf-8'"), Ok(()));
         assert_eq!(code("lock_timeout", "0"), Ok(()));
-        assert_eq!(code("lock_timeout", "5s"), Err("0A000".to_owned()));
+        assert_eq!(code("lock_timeout", "soon"), Err("22023".to_owned()));
     }
 }

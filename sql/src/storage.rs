@@ -5,9 +5,13 @@
 
 mod blocks;
 mod extents;
+mod gateways;
+mod isolation;
 mod pages;
+mod past;
 pub(crate) mod system_rows;
 
+use std::any::Any;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -19,11 +23,15 @@ use futures::future::BoxFuture;
 pub(crate) use blocks::Block;
 pub use blocks::SequenceBlocks;
 pub use extents::{Extent, Extents};
+pub use gateways::Gateways;
+pub use isolation::{DetachedView, IfLocked, ReadMode, RowLock, StatementOptions};
 pub(crate) use pages::Pages;
+pub use past::{Durability, Epoch, Moment, Past};
 
-use crate::catalog::{Catalog, Distribution, Index, Sequence, Table};
+use crate::catalog::{Catalog, Distribution, Index, Roles, RolesChange, Sequence, Table};
 use crate::error::Error;
 use crate::key;
+pub use crate::settings::Isolation;
 use crate::value::Value;
 
 /// Where rows live.
@@ -79,15 +87,6 @@ impl Placement {
     }
 }
 
-/// How a read treats the rows it finds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadMode {
-    /// At the transaction's snapshot.
-    Snapshot,
-    /// Lock the keys at their leaders first and read the newest values (UPDATE, DELETE, SELECT FOR UPDATE).
-    Lock,
-}
-
 /// One row as stored.
 #[derive(Clone, Debug)]
 pub struct StoredRow {
@@ -129,6 +128,8 @@ pub struct Scan {
     pub program: Option<Bytes>,
     /// Few rows are expected: it is validated like a read by key, and worth no snapshot of all replica sets.
     pub short: bool,
+    /// As [`ReadMode::Client`].
+    pub client: bool,
 }
 
 /// Options of a new transaction.
@@ -164,6 +165,35 @@ pub trait Database: Send + Sync {
     }
     /// `committed`, `aborted`, `in progress`, or `None` when it is not known any more.
     async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error>;
+    /// Makes an epoch that has all that was committed before the call, and gives its number.
+    async fn create_epoch(&self) -> Result<u64, Error>;
+    /// As it is now.
+    fn durability(&self) -> Durability {
+        Durability::Synced
+    }
+    /// Waits until what this gateway has committed so far stays, and makes no epoch for that.
+    async fn await_epoch(&self) -> Result<(), Error> {
+        Ok(())
+    }
+    /// The epochs that can be read, the oldest first.
+    async fn epochs(&self) -> Result<Vec<Epoch>, Error>;
+    /// The database as it was; [`Moment::is_not_kept`] if that is no longer known.
+    async fn past(&self, moment: Moment) -> Result<Arc<dyn Past>, Error>;
+    /// This gateway and the others.
+    fn gateways(&self) -> &dyn Gateways;
+    /// 0A000 while an instance of the grid may not know a feature that came with the weaker isolation levels.
+    fn require(&self, feature: &str) -> Result<(), Error> {
+        let _ = feature;
+        Ok(())
+    }
+    /// The settings that the database was created with.
+    fn first_settings(&self) -> Vec<(String, String)> {
+        Vec::new()
+    }
+    /// The roles of the grid, as far as this gateway has heard. The same `Arc` as long as they are the same.
+    fn roles(&self) -> Arc<Roles>;
+    /// Changes them, and waits a moment for all gateways to hear of it. 40001 if they are others by now.
+    async fn change_roles(&self, change: RolesChange) -> Result<(), Error>;
     /// The numbers of sequences that this gateway holds.
     fn sequence_blocks(&self) -> &SequenceBlocks;
     /// Holds the calling thread until `work` is done, while other sessions go on. Where too many threads are held already, `work` is dropped.
@@ -187,7 +217,7 @@ pub(crate) fn blocking<T: Send>(
 ) -> Result<T, Error> {
     let mut result = None;
     database.block_on(Box::pin(async { result = Some(work.await) }));
-    result.unwrap_or_else(|| Err(Error::retry("too many statements wait for sequences at once")))
+    result.unwrap_or_else(|| Err(Error::retry("too many statements wait for sequences or locks at once")))
 }
 
 /// Runs a small transaction of SQL's own, and again while it loses races. Those wait for locks, so there is no pause between attempts.
@@ -210,6 +240,19 @@ pub(crate) async fn repeated<T, F: Future<Output = Result<T, Error>>>(
 /// call that was dropped before its end, so does `rollback_to`.
 #[async_trait]
 pub trait Transaction: Send {
+    /// Before each statement of a session, and each repetition. A transaction that is never told is serializable.
+    fn begin_statement(&mut self, options: StatementOptions);
+    /// Below serializable, before a statement is answered as complete: makes sure that its client has seen one moment.
+    async fn end_statement(&mut self) -> Result<(), Error>;
+    /// Before a statement is repeated whose writes were taken back, also after 40001. Fails if the transaction cannot go on.
+    async fn restart_statement(&mut self) -> Result<(), Error>;
+    /// At READ COMMITTED, before a statement is answered that is not complete: takes out the moment that it sees, since others may run meanwhile.
+    /// 40001 if it had better be repeated.
+    async fn detach_view(&mut self) -> Result<Option<DetachedView>, Error>;
+    /// Exchanges what [`Self::detach_view`] gave with the moment that the transaction sees.
+    fn swap_view(&mut self, view: &mut dyn Any);
+    /// Locks all rows of a range, there or not, against writers. 55P03 if they are not free and it may not `wait`.
+    async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error>;
     /// Declares, before anything is read, that the transaction will only read. Then it may get a snapshot that no writer can spoil.
     /// A declaration that comes too late, or proves wrong, does no harm.
     fn only_reads(&mut self, extent: ReadExtent) {
@@ -293,6 +336,8 @@ pub trait Transaction: Send {
     async fn rollback_to(&mut self, savepoint: u64) -> Result<(), Error>;
     /// Validates what was read so far, so that an error which depends on data may be reported.
     async fn validate(&mut self) -> Result<(), Error>;
+    /// Whether it has something to commit.
+    fn has_written(&self) -> bool;
     /// Commits. `Ok` only if it is committed; [`Error`] with 40001 if it certainly is not, 40003 if it cannot be known.
     async fn commit(self: Box<Self>) -> Result<(), Error>;
     /// Rolls back.

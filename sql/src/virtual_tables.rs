@@ -11,6 +11,7 @@ mod indexes;
 mod information_schema;
 mod procedures;
 mod relations;
+mod roles;
 mod sequences;
 mod server;
 mod types;
@@ -19,10 +20,12 @@ use std::sync::Arc;
 
 pub(crate) use server::operator_class_name;
 
-use crate::catalog::{Catalog, Column, PUBLIC, Table, oids};
+use crate::catalog::{Acl, Catalog, Column, DatabaseAcl, PUBLIC, Rights, Table, oids};
 use crate::context::EvalContext;
 use crate::error::Error;
+use crate::parse::privileges::ObjectKind;
 use crate::settings::View;
+use crate::storage::Epoch;
 use crate::types::Type;
 use crate::value::{Row, Value};
 
@@ -61,12 +64,14 @@ pub struct Sources<'a> {
     pub database: &'a str,
     /// Numbers and names of the host's databases; none if this is the only one.
     pub databases: &'a [(u32, String)],
-    /// The user, who is the only role.
-    pub user: &'a str,
+    /// The roles, and the session's.
+    pub rights: &'a Rights,
     /// Prints expressions, and reads sequences.
     pub context: &'a dyn EvalContext,
     /// Reads the builds of indexes.
     pub(crate) builds: &'a dyn Fn() -> Result<Vec<Progress>, Error>,
+    /// Reads the epochs.
+    pub(crate) epochs: &'a dyn Fn() -> Result<Vec<Epoch>, Error>,
 }
 
 /// The build of an index.
@@ -78,6 +83,28 @@ pub(crate) struct Progress {
 }
 
 impl Sources<'_> {
+    /// OID and name.
+    fn owner(&self, acl: Option<&Acl>) -> (u32, &str) {
+        self.rights.shown(acl.and_then(|acl| acl.owner.as_deref()))
+    }
+
+    /// See [`Acl::items`]; NULL if nothing was granted.
+    fn acl_items(&self, acl: Option<&Acl>, of: Result<ObjectKind, usize>) -> Value {
+        let items = acl.map(|acl| acl.items(self.owner(Some(acl)).1, of)).filter(|items| !items.is_empty());
+        items.map_or(Value::Null, |items| array(Type::Text, items.into_iter().map(Value::from)))
+    }
+
+    /// `None` as long as it is as in any database.
+    fn schema_acl(&self, oid: u32) -> Option<&Acl> {
+        Some(&self.catalog.acl().schema).filter(|acl| oid == oids::PUBLIC && **acl != DatabaseAcl::default().schema)
+    }
+
+    /// The same; that of another one is not known here.
+    fn database_acl(&self, name: &str) -> Option<&Acl> {
+        Some(&self.catalog.acl().database)
+            .filter(|acl| name == self.database && **acl != DatabaseAcl::default().database)
+    }
+
     fn show(&self, table: &Table, text: &str) -> String {
         self.context.deparse(table, text, None, false)
     }
@@ -118,6 +145,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         types::TABLES,
         procedures::TABLES,
         server::TABLES,
+        roles::TABLES,
         information_schema::TABLES,
     ];
     filled.into_iter().flatten().copied().chain(empty::TABLES)
@@ -143,7 +171,7 @@ impl VirtualTable {
     pub fn find(schema: Option<&str>, name: &str) -> Option<VirtualTable> {
         let schema = schema.unwrap_or("pg_catalog");
         // What cannot be one costs as little as possible: every statement asks for each of its tables.
-        if schema == PUBLIC || !(schema != "pg_catalog" || name.starts_with("pg_") || name == "quorate_tables") {
+        if schema == PUBLIC || !(schema != "pg_catalog" || name.starts_with("pg_") || name.starts_with("quorate_")) {
             return None;
         }
         let found = definitions().find(|table| table.schema == schema && table.name == name);
@@ -213,6 +241,7 @@ mod tests {
             | (Value::Int64(_), Type::Int64)
             | (Value::Float4(_), Type::Float4)
             | (Value::Oid(_), Type::Oid)
+            | (Value::TimestampTz(_), Type::TimestampTz(_))
             | (Value::Text(_), Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar) => true,
             _ => false,
         }
@@ -227,9 +256,10 @@ mod tests {
             settings: &settings,
             database: "test",
             databases: &[(1, "other".to_owned()), (2, "test".to_owned())],
-            user: "ann",
+            rights: &Rights::of_session(Default::default(), "ann", None, None).expect("the grid is open"),
             context: &test_context(),
             builds: &|| Ok(vec![Progress { table: 7, index: 8, process_id: 1, rows_done: 2 }]),
+            epochs: &|| Ok(vec![Epoch { number: 1, time: 0 }]),
         };
         for table in definitions() {
             let columns: Vec<(&str, Type)> = table.columns().collect();

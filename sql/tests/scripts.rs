@@ -8,7 +8,7 @@
 //!   and columns first, `[nosync]` leaves the Sync to the command `sync`. `rebind VALUE...` runs the statement of the last `bind` again.
 //! - `data TEXT...`: the pieces that the next COPY FROM STDIN gets. `fail` makes the client give up in its middle.
 //! - `status`, `sync`, `cancelled` (the next statement is cancelled while it runs), `gateway` (the session is opened at another gateway),
-//!   `lose N` (the next N commits lose a race).
+//!   `lose N` (the next N commits lose a race), `as ROLE` (the session is opened anew, as a role that it has proved), `secure` (all have to).
 
 use std::collections::HashMap;
 use std::error::Error as StdError;
@@ -25,6 +25,7 @@ use quorate_sql::error::Error;
 use quorate_sql::format::{decode_text, encode_text};
 use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::session::{Environment, Execution, Prepared, Session, Timer, TransactionStatus};
+use quorate_sql::storage::Database as _;
 use quorate_sql::value::Value;
 
 /// Lets time pass: nothing ever comes through the channel.
@@ -69,7 +70,7 @@ struct Runner {
     clients: HashMap<String, Client>,
 }
 
-fn open(database: MemoryDatabase) -> Client {
+fn open(database: MemoryDatabase, user: &str) -> Client {
     let engine = Engine::new(&Options { memory: 64 << 20, spill: None }).expect("the engine starts");
     let environment = Environment {
         timer: Arc::new(ThreadTimer),
@@ -79,7 +80,7 @@ fn open(database: MemoryDatabase) -> Client {
         engine: Arc::new(engine),
     };
     let session =
-        Session::new(Arc::new(database), "ann".to_owned(), "test".to_owned(), environment).expect("settings are valid");
+        Session::new(Arc::new(database), user.to_owned(), "test".to_owned(), environment).expect("settings are valid");
     Client { session, prepared: None, data: Vec::new(), fail: false }
 }
 
@@ -206,15 +207,27 @@ impl goldenscript::Runner for Runner {
     fn run(&mut self, command: &goldenscript::Command) -> Result<String, Box<dyn StdError>> {
         let name = command.prefix.clone().unwrap_or_default();
         if command.name == "gateway" {
-            self.clients.insert(name, open(self.database.another_gateway()));
+            self.clients.insert(name, open(self.database.another_gateway(), "ann"));
             return Ok(String::new());
+        }
+        if command.name == "secure" {
+            self.database.secure();
+            return Ok(String::new());
+        }
+        if command.name == "as" {
+            let role = &command.args[0].value;
+            let mut client = open(self.database.another_gateway(), role);
+            client.session.authenticated_as(self.database.roles().all[role].oid);
+            let refusal = block_on(client.session.start()).err().map(|error| format!("{} {error}", error.code));
+            self.clients.insert(name, client);
+            return Ok(refusal.unwrap_or_default());
         }
         if command.name == "lose" {
             self.database.lose_races(command.args[0].value.parse()?);
             return Ok(String::new());
         }
         let database = self.database.clone();
-        let client = self.clients.entry(name).or_insert_with(|| open(database));
+        let client = self.clients.entry(name).or_insert_with(|| open(database, "ann"));
         let mut out = String::new();
         let result = match command.name.as_str() {
             "data" => {
@@ -259,7 +272,8 @@ impl goldenscript::Runner for Runner {
             }
             sql => block_on(client.simple(sql, &mut out)),
         };
-        if let Err(error) = result {
+        if let Err(mut error) = result {
+            client.session.conceal(&mut error);
             explain(&error, &mut out);
         }
         let mut notices = String::new();

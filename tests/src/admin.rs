@@ -9,6 +9,7 @@ use quorate_proto::admin::{DatabaseStatus, DbStatusReply, DbVerifyReply, GridDis
 use tokio::io::AsyncReadExt as _;
 
 use crate::instance::program;
+use crate::sql::PASSWORD;
 
 /// No command that does not wait for the grid takes longer.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -40,19 +41,34 @@ pub struct Admin {
     /// Value of `--at`.
     at: String,
     program: PathBuf,
+    /// Value of `--certificates`.
+    certificates: Option<PathBuf>,
 }
 
 impl Admin {
     /// An operator who asks the instances with these ports, in this order.
     pub fn new(peer_ports: impl IntoIterator<Item = u16>) -> Admin {
         let addresses: Vec<String> = peer_ports.into_iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        Admin { at: addresses.join(","), program: program("quorate-admin") }
+        Admin { at: addresses.join(","), program: program("quorate-admin"), certificates: None }
     }
 
     /// The same with another program.
     #[must_use]
     pub fn using(&self, program: &Path) -> Admin {
-        Admin { at: self.at.clone(), program: program.to_owned() }
+        Admin { program: program.to_owned(), ..self.clone() }
+    }
+
+    /// The same with these certificates, or without any.
+    #[must_use]
+    pub fn showing(&self, certificates: Option<&Path>) -> Admin {
+        Admin { certificates: certificates.map(Path::to_owned), ..self.clone() }
+    }
+
+    fn command(&self, arguments: &[&str]) -> tokio::process::Command {
+        let mut command = tokio::process::Command::new(&self.program);
+        command.arg("--at").arg(&self.at).args(arguments).stdin(Stdio::null()).kill_on_drop(true);
+        command.env("PGPASSWORD", PASSWORD).envs(self.certificates.iter().map(|path| ("QUORATE_CERTIFICATES", path)));
+        command
     }
 
     /// Runs a command.
@@ -64,9 +80,7 @@ impl Admin {
     }
 
     async fn run_within(&self, limit: Duration, arguments: &[&str]) -> Ended {
-        let mut command = tokio::process::Command::new(&self.program);
-        command.arg("--at").arg(&self.at).args(arguments).stdin(Stdio::null()).kill_on_drop(true);
-        let output = tokio::time::timeout(limit, command.output())
+        let output = tokio::time::timeout(limit, self.command(arguments).output())
             .await
             .unwrap_or_else(|_| panic!("quorate-admin {arguments:?} did not end within {limit:?}"))
             .expect("the program can be run");
@@ -82,15 +96,7 @@ impl Admin {
     /// # Panics
     /// When the output does not satisfy it in time, or the command ends.
     pub async fn run_until(&self, arguments: &[&str], condition: impl Fn(&str) -> bool) -> String {
-        let mut command = tokio::process::Command::new(&self.program);
-        command
-            .arg("--at")
-            .arg(&self.at)
-            .args(arguments)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .kill_on_drop(true);
-        let mut child = command.spawn().expect("the program can be run");
+        let mut child = self.command(arguments).stdout(Stdio::piped()).spawn().expect("the program can be run");
         let mut stdout = child.stdout.take().expect("it is piped");
         let (mut output, mut buffer) = (String::new(), [0; 4096]);
         let shown = async {

@@ -12,13 +12,15 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use quorate_node::demo::config_file::InstanceConfig;
 use quorate_proto::admin::DatabaseStatus;
+use quorate_tls::Kind;
+use quorate_tls::authority::{self, Request};
 use tempfile::TempDir;
 
 use crate::admin::{Admin, VERIFY_LIMIT};
 use crate::instance::Instance;
 use crate::ports::Ports;
 use crate::proxy::{Link, Network};
-use crate::sql::{Gateways, Session};
+use crate::sql::{Gateways, PASSWORD, Session};
 use crate::wait::eventually;
 
 /// The database of every test.
@@ -49,6 +51,10 @@ pub struct Options {
     pub program: Option<PathBuf>,
     /// Failpoints to arm at the first start: instance and `name=action`.
     pub failpoints: Vec<(usize, String)>,
+    /// Whether [`Grid::cut_power`] is to be used.
+    pub power_cuts: bool,
+    /// Whether instances and operators have certificates.
+    pub tls: bool,
 }
 
 impl Default for Options {
@@ -64,6 +70,8 @@ impl Default for Options {
             config: String::new(),
             program: None,
             failpoints: Vec::new(),
+            power_cuts: false,
+            tls: false,
         }
     }
 }
@@ -74,6 +82,8 @@ pub struct Grid {
     instances: Vec<Instance>,
     network: Network,
     admin: Admin,
+    /// Its certificates.
+    operator: Option<PathBuf>,
     /// Texts that make an error in a log an expected one.
     expected_errors: Vec<String>,
     folder: Option<TempDir>,
@@ -143,6 +153,7 @@ impl Grid {
             instances: Vec::new(),
             network: Network::new(),
             admin: Admin::new([]),
+            operator: None,
             expected_errors: Vec::new(),
             folder: Some(folder),
             ports: Ports::reserve(),
@@ -150,6 +161,7 @@ impl Grid {
             addresses: Vec::new(),
             lost: Vec::new(),
         };
+        grid.operator = grid.options.tls.then(|| grid.certify(Kind::Operator, "operator"));
         let places: Vec<[u16; 3]> = (0..count).map(|_| grid.take_place()).collect();
         for place in places {
             grid.launch(place, &(1..=managers).collect::<Vec<_>>()).await;
@@ -186,15 +198,14 @@ impl Grid {
 
     async fn launch(&mut self, [sql_port, peer_port, proxy_port]: [u16; 3], managers: &[usize]) {
         let (number, options) = (self.size() + 1, &self.options);
-        let own = self
-            .folder
-            .as_ref()
-            .expect("it is taken when the grid is dropped")
-            .path()
-            .join(format!("instance{number}"));
+        let own = self.folder().join(format!("instance{number}"));
         let mut extra: toml::Table = options.config.parse().expect("the test's configuration is TOML");
         if options.dedicated && managers.contains(&number) {
             extra.insert("roles".to_owned(), vec!["management"].into());
+        }
+        if options.tls {
+            let certificates = self.certify(Kind::Instance, &format!("instance{number}"));
+            extra.insert("certificates".to_owned(), certificates.display().to_string().into());
         }
         let config = InstanceConfig {
             instance: format!("instance{number}"),
@@ -213,10 +224,11 @@ impl Grid {
         }
         let mut instance = Instance::new(number, sql_port, peer_port, own, &config.to_toml());
         instance.set_program(options.program.as_deref());
+        instance.notes_syncs = options.power_cuts;
         let armed = options.failpoints.iter().filter(|(of, _)| *of == number).map(|(_, failpoint)| failpoint.clone());
         self.network.set_pid(number, instance.start(&armed.collect::<Vec<_>>()));
         self.instances.push(instance);
-        self.admin = Admin::new(self.instances.iter().map(|instance| instance.peer_port));
+        self.operate_with(self.operator.clone());
     }
 
     /// Waits until the grid knows every instance that is not lost.
@@ -246,7 +258,7 @@ impl Grid {
         }
         std::fs::write(&file, text).expect("the temporary directory can be written");
         self.addresses[number - 1] = format!("127.0.0.1:{peer}");
-        self.admin = Admin::new(self.instances.iter().map(|instance| instance.peer_port));
+        self.operate_with(self.operator.clone());
     }
 
     /// Kills an instance for good: nothing waits for it any more.
@@ -257,7 +269,54 @@ impl Grid {
 
     /// An operator who knows this instance alone.
     pub fn admin_at(&self, number: usize) -> Admin {
-        Admin::new([self.instances[number - 1].peer_port])
+        Admin::new([self.instances[number - 1].peer_port]).showing(self.operator.as_deref())
+    }
+
+    /// Has the operator show these certificates from now on.
+    pub fn operate_with(&mut self, certificates: Option<PathBuf>) {
+        self.admin =
+            Admin::new(self.instances.iter().map(|instance| instance.peer_port)).showing(certificates.as_deref());
+        self.operator = certificates;
+    }
+
+    /// Where everything of it is. Its authority, once it has one, is in `authority`.
+    pub fn folder(&self) -> &Path {
+        self.folder.as_ref().expect("it is taken when the grid is dropped").path()
+    }
+
+    /// Makes certificates in `certificates/NAME`, in place of any that are there.
+    pub fn certify(&self, kind: Kind, name: &str) -> PathBuf {
+        let (signer, directory) = (self.folder().join("authority"), self.folder().join("certificates").join(name));
+        if !signer.exists() {
+            authority::create(&signer).expect("the temporary directory can be written");
+        }
+        let request = Request { kind, name, addresses: &["localhost".to_owned()], validity: authority::for_days(365) };
+        authority::issue(&signer, &request, &directory).expect("the temporary directory can be written");
+        directory
+    }
+
+    /// Secures it, with the role of its sessions as the superuser.
+    pub async fn secure(&self) {
+        let file = self.folder().join("password");
+        std::fs::write(&file, format!("{PASSWORD}\r\n")).expect("the temporary directory can be written");
+        self.admin.must(&format!("gridSecure -superuser quorate -passwordFile {}", file.display())).await;
+    }
+
+    /// A free port.
+    pub fn port(&mut self) -> u16 {
+        self.ports.take()
+    }
+
+    /// Stops an instance, and starts it with one key of its configuration set so.
+    pub async fn reconfigure(&mut self, number: usize, key: &str, value: &str) {
+        let file = self.instance(number).data().with_file_name("quorate.toml");
+        let mut keys: toml::Table =
+            std::fs::read_to_string(&file).expect("it was written").parse().expect("it is TOML");
+        keys.insert(key.to_owned(), value.into());
+        std::fs::write(&file, keys.to_string()).expect("the temporary directory can be written");
+        self.kill(number);
+        self.restart(number);
+        self.settled().await;
     }
 
     /// One instance.
@@ -301,6 +360,15 @@ impl Grid {
     /// `kill -9`.
     pub fn kill(&mut self, number: usize) {
         self.instance(number).kill();
+    }
+
+    /// Ends these instances at one moment, with all that they have not synced, or a part of it.
+    pub fn cut_power(&mut self, numbers: &[usize]) {
+        numbers.iter().for_each(|number| self.instance(*number).signal("STOP"));
+        for &number in numbers {
+            self.kill(number);
+            self.instance(number).lose_unsynced();
+        }
     }
 
     /// Starts an instance that does not run.

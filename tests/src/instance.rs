@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStderr, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use quorate_torture::grid::disk::Disk;
+
 /// What is logged: the default, and what consensus does about logs and copies.
 const LOGS: &str = "info,openraft=off,quorate_raft=debug";
 
@@ -37,6 +39,8 @@ pub struct Instance {
     folder: PathBuf,
     program: PathBuf,
     child: Option<Child>,
+    /// From the next start on its fsyncs are noted, so that it can lose its power.
+    pub notes_syncs: bool,
 }
 
 impl Instance {
@@ -44,7 +48,7 @@ impl Instance {
     pub fn new(number: usize, sql_port: u16, peer_port: u16, folder: PathBuf, config: &str) -> Instance {
         std::fs::create_dir_all(&folder).expect("the temporary directory can be written");
         std::fs::write(folder.join("quorate.toml"), config).expect("the temporary directory can be written");
-        Instance { number, sql_port, peer_port, folder, program: program("quorate"), child: None }
+        Instance { number, sql_port, peer_port, folder, program: program("quorate"), child: None, notes_syncs: false }
     }
 
     /// `instance1` and so on.
@@ -94,6 +98,9 @@ impl Instance {
         // It ends with the test process, even if that is killed: its standard input closes then.
         command.arg("start").arg("--config").arg(self.folder.join("quorate.toml")).arg("--exit-with-parent");
         command.env("QUORATE_LOG", LOGS);
+        if self.notes_syncs {
+            Disk::of(&self.folder).attach(&mut command).expect("the temporary directory can be written");
+        }
         command.stdin(Stdio::piped()).stdout(log.try_clone().expect("a file handle can be copied")).stderr(log);
         command
     }
@@ -130,6 +137,15 @@ impl Instance {
             child.kill().ok();
             child.wait().ok();
         }
+    }
+
+    /// With the process dead: cuts its files back to their last fsync, or to somewhere behind it.
+    ///
+    /// # Panics
+    /// Unless [`Instance::notes_syncs`].
+    pub fn lose_unsynced(&self) {
+        let mut rng = rand::SeedableRng::from_os_rng();
+        Disk::of(&self.folder).lose_unsynced(&mut rng).expect("its fsyncs were noted");
     }
 
     /// Closes its standard input, as the end of its parent would: it stops cleanly and at once.

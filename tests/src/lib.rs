@@ -6,6 +6,7 @@
 //! - [`sql`] is a careful SQL client; [`admin`] runs `quorate-admin`
 //! - [`history`] records what clients did, [`check`] judges it
 //! - [`postgres`] is a PostgreSQL server to compare with, [`random_query`] thinks of what to ask both
+//! - [`s3`] is a place for backups that can be made to misbehave
 //! - [`released`] unpacks released programs, to meet today's
 //! - [`wait`] waits for conditions with a deadline, [`ports`] hands out ports
 //!
@@ -20,6 +21,7 @@ pub mod namespaces;
 pub mod postgres;
 pub mod random_query;
 pub mod released;
+pub mod s3;
 pub mod sql;
 pub mod tpch;
 pub mod wait;

@@ -60,12 +60,18 @@ impl Hosts {
         ip(&format!("-n {} link set net{net} down", namespace(SWITCH)))
     }
 
+    /// Runs what it is given on a host.
+    pub fn enter(&self, host: &str) -> Command {
+        let mut command = Command::new("ip");
+        command.args(["netns", "exec", &namespace(host)]).stdin(Stdio::piped()).kill_on_drop(true);
+        command
+    }
+
     /// A line that begins with one of our programs, as a shell on a host would run it.
     pub fn command(&self, host: &str, line: &str) -> Command {
         let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
-        let mut command = Command::new("ip");
-        command.args(["netns", "exec", &namespace(host), "sh", "-c", &format!("exec \"$0\" {arguments}")]);
-        command.arg(program(name)).stdin(Stdio::piped()).kill_on_drop(true);
+        let mut command = self.enter(host);
+        command.args(["sh", "-c", &format!("exec \"$0\" {arguments}")]).arg(program(name));
         command
     }
 }

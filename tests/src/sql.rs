@@ -100,6 +100,9 @@ impl Gateways {
     }
 }
 
+/// What all roles of the tests prove themselves by.
+pub const PASSWORD: &str = "Open-Sesame-7";
+
 /// A client with one connection at a time, opened when it is needed.
 #[derive(Debug)]
 pub struct Session {
@@ -135,7 +138,7 @@ impl Session {
         let limit = if self.gateways.ports.len() == 1 { CONNECT_TIMEOUT_ALONE } else { CONNECT_TIMEOUT };
         for port in &self.gateways.ports {
             let mut config = Config::new();
-            config.host("127.0.0.1").port(*port).user("quorate").dbname(&self.gateways.database);
+            config.host("127.0.0.1").port(*port).user("quorate").password(PASSWORD).dbname(&self.gateways.database);
             match tokio::time::timeout(limit, config.connect(NoTls)).await {
                 Ok(Ok((client, connection))) => {
                     let driver = tokio::spawn(async move {

@@ -9,7 +9,8 @@ use std::process::Command;
 /// Only `node` joins what the others keep apart; nothing depends on `tests`.
 const EDGES: &[(&str, &[&str], &str)] = &[
     ("quorate-proto", &[], "the contract with operators' tools stands alone"),
-    ("quorate-raft", &[], "replication carries bytes: it knows no SQL, no rows and no transactions"),
+    ("quorate-tls", &[], "certificates and handshakes know nothing of what is said behind them"),
+    ("quorate-raft", &["quorate-tls"], "replication carries bytes: it knows no SQL, no rows and no transactions"),
     ("quorate-txn", &[], "transactions know keys and values as bytes: no consensus library, no network, no SQL"),
     ("quorate-sql", &[], "SQL reaches tables through traits that it owns, and knows neither network nor consensus"),
     (
@@ -17,28 +18,44 @@ const EDGES: &[(&str, &[&str], &str)] = &[
         &["quorate-sql"],
         "joins and their kin are run over the plans and expressions of SQL, and read through its sessions",
     ),
-    ("quorate-gateway", &["quorate-sql"], "the gateway decodes, calls a session, and encodes; it decides nothing"),
+    (
+        "quorate-gateway",
+        &["quorate-sql", "quorate-tls"],
+        "the gateway decodes, calls a session, and encodes; it decides nothing",
+    ),
     ("quorate-management", &["quorate-proto"], "the management state is a pure function of its commands"),
-    ("quorate-shell", &[], "the prompt is a PostgreSQL client like any other"),
+    (
+        "quorate-backup",
+        &[],
+        "a backup holds keys and values as bytes, and reaches databases through traits that it owns",
+    ),
+    ("quorate-shell", &["quorate-tls"], "the prompt is a PostgreSQL client like any other"),
     ("quorate-torture", &["quorate-proto"], "the rig shares no logic with what it judges"),
-    ("quorate-admin", &["quorate-proto"], "the operators' tool builds in seconds, without the server"),
+    ("quorate-export", &[], "it is a SQL client like any other"),
+    (
+        "quorate-admin",
+        &["quorate-proto", "quorate-tls", "quorate-export"],
+        "the operators' tool builds without the server",
+    ),
     (
         "quorate-node",
         &[
             "quorate-proto",
+            "quorate-tls",
             "quorate-raft",
             "quorate-txn",
             "quorate-sql",
             "quorate-query",
             "quorate-gateway",
             "quorate-management",
+            "quorate-backup",
             "quorate-shell",
         ],
         "only the node joins the others",
     ),
     (
         "quorate-tests",
-        &["quorate-node", "quorate-proto", "quorate-torture"],
+        &["quorate-node", "quorate-proto", "quorate-tls", "quorate-torture"],
         "the harness looks from outside: programs, configuration, wire",
     ),
 ];

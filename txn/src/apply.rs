@@ -7,6 +7,8 @@
 //!
 //! Any error is [`Fatal`]: the replica can no longer be trusted, and its process must end.
 
+mod going_back;
+
 use std::collections;
 use std::ops::ControlFlow;
 
@@ -16,8 +18,9 @@ use crate::clock::Timestamp;
 use crate::codec::Malformed;
 use crate::command::{Applied, Command, Logged, Upkeep};
 use crate::element::Breaks;
-use crate::protocol::{LogIndex, Outcome, Span, Succession, Term, TxnId, any_ended};
+use crate::protocol::{Epoch, LogIndex, Outcome, Span, Succession, Term, TxnId, any_ended};
 use crate::store::kv::{Batch, Family, KeyRange, Put};
+use crate::store::ledger::Listed;
 use crate::store::record::{self, Decided, LoggedWrite, PrepareRecord, StagedRecord, VersionHead};
 use crate::store::{LEVEL_OF_LOSSES, Replicated, STORE_VERSION, Store, StoreError};
 
@@ -90,6 +93,8 @@ pub(crate) enum Effect {
     Staged,
     /// Watermarks, incarnations of gateways, the view, the release of outcomes or the feature level were raised.
     Thresholds,
+    /// The ledger of epochs has changed.
+    Ledger,
     /// Rows are to be hashed as they are now.
     Checkpoint {
         nonce: u64,
@@ -217,6 +222,15 @@ impl<'a> Applier<'a> {
             Command::Raise { level } => self.raise(level)?,
             Command::Succeed(successions) => self.succeed(successions),
             Command::Release { up_to } => self.release(up_to),
+            Command::Mark(epoch) => {
+                let accepted = self.replicated.ledger.mark(epoch, self.replicated.garbage);
+                self.keep_ledger(accepted)
+            }
+            Command::Complete(epoch) => self.complete(epoch),
+            Command::Hold(name, hold) => {
+                let accepted = self.replicated.ledger.hold(name, hold, self.replicated.garbage);
+                self.keep_ledger(accepted)
+            }
         };
         // Only now: a batch cut in between carries the timestamp of the last whole command, as it carries its position.
         self.replicated.logged = self.replicated.logged.max(at);
@@ -398,6 +412,9 @@ impl<'a> Applier<'a> {
     }
 
     fn upkeep(&mut self, upkeep: &Upkeep, at: Timestamp, publish: Publish<'_>) -> Result<Applied, Fatal> {
+        if upkeep.garbage > self.replicated.garbage && self.replicated.ledger.marked() > 0 {
+            self.pass_epochs(upkeep.garbage, publish)?;
+        }
         if upkeep.horizon > self.replicated.horizon || upkeep.garbage > self.replicated.garbage {
             self.replicated.horizon = self.replicated.horizon.max(upkeep.horizon);
             self.replicated.garbage = self.replicated.garbage.max(upkeep.garbage);
@@ -457,6 +474,39 @@ impl<'a> Applier<'a> {
         Applied::Done
     }
 
+    fn keep_ledger(&mut self, changed: bool) -> Applied {
+        if !changed {
+            return Applied::Declined;
+        }
+        self.batch.put_ledger(&self.replicated.ledger);
+        self.effects.push(Effect::Ledger);
+        Applied::Done
+    }
+
+    fn complete(&mut self, epoch: Epoch) -> Applied {
+        self.replicated.ledger.note_complete(&epoch, self.replicated.garbage);
+        if epoch.at > self.replicated.garbage {
+            self.batch.put_listed(&Listed { epoch, superseded: self.replicated.superseded });
+        }
+        self.keep_ledger(true)
+    }
+
+    /// Takes the epochs off the list that the garbage threshold is about to pass.
+    fn pass_epochs(&mut self, garbage: Timestamp, publish: Publish<'_>) -> Result<(), Fatal> {
+        self.cut(publish)?;
+        let mut newest = None;
+        self.store.listed(garbage, true, |listed| {
+            newest = Some(listed.epoch);
+            ControlFlow::Break(())
+        })?;
+        if newest.is_some() {
+            self.batch.delete_listed(garbage);
+        }
+        self.replicated.ledger.collect(garbage, newest);
+        self.keep_ledger(true);
+        Ok(())
+    }
+
     fn is_abandoned(&self, txn: TxnId) -> bool {
         let over = self.replicated.is_forgotten(txn) || self.replicated.has_ended(txn.gateway());
         over && !self.replicated.prepared.contains_key(&txn)
@@ -494,6 +544,9 @@ impl<'a> Applier<'a> {
                     );
                     return Err(self.invariant(what));
                 }
+            }
+            if !before.deleted && self.replicated.ledger.marked() > 0 {
+                self.replicated.superseded += (key.len() + self.old.len()) as u64;
             }
             self.batch.put_with(
                 Family::History,

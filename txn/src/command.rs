@@ -4,10 +4,12 @@
 //! `docs/transactions.md`), and a timestamp; timestamps of applied commands rise along the log.
 
 use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::clock::Timestamp;
 use crate::codec::{self, Malformed, Reader};
-use crate::protocol::{GatewayId, Outcome, Succession, Term, TxnId};
+use crate::protocol::{Epoch, GatewayId, Hold, Outcome, Succession, Term, TxnId};
 use crate::store::record::{self, LoggedWrite, PrepareRecord};
 
 /// Version of the encoding; the first byte of every command.
@@ -45,6 +47,12 @@ pub(crate) enum Command {
     Settle { txn: TxnId, view: usize, outcome: Outcome },
     /// Commits at or below this need not be kept for copies that lag.
     Release { up_to: Timestamp },
+    /// A cut is to become an epoch.
+    Mark(Epoch),
+    /// All its sets have marked it.
+    Complete(Epoch),
+    /// These epochs are held under this name from now on.
+    Hold(u64, Hold),
 }
 
 /// Thresholds to raise; each stays when it is already higher.
@@ -116,6 +124,9 @@ impl Logged {
                 out.push(34);
                 codec::put_timestamp(&mut out, *up_to);
             }
+            Command::Mark(epoch) => put_serialised(&mut out, 35, epoch),
+            Command::Complete(epoch) => put_serialised(&mut out, 36, epoch),
+            Command::Hold(name, hold) => put_serialised(&mut out, 37, &(name, hold)),
         }
         out.into()
     }
@@ -157,15 +168,35 @@ impl Logged {
                 return Ok(Logged { term, at, command: Command::Settle { txn, view, outcome } });
             }
             34 => Command::Release { up_to: reader.timestamp()? },
+            35 => Command::Mark(serialised(&mut reader)?),
+            36 => Command::Complete(serialised(&mut reader)?),
+            37 => serialised(&mut reader).map(|(name, hold)| Command::Hold(name, hold))?,
             _ => return Err(Malformed),
         };
         if reader.is_empty() { Ok(Logged { term, at, command }) } else { Err(Malformed) }
     }
 }
 
+/// Whether a command may be acknowledged before it is synced, at durability 0: those of transactions may (rule 21).
+#[must_use]
+pub fn is_relaxable(command: &Bytes) -> bool {
+    let mut reader = Reader::new(command.clone());
+    let head = reader.byte().and_then(|_| reader.varint()).and_then(|_| reader.timestamp());
+    matches!(head.and_then(|_| reader.byte()), Ok(1..=5))
+}
+
 fn put_kind(out: &mut Vec<u8>, kind: u8, txn: TxnId) {
     out.push(kind);
     out.extend_from_slice(&record::txn_key(txn));
+}
+
+fn put_serialised(out: &mut Vec<u8>, kind: u8, value: &impl Serialize) {
+    out.push(kind);
+    codec::put_bytes(out, &postcard::to_stdvec(value).expect("it has no unserialisable parts"));
+}
+
+fn serialised<T: DeserializeOwned>(reader: &mut Reader) -> Result<T, Malformed> {
+    postcard::from_bytes(&reader.bytes()?).map_err(|_| Malformed)
 }
 
 /// What apply replies to a command: the same on every replica.
@@ -181,6 +212,8 @@ pub(crate) enum Applied {
     Prepared(Timestamp),
     /// The transaction lies below its gateway's watermark.
     Forgotten,
+    /// A mark or a hold has not taken effect.
+    Declined,
 }
 
 impl Applied {
@@ -198,6 +231,7 @@ impl Applied {
                 codec::put_timestamp(&mut out, at);
             }
             Applied::Forgotten => out.push(4),
+            Applied::Declined => out.push(5),
         }
         out.into()
     }
@@ -210,6 +244,7 @@ impl Applied {
             2 => Applied::Ended(record::decode_outcome(&reader.rest())?),
             3 => Applied::Prepared(reader.timestamp()?),
             4 => Applied::Forgotten,
+            5 => Applied::Declined,
             _ => return Err(Malformed),
         })
     }
@@ -235,6 +270,7 @@ mod tests {
             finished_below: vec![(GatewayId(1), TxnId(u64::MAX))],
             started: vec![GatewayId(2)],
         };
+        let epoch = Epoch { number: 3, at: Timestamp(4), time_ms: 5, sets: vec![1, 300] };
         for command in [
             Command::Commit { txn: TxnId(1), writes: vec![write.clone()] },
             Command::Prepare { txn: TxnId(1), record },
@@ -248,6 +284,9 @@ mod tests {
             Command::Succeed(vec![Succession { set: 1, successor: None }, Succession { set: 2, successor: Some(300) }]),
             Command::Settle { txn: TxnId(1), view: 2, outcome: Outcome::Committed(Timestamp(3)) },
             Command::Release { up_to: Timestamp(4) },
+            Command::Mark(epoch.clone()),
+            Command::Complete(epoch.clone()),
+            Command::Hold(7, Hold { epochs: vec![epoch.at], until: Timestamp(9), followed: true }),
         ] {
             let logged = Logged { term: 3, at: Timestamp(5), command };
             assert_eq!(Logged::decode(logged.encode()), Ok(logged.clone()));
@@ -265,6 +304,7 @@ mod tests {
             Applied::Ended(Outcome::Committed(Timestamp(1))),
             Applied::Prepared(Timestamp(2)),
             Applied::Forgotten,
+            Applied::Declined,
         ] {
             assert_eq!(Applied::decode(reply.encode()), Ok(reply));
         }

@@ -30,8 +30,9 @@ pub const CRASHES: &[&str] = &[
 /// Steps of an element that fail once: `NAME=fail`.
 pub const STEPS: &[&str] = &["element.open", "element.close", "element.destroy"];
 
-/// What stands still, `NAME=hold`: a step of an element until something else is wanted of it, or for ever all that serves sessions and transactions.
-pub const PAUSES: &[&str] = &["element.close", "instance.serving"];
+/// What stands still, `NAME=hold`: a step of an element until something else is wanted of it, or for ever all that serves sessions and transactions,
+/// or a distribution whose end is not recorded yet.
+pub const PAUSES: &[&str] = &["element.close", "instance.serving", "distribution.reached"];
 
 /// Rules of the protocol that are left out, `NAME=break`, to show that a test of the whole would notice. The grid then loses and invents data.
 pub const RULES: &[&str] = &[
@@ -42,6 +43,8 @@ pub const RULES: &[&str] = &[
     "rule.horizon",
     "rule.all_prepare",
     "rule.read_again",
+    "rule.view",
+    "rule.newer",
 ];
 
 /// What an armed point does.

@@ -18,7 +18,8 @@ pub mod store;
 pub mod traits;
 
 pub use apply::{AppliedEntry, Fatal};
-pub use element::{Breaks, ElementStatus, Options, ReplicaSet, RowsHash};
+pub use command::is_relaxable;
+pub use element::{Breaks, ElementStatus, Options, ReplicaSet, Retention, RowsHash};
 pub use store::kv::MemoryDisk;
 pub use store::rocks::StoreMemory;
 pub use store::{STORE_VERSION, StoreError, StoreLocation};

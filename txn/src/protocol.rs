@@ -5,8 +5,16 @@
 //! at most once in it. The encoding on the wire is postcard of [`Request`] and [`Response`]; the handshake between
 //! instances checks that both speak the same version.
 
+mod epoch;
+mod locks;
+
+use std::time::Duration;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+
+pub use epoch::{Change, ChangePage, Epoch, EpochOperation, EpochReply, Hold, Selection, Standing};
+pub use locks::{LockMode, LockRequest, LockedRow, Waiting};
 
 use crate::clock::Timestamp;
 
@@ -391,6 +399,17 @@ pub enum Operation {
         /// The timestamp.
         up_to: Timestamp,
     },
+    /// Something about epochs. Any time; answered by [`Reply::Epochs`].
+    Epochs(Box<EpochOperation>),
+    /// [`Operation::Lock`] in all its ways. Any time; answered by [`Reply::LockedRows`].
+    LockRows(Box<LockRequest>),
+    /// Asks who waits for whom. Any time; answered by [`Reply::Waits`].
+    Waits,
+    /// Asks for how long nothing was heard of an instance's gateway. Any time; answered by [`Reply::Silence`].
+    Silence {
+        /// The instance.
+        instance: u32,
+    },
 }
 
 impl Operation {
@@ -580,6 +599,21 @@ pub enum Reply {
         /// The highest timestamp in the log: later prepares lie above.
         logged: Timestamp,
     },
+    /// To [`Operation::Epochs`].
+    Epochs(Box<EpochReply>),
+    /// As [`Reply::Locked`].
+    LockedRows {
+        /// A safe snapshot at which the rows are the newest (unproven).
+        snapshot: Timestamp,
+        /// What a replica must have applied to read at it.
+        index: LogIndex,
+        /// `None` for a key that was passed over.
+        rows: Vec<Option<LockedRow>>,
+    },
+    /// To [`Operation::Waits`].
+    Waits(Vec<Waiting>),
+    /// To [`Operation::Silence`]; no longer than this element has led.
+    Silence(Duration),
 }
 
 /// Why there is no [`Reply`].

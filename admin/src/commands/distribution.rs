@@ -20,11 +20,11 @@ use crate::{Exit, plain};
 /// How long one request may take: rows are counted for some, and logs gone through.
 const LIMIT: Duration = Duration::from_secs(60);
 /// Between two lines of progress at least.
-const PROGRESS: Duration = Duration::from_secs(1);
+pub(super) const PROGRESS: Duration = Duration::from_secs(1);
 
 const LOST_SIGHT: &str = "Distribution failed, error message lost due to process failure";
 
-fn refused(text: impl Into<String>, hint: String) -> Failure {
+pub(super) fn refused(text: impl Into<String>, hint: String) -> Failure {
     Failure::Refused(Refused { number: 0, text: text.into(), hint })
 }
 
@@ -132,17 +132,21 @@ impl Session {
             self.print(&began, || lines(&began.messages) + if began.goal == 0 { "" } else { &look })?;
             return Ok(Exit::Done);
         }
-        if !self.json {
+        // What is given up is so at once; anything else may still be taken back.
+        let (is_final, goal) = (began.recovering || cancels, began.goal);
+        if is_final && !self.json {
             // It is waited for also when nobody reads this.
             drop(show(&lines(&began.messages)));
         }
-        let (messages, plan, was_under_way) = (began.messages.clone(), began.plan.clone(), began.goal != 0);
-        let ended = pb::DbDistributeReply { messages, plan, ..self.await_goal(began, manner.wait.unwrap_or(0)).await? };
-        let rolled_back = was_under_way && ended.rolled_back;
+        let (messages, plan, was_under_way) = (began.messages.clone(), began.plan.clone(), goal != 0);
+        let ended = self.await_goal(began, manner.wait.unwrap_or(0)).await?;
+        let rolled_back = was_under_way && if ended.version == goal { ended.rolled_back } else { cancels || !is_final };
+        let ended = pb::DbDistributeReply { messages, plan, rolled_back, ..ended };
+        let done = if is_final { String::new() } else { lines(&ended.messages) };
         self.print(&ended, || match (was_under_way || !ended.messages.is_empty(), rolled_back) {
             (false, _) => "No DbDistribute is currently in progress\n".to_owned(),
             (true, true) => "Distribution map Rolled Back\n".to_owned(),
-            (true, false) => format!("Distribution map updated\n{}", lines(&ended.notes)),
+            (true, false) => format!("{done}Distribution map updated\n{}", lines(&ended.notes)),
         })?;
         Ok(if rolled_back && !cancels { Exit::Refused } else { Exit::Done })
     }
@@ -153,7 +157,8 @@ impl Session {
         let look = async |mut client: pb::AdminClient<_>| client.db_distribute(request.clone()).await;
         let start = Instant::now();
         let (mut answered, mut quiet_until, mut said) = (start, start + PROGRESS, String::new());
-        while now.goal != 0 {
+        let goal = now.goal;
+        while now.goal != 0 && now.version < goal {
             let state = plain::text(&progress(&now)).into_owned();
             if seconds != 0 && start.elapsed().as_secs() >= seconds {
                 let hint =
@@ -247,6 +252,7 @@ fn loss(loss: &pb::Loss, zone: Zone) -> String {
             set.instances.join(", ")
         );
         screen += &match (set.survivor.as_str(), set.complete_ms) {
+            ("", _) if loss.goes_back => String::new(),
             ("", _) => "  All its rows will be lost.\n".to_owned(),
             (survivor, 0) => format!("  The copy on {survivor} survives, and has never been written to.\n"),
             (survivor, complete) => format!(
@@ -254,10 +260,19 @@ fn loss(loss: &pb::Loss, zone: Zone) -> String {
                 zone.event(complete)
             ),
         };
+        screen.extend(set.gaps.iter().map(|gap| format!("  However old they are, it lacks {gap}.\n")));
+    }
+    if loss.goes_back {
+        screen += "All replica sets go back to the newest epoch that the copies which run have in common; all later commits are lost.\n  \
+            That may be an earlier one than the last. If there is none they are revived as they are, with transactions in part.\n";
     }
     if !loss.tables.is_empty() {
         let row = |lost: &pb::TableRows| {
-            let rows = format!("{} {}", if lost.at_least { "more than" } else { "about" }, lost.rows);
+            let rows = match (lost.at_least, lost.rows) {
+                (true, rows) => format!("more than {rows}"),
+                (false, 0) => "few or none".to_owned(),
+                (false, rows) => format!("about {rows}"),
+            };
             vec![lost.table.clone(), rows, lost.referenced_by.join(", ")]
         };
         let rows: Vec<_> = loss.tables.iter().map(row).collect();

@@ -6,12 +6,13 @@ use std::process::{Command as Process, Output, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_management::backup::Place;
 use quorate_management::command::{Command, ElementReport, Refused, Reply};
 use quorate_management::era::Position;
 use quorate_management::inquiry::{Answer, Holding, Question};
 use quorate_management::lifecycle::Status;
 use quorate_management::model::{Database, InstanceSpec, Millis, Model};
-use quorate_management::service::{AdminService, Port, PortError, SetHashes};
+use quorate_management::service::{AdminService, BackupPort, Port, PortError, SetHashes};
 use quorate_management::status::{LiveView, Unreachable};
 use quorate_management::survey::Survey;
 use quorate_proto::admin as pb;
@@ -64,7 +65,16 @@ impl Group {
                 // The same failure again is not another one.
                 let failed_at = if element.status == status { element.failed_at } else { Some(element.attempt) };
                 let failed_at = failed_at.filter(|_| status.is_failed());
-                (element.instance, ElementReport { element: element.number, status, message: String::new(), failed_at })
+                (
+                    element.instance,
+                    ElementReport {
+                        element: element.number,
+                        status,
+                        message: String::new(),
+                        failed_at,
+                        recollection: None,
+                    },
+                )
             })
             .collect();
         for (instance, report) in reports {
@@ -76,7 +86,8 @@ impl Group {
 
     pub fn report(&self, instance: u32, element: u64, status: Status, message: &str) {
         let failed_at = status.is_failed().then(|| lock(&self.model).elements[&element].attempt);
-        let elements = vec![ElementReport { element, status, message: message.to_owned(), failed_at }];
+        let elements =
+            vec![ElementReport { element, status, message: message.to_owned(), failed_at, recollection: None }];
         let command = Command::ReportElements { instance, incarnation: 1, elements, at_ms: THEN };
         assert_eq!(self.apply(&command), Ok(Reply::Reported { refused: Vec::new() }));
     }
@@ -98,6 +109,22 @@ fn alone() -> PortError {
 }
 
 impl Port for Group {
+    async fn connect(
+        &self,
+        endpoint: tonic::transport::Endpoint,
+        _: &str,
+    ) -> Result<tonic::transport::Channel, tonic::transport::Error> {
+        endpoint.connect().await
+    }
+
+    fn takes(&self, proof: &quorate_management::keys::Proof) -> bool {
+        unreachable!("the service is not behind its guard here: {proof:?}");
+    }
+
+    fn audit(&self, entry: &str) {
+        unreachable!("the service is not behind its guard here: {entry}");
+    }
+
     async fn read(&self) -> Result<Arc<Model>, PortError> {
         self.trouble()?;
         let next = lock(&self.script).pop();
@@ -146,6 +173,10 @@ impl Port for Group {
     }
 
     async fn orphans(&self, _: &Database, _: bool) -> Result<Vec<pb::Orphans>, String> {
+        Err(alone().to_string())
+    }
+
+    async fn owners(&self, _: &Database, _: u32) -> Result<Vec<u32>, String> {
         Err(alone().to_string())
     }
 
@@ -374,5 +405,27 @@ pub fn run(line: &str) -> Ended {
         code: output.status.code().expect("it was not killed"),
         out: String::from_utf8(output.stdout).expect("text"),
         err: String::from_utf8(output.stderr).expect("text"),
+    }
+}
+
+impl BackupPort for Group {
+    async fn epochs(&self, _: &Database) -> Result<pb::DbEpochsReply, String> {
+        Err(alone().to_string())
+    }
+
+    async fn probe(&self, _: &Place) -> Result<(), String> {
+        Err(alone().to_string())
+    }
+
+    async fn stored(&self, _: &Place) -> Result<Vec<pb::StoredBackup>, String> {
+        Err(alone().to_string())
+    }
+
+    async fn lineage(&self, _: &Place, _: &str) -> Result<u16, String> {
+        Err(alone().to_string())
+    }
+
+    fn job_progress(&self, _: u64) -> Option<quorate_management::backup::Progress> {
+        None
     }
 }

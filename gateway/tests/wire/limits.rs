@@ -43,11 +43,34 @@ async fn a_message_at_the_limit_passes_and_one_beyond_ends_the_session() {
 }
 
 #[tokio::test]
+async fn a_row_that_no_message_holds_is_an_error_and_the_session_goes_on() {
+    let server = Server::start().await;
+    let client = server.client().await;
+    let sql = format!("SELECT {} FROM repeat('x', 8 << 20) x", ["x"; 260].join(", "));
+    assert_eq!(
+        client.batch_execute(&sql).await.expect_err("too large").code(),
+        Some(&SqlState::PROGRAM_LIMIT_EXCEEDED)
+    );
+    client.query("SELECT 1", &[]).await.expect("it goes on");
+}
+
+#[tokio::test]
 async fn a_connection_that_says_nothing_is_closed() {
     let server = Server::with(Config { startup_timeout: Duration::from_millis(50), ..Config::default() }).await;
     let mut raw = Raw::connect(server.address).await;
     let answers = raw.until_ready().await;
     assert_eq!(answers[0].field('C').as_deref(), Some("08P01"));
+}
+
+#[tokio::test]
+async fn connections_that_say_nothing_keep_nobody_out() {
+    let server = Server::with(Config { startup_timeout: 10 * PATIENCE, ..Config::default() }).await;
+    let mut silent = Vec::new();
+    for _ in 0..320 {
+        silent.push(Raw::connect(server.address).await);
+    }
+    server.client().await.query("SELECT 1", &[]).await.expect("there is room");
+    assert_eq!(silent[0].until_ready().await[0].field('C').as_deref(), Some("53300"));
 }
 
 #[tokio::test]

@@ -21,6 +21,10 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 struct OneDatabase(Arc<dyn Database>);
 
 impl Databases for OneDatabase {
+    fn roles(&self) -> Result<Arc<quorate_sql::catalog::Roles>, Error> {
+        Ok(self.0.roles())
+    }
+
     fn open(&self, name: &str) -> Result<Arc<dyn Database>, Error> {
         match name {
             "demo" => Ok(self.0.clone()),

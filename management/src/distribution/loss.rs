@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Marks, Objection, Purpose, deal};
 use crate::command::Refused;
+use crate::durability::{Epoch, Phase};
 use crate::model::{DatabaseNumber, ElementNumber, ID_BITS, Millis, Model, ReplicaSet, SetId};
 
 fn next_generation(set: SetId) -> Result<SetId, Objection> {
@@ -58,31 +59,62 @@ impl Model {
     pub(super) fn revive(
         &mut self,
         number: DatabaseNumber,
-        seeds: &[ElementNumber],
+        seeds: &[(ElementNumber, Millis)],
         at: Millis,
     ) -> Result<String, Refused> {
         let mut revived = Vec::new();
-        for seed in seeds {
+        for (seed, until) in seeds {
             let copy = self.elements.get(seed).filter(|copy| copy.database == number && !copy.witness);
             let (copy, set) =
                 copy.and_then(|copy| Some((copy, self.set_of(copy)?))).ok_or(Refused::NoElementNumber(*seed))?;
             if !self.has_lost_majority(set) {
                 return Err(Objection::NothingLost(self.databases[&number].name.clone()).into());
             }
-            let (old, id, post) = (set.id, next_generation(set.id)?, copy.post());
-            let first = self.new_element(number, id, post, false, at);
-            self.elements.get_mut(&first).expect("it was just made").seed = Some(*seed);
-            let new = ReplicaSet { id, members: vec![first], preferred_leader: first, moving: None };
-            self.supplant(number, old, Some(new), Some(id), at);
+            let id = self.found_from(copy.number, None, at)?;
+            self.database_mut(number).distribution.survivors.insert(id, *until);
             revived.push(id);
         }
         self.recover(number);
         Ok(format!("replica set {} is founded anew from a surviving copy", self.numbers(number, &revived)))
     }
 
+    /// Founds the sets of these copies anew from them, as they were at an epoch if there is one.
+    pub(crate) fn go_back(
+        &mut self,
+        number: DatabaseNumber,
+        seeds: &[ElementNumber],
+        epoch: Option<&Epoch>,
+        at: Millis,
+    ) -> Result<(), Refused> {
+        let database = self.database_mut(number);
+        let is_whole = epoch.is_some() && !database.distribution.is_recovering();
+        let sets = u32::try_from(database.sets.len()).unwrap_or(u32::MAX);
+        database.distribution.first_sets.get_or_insert(sets);
+        for seed in seeds {
+            self.found_from(*seed, epoch.map(|epoch| epoch.at), at)?;
+        }
+        self.recover(number);
+        if let Some(goal) = self.database_mut(number).distribution.goal.as_mut().filter(|_| is_whole) {
+            goal.purpose = Purpose::GoBack;
+        }
+        Ok(())
+    }
+
+    /// Puts the next generation in the place of a copy's set.
+    fn found_from(&mut self, seed: ElementNumber, back_to: Option<u64>, at: Millis) -> Result<SetId, Objection> {
+        let copy = &self.elements[&seed];
+        let (number, old, id, post) = (copy.database, copy.set, next_generation(copy.set)?, copy.post());
+        let first = self.new_element(number, id, post, false, at);
+        let element = self.elements.get_mut(&first).expect("it was just made");
+        (element.seed, element.back_to) = (Some(seed), back_to);
+        let new = ReplicaSet { id, members: vec![first], preferred_leader: first, moving: None };
+        self.supplant(number, old, Some(new), Some(id), at);
+        Ok(id)
+    }
+
     /// Whether no majority of a set can come together with the instances that run.
     pub(crate) fn has_lost_majority(&self, set: &ReplicaSet) -> bool {
-        let left = self.members(set).filter(|member| self.instances[&member.instance].up && !member.status.is_failed());
+        let left = self.members(set).filter(|member| self.instances[&member.instance].up && member.can_vote());
         left.count() * 2 <= set.members.len()
     }
 
@@ -115,11 +147,13 @@ impl Model {
     fn recover(&mut self, number: DatabaseNumber) {
         let database = self.database_mut(number);
         database.map.slots = deal(&database.map.slots, &database.holders());
-        if database.distribution.goal.as_ref().is_some_and(|goal| goal.purpose == Purpose::Remove) {
-            // It is taken back, so its repetition is meant.
-            database.distribution.dismissals.retain(|dismissal| !dismissal.evict.is_empty());
-        }
+        database.take_back();
         database.aim_at(database.map.slots.clone(), Purpose::Recover, BTreeMap::new());
+        // There is no epoch to go back to with these sets. The sequence is that of this change already.
+        let (since, durability) = (self.sequence, &mut self.database_mut(number).durability);
+        if !matches!(durability.phase, Phase::Synced | Phase::GoingBack) {
+            (durability.phase, durability.since) = (Phase::ReadOnly, since);
+        }
         let k = self.k();
         if self.databases[&number].sets.iter().any(|set| self.copies(set).count() != k as usize) {
             self.topology.wanted.k.get_or_insert(k);

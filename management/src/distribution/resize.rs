@@ -17,6 +17,11 @@ impl Model {
         let database = &self.databases[&number];
         let before = database.holders();
         let replace: BTreeMap<_, _> = marks.remove.iter().filter_map(|(old, new)| Some((*old, (*new)?))).collect();
+        if !replace.is_empty() && !marks.only.is_empty() {
+            return Err(
+                Objection::NoPlace("-remove with -replaceWith moves all elements, and takes no -only".into()).into()
+            );
+        }
         let going = marks.remove.keys().copied().filter(|old| !replace.contains_key(old)).collect();
         let removed = self.sets_on(database, &going, &marks.only)?;
         self.check_replacements(database, &replace)?;

@@ -130,9 +130,13 @@ fn t96_t97_what_cannot_be_is_refused() {
         apply(&mut model, Marks { evict: [(4, Some(1)), (5, None), (6, None)].into(), ..Marks::default() }),
         Err(49)
     );
+    assert_eq!(
+        apply(&mut model, Marks { remove: [(1, Some(4))].into(), only: [1].into(), ..Marks::default() }),
+        Err(49)
+    );
     assert_eq!([0, 1025].map(|number| apply(&mut model, sets(number))), [Err(49); 2]);
     assert_eq!(change(&mut model, Change::Mark(sets(0))).map(drop), Err(49));
-    assert_eq!(change(&mut model, Change::Revive(vec![4])), Err(51));
+    assert_eq!(change(&mut model, Change::Revive(vec![(4, THEN)])), Err(51));
     (5..=6).for_each(|instance| instance_down(&mut model, instance));
     assert_eq!(apply(&mut model, sets(1)), Err(50));
     assert_eq!(apply(&mut loaded(6, 3, 1), Marks { add: [4, 5].into(), ..Marks::default() }), Err(49));
@@ -186,7 +190,7 @@ fn a_revived_set_serves_with_one_copy_and_gets_the_others_when_there_are_hosts()
     let mut model = loaded(3, 3, 1);
     (2..=3).for_each(|instance| instance_down(&mut model, instance));
     assert!(next_steps(&model).last().unwrap().ends_with("quorate-admin dbRevive demo"));
-    change(&mut model, Change::Revive(vec![1])).unwrap();
+    change(&mut model, Change::Revive(vec![(1, THEN)])).unwrap();
     assert_eq!(reconcile(&model, 1)[1].seed, Some((1, 1)));
     let destroy = Command::DestroyElements { name: "demo".into(), instance: "host1".into(), at_ms: THEN };
     assert_eq!(model.apply(&destroy).unwrap_err().number(), 55, "its files are all that there is");

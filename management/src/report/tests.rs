@@ -19,6 +19,7 @@ fn told(instance: InstanceNumber, incarnation: u64, elements: &[(ElementNumber, 
     let elements = elements
         .iter()
         .map(|(element, status)| ElementReport {
+            recollection: None,
             element: *element,
             status: *status,
             message: String::new(),
@@ -55,7 +56,10 @@ fn elements_of_an_unloaded_database_come_back_unloaded() {
 #[test]
 fn an_element_that_was_never_made_is_made_after_the_return() {
     let mut model = grid(3, 3);
-    accept(&mut model, Command::CreateDatabase { name: "demo".to_owned(), replica_sets: Some(2), at_ms: THEN });
+    accept(
+        &mut model,
+        Command::CreateDatabase { name: "demo".to_owned(), replica_sets: Some(2), isolation: None, at_ms: THEN },
+    );
     report(&mut model, 1, &[(1, Status::Creating, "")]);
     instance_down(&mut model, 1);
     assert_eq!(statuses(&model, 1), [Status::Down, Status::Uncreated]);
@@ -154,7 +158,10 @@ fn reports_that_nothing_explains_are_refused_one_by_one() {
 #[test]
 fn every_step_is_an_event() {
     let mut model = grid(1, 1);
-    accept(&mut model, Command::CreateDatabase { name: "demo".to_owned(), replica_sets: None, at_ms: THEN });
+    accept(
+        &mut model,
+        Command::CreateDatabase { name: "demo".to_owned(), replica_sets: None, isolation: None, at_ms: THEN },
+    );
     report(&mut model, 1, &[(1, Status::Loaded, "ready")]);
     let events: Vec<&str> = model.events.iter().rev().take(3).map(|event| event.text.as_str()).collect();
     assert_eq!(
@@ -207,7 +214,10 @@ fn a_new_reason_is_news() {
 #[test]
 fn an_element_that_was_never_made_need_not_be_made_to_be_unloaded() {
     let mut model = grid(3, 3);
-    accept(&mut model, Command::CreateDatabase { name: "demo".to_owned(), replica_sets: Some(1), at_ms: THEN });
+    accept(
+        &mut model,
+        Command::CreateDatabase { name: "demo".to_owned(), replica_sets: Some(1), isolation: None, at_ms: THEN },
+    );
     // One has not begun, one has and its instance returns without it, one was loaded.
     report(&mut model, 2, &[(2, Status::Creating, "")]);
     report(&mut model, 3, &[(3, Status::Loaded, "")]);

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{AdminService, LOOK_AGAIN, Port, PortError};
 use crate::command::{Command, Refused};
-use crate::distribution::{Change, Departures, Dismissal, Marks, Objection, Purpose};
+use crate::distribution::{Change, Departures, Dismissal, Distribution, Marks, Objection, Purpose};
 use crate::inquiry;
 use crate::layout::SETS_MAX;
 use crate::model::{Database, ElementNumber, Instance, InstanceNumber, Model, ReplicaSet, SetId};
@@ -41,8 +41,11 @@ impl<P: Port> AdminService<P> {
             "pause" | "resume" | "cancel" => {
                 let change =
                     if wish.action == "cancel" { Change::Cancel } else { Change::Pause(wish.action == "pause") };
+                let model = self.port.read().await?;
+                let goal = model.existing(name)?.distribution.goal.as_ref();
+                let has_moved = change == Change::Cancel && goal.is_some_and(|goal| !goal.replace.is_empty());
                 self.steer(name, change).await?;
-                Vec::new()
+                Vec::from_iter(has_moved.then(|| "Elements that have moved already stay where they are".to_owned()))
             }
             "" | "apply" | "dry-run" => return self.mark(wish).await,
             other => return Err(PortError::Failed(format!("dbDistribute knows no action {other:?}"))),
@@ -61,14 +64,8 @@ impl<P: Port> AdminService<P> {
     async fn mark(&self, wish: &pb::DbDistributeRequest) -> Result<pb::DbDistributeReply, PortError> {
         let (name, (before, _)) = (&wish.database, self.as_it_is().await?);
         let database = before.existing(name)?;
-        if is_repeated(&before, database, wish)? {
-            let messages = vec![
-                "This was applied before, and is not done again.".to_owned(),
-                format!(
-                    "If the replica sets that are there now are meant, first: quorate-admin dbDistribute {name} -reset"
-                ),
-            ];
-            return Ok(pb::DbDistributeReply { messages, ..self.shown(&before, name)? });
+        if is_under_way(&before, database, wish)? {
+            return Ok(self.shown(&before, name)?);
         }
         let mut marks = edit(&before, database, wish)?;
         if wish.balance {
@@ -101,9 +98,7 @@ impl<P: Port> AdminService<P> {
     async fn resync(&self, name: &str) -> Result<&'static str, PortError> {
         let (model, _) = self.as_it_is().await?;
         let distribution = &model.existing(name)?.distribution;
-        if distribution.goal.is_none() {
-            return Ok("No DbDistribute is currently in progress");
-        }
+        let Some(goal) = &distribution.goal else { return Ok("No DbDistribute is currently in progress") };
         if !model.instances.values().any(|instance| instance.spec.data && instance.up) {
             return Err(Refused::from(Objection::NoDataInstance).into());
         }
@@ -114,7 +109,8 @@ impl<P: Port> AdminService<P> {
         while Instant::now() < until {
             let now = self.shown(&*self.port.read().await?, name)?;
             if now.goal == 0 {
-                return Ok(if now.rolled_back { "Distribution map Rolled Back" } else { "Distribution map updated" });
+                let is_taken_back = now.rolled_back || (now.version != goal.version && !distribution.is_recovering());
+                return Ok(if is_taken_back { "Distribution map Rolled Back" } else { "Distribution map updated" });
             }
             tokio::time::sleep(LOOK_AGAIN).await;
         }
@@ -158,6 +154,7 @@ impl<P: Port> AdminService<P> {
             paused: distribution.paused,
             bandwidth: distribution.bandwidth >> 20,
             rolled_back: distribution.ending.as_ref().is_some_and(|ending| ending.purpose == Purpose::RollBack),
+            recovering: distribution.is_recovering(),
             notes: distribution.ending.iter().flat_map(|ending| ending.notes.clone()).collect(),
             ..Default::default()
         })
@@ -204,13 +201,21 @@ fn departures(model: &Model, named: &[pb::Departure]) -> Result<Departures, Refu
     named.iter().map(|one| Ok((number(&one.instance)?, one.replacement.as_ref().map(number).transpose()?))).collect()
 }
 
-fn is_repeated(model: &Model, database: &Database, wish: &pb::DbDistributeRequest) -> Result<bool, Refused> {
+/// Whether a request repeats the one that is being carried out, so that it only follows that. One that repeats an earlier dismissal is refused.
+fn is_under_way(model: &Model, database: &Database, wish: &pb::DbDistributeRequest) -> Result<bool, Refused> {
+    let Distribution { dismissals, applied, .. } = &database.distribution;
     let (remove, evict) = (departures(model, &wish.remove)?, departures(model, &wish.evict)?);
-    Ok(database.distribution.dismissals.contains(&Dismissal {
-        remove,
-        evict,
-        only: wish.only.iter().copied().collect(),
-    }))
+    let words = Dismissal { remove, evict, only: wish.only.iter().copied().collect() };
+    let applied = applied.as_ref().filter(|_| wish.action == "apply");
+    let Some(repeated) = dismissals.iter().rposition(|earlier| words.repeats(earlier)) else {
+        return Ok(applied.is_some_and(|applied| edit(model, database, wish).as_ref() == Ok(applied)));
+    };
+    let is_that =
+        |marks: &Marks| (&marks.remove, &marks.evict) == (&dismissals[repeated].remove, &dismissals[repeated].evict);
+    if repeated + 1 == dismissals.len() && applied.is_some_and(is_that) {
+        return Ok(true);
+    }
+    Err(Objection::Repeated(database.name.clone()).into())
 }
 
 /// The specification's lines for what was applied: first in the order and the words of the request, then what was marked before.

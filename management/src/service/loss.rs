@@ -4,17 +4,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use quorate_proto::admin as pb;
 
 use super::distribution::{hosts, plan, slots_of};
 use super::{AdminService, Port, PortError, loaded};
 use crate::command::{Command, Refused};
 use crate::distribution::{Change, Objection};
+use crate::durability::{self, Phase};
 use crate::era::ERAS_LEVEL;
 use crate::inquiry::{self, Answer, Question, Remains};
-use crate::model::{Database, ElementNumber, Model, ReplicaSet, SetId};
+use crate::model::{Database, DistributionMap, ElementNumber, Model, ReplicaSet, SetId, id_of};
 use crate::upgrade::require;
+
+/// How long the copies are waited for when a database goes back: so many looks, each after this.
+const LOOKS: u32 = 150;
+const LOOK: std::time::Duration = std::time::Duration::from_millis(100);
 
 fn group(database: &Database, set: SetId) -> u64 {
     u64::from(database.number) << 32 | u64::from(set)
@@ -51,22 +56,53 @@ fn loss(model: &Model, database: &Database, lost: &[SetId]) -> pb::Loss {
 }
 
 impl<P: Port> AdminService<P> {
-    /// Slots are filled alike, so a set that works tells what the lost ones held.
     pub(super) async fn loss_by_eviction(&self, model: &Model, database: &Database, evicted: &[SetId]) -> pb::Loss {
         let mut loss = loss(model, database, evicted);
-        let lost: u32 = loss.replica_sets.iter().map(|set| set.slots).sum();
-        let samples = database.sets.iter().filter(|set| model.is_available(set) && slots_of(database, set.id) > 0);
-        let Some(sample) = samples.min_by_key(|set| !evicted.contains(&set.id)) else {
-            "no replica set works".clone_into(&mut loss.tables_message);
-            return loss;
-        };
-        let scale = f64::from(lost) / f64::from(slots_of(database, sample.id));
-        let scaled = |table: pb::TableRows| pb::TableRows { rows: (table.rows as f64 * scale).round() as u64, ..table };
-        match self.port.census(database, sample.id).await {
-            Ok(tables) => loss.tables = tables.into_iter().map(scaled).collect(),
-            Err(why) => loss.tables_message = why,
+        if let Err(why) = self.count(model, database, evicted, &mut loss).await {
+            loss.tables_message = why;
         }
         loss
+    }
+
+    /// Evicted sets that work are counted. Slots are filled alike, so one that works tells what the others held.
+    async fn count(
+        &self,
+        model: &Model,
+        database: &Database,
+        evicted: &[SetId],
+        loss: &mut pb::Loss,
+    ) -> Result<(), String> {
+        let working: Vec<SetId> =
+            database.sets.iter().filter(|set| model.is_available(set)).map(|set| set.id).collect();
+        let holder = working.iter().find(|set| slots_of(database, **set) > 0).ok_or("no replica set works")?;
+        // The recorded map is behind while a distribution is under way, or being taken back.
+        let owners = self.port.owners(database, *holder).await?;
+        let owned = |set: SetId| owners.iter().map(|owner| u32::from(*owner == set)).sum::<u32>();
+        for (set, lost) in database.sets.iter().filter(|set| evicted.contains(&set.id)).zip(&mut loss.replica_sets) {
+            // After a loss the stored map may not name its successor yet.
+            lost.slots =
+                if database.distribution.is_recovering() { lost.slots.max(owned(set.id)) } else { owned(set.id) };
+        }
+        let mut weights: BTreeMap<SetId, f64> =
+            evicted.iter().filter(|set| working.contains(set)).map(|set| (*set, 1.0)).collect();
+        let unseen = loss.replica_sets.iter().map(|set| set.slots).sum::<u32>()
+            - weights.keys().map(|set| owned(*set)).sum::<u32>();
+        if unseen > 0 {
+            let samples = working.iter().filter(|set| owned(**set) > 0);
+            let sample = samples.min_by_key(|set| !evicted.contains(set)).ok_or("no replica set with rows works")?;
+            *weights.entry(*sample).or_default() += f64::from(unseen) / f64::from(owned(*sample));
+        }
+        let counted = try_join_all(weights.keys().map(|set| self.port.census(database, *set))).await?;
+        let mut tables: BTreeMap<String, pb::TableRows> = BTreeMap::new();
+        for (of_set, weight) in counted.into_iter().zip(weights.values()) {
+            for table in of_set {
+                let sum = tables.entry(table.table.clone()).or_insert(pb::TableRows { rows: 0, ..table.clone() });
+                sum.rows += (table.rows as f64 * weight).round() as u64;
+                sum.at_least |= table.at_least;
+            }
+        }
+        loss.tables = tables.into_values().collect();
+        Ok(())
     }
 
     pub(super) async fn revive(&self, wish: &pb::DbReviveRequest) -> Result<pb::DbDistributeReply, PortError> {
@@ -74,6 +110,9 @@ impl<P: Port> AdminService<P> {
         let (name, (model, _)) = (&wish.database, self.as_it_is().await?);
         require("dbRevive", ERAS_LEVEL, model.level)?;
         let database = loaded(&model, name)?;
+        if model.can_go_back_to_epoch(database) {
+            return self.go_back(&model, database, &wish.confirmed).await;
+        }
         let named = wish.only.iter().map(|number| database.numbered(*number).map(|set| set.id));
         let named = named.collect::<Result<Vec<_>, _>>().map_err(Refused::from)?;
         let chosen = database.sets.iter().filter(|set| named.is_empty() || named.contains(&set.id));
@@ -88,13 +127,14 @@ impl<P: Port> AdminService<P> {
         let remains = self.remains(&model, database, &lost).await;
         let survivors = sets.iter().map(|set| survivor(&model, database, set, &remains, wish.force));
         let survivors = survivors.collect::<Result<Vec<_>, _>>().map_err(Refused::from)?;
-        let change = Change::Revive(survivors.iter().map(|copy| copy.element).collect());
+        let change = Change::Revive(survivors.iter().map(|copy| (copy.element, copy.until_ms)).collect());
         let mut after = model.clone();
         after.apply(&Command::Distribute { name: name.clone(), change: change.clone(), at_ms: 0 })?;
         let (plan, mut loss) = (plan(&model, &after, name)?, loss(&model, database, &lost));
         for (set, copy) in loss.replica_sets.iter_mut().zip(&survivors) {
             set.survivor = model.instances[&model.elements[&copy.element].instance].full_name();
             set.complete_ms = copy.undecided_ms.unwrap_or(copy.until_ms);
+            set.gaps = gaps(database, model.elements[&copy.element].set, copy, &remains);
         }
         if !is_confirmed(database, &lost, &wish.confirmed) {
             return Ok(pb::DbDistributeReply { plan, loss: Some(loss), ..self.shown(&model, name)? });
@@ -103,6 +143,42 @@ impl<P: Port> AdminService<P> {
         let said = |set: &pb::LostSet| format!("Replica set {} revived from {}", set.number, set.survivor);
         let messages = loss.replica_sets.iter().map(said).collect();
         Ok(pb::DbDistributeReply { messages, plan, ..self.shown(&*self.port.read().await?, name)? })
+    }
+
+    /// After a power cut at durability 0 no set is revived alone. Answers once the sets are founded anew, if that does not take long.
+    async fn go_back(
+        &self,
+        model: &Model,
+        database: &Database,
+        confirmed: &[u64],
+    ) -> Result<pb::DbDistributeReply, PortError> {
+        let name = &database.name;
+        let is_lost = |set: &&ReplicaSet| model.has_lost_majority(set);
+        let has_copy = |set| model.copies(set).any(|copy| model.instances[&copy.instance].up && copy.created);
+        if let Some((_, number)) = database.sets.iter().zip(1..).find(|(set, _)| is_lost(set) && !has_copy(set)) {
+            return Err(Refused::from(Objection::NoSurvivor(name.clone(), number, "none runs".to_owned())).into());
+        }
+        let lost = Vec::from_iter(database.sets.iter().filter(is_lost).map(|set| set.id));
+        if !is_confirmed(database, &lost, confirmed) {
+            let loss = pb::Loss { goes_back: true, ..loss(model, database, &lost) };
+            return Ok(pb::DbDistributeReply { loss: Some(loss), ..self.shown(model, name)? });
+        }
+        let change = durability::Change::Insist;
+        self.port.propose(Command::Durability { name: name.clone(), change, at_ms: self.port.now_ms() }).await??;
+        for _ in 0..LOOKS {
+            let model = self.port.read().await?;
+            let durability = &model.existing(name)?.durability;
+            if durability.phase != Phase::GoingBack {
+                let epoch = durability.went_back.as_ref().map(|epoch| format!("go back to epoch {}", epoch.number));
+                let done = epoch.unwrap_or("are revived as they are: they have no epoch in common".to_owned());
+                return Ok(pb::DbDistributeReply {
+                    messages: vec![format!("All replica sets {done}")],
+                    ..self.shown(&model, name)?
+                });
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+        Err(PortError::Unknown("the copies have not all said what they have yet; it goes on by itself".to_owned()))
     }
 
     /// What all copies of a database have that are in memory and answer.
@@ -146,7 +222,25 @@ fn survivor(
             name(best.element)
         )));
     }
-    Ok(*best)
+    Ok(best.clone())
+}
+
+/// The rows, however old, that the survivor of a set lacks because it has missed that they were put elsewhere.
+fn gaps(database: &Database, set: SetId, survivor: &Remains, all: &BTreeMap<ElementNumber, Remains>) -> Vec<String> {
+    let mut gaps = Vec::new();
+    for (id, own) in &survivor.tables {
+        let newest = all.values().filter_map(|copy| copy.tables.get(id)).max_by_key(|table| table.version);
+        if let Some(newest) = newest.filter(|new| new.version > own.version && new.storage_id != own.storage_id) {
+            gaps.push(format!("all its rows of table {:?}, which was rewritten or truncated later", newest.name));
+        }
+    }
+    if let Some((_, newest)) = all.values().filter_map(|copy| copy.map.as_ref()).max() {
+        let first = || DistributionMap::first(&Vec::from_iter(1..=database.distribution.first_sets.unwrap_or(1))).slots;
+        let own = survivor.map.as_ref().map_or_else(first, |(_, owners)| owners.clone());
+        let missed = newest.iter().zip(own).filter(|(is, was)| **is == set && id_of(*was) != id_of(set)).count();
+        gaps.extend((missed > 0).then(|| format!("rows of {missed} slots, which moved to it later")));
+    }
+    gaps
 }
 
 #[cfg(test)]
@@ -160,7 +254,7 @@ mod tests {
         (3..=5).for_each(|instance| instance_down(&mut model, instance));
         let database = &model.databases[&1];
         let choose = |copies: &[Remains], force| {
-            let remains = copies.iter().map(|copy| (copy.element, *copy)).collect();
+            let remains = copies.iter().map(|copy| (copy.element, copy.clone())).collect();
             survivor(&model, database, &database.sets[0], &remains, force)
                 .map(|copy| copy.element)
                 .map_err(|why| why.to_string())
@@ -174,5 +268,15 @@ mod tests {
         assert_eq!(choose(&behind(49), false), Ok(1));
         assert!(choose(&behind(50), false).unwrap_err().contains("outcome_retention"));
         assert_eq!(choose(&behind(50), true), Ok(1));
+    }
+
+    #[test]
+    fn slots_that_came_to_a_set_after_its_survivor_fell_behind_are_named() {
+        let mut model = loaded(3, 3, Some(2));
+        model.database_mut(1).distribution.first_sets = Some(2);
+        let (behind, ahead) = (Remains::default(), Remains { map: Some((2, vec![1; 4096])), ..Remains::default() });
+        let all = [(1, behind.clone()), (4, ahead.clone())].into();
+        assert_eq!(gaps(&model.databases[&1], 1, &behind, &all), ["rows of 2048 slots, which moved to it later"]);
+        assert!(gaps(&model.databases[&1], 1, &ahead, &all).is_empty());
     }
 }

@@ -76,6 +76,9 @@ fn code(refused: &Refused) -> Code {
         | Refused::NeedsLevel { .. }
         | Refused::Managers(_)
         | Refused::Distribution(_)
+        | Refused::Backup(_)
+        | Refused::Durability(_)
+        | Refused::Roles(_)
         | Refused::Indispensable { .. }
         | Refused::Impossible(_)
         | Refused::InMap { .. }

@@ -45,7 +45,10 @@ fn demo(command: fn(String) -> Command) -> Command {
 #[test]
 fn the_life_of_a_database_in_one_line_a_step() {
     let mut model = grid(3, 3);
-    accept(&mut model, Command::CreateDatabase { name: "demo".to_owned(), replica_sets: Some(2), at_ms: THEN });
+    accept(
+        &mut model,
+        Command::CreateDatabase { name: "demo".to_owned(), replica_sets: Some(2), isolation: None, at_ms: THEN },
+    );
     let mut story = vec![line(&model)];
     let mut step = |model: &mut Model, status| {
         all_report(model, status);
@@ -147,7 +150,10 @@ fn verdicts_say_what_to_do() {
 #[test]
 fn what_goes_on_by_itself_is_called_by_its_name() {
     let mut model = grid(3, 3);
-    accept(&mut model, Command::CreateDatabase { name: "demo".to_owned(), replica_sets: Some(2), at_ms: THEN });
+    accept(
+        &mut model,
+        Command::CreateDatabase { name: "demo".to_owned(), replica_sets: Some(2), isolation: None, at_ms: THEN },
+    );
     let told = |model: &Model| {
         let status = seen(model);
         (status.verdict, status.next_steps)
@@ -179,7 +185,10 @@ fn what_goes_on_by_itself_is_called_by_its_name() {
 fn an_element_that_cannot_be_created_waits_for_its_instance() {
     let mut model = grid(3, 3);
     instance_down(&mut model, 3);
-    accept(&mut model, Command::CreateDatabase { name: "demo".to_owned(), replica_sets: Some(1), at_ms: THEN });
+    accept(
+        &mut model,
+        Command::CreateDatabase { name: "demo".to_owned(), replica_sets: Some(1), isolation: None, at_ms: THEN },
+    );
     accept(&mut model, demo(|name| Command::OpenDatabase { name, at_ms: THEN }));
     for instance in 1..=2 {
         report(&mut model, instance, &[(u64::from(instance), Status::Opened, "")]);
@@ -308,7 +317,10 @@ fn a_rebuilt_element_is_visible_until_it_is_whole() {
 #[test]
 fn every_database_is_listed_by_name() {
     let mut model = loaded(3, 3, None);
-    accept(&mut model, Command::CreateDatabase { name: "alpha".to_owned(), replica_sets: None, at_ms: THEN });
+    accept(
+        &mut model,
+        Command::CreateDatabase { name: "alpha".to_owned(), replica_sets: None, isolation: None, at_ms: THEN },
+    );
     let names: Vec<String> =
         all_statuses(&model, &live(&model)).expect("a grid").into_iter().map(|status| status.name).collect();
     assert_eq!(names, ["alpha", "demo"]);

@@ -8,6 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_proto::admin as pb;
 
 use super::{LiveView, SILENT, Seen, View};
+use crate::backup::State;
+use crate::distribution::Purpose;
+use crate::durability::Phase;
 use crate::era::ERAS_LEVEL;
 use crate::lifecycle::{Status, Target};
 use crate::model::{Instance, Model};
@@ -32,6 +35,15 @@ impl View<'_> {
                 ("DatabaseDown", "unloaded".to_owned())
             }
             Target::Unloaded => ("DatabaseDown", "being unloaded".to_owned()),
+            Target::Loaded if self.database.backups.incomplete().is_some() => {
+                let (text, steps) = self.of_restore();
+                next_steps.extend(steps);
+                ("DatabaseDown", text)
+            }
+            Target::Loaded | Target::Open if self.database.durability.phase == Phase::GoingBack => (
+                "DatabaseRestarting",
+                "going back to its last epoch, once most copies have said what they have".to_owned(),
+            ),
             Target::Loaded | Target::Open => match self.trouble(seen, sets) {
                 Some((health, text)) if self.database.target == Target::Loaded && health == "DatabaseImpeded" => {
                     next_steps.push(open_it);
@@ -59,7 +71,28 @@ impl View<'_> {
                 None => ("DatabaseImpeded", "all data is loaded; some elements are not closed yet".to_owned()),
             },
         };
+        if self.database.durability.phase == Phase::ReadOnly && self.database.target >= Target::Loaded {
+            let health = if health == "Normal" { "DatabaseImpeded" } else { health };
+            return Verdict { health, text: format!("read-only until an epoch can be made; {text}"), next_steps };
+        }
         Verdict { health, text: text + &self.of_pairs(seen), next_steps }
+    }
+
+    /// How the restore is that has not brought all rows yet, and what can be done.
+    fn of_restore(&self) -> (String, Vec<String>) {
+        let name = &self.database.name;
+        let again = vec![
+            "repeat the command dbRestore, which goes on from where it is".to_owned(),
+            format!("or give it up: quorate-admin dbUnload {name} -wait, then quorate-admin dbDestroy {name}"),
+        ];
+        match self.database.backups.incomplete().map(|job| &job.state) {
+            Some(State::Failed(why)) => (format!("its restore has failed: {why}"), again),
+            Some(State::Cancelled) => ("its restore was cancelled".to_owned(), again),
+            Some(State::Paused) => {
+                ("its restore is paused".to_owned(), vec![format!("quorate-admin dbBackup {name} -resume")])
+            }
+            _ => ("being restored".to_owned(), vec![format!("see how far it is: quorate-admin dbBackup {name}")]),
+        }
     }
 
     /// What there is to know about sets of which one of two copies is loaded.
@@ -94,7 +127,7 @@ impl View<'_> {
             let in_lost = |seen: &&Seen| sets.iter().any(|set| !set.available && set.number == seen.set);
             let under_way = seen.iter().any(|seen| {
                 seen.status.is_changing() || matches!(seen.status, Status::Uncreated | Status::WaitingForSeed)
-            });
+            }) && !self.model.can_go_back_to_epoch(self.database);
             let undisturbed = seen.iter().all(|seen| seen.set == 0 || !self.waits(seen));
             let text = if undisturbed && seen.iter().filter(in_lost).any(|seen| !seen.element.created) {
                 "being created".to_owned()
@@ -112,6 +145,9 @@ impl View<'_> {
                 (false, false) => "DatabaseDown",
             };
             return Some((health, text));
+        }
+        if self.database.distribution.goal.as_ref().is_some_and(|goal| goal.purpose == Purpose::GoBack) {
+            return Some(("DatabaseRestarting", "it has gone back to an epoch, and is being checked".to_owned()));
         }
         if self.database.distribution.is_recovering() {
             return Some((
@@ -169,10 +205,12 @@ impl View<'_> {
             let number = set.number;
             seen.iter().filter(move |seen| seen.set == number)
         };
-        let is_lost =
-            |set: &&pb::ReplicaSet| members(set).filter(|seen| !self.waits(seen)).count() * 2 <= set.elements.len();
+        let votes = |seen: &&Seen| !self.waits(seen) && seen.element.can_vote();
+        let is_lost = |set: &&pb::ReplicaSet| members(set).filter(votes).count() * 2 <= set.elements.len();
         let has_survivor = |set: &&pb::ReplicaSet| {
-            members(set).any(|seen| !self.waits(seen) && !seen.element.witness && seen.element.created)
+            members(set).any(|seen| {
+                !self.waits(seen) && !seen.element.witness && seen.element.created && !seen.element.is_joining
+            })
         };
         let (revivable, gone): (Vec<_>, Vec<_>) = sets.iter().filter(is_lost).partition(has_survivor);
         let command =
@@ -185,7 +223,9 @@ impl View<'_> {
                 let hosts: String = hosts.iter().map(|host| format!(" -evict {host}")).collect();
                 let only: String = gone.iter().map(|set| format!(" -only {}", set.number)).collect();
                 format!("dbDistribute {name}{hosts}{only} -apply")
-            } else if !revivable.is_empty() {
+            } else if self.model.needs_insisting(self.database)
+                || (!revivable.is_empty() && !self.model.can_go_back_to_epoch(self.database))
+            {
                 format!("dbRevive {name}")
             } else {
                 return None;
@@ -258,7 +298,11 @@ impl View<'_> {
                     repair(format!("quorate-admin dbDestroy {name} -instance {instance}"))
                 }
                 Status::DestroyFailed => repair(format!("quorate-admin dbDestroy {name}")),
-                Status::Evicted if self.is_up(seen.element.instance) && !self.database.distribution.is_recovering() => {
+                Status::Evicted
+                    if self.is_up(seen.element.instance)
+                        && !self.database.distribution.is_recovering()
+                        && self.short_of_copies().is_none() =>
+                {
                     format!("to free the disk of evicted elements: quorate-admin dbDestroy {name} -instance {instance}")
                 }
                 _ => continue,
@@ -266,6 +310,15 @@ impl View<'_> {
             if !steps.contains(&step) {
                 steps.push(step);
             }
+        }
+        if self.database.durability.phase != Phase::GoingBack
+            && self.database.target >= Target::Loaded
+            && self.model.has_to_go_back(self.database)
+        {
+            steps.push(format!(
+                "a power cut has taken what a replica set had not synced; to take all sets back to the last epoch, and lose what was committed since: \
+                 quorate-admin dbUnload {name} -force, then dbLoad {name} -wait, then dbOpen {name}"
+            ));
         }
         steps.extend(self.last_resort(seen, sets));
         match (&self.database.distribution.goal, self.database.distribution.paused) {

@@ -39,7 +39,7 @@ fn t64_no_plan_puts_two_copies_on_one_host_or_into_one_group() {
     join(&mut model, InstanceSpec { data_space_group: Some(2), ..spec(5) });
     delete(&mut model, 3);
     assert!(foresee(&model).unwrap().obstacle.unwrap().contains("needs one more running data instance"));
-    let other = Command::CreateDatabase { name: "other".into(), replica_sets: None, at_ms: THEN };
+    let other = Command::CreateDatabase { name: "other".into(), replica_sets: None, isolation: None, at_ms: THEN };
     assert_eq!(model.apply(&other).unwrap_err().number(), 7);
     join(&mut model, spec(6));
     let steps = [
@@ -58,7 +58,10 @@ fn a_fourth_and_a_fifth_host_get_their_share_with_the_fewest_moves() {
         join(&mut model, spec(instance));
         assert_eq!(foresee(&model).unwrap().copies.len(), moves);
     }
-    accept(&mut model, Command::CreateDatabase { name: "other".into(), replica_sets: None, at_ms: THEN });
+    accept(
+        &mut model,
+        Command::CreateDatabase { name: "other".into(), replica_sets: None, isolation: None, at_ms: THEN },
+    );
     assert!((1..=5).all(|instance| model.elements_of(2).filter(|element| element.instance == instance).count() == 3));
 }
 
@@ -138,7 +141,10 @@ fn two_copies_come_at_once_and_only_where_hosts_suffice() {
     join(&mut model, InstanceSpec { data_space_group: Some(5), ..spec(4) });
     change(&mut model, Change::Cancel);
     assert!(foresee(&model).unwrap().steps.is_empty());
-    accept(&mut model, Command::CreateDatabase { name: "other".into(), replica_sets: None, at_ms: THEN });
+    accept(
+        &mut model,
+        Command::CreateDatabase { name: "other".into(), replica_sets: None, isolation: None, at_ms: THEN },
+    );
 }
 
 #[test]
@@ -176,7 +182,10 @@ fn no_copy_gives_way_to_a_witness_once_another_has_failed() {
 fn a_witness_makes_way_for_a_copy_while_both_copies_are_there() {
     let mut model = Model { level: 2, ..testing::grid(3, 1) };
     model.grid.as_mut().unwrap().k = 2;
-    accept(&mut model, Command::CreateDatabase { name: "demo".into(), replica_sets: Some(1), at_ms: THEN });
+    accept(
+        &mut model,
+        Command::CreateDatabase { name: "demo".into(), replica_sets: Some(1), isolation: None, at_ms: THEN },
+    );
     testing::all_report(&mut model, Status::Loaded);
     join(&mut model, spec(4));
     let planned = |groups: [u32; 4], wish: &dyn Fn(&mut Model)| {

@@ -1,7 +1,7 @@
 //! Every key of the configuration: its name, its default, what it means, and how its value is read.
 
 use super::value::Value;
-use super::{Draft, Role};
+use super::{Draft, PeerTls, Role};
 
 /// One key, and the flag of the same name.
 #[derive(Clone, Copy, Debug)]
@@ -135,11 +135,60 @@ pub const KEYS: &[Key] = &[
         set: |draft, value| value.boolean().map(|on| draft.single_host = on),
     },
     Key {
+        name: "http_listen",
+        flag: "http-listen",
+        value: "HOST:PORT",
+        default: None,
+        help: "Where to answer /live, /ready and /metrics, to anybody. Without it: nowhere",
+        set: |draft, value| value.address().map(|address| draft.http_listen = Some(address)),
+    },
+    Key {
+        name: "certificates",
+        flag: "certificates",
+        value: "DIRECTORY",
+        default: None,
+        help: "With ca.crt, tls.crt and tls.key, as quorate cert instance makes them. Without it: no TLS",
+        set: |draft, value| value.text().map(|path| draft.certificates = Some(path.into())),
+    },
+    Key {
+        name: "peer_tls",
+        flag: "peer-tls",
+        value: "STEP",
+        default: None,
+        help: "TLS with instances and operators: off, accept, prefer or require. Without it: require if there are certificates",
+        set: |draft, value| {
+            draft.peer_tls = Some(match value.text()?.as_str() {
+                "off" => PeerTls::Off,
+                "accept" => PeerTls::Accept,
+                "prefer" => PeerTls::Prefer,
+                "require" => PeerTls::Require,
+                other => return Err(format!("\"{other}\" is none of off, accept, prefer and require")),
+            });
+            Ok(())
+        },
+    },
+    Key {
+        name: "without_tls",
+        flag: "without-tls",
+        value: "BOOLEAN",
+        default: Some("false"),
+        help: "Other machines may connect without TLS",
+        set: |draft, value| value.boolean().map(|on| draft.without_tls = on),
+    },
+    Key {
+        name: "without_passwords",
+        flag: "without-passwords",
+        value: "BOOLEAN",
+        default: Some("false"),
+        help: "Clients on other machines are believed, until quorate-admin gridSecure",
+        set: |draft, value| value.boolean().map(|on| draft.without_passwords = on),
+    },
+    Key {
         name: "insecure",
         flag: "insecure",
         value: "BOOLEAN",
         default: Some("false"),
-        help: "Listen on addresses that other machines can reach, although there is neither TLS nor a password",
+        help: "Both without_tls and without_passwords",
         set: |draft, value| value.boolean().map(|on| draft.insecure = on),
     },
     Key {
@@ -163,7 +212,7 @@ pub const KEYS: &[Key] = &[
         flag: "durability",
         value: "N",
         default: Some("1"),
-        help: "1: a commit is on the disks of a majority before it is acknowledged",
+        help: "1 only, which new databases have; quorate-admin dbDurability changes that of one",
         set: |draft, value| value.count(u32::MAX).map(|durability| draft.durability = durability),
     },
     Key {
@@ -211,7 +260,7 @@ pub const KEYS: &[Key] = &[
         flag: "deadlock-timeout",
         value: "TIME",
         default: Some("100ms"),
-        help: "When a younger transaction that holds locks gives up waiting for an older one",
+        help: "When a transaction that waits for a lock first looks for a deadlock",
         set: |draft, value| value.time().map(|time| draft.deadlock_timeout = time),
     },
     Key {
@@ -277,5 +326,29 @@ pub const KEYS: &[Key] = &[
         default: Some("10min"),
         help: "How far a copy may lag for dbRevive to find the outcomes of its transactions",
         set: |draft, value| value.time().map(|time| draft.outcome_retention = time),
+    },
+    Key {
+        name: "epoch_interval",
+        flag: "epoch-interval",
+        value: "TIME",
+        default: Some("1s"),
+        help: "Between two epochs of a database that changes; 0s: only those that are asked for",
+        set: |draft, value| value.time_or_zero().map(|time| draft.epoch_interval = time),
+    },
+    Key {
+        name: "history_retention",
+        flag: "history-retention",
+        value: "TIME",
+        default: Some("1h"),
+        help: "How far back AS OF SYSTEM TIME can read",
+        set: |draft, value| value.time_or_zero().map(|time| draft.history_retention = time),
+    },
+    Key {
+        name: "history_size",
+        flag: "history-size",
+        value: "BYTES",
+        default: Some("1GiB"),
+        help: "Older versions of rows that an element keeps for that; beyond it, the oldest epochs go early",
+        set: |draft, value| value.bytes().map(|bytes| draft.history_size = bytes),
     },
 ];

@@ -35,7 +35,7 @@ fn little_is_needed() {
     assert_eq!(config.management_peers, std::slice::from_ref(&config.peer_address));
     assert_eq!((config.memory_limit, config.max_connections, config.durability), (512 << 20, 200, 1));
     assert_eq!(config.replica_set_timeout, Duration::from_secs(5));
-    assert_eq!((config.read_lease, config.insecure, config.data_space_group), (false, false, None));
+    assert_eq!((config.read_lease, config.without_tls, config.data_space_group), (false, false, None));
 }
 
 #[test]
@@ -53,6 +53,11 @@ fn every_key_can_be_given() {
         management_peers = ['host1:1002', 'host2:1002']
         single_host = true
         insecure = false
+        without_tls = true
+        without_passwords = false
+        certificates = 'c'
+        peer_tls = 'prefer'
+        http_listen = '127.0.0.1:1003'
         durability = 1
         memory_limit = 268435456
         transaction_memory = '2MiB'
@@ -70,6 +75,9 @@ fn every_key_can_be_given() {
         log_retention = '64MiB'
         log_retention_time = '10min'
         outcome_retention = '1h'
+        epoch_interval = '0s'
+        history_retention = '24h'
+        history_size = '8GiB'
         host = 'localhost'
     ";
     let table: toml::Table = text.parse().expect("TOML");
@@ -79,7 +87,7 @@ fn every_key_can_be_given() {
     assert_eq!(config.peer_listen.to_string(), "[::1]:1002");
     assert_eq!((config.memory_limit, config.transaction_memory), (256 << 20, 2 << 20));
     assert_eq!((config.heartbeat, config.log_retention_time), (Duration::from_millis(50), Duration::from_secs(600)));
-    assert!(!config.insecure && !config.read_lease && config.single_host);
+    assert!(!config.without_passwords && !config.read_lease && config.single_host);
 }
 
 #[test]
@@ -108,7 +116,7 @@ fn everything_that_is_wrong_is_said_at_once() {
             "host: missing: the name of this machine, by which copies are kept apart",
             "roles: \"date\" is no role; roles are data and management",
             "data: missing: the directory in which everything is kept",
-            "sql_listen: 0.0.0.0:7500 can be reached from other machines, and there is neither TLS nor a password yet: \
+            "sql_listen: 0.0.0.0:7500 can be reached from other machines, without TLS: name certificates (see quorate cert), \
          listen on a loopback address, or set insecure = true",
             "sql_address: 0.0.0.0:7500 means every address of the machine; name the one to connect to (it follows sql_listen by default)",
             "memory_limit: \"12 parsecs\" is not a number of bytes, such as 512MiB",
@@ -124,6 +132,11 @@ fn doors_stay_closed_unless_asked_for() {
     let complaints = complaints(&open);
     assert!(complaints.len() == 2 && complaints.iter().all(|what| what.contains("insecure = true")), "{complaints:?}");
     assert!(read(&format!("{open}insecure = true\n")).is_ok());
+    assert!(read(&format!("{open}certificates = 'certs'\n")).is_ok());
+    for half in ["without_tls = true", "certificates = 'certs'\npeer_tls = 'prefer'"] {
+        let complaints = self::complaints(&format!("{open}{half}\n"));
+        assert!(complaints.len() == 1 && complaints[0].starts_with("peer_listen"), "{complaints:?}");
+    }
 }
 
 #[test]
@@ -187,7 +200,7 @@ fn flags_win_over_the_file() {
     let config = Config::load(&flags(&format!("start --config {path} --instance b --insecure on --single_host")));
     let config = config.expect("allowed");
     assert_eq!((config.instance.as_str(), config.max_connections), ("b", 5));
-    assert!(config.insecure && config.single_host);
+    assert!(config.without_tls && config.without_passwords && config.single_host);
 }
 
 #[test]

@@ -153,12 +153,16 @@ impl<'a> Value<'a> {
 
     /// A time with its unit, such as `150ms`. A bare number would be a guess.
     pub(super) fn time(self) -> Result<Duration, String> {
+        Some(self.time_or_zero()?).filter(|time| !time.is_zero()).ok_or_else(|| "it is zero".to_owned())
+    }
+
+    /// The same where `0s` turns something off.
+    pub(super) fn time_or_zero(self) -> Result<Duration, String> {
         let what = "a time with its unit, such as 150ms, 5s, 10min or 1h";
         let units = [("ms", 1), ("s", 1000), ("min", 60_000), ("h", 3_600_000)];
         let Some((number, unit)) = self.0.as_str().and_then(split_unit) else { return self.expected(what) };
         let Some((_, factor)) = units.iter().find(|(name, _)| *name == unit) else { return self.expected(what) };
         match number.checked_mul(*factor) {
-            Some(0) => Err("it is zero".to_owned()),
             Some(ms) if ms <= 86_400_000 * 365 => Ok(Duration::from_millis(ms)),
             _ => self.expected("a time of at most a year"),
         }

@@ -2,7 +2,7 @@
 //!
 //! Storage ids below [`FIRST_STORAGE_ID`] are the system's. Id 1 holds one row: the catalog's version and the next free storage id; every DDL
 //! writes it, so that two never race. Id 2 holds a row a table or sequence, by its id: what a statement relies on, and what its transaction validates in
-//! one of its sets. Among those, under [`MAP`], is the distribution map once it has changed. Id 3 holds records of transactions that asked for their own id. Ids from 16 are the SQL engine's own.
+//! one of its sets. Among those, under [`MAP`], is the distribution map once it has changed. Id 3 holds records of transactions that asked for their own id, id 4 how far a restore has come. Ids from 16 are the SQL engine's own.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
@@ -12,7 +12,7 @@ use quorate_sql::catalog::{Catalog, Description};
 use quorate_sql::error::Error;
 use quorate_sql::storage::Extents;
 use quorate_txn::distribution::{Map, Slot};
-use quorate_txn::protocol::{SetId, TxnId};
+use quorate_txn::protocol::{GatewayId, SetId, TxnId};
 
 /// First storage id of users' tables.
 pub const FIRST_STORAGE_ID: u32 = 1000;
@@ -24,6 +24,7 @@ const VERSION: u32 = 1;
 const TABLES: u32 = 2;
 /// The storage id of the records of transactions.
 pub const TRANSACTIONS: u32 = 3;
+const RESTORED: u32 = 4;
 
 /// The row that every change of the catalog writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,6 +85,11 @@ pub fn range_of(id: u32) -> (Bytes, Bytes) {
     (Bytes::copy_from_slice(&id.to_be_bytes()), Bytes::copy_from_slice(&(id + 1).to_be_bytes()))
 }
 
+/// Key of the row that says how far a restore has come in its set.
+pub fn restored_key() -> Bytes {
+    range_of(RESTORED).0
+}
+
 /// Key of the record of a transaction that asked for its id, and the slot where it lives.
 pub fn transaction_key(txn: TxnId) -> (Bytes, Slot) {
     let mut key = BytesMut::with_capacity(12);
@@ -91,6 +97,13 @@ pub fn transaction_key(txn: TxnId) -> (Bytes, Slot) {
     key.put_u64(txn.0);
     let slot = slot_of_transaction(&key);
     (key.freeze(), slot)
+}
+
+/// Key of the row that says from which id on a gateway process has known of so many losses, and the slot where it lives.
+pub fn since_losses_key(gateway: GatewayId, losses: u32) -> (Bytes, Slot) {
+    let key = [TRANSACTIONS, gateway.0, losses, 0].map(u32::to_be_bytes).concat();
+    let slot = slot_of_transaction(&key);
+    (key.into(), slot)
 }
 
 /// The slot of such a key.

@@ -8,43 +8,49 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use quorate_management::FeatureLevel;
-use quorate_management::model::DistributionMap;
+use quorate_management::model::{DistributionMap, Isolation};
 use quorate_management::orders::DatabaseDirectory;
-use quorate_sql::catalog::{Catalog, Description};
+use quorate_sql::board::Board;
+use quorate_sql::catalog::{Catalog, Description, Roles, RolesChange};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::exec::IndexReport;
 use quorate_sql::storage;
 use quorate_txn::clock::Clock;
 use quorate_txn::coordinator::{Config, Coordinator, Options, TxnError};
 use quorate_txn::distribution::Map;
-use quorate_txn::protocol::{GatewayId, Outcome, SetId, TxnId, TxnStatus};
+use quorate_txn::protocol::{GatewayId, SetId, TxnId};
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::catalog::{Known, MAP, VersionRow, table_key, table_range, transaction_key};
-use super::errors::{recovering, session_error};
+use super::catalog::{Known, VersionRow, table_range};
+use super::durability::Durability;
+use super::errors::session_error;
 use super::held_tables::HeldTables;
-use super::indexes;
+use super::roles::KnownRoles;
 use super::router::Router;
 use super::transaction::SessionTransaction;
+use super::{epochs, indexes};
 
 /// Most table rows fetched at once when the catalog is read.
 const TABLES_PAGE: u32 = 1000;
 /// Threads that statements of one database may hold while they wait. Well below what the runtime can replace: with all held, nobody would be woken.
 const THREADS_HELD_MAX: usize = 128;
-/// The feature level of indexes, constraints and sequences.
-const LEVEL_OF_INDEXES: FeatureLevel = 2;
+/// The feature level of indexes, constraints, sequences, epochs, and the weaker isolation levels.
+const LEVEL_2: FeatureLevel = 2;
 
 /// The database; sessions share it.
 pub struct Database {
     pub(super) inner: Arc<Inner>,
     access: Access,
-    /// Goes on with builds of indexes that stand still.
-    builder: Option<AbortOnDropHandle<()>>,
+    /// Make epochs, and go on with builds of indexes that stand still.
+    tasks: Vec<AbortOnDropHandle<()>>,
 }
 
 pub(super) struct Inner {
     pub(super) name: String,
+    pub(super) number: u32,
+    /// See [`DatabaseDirectory::lineage`].
+    pub(super) lineage: u16,
     /// Numbers and names of all databases of the grid.
     all: Arc<RwLock<Vec<(u32, String)>>>,
     pub(super) gateway: GatewayId,
@@ -56,11 +62,30 @@ pub(super) struct Inner {
     recorded: RwLock<(Vec<SetId>, u64)>,
     known: RwLock<Arc<Known>>,
     row_ids: AtomicU64,
+    /// How many losses this process has written down that it knows of.
+    pub(super) losses_noted: AtomicU32,
     level: AtomicU32,
     loaded: AtomicBool,
     pub(super) held: HeldTables,
+    pub(super) maker: epochs::Maker,
+    pub(super) durability: Durability,
+    pub(super) board: Board,
+    roles: Arc<KnownRoles>,
+    /// The instances of the grid.
+    pub(super) gateways: RwLock<Vec<u32>>,
+    /// The level that its sessions begin with, if it was created with one.
+    isolation: Option<Isolation>,
     blocks: storage::SequenceBlocks,
     threads: Semaphore,
+}
+
+/// What the databases of an instance have in common.
+#[derive(Clone, Default)]
+pub struct Shared {
+    /// Numbers and names of all, by name.
+    pub all: Arc<RwLock<Vec<(u32, String)>>>,
+    /// The grid's roles.
+    pub roles: Arc<KnownRoles>,
 }
 
 /// Which slots the transactions of a session may use.
@@ -77,15 +102,15 @@ fn sets_of(directory: &DatabaseDirectory) -> Vec<SetId> {
 }
 
 impl Database {
-    /// A database that this gateway process uses for the first time; `gateway` is unique to the process, `all` are the grid's databases.
+    /// A database that this gateway process uses for the first time; `gateway` is unique to the process.
     pub fn new(
         directory: &DatabaseDirectory,
         gateway: GatewayId,
         level: FeatureLevel,
         router: Arc<Router>,
-        all: Arc<RwLock<Vec<(u32, String)>>>,
+        Shared { all, roles }: Shared,
         clock: Arc<Clock>,
-        config: Config,
+        (config, epoch_interval): (Config, Duration),
     ) -> Self {
         router.set_directory(directory);
         let coordinator = Coordinator::new(gateway, 1, router.clone(), clock, config);
@@ -95,7 +120,10 @@ impl Database {
         let known = Known::new(VersionRow::FIRST, [], &first_map).expect("an empty catalog has nothing to decode");
         let inner = Inner {
             name: directory.name.clone(),
+            number: directory.number,
+            lineage: directory.lineage,
             all,
+            roles,
             gateway,
             coordinator,
             router,
@@ -103,20 +131,33 @@ impl Database {
             recorded: RwLock::new((sets_of(directory), directory.map.version)),
             known: RwLock::new(Arc::new(known)),
             row_ids: AtomicU64::new(0),
+            losses_noted: AtomicU32::new(0),
             level: AtomicU32::new(level),
             loaded: AtomicBool::new(directory.loaded),
             held: HeldTables::default(),
+            maker: epochs::Maker::default(),
+            durability: Durability::default(),
+            board: Board::default(),
+            gateways: RwLock::default(),
+            isolation: directory.isolation,
             blocks: storage::SequenceBlocks::default(),
             threads: Semaphore::new(THREADS_HELD_MAX),
         };
+        inner.durability.take_order(directory.durability);
         let inner = Arc::new(inner);
-        let builder = Some(AbortOnDropHandle::new(tokio::spawn(indexes::keep_building(inner.clone()))));
-        Self { inner, access: Access::Open, builder }
+        let building = tokio::spawn(indexes::keep_building(inner.clone()));
+        let making = tokio::spawn(epochs::keep_making(inner.clone(), epoch_interval));
+        Self { inner, access: Access::Open, tasks: [building, making].map(AbortOnDropHandle::new).into() }
     }
 
     /// For a session of the instance itself.
     pub(super) fn of(inner: Arc<Inner>, access: Access) -> Self {
-        Self { inner, access, builder: None }
+        Self { inner, access, tasks: Vec::new() }
+    }
+
+    /// Its number in the grid.
+    pub fn number(&self) -> u32 {
+        self.inner.number
     }
 
     /// Compares all indexes with their tables.
@@ -131,6 +172,7 @@ impl Database {
         self.inner.router.set_directory(directory);
         self.inner.coordinator.watch(&sets_of(directory));
         *self.inner.recorded.write() = (sets_of(directory), directory.map.version);
+        self.inner.durability.take_order(directory.durability);
     }
 
     /// The way to its sets.
@@ -140,24 +182,31 @@ impl Database {
 
     /// Ends background work once sessions have ended.
     pub async fn shut_down(&self) {
-        self.builder.iter().for_each(AbortOnDropHandle::abort);
+        self.tasks.iter().for_each(AbortOnDropHandle::abort);
         self.inner.coordinator.shutdown(Duration::from_secs(2)).await;
     }
 }
 
 impl Inner {
-    pub(super) fn may_have_indexes(&self) -> bool {
-        self.loaded.load(Ordering::Relaxed) && self.level.load(Ordering::Relaxed) >= LEVEL_OF_INDEXES
+    /// Whether it is loaded, and may have indexes and epochs.
+    pub(super) fn works_at_level_2(&self) -> bool {
+        self.loaded.load(Ordering::Relaxed) && self.level.load(Ordering::Relaxed) >= LEVEL_2
     }
 
     /// A row of the catalog, unless an instance of the grid may be unable to read it (0A000).
     pub(super) fn encode(&self, description: &Description) -> Result<bytes::Bytes, Error> {
+        description.feature_of_level_2().map_or(Ok(()), |feature| self.require_level_2(feature))?;
+        Ok(description.encode().into())
+    }
+
+    /// 0A000 while an instance of the grid may not know a feature.
+    pub(super) fn require_level_2(&self, feature: &str) -> Result<(), Error> {
         let level = self.level.load(Ordering::Relaxed);
-        let Some(feature) = description.feature_of_level_2().filter(|_| level < LEVEL_OF_INDEXES) else {
-            return Ok(description.encode().into());
-        };
+        if level >= LEVEL_2 {
+            return Ok(());
+        }
         let message = format!(
-            "{feature} needs feature level {LEVEL_OF_INDEXES}, and this grid works at level {level} until its upgrade is finalised"
+            "{feature} needs feature level {LEVEL_2}, and this grid works at level {level} until its upgrade is finalised"
         );
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("quorate-admin gridUpgrade"))
     }
@@ -179,12 +228,13 @@ impl Inner {
 
     /// The catalog to begin a transaction with.
     pub(super) async fn starting_point(&self) -> Arc<Known> {
-        let known = self.known();
-        if !self.is_outdated(&known) {
+        let (known, announced) = (self.known(), self.board.announced_catalog());
+        if announced <= known.version.version && !self.is_outdated(&known) {
             return known;
         }
         // If it stays outdated, the statement fails or not by the sets that it needs.
-        drop(self.refresh_anywhere().await);
+        drop(Box::pin(self.refresh_anywhere()).await);
+        self.board.forget_announced(announced);
         self.known()
     }
 
@@ -204,25 +254,6 @@ impl Inner {
             }
         }
         result
-    }
-
-    /// The set that has the record of a transaction if there is one, and whether there is.
-    async fn find_record(&self, txn: TxnId) -> Result<(SetId, bool), Error> {
-        let (key, slot) = transaction_key(txn);
-        let mut known = self.starting_point().await;
-        loop {
-            if known.map.closed.contains(&slot) {
-                self.refresh_anywhere().await?;
-                known = Some(self.known()).filter(|known| !known.map.closed.contains(&slot)).ok_or_else(recovering)?;
-            }
-            let (set, mut reader) = (known.map.owner(slot), self.coordinator.begin(Options::default()));
-            let rows = reader.get(set, &[table_key(MAP), key.clone()]).await.map_err(|error| self.error(error))?;
-            reader.commit().await.map_err(|error| self.error(error))?;
-            if rows[0].as_ref() == known.rows.get(&MAP) {
-                return Ok((set, rows[1].is_some()));
-            }
-            known = self.refresh_catalog(set).await?;
-        }
     }
 
     /// A number for a hidden row id, unique in this process.
@@ -282,16 +313,40 @@ impl Inner {
 #[async_trait]
 impl storage::Database for Database {
     fn begin(&self, options: &storage::TransactionOptions) -> Result<Box<dyn storage::Transaction>, Error> {
+        // The youngest of all works in the background, and gives way rather than queue.
+        let queues = self.inner.level.load(Ordering::Relaxed) >= LEVEL_2 && options.age_of != Some(u64::MAX);
         let txn = self.inner.coordinator.begin(Options {
+            queues,
             age_of: options.age_of,
             id: options.id.clone(),
             ..Options::default()
         });
-        Ok(Box::new(SessionTransaction::new(self.inner.clone(), self.access, txn, options.age_of.is_some())))
+        Ok(Box::new(SessionTransaction::new(self.inner.clone(), self.access, txn, options.age_of.is_some(), queues)))
     }
 
     fn cached_catalog(&self) -> Arc<Catalog> {
         self.inner.known().catalog.clone()
+    }
+
+    fn gateways(&self) -> &dyn storage::Gateways {
+        &*self.inner
+    }
+
+    fn require(&self, feature: &str) -> Result<(), Error> {
+        self.inner.require_level_2(feature)
+    }
+
+    fn first_settings(&self) -> Vec<(String, String)> {
+        let setting = |level: Isolation| ("default_transaction_isolation".to_owned(), level.words().to_owned());
+        self.inner.isolation.map(setting).into_iter().collect()
+    }
+
+    fn roles(&self) -> Arc<Roles> {
+        self.inner.roles.get()
+    }
+
+    async fn change_roles(&self, change: RolesChange) -> Result<(), Error> {
+        self.inner.roles.change(change).await
     }
 
     fn sequence_blocks(&self) -> &storage::SequenceBlocks {
@@ -308,25 +363,31 @@ impl storage::Database for Database {
         self.inner.all.read().clone()
     }
 
+    async fn create_epoch(&self) -> Result<u64, Error> {
+        Ok(self.inner.create_epoch().await?.number)
+    }
+
+    fn durability(&self) -> storage::Durability {
+        match self.inner.durability.of_commits() {
+            storage::Durability::ReadOnly if self.access == Access::Mending => storage::Durability::Relaxed,
+            others => others,
+        }
+    }
+
+    async fn await_epoch(&self) -> Result<(), Error> {
+        self.inner.await_epoch().await
+    }
+
+    async fn epochs(&self) -> Result<Vec<storage::Epoch>, Error> {
+        self.inner.epochs().await
+    }
+
+    async fn past(&self, moment: storage::Moment) -> Result<Arc<dyn storage::Past>, Error> {
+        self.inner.past(moment).await
+    }
+
     async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error> {
         let Ok(number) = u64::try_from(txid) else { return Ok(None) };
-        let txn = TxnId(number);
-        let recorded = async || self.inner.find_record(txn).await.map(|(_, is_there)| is_there);
-        let (set, is_there) = self.inner.find_record(txn).await?;
-        if is_there {
-            return Ok(Some("committed"));
-        }
-        // A transaction of a living process may still write its record; one of a process that has ended is refused for good by asking.
-        let own = txn.gateway().instance() == self.inner.gateway.instance();
-        let ended = (own && txn.gateway().incarnation() < self.inner.gateway.incarnation())
-            || self.inner.router.has_departed(txn.gateway().instance());
-        match self.inner.coordinator.inquire(set, txn, ended).await.map_err(|error| self.inner.error(error))? {
-            TxnStatus::Ended(Outcome::Committed(_)) => Ok(Some("committed")),
-            TxnStatus::Ended(Outcome::Aborted) => Ok(Some("aborted")),
-            TxnStatus::Prepared(_) => Ok(Some("in progress")),
-            // It may have been forgotten between the two questions, after it had committed.
-            TxnStatus::Forgotten => Ok(Some(if recorded().await? { "committed" } else { "aborted" })),
-            TxnStatus::Absent => Ok(Some(if recorded().await? { "committed" } else { "in progress" })),
-        }
+        self.inner.outcome_of(TxnId(number)).await
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_proto::admin as pb;
-use quorate_sql::catalog::{Description, Distribution};
+use quorate_sql::catalog::{Description, Distribution, Table};
 use quorate_sql::error::Error;
 use quorate_sql::exec::OrphanReport;
 use quorate_sql::storage::Placement;
@@ -114,7 +114,12 @@ impl Database {
         own_session(&self.inner, Access::Open)?.orphans(delete).await
     }
 
-    /// How many rows one set has of each table that is spread over the sets.
+    /// The set of each slot, by the map that one set has.
+    pub async fn owners(&self, set: SetId) -> Result<Vec<SetId>, Error> {
+        Ok(self.inner.refresh_catalog(set).await?.map.slots().map(|(_, owner)| owner).collect())
+    }
+
+    /// How many rows one set owns of each table that is spread over the sets.
     pub async fn census(&self, set: SetId) -> Result<Vec<pb::TableRows>, Error> {
         let (known, until) = (self.inner.refresh_catalog(set).await?, Instant::now() + CENSUS_MAX);
         let mut tables: Vec<_> =
@@ -125,7 +130,7 @@ impl Database {
             let share = until.saturating_duration_since(Instant::now())
                 / u32::try_from(tables.len() - done).unwrap_or(u32::MAX);
             let (rows, at_least) = self
-                .count(set, table.storage_id, Instant::now() + share)
+                .count(&known.map, set, table, Instant::now() + share)
                 .await
                 .map_err(|error| self.inner.error(error))?;
             counted.push(pb::TableRows {
@@ -138,13 +143,17 @@ impl Database {
         Ok(counted)
     }
 
-    /// The rows of a storage id that are found until then, and whether there are more.
-    async fn count(&self, set: SetId, storage_id: u32, until: Instant) -> Result<(u64, bool), TxnError> {
-        let ((start, end), mut rows) = (range_of(storage_id), 0);
+    /// The rows of a table that are found until then, and whether there are more.
+    async fn count(&self, map: &Map, set: SetId, table: &Table, until: Instant) -> Result<(u64, bool), TxnError> {
+        let ((start, end), mut rows) = (range_of(table.storage_id), 0);
+        let is_stray = |key: &Bytes| {
+            map.has_strays(set)
+                && matches!(Placement::of_key(table, key), Ok(Placement::Slot(slot)) if map.owner(slot) != set)
+        };
         let mut range = ScanRange { start, end, reverse: false, rows_max: 4096, bytes_max: 1 << 20, program: None };
         loop {
             let page = self.inner.coordinator.begin(Options::default()).scan(set, &range).await?;
-            rows += page.rows.len() as u64;
+            rows += page.rows.iter().filter(|(key, _)| !is_stray(key)).count() as u64;
             match page.resume {
                 Some(resume) if Instant::now() < until => range.start = resume,
                 more => return Ok((rows, more.is_some())),

@@ -22,7 +22,9 @@ use quorate_txn::store::{StoreError, StoreLocation, StoreMemory};
 use quorate_txn::traits::{LocalReads, Proposal, ReplicaLog, Sets};
 use tokio::sync::watch;
 
+use super::activity::Activity;
 use super::program::SqlPrograms;
+use super::strain::Strain;
 use crate::files::{about, may_exist};
 use crate::instance::directory::replace_file;
 
@@ -51,6 +53,8 @@ pub struct Patience {
     pub deadlock_timeout: Duration,
     /// How long a prepared transaction waits for its outcome before the other participants are asked.
     pub in_doubt: Duration,
+    /// How much of the past is kept.
+    pub history: quorate_txn::Retention,
 }
 
 /// An element's store and its way into the log.
@@ -68,6 +72,9 @@ pub struct Element {
     me: Weak<Element>,
     sets: OnceLock<Weak<dyn Sets>>,
     applied: watch::Sender<LogIndex>,
+    /// Whether it has been asked for anything that may need its timers.
+    pub(super) activity: Activity,
+    strain: Strain,
 }
 
 impl Element {
@@ -133,6 +140,8 @@ impl Element {
             me: me.clone(),
             sets: OnceLock::new(),
             applied,
+            activity: Activity::default(),
+            strain: Strain::default(),
         })
     }
 
@@ -250,6 +259,7 @@ fn open_replica(
     let options = Options {
         deadlock_timeout: patience.deadlock_timeout,
         doubt_patience: patience.in_doubt,
+        retention: patience.history,
         programs: Arc::new(SqlPrograms),
         on_fatal: {
             let directory = path.parent().map(Path::to_owned);
@@ -342,7 +352,8 @@ impl StateMachine for Element {
         // The outcome of a large transaction installs its rows, which takes seconds: heartbeats must not wait behind it.
         // Nor must they wait for a copy that is being made.
         let long = replica.status().staged > 0 || replica.is_held_up();
-        let replies = if long { tokio::task::block_in_place(apply)? } else { apply()? };
+        let bytes = entries.iter().flat_map(|entry| &entry.commands).map(Bytes::len).sum();
+        let replies = self.strain.run(bytes, long, apply)?;
         if let Some(last) = entries.last() {
             self.applied.send_replace(last.index);
         }
@@ -393,6 +404,10 @@ impl StateMachine for Element {
 
     fn is_witness(&self) -> bool {
         self.witness
+    }
+
+    fn may_lag(&self) -> bool {
+        true
     }
 
     fn lost_leadership(&self) {
@@ -468,7 +483,8 @@ mod tests {
 
     fn open(directory: &Path, existed: bool) -> Result<Arc<Element>, OpenError> {
         let clock = Arc::new(Clock::new(Arc::new(SystemTimeSource::new())));
-        let patience = Patience { deadlock_timeout: Duration::from_secs(1), in_doubt: Duration::from_secs(1) };
+        let (second, history) = (Duration::from_secs(1), quorate_txn::Options::default().retention);
+        let patience = Patience { deadlock_timeout: second, in_doubt: second, history };
         Element::open(directory, 1, clock, StoreMemory::new(4 << 20, 4 << 20, 1), patience, existed, false)
     }
 

@@ -11,12 +11,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use quorate_management::durability::Recollection;
 use quorate_management::inquiry::{Holding, Remains};
 use quorate_management::orders::{ElementOrder, Goal};
 use quorate_management::topology::moves::Outcome;
 use quorate_management::{ElementNumber, ElementReport, Status};
 use quorate_proto::admin::ElementDetails;
-use quorate_raft::RaftHost;
+use quorate_raft::{GroupId, RaftHost};
 use quorate_txn::clock::Clock;
 use quorate_txn::protocol::SetId;
 use quorate_txn::store::StoreMemory;
@@ -89,9 +90,16 @@ struct State {
     started: Option<Instant>,
     /// Whether this process made its files, and so there was nothing to catch up with, unless a copy came.
     made: bool,
+    /// What it had when it last began to wait for seed.
+    waiting: Option<Arc<(Recollection, Remains)>>,
 }
 
 impl State {
+    /// What it has, if it waits for seed.
+    fn has(&self) -> Option<&(Recollection, Remains)> {
+        self.waiting.as_deref().filter(|_| self.status == Status::WaitingForSeed)
+    }
+
     fn loading_for(&self) -> Duration {
         self.started.map_or(Duration::ZERO, |started| started.elapsed())
     }
@@ -128,8 +136,18 @@ impl Elements {
         self.changed.subscribe()
     }
 
-    /// Compares with new orders; steps follow in the background. Does nothing once the elements are being shut down.
+    /// Has the logs of these elements relaxed, and all others synced when it returns. Blocks if that is a change.
+    fn relax(&self, orders: &[ElementOrder]) {
+        let relaxed = orders.iter().filter(|order| order.is_relaxed && !self.stop.is_cancelled());
+        let groups = relaxed.map(|order| GroupId { database: order.database, set: order.set }).collect();
+        if let Err(error) = self.surroundings.raft.log().relax(groups) {
+            quorate_raft::fatal(&format!("change the durability of the log: {error}"));
+        }
+    }
+
+    /// Compares with new orders; steps follow in the background, but for a change of the durability. Does nothing once the elements are being shut down.
     pub fn take_orders(self: &Arc<Self>, orders: &[ElementOrder]) {
+        self.relax(orders);
         let mut entries = self.entries.lock();
         if self.stop.is_cancelled() {
             return;
@@ -146,8 +164,15 @@ impl Elements {
             }
             let made = element::is_made(&self.surroundings.directory.element(order.element));
             let status = if made || order.created { Status::Unloaded } else { Status::Uncreated };
-            let state =
-                State { status, message: String::new(), failed_at: None, element: None, started: None, made: false };
+            let state = State {
+                status,
+                message: String::new(),
+                failed_at: None,
+                element: None,
+                started: None,
+                made: false,
+                waiting: None,
+            };
             let entry = Arc::new(Entry {
                 order: Mutex::new(order.clone()),
                 state: Mutex::new(state),
@@ -193,7 +218,8 @@ impl Elements {
             .map(|(element, entry)| {
                 let state = entry.state.lock();
                 let (message, failed_at) = (state.message.clone(), state.failed_at);
-                ElementReport { element: *element, status: state.status, message, failed_at }
+                let recollection = state.has().map(|(recollection, _)| recollection.clone());
+                ElementReport { element: *element, status: state.status, message, failed_at, recollection }
             })
             .collect()
     }
@@ -289,12 +315,15 @@ impl Elements {
         .collect()
     }
 
-    /// What this instance's running copies of a database have, those of the `lost` sets with the ends of their logs. Reads files.
+    /// What this instance's copies of a database have that run or wait for seed, those of the `lost` sets with the ends of their logs. Reads files.
     pub fn remains(&self, database: u32, lost: &[SetId]) -> Result<Vec<Remains>, String> {
         let serving = self.serving.read().clone();
         let copies = serving.iter().filter(|((of, _), _)| *of == database);
         let told = copies.map(|((_, set), element)| revival::remains(&self.surroundings, element, lost.contains(set)));
-        told.collect::<anyhow::Result<_>>().map_err(|error| format!("{error:#}"))
+        let entries = Vec::from_iter(self.entries.lock().values().cloned());
+        let waiting = entries.iter().filter(|entry| entry.order.lock().database == database);
+        let waiting = waiting.filter_map(|entry| entry.state.lock().has().map(|(_, remains)| Ok(remains.clone())));
+        told.chain(waiting).collect::<anyhow::Result<_>>().map_err(|error| format!("{error:#}"))
     }
 
     /// Whether an element has been evicted and is out of memory.
@@ -311,6 +340,8 @@ impl Elements {
         }
         self.tasks.close();
         self.tasks.wait().await;
+        // The machine may be switched off next.
+        tokio::task::block_in_place(|| self.relax(&[]));
     }
 
     /// Whether something is known here of another element of the same set: one that this one replaces, or is replaced by.

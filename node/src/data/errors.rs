@@ -4,6 +4,7 @@ use quorate_sql::catalog::Catalog;
 use quorate_sql::error::{Error, SqlState};
 use quorate_txn::coordinator::{RetryCause, TxnError};
 
+use super::catalog::table_of_key;
 use super::router::Router;
 
 /// Translates; `catalog` names tables for people, and `router` sets.
@@ -14,6 +15,8 @@ pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Err
                 RetryCause::Conflict => "could not serialize access due to a concurrent transaction",
                 RetryCause::SnapshotTooOld => "could not serialize access: the transaction's snapshot is older than what is kept",
                 RetryCause::Lock => "could not obtain a lock held by a concurrent transaction in time",
+                RetryCause::Deadlock => "deadlock detected",
+                RetryCause::Newer => "could not serialize access due to concurrent update",
                 RetryCause::LeaderChanged => "the leader of a replica set changed during the transaction",
                 RetryCause::Doomed => "the transaction can only be rolled back after a failure while its rows were sent ahead",
             };
@@ -25,6 +28,12 @@ pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Err
                 detail.push_str(&format!(" to transaction {}", with.0));
             }
             Error::retry(why).with_detail(detail + ".").with_hint("The transaction might succeed if retried.")
+        }
+        TxnError::Busy { key, with } => {
+            let what = key.map_or_else(|| "a lock".to_owned(), |key| describe(&key, catalog));
+            let holder = with.map(|with| format!(", held by transaction {}", with.0)).unwrap_or_default();
+            Error::new(SqlState::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout")
+                .with_detail(format!("It waited for {what}{holder}."))
         }
         TxnError::Duplicate { key } => catalog.duplicate_key(&key),
         TxnError::Unavailable { set } if router.is_superseded(set) => moved(),
@@ -41,12 +50,20 @@ pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Err
                     "Look at its rows. A transaction that asks for txid_current() can be asked for with txid_status() afterwards.",
                 )
         }
+        TxnError::EpochGone => Error::new(SqlState::SNAPSHOT_TOO_OLD, "the epoch that is read is no longer kept")
+            .with_hint("quorate_epochs lists those that are; history_retention and history_size say for how long."),
         TxnError::Limit(text) => Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, text),
         TxnError::Cancelled => {
             Error::new(SqlState::ADMIN_SHUTDOWN, "terminating connection: the instance is shutting down")
         }
         TxnError::Fatal(text) => Error::internal(text),
     }
+}
+
+/// NOWAIT has met a key that another transaction holds.
+pub fn not_free(key: &[u8], catalog: &Catalog) -> Error {
+    let table = catalog.table_of_key(key).map_or("", |table| &table.name);
+    Error::new(SqlState::LOCK_NOT_AVAILABLE, format!("could not obtain lock on row in relation \"{table}\""))
 }
 
 /// The transaction went by a map that holds no longer.
@@ -63,9 +80,14 @@ pub fn recovering() -> Error {
         .with_hint("Roll back, and retry in a moment; `quorate-admin dbStatus` shows when it is over.")
 }
 
-/// `table "t" (id)=(7)` where the key can be read, else its bytes.
+/// `table "t" (id)=(7)` where the key can be read, else as much as is known of it.
 fn describe(key: &[u8], catalog: &Catalog) -> String {
-    let shown =
-        catalog.table_of_key(key).and_then(|table| Some(format!("table \"{}\" {}", table.name, table.show_key(key)?)));
-    shown.unwrap_or_else(|| format!("an internal key ({})", hex::encode(key)))
+    if let Some(table) = catalog.table_of_key(key) {
+        let shown = |key| format!("table \"{}\" {key}", table.name);
+        return table.show_key(key).map_or_else(|| format!("rows of table \"{}\"", table.name), shown);
+    }
+    match table_of_key(key).and_then(|id| catalog.relation_name(id)) {
+        Some(name) => format!("the definition of \"{name}\""),
+        None => format!("an internal key ({})", hex::encode(key)),
+    }
 }

@@ -40,7 +40,7 @@ pub(super) async fn keep_building(database: Arc<Inner>) {
     loop {
         // Instances look at different times, so that mostly one goes on and the others see it move.
         tokio::time::sleep(LOOK_EVERY.mul_f64(1.0 + rand::random::<f64>() / 2.0)).await;
-        if database.may_have_indexes()
+        if database.works_at_level_2()
             && let Err(error) = look(&database, &mut seen).await
         {
             tracing::debug!(database = database.name, %error, "builds of indexes are looked at again later");

@@ -16,7 +16,9 @@ use quorate_management::model::id_of;
 use quorate_management::orders::DatabaseDirectory;
 use quorate_raft::peers::{self, Identity, MESSAGE_BYTES_MAX, Peers, Service};
 use quorate_raft::{FIRST_FREE_SERVICE, InstanceId, vital};
-use quorate_txn::protocol::{Failure, Operation, Refusal, Request, Response, SetId, Succession, Voucher, any_ended};
+use quorate_txn::protocol::{
+    Failure, Operation, Refusal, Reply, Request, Response, Sender, SetId, Succession, Voucher, any_ended,
+};
 use quorate_txn::traits::{CallError, LocalReads, Sets};
 use tokio::time::Instant;
 
@@ -103,7 +105,8 @@ impl Router {
         self.any_ended(&[set]) && !self.recovering.load(Ordering::Relaxed)
     }
 
-    fn any_ended(&self, sets: &[SetId]) -> bool {
+    /// Whether one of these sets will never answer again.
+    pub fn any_ended(&self, sets: &[SetId]) -> bool {
         any_ended(&self.successions.read(), sets)
     }
 
@@ -115,6 +118,11 @@ impl Router {
     /// Whether an instance will never run again.
     pub fn has_departed(&self, instance: InstanceId) -> bool {
         self.departed.read().contains(&instance)
+    }
+
+    /// The way to other instances.
+    pub fn peers(&self) -> &Peers {
+        &self.peers
     }
 
     /// Whether this instance's own element leads the set, as far as it knows.
@@ -152,6 +160,7 @@ impl Router {
     async fn ask(&self, to: InstanceId, set: SetId, request: &Request) -> Result<Response, Miss> {
         if to == self.own {
             let element = self.element(set).ok_or(Miss::Elsewhere)?;
+            element.activity.note(&request.operation);
             let (replica, request) = (element.replica(), request.clone());
             if matches!(
                 request.operation,
@@ -301,14 +310,29 @@ fn decode(message: &[u8]) -> Result<Request, String> {
 }
 
 async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String> {
+    element.activity.note(&request.operation);
+    let asker = match &request.sender {
+        Sender::Gateway(status) => Some(status.gateway.instance()),
+        Sender::Set(_) => None,
+    };
     let response = vital(SERVING, element.replica().serve(request)).await;
+    // The asker goes on to read from its own element, once that has applied so much.
+    if let Ok(
+        Reply::Snapshot { index, .. }
+        | Reply::Read { index, .. }
+        | Reply::Locked { index, .. }
+        | Reply::Valid { index },
+    ) = &response.result
+        && let Some((asker, group)) = asker.zip(element.group())
+    {
+        group.tell_committed(asker, *index);
+    }
     encode_answer(response).map_err(|e| e.to_string())
 }
 
 #[cfg(test)]
 mod tests {
     use quorate_txn::clock::Timestamp;
-    use quorate_txn::protocol::Sender;
 
     use super::*;
 

@@ -1,4 +1,4 @@
-//! A SQL session's transaction over the replica sets: catalog rows here, placement in `routing`, pages in `scan`.
+//! A SQL session's transaction over the replica sets: catalog rows here, placement in `routing`, `keys`, pages in `scan`, the weaker levels in `isolation`.
 //!
 //! A statement is planned with a cached catalog. In one replica set that takes part in the transaction, the catalog row of each table that it uses is
 //! read at the transaction's snapshot and compared with the one planned with; being read, it is validated on commit like any other
@@ -6,10 +6,14 @@
 //! the outcome is known the row that was read keeps DDL from preparing. So a statement never mixes schemas, and DDL that races with it
 //! is a conflict, never damage.
 
+mod isolation;
+mod keys;
 mod routing;
 mod scan;
 
+use std::any::Any;
 use std::collections::{BTreeSet, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,13 +21,17 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::storage::{Extents, Placement, ReadExtent, ReadMode, Scan, ScanCursor, ScanPage, Transaction};
-use quorate_txn::coordinator::{self, TxnError};
-use quorate_txn::protocol::SetId;
+use quorate_sql::storage::{
+    DetachedView, Durability, Extents, Isolation, Placement, ReadExtent, ReadMode, Scan, ScanCursor, ScanPage,
+    StatementOptions, Transaction,
+};
+use quorate_txn::coordinator::{self, LockLimit, RetryCause, TxnError};
+use quorate_txn::protocol::{Epoch, SetId};
 
 use super::catalog::{Known, MAP, VersionRow, table_key, transaction_key};
 use super::database::{Access, Inner};
 use super::errors::{moved, session_error};
+use isolation::{Weak, changed_catalog};
 use routing::Partial;
 
 /// How long a transaction that may hold locks waits for a table: whoever holds that may be waiting for those.
@@ -66,6 +74,12 @@ pub struct SessionTransaction {
     cut: CutAt,
     /// It repeats one that lost.
     repeats: bool,
+    /// See [`coordinator::Options::queues`].
+    queues: bool,
+    /// A statement has begun.
+    has_level: bool,
+    /// Unless it is serializable.
+    weak: Option<Box<Weak>>,
     age: u64,
 }
 
@@ -81,7 +95,13 @@ enum CutAt {
 }
 
 impl SessionTransaction {
-    pub(super) fn new(database: Arc<Inner>, access: Access, mut txn: coordinator::Transaction, repeats: bool) -> Self {
+    pub(super) fn new(
+        database: Arc<Inner>,
+        access: Access,
+        mut txn: coordinator::Transaction,
+        repeats: bool,
+        queues: bool,
+    ) -> Self {
         let age = txn.age();
         let known = database.known();
         Self {
@@ -105,13 +125,25 @@ impl SessionTransaction {
             recorded: false,
             cut: CutAt::None,
             repeats,
+            queues,
+            has_level: false,
+            weak: None,
             age,
         }
     }
 
+    /// One that reads at an epoch, whose catalog is `known`.
+    pub(super) fn at_epoch(database: Arc<Inner>, epoch: &Epoch, known: Arc<Known>) -> Self {
+        let txn = database.coordinator.begin_at(epoch);
+        Self { known, ..Self::new(database, Access::Open, txn, false, false) }
+    }
+
     /// No table was used yet, and nothing read.
     fn is_untouched(&self) -> bool {
-        self.compared.is_empty() && self.pending.is_empty() && self.txn.snapshot().is_none()
+        self.compared.is_empty()
+            && self.pending.is_empty()
+            && self.txn.snapshot().is_none()
+            && self.weak.as_ref().is_none_or(|weak| !weak.sight.view.has_begun())
     }
 
     /// The catalog with what the transaction has changed in it.
@@ -120,7 +152,16 @@ impl SessionTransaction {
     }
 
     fn fail(&self) -> impl Fn(TxnError) -> Error {
-        |error| session_error(error, &self.own_catalog(), &self.database.router)
+        |error| {
+            // Clients of serializable transactions know one reason to try again.
+            let is_deadlock =
+                matches!(error, TxnError::Retry { cause: RetryCause::Deadlock, .. }) && self.weak.is_some();
+            let mut error = session_error(error, &self.own_catalog(), &self.database.router);
+            if is_deadlock {
+                error.code = SqlState::DEADLOCK_DETECTED;
+            }
+            error
+        }
     }
 
     /// To be called before a read: takes a cut through all sets as the snapshot, if this read is one that does.
@@ -151,13 +192,7 @@ impl SessionTransaction {
     async fn compare(&mut self, set: SetId, rows: Vec<Option<Bytes>>) -> Result<(), Error> {
         for (&table, row) in self.pending.iter().zip(&rows) {
             if row.as_ref() != self.known.rows.get(&table) {
-                let name = self.known.catalog.relation_name(table).unwrap_or_default();
-                if self.database.refresh_catalog(set).await?.map.routing != self.known.map.routing || table == MAP {
-                    return Err(moved());
-                }
-                return Err(Error::retry(format!("table \"{name}\" was changed by a concurrent transaction"))
-                    .with_detail("TT005: the statement was planned with the table's earlier definition.")
-                    .with_hint("The transaction might succeed if retried."));
+                return Err(Box::pin(self.outdated(set, table)).await);
             }
         }
         if !rows[self.pending.len()..].iter().eq(self.expected.iter().map(|(_, value)| value)) {
@@ -168,24 +203,36 @@ impl SessionTransaction {
         Ok(())
     }
 
+    /// The error for a table whose row in `set` is another than was planned with. The catalog is read again, so that a repetition does not meet it.
+    async fn outdated(&self, set: SetId, table: u32) -> Error {
+        let name = self.known.catalog.relation_name(table).unwrap_or_default();
+        match self.database.refresh_catalog(set).await {
+            Err(error) => error,
+            Ok(newest) if newest.map.routing != self.known.map.routing || table == MAP => moved(),
+            Ok(_) => Error::retry(format!("table \"{name}\" was changed by a concurrent transaction"))
+                .with_detail("TT005: the statement was planned with the table's earlier definition.")
+                .with_hint("The transaction might succeed if retried."),
+        }
+    }
+
     /// Reads keys of a set together with the catalog rows that are still to be compared.
     async fn get_in(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
         self.read_from.get_or_insert(set);
         // What the transaction has written needs no message that they could go with.
         if self.pending.is_empty() || keys.iter().all(|key| self.txn.writes(set, key)) {
-            return self.txn.get(set, keys).await.map_err(self.fail());
+            return self.get_relied_on(set, keys).await.map_err(self.fail());
         }
         let mut all = self.pending_keys();
         all.extend_from_slice(keys);
-        let mut rows = self.txn.get(set, &all).await.map_err(self.fail())?;
+        let mut rows = self.get_relied_on(set, &all).await.map_err(self.fail())?;
         let values = rows.split_off(all.len() - keys.len());
         self.compare(set, rows).await?;
         Ok(values)
     }
 
     fn uses(&mut self, id: u32) {
-        // Who has changed the catalog has read its version, which stands for all tables.
-        if self.altered.is_none() && !self.compared.contains(&id) {
+        // Who has changed the catalog has read its version, which stands for all tables; that of the past was read at the same epoch.
+        if self.altered.is_none() && !self.txn.is_past() && !self.compared.contains(&id) {
             self.pending.insert(id);
         }
     }
@@ -217,6 +264,9 @@ impl SessionTransaction {
         // At a set that takes part anyway, if possible one that this instance leads: it need not wait for a follower to catch up.
         let led = self.wrote_to.iter().copied().find(|set| self.database.router.leads(*set));
         let set = led.unwrap_or_else(|| self.reading_set());
+        if self.weak.as_ref().is_some_and(|weak| weak.has_adopted) {
+            Box::pin(self.catch_up(&[set])).await?;
+        }
         let (set, rows) = self.get_anywhere(set, &self.pending_keys()).await?;
         self.compare(set, rows).await
     }
@@ -243,8 +293,35 @@ impl SessionTransaction {
 
 #[async_trait]
 impl Transaction for SessionTransaction {
+    fn begin_statement(&mut self, options: StatementOptions) {
+        self.begin_view(options);
+        let otherwise = if self.weak.is_some() { LockLimit::Unbounded } else { LockLimit::Usual };
+        self.txn.set_lock_limit(options.lock_timeout.map_or(otherwise, LockLimit::Given));
+    }
+
+    async fn end_statement(&mut self) -> Result<(), Error> {
+        self.validate_view().await
+    }
+
+    async fn restart_statement(&mut self) -> Result<(), Error> {
+        self.restart().await
+    }
+
+    async fn detach_view(&mut self) -> Result<Option<DetachedView>, Error> {
+        self.detach().await
+    }
+
+    fn swap_view(&mut self, view: &mut dyn Any) {
+        let weak = self.weak.as_mut().expect("only such transactions detach views");
+        std::mem::swap(&mut weak.sight, view.downcast_mut().expect("it was detached here"));
+    }
+
     fn only_reads(&mut self, extent: ReadExtent) {
-        if self.txn.snapshot().is_none() {
+        if let Some(weak) = &mut self.weak {
+            if extent == ReadExtent::Statement && !self.repeats && weak.isolation == Isolation::RepeatableRead {
+                weak.sight.cut = CutAt::Scan;
+            }
+        } else if self.txn.snapshot().is_none() {
             // A READ ONLY block is to see one snapshot however long it takes; a statement that lost once shall not lose again.
             let any = extent == ReadExtent::Block || self.repeats;
             self.cut = if any { CutAt::Any } else { CutAt::Scan };
@@ -269,10 +346,16 @@ impl Transaction for SessionTransaction {
         if self.is_untouched() {
             self.known = self.database.starting_point().await;
         }
+        if self.weak.is_some() {
+            Box::pin(self.take_first_cut()).await?;
+        }
         Ok(self.known.catalog.clone())
     }
 
     async fn catalog_is_newest(&mut self) -> Result<bool, Error> {
+        if self.altered.is_none() && self.weak.as_ref().is_some_and(|weak| weak.isolation == Isolation::ReadCommitted) {
+            return self.renew_catalog().await;
+        }
         if self.altered.is_some() || !self.is_untouched() {
             return Ok(true);
         }
@@ -281,8 +364,15 @@ impl Transaction for SessionTransaction {
     }
 
     async fn catalog_is_current(&mut self) -> Result<bool, Error> {
-        if self.altered.is_some() {
+        if self.altered.is_some() || self.txn.is_past() {
             return Ok(true);
+        }
+        match &self.weak {
+            Some(weak) if weak.isolation == Isolation::RepeatableRead && weak.sight.view.has_begun() => {
+                return Ok(true);
+            }
+            Some(_) => return self.renew_catalog().await,
+            None => {}
         }
         self.take_cut(false).await?;
         let before = self.known.version;
@@ -297,7 +387,7 @@ impl Transaction for SessionTransaction {
             return Err(moved());
         }
         if self.compared.iter().chain(&self.pending).any(|table| known.rows.get(table) != self.known.rows.get(table)) {
-            return Err(Error::retry("the catalog was changed by a concurrent transaction"));
+            return Err(changed_catalog());
         }
         self.known = known;
         Ok(false)
@@ -315,10 +405,10 @@ impl Transaction for SessionTransaction {
             }
             // Read in every set, so that two changes of the catalog conflict wherever they meet.
             for set in &sets {
-                let row = self.txn.get(*set, &[VersionRow::key()]).await.map_err(self.fail())?.pop().flatten();
+                let row = self.get_relied_on(*set, &[VersionRow::key()]).await.map_err(self.fail())?.pop().flatten();
                 if VersionRow::decode(row)? != self.known.version {
                     self.database.refresh_catalog(*set).await?;
-                    return Err(Error::retry("the catalog was changed by a concurrent transaction"));
+                    return Err(changed_catalog());
                 }
             }
         }
@@ -347,8 +437,11 @@ impl Transaction for SessionTransaction {
     }
 
     fn uses_table(&mut self, table: &Table) {
-        self.compares_map |= self.altered.is_none();
         self.partial.told.clear();
+        if let Some(weak) = &mut self.weak {
+            return weak.sight.uses(table.id);
+        }
+        self.compares_map |= self.altered.is_none();
         self.uses(table.id);
     }
 
@@ -400,54 +493,43 @@ impl Transaction for SessionTransaction {
     }
 
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
+        self.get_keys(keys, mode).await
+    }
+
+    async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
         self.relies_on_map().await;
-        if mode == ReadMode::Snapshot {
-            self.take_cut(false).await?;
+        if !wait {
+            self.txn.set_lock_limit(LockLimit::Given(Duration::ZERO));
         }
-        let mut by_set: Vec<(SetId, Vec<usize>)> = Vec::new();
-        for (at, (placement, _)) in keys.iter().enumerate() {
-            let sets = match (placement, mode) {
-                // Whoever changes a duplicate row locks it in every set, in the same order as everybody else.
-                (Placement::Duplicate, ReadMode::Lock) => self.complete(),
-                _ => self.sets(*placement).await?,
-            };
-            for set in sets {
-                match by_set.iter_mut().find(|(known, _)| *known == set) {
-                    Some((_, places)) => places.push(at),
-                    None => by_set.push((set, vec![at])),
-                }
-            }
+        for set in self.sets(placement).await? {
+            self.txn.lock_range(set, range.start.clone(), range.end.clone()).await.map_err(self.fail())?;
+            self.writes_in(set);
         }
-        let mut values = vec![None; keys.len()];
-        for (set, places) in by_set {
-            let wanted: Vec<Bytes> = places.iter().map(|at| keys[*at].1.clone()).collect();
-            let found = match mode {
-                ReadMode::Snapshot => self.get_in(set, &wanted).await?,
-                ReadMode::Lock => {
-                    let found = self.txn.lock_get(set, &wanted).await.map_err(self.fail())?;
-                    self.writes_in(set);
-                    found
-                }
-            };
-            for (at, value) in places.into_iter().zip(found) {
-                values[at] = value;
-            }
-        }
-        // The row may have moved, and who is told that there is none may never come to a commit.
-        if mode == ReadMode::Lock && values.contains(&None) {
-            Box::pin(self.compare_pending()).await?;
-        }
-        Ok(values)
+        Ok(())
     }
 
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
-        self.relies_on_map().await;
+        let in_view = scan.client && self.weak.is_some();
+        if !in_view {
+            self.relies_on_map().await;
+        }
         let sets = self.sets(scan.placement).await?;
-        self.take_cut(sets.len() > 1 && !scan.short).await?;
-        if let (Some(set), false) = (sets.first().copied(), self.pending.is_empty()) {
-            self.read_from.get_or_insert(set);
-            let rows = self.txn.get(set, &self.pending_keys()).await.map_err(self.fail())?;
-            self.compare(set, rows).await?;
+        let is_long = sets.len() > 1 && !scan.short;
+        match sets.first().copied() {
+            None => {}
+            Some(set) if in_view => {
+                self.take_view_cut(is_long).await?;
+                self.get_in_view(set, &[]).await?;
+            }
+            Some(set) => {
+                self.take_cut(is_long).await?;
+                self.catch_up(&sets).await?;
+                if !self.pending.is_empty() {
+                    self.read_from.get_or_insert(set);
+                    let rows = self.txn.get(set, &self.pending_keys()).await.map_err(self.fail())?;
+                    self.compare(set, rows).await?;
+                }
+            }
         }
         if sets.len() > 1 && (scan.ordered || scan.reverse) {
             return self.scan_merged(&sets, scan, from).await;
@@ -475,18 +557,25 @@ impl Transaction for SessionTransaction {
         let mut id = [0; 16];
         id[..2].copy_from_slice(&slot.to_be_bytes());
         id[2..6].copy_from_slice(&self.database.gateway.0.to_be_bytes());
+        // Gateways of the grid that a backup comes from had the same numbers.
+        id[6..8].copy_from_slice(&self.database.lineage.to_be_bytes());
         id[8..].copy_from_slice(&number.to_be_bytes());
         id
     }
 
     async fn txid_current(&mut self) -> Result<i64, Error> {
-        let txn = self.txn.id();
+        if self.txn.is_past() {
+            return Err(Error::read_only("txid_current()"));
+        }
         if !self.recorded {
             self.relies_on_map().await;
+            if let Err(error) = Box::pin(self.database.note_losses(&self.known)).await {
+                tracing::debug!(database = self.database.name, %error, "a loss is written down later");
+            }
             self.record().await?;
             self.recorded = true;
         }
-        i64::try_from(txn.0).map_err(|_| Error::internal("a transaction id has 63 bits"))
+        i64::try_from(self.txn.id().0).map_err(|_| Error::internal("a transaction id has 63 bits"))
     }
 
     fn savepoint(&mut self, number: u64) {
@@ -509,11 +598,22 @@ impl Transaction for SessionTransaction {
     }
 
     async fn validate(&mut self) -> Result<(), Error> {
+        if self.weak.is_some() {
+            Box::pin(self.validate_view()).await?;
+        }
         self.compare_pending().await?;
         self.txn.validate().await.map_err(self.fail())
     }
 
+    fn has_written(&self) -> bool {
+        self.txn.has_written()
+    }
+
     async fn commit(mut self: Box<Self>) -> Result<(), Error> {
+        let is_refused = |durability| durability == Durability::ReadOnly && self.access == Access::Open;
+        if self.txn.has_written() && is_refused(self.database.durability.of_commits()) {
+            return Err(Durability::refusal("COMMIT"));
+        }
         self.compare_pending().await?;
         if let Some(altered) = &self.altered {
             let changed = altered.changed_since(&self.known.catalog).collect();
@@ -524,6 +624,9 @@ impl Transaction for SessionTransaction {
         // Only a transaction that left a record can be asked for later; of others a participant that never heard of them would say "aborted".
         let recorded = if this.recorded { Some(this.txn.id().0) } else { None };
         let committed = this.txn.commit().await.inspect_err(|error| this.database.held.note(error));
+        if let Ok(Some(at)) = committed {
+            this.database.durability.note_commit(at);
+        }
         committed.map(drop).map_err(|error| match (fail(error), recorded) {
             (error, Some(id)) if error.code == SqlState::STATEMENT_COMPLETION_UNKNOWN => {
                 error.with_hint(format!("SELECT txid_status({id}) tells once its replica sets answer again."))
@@ -536,12 +639,15 @@ impl Transaction for SessionTransaction {
             if let Err(error) = this.database.refresh_catalog(set).await {
                 tracing::debug!(database = this.database.name, %error, "the catalog is read again later");
             }
+            if this.queues {
+                Box::pin(this.database.announce_catalog(this.known.version.version + 1)).await;
+            }
         }
         Ok(())
     }
 
     async fn rollback(self: Box<Self>) {
-        self.txn.rollback();
+        self.txn.end().await;
     }
 
     fn age(&self) -> u64 {

@@ -126,7 +126,7 @@ async fn open_database(admin: &mut Admin, layout: &Layout, until: Instant) -> an
         let request = DbCreateRequest {
             database: DATABASE.to_owned(),
             replica_sets: Some(layout.replica_sets()),
-            instance: None,
+            ..DbCreateRequest::default()
         };
         let created = admin.ask(until, async |client| client.db_create(request.clone()).await).await;
         if let Err(status) = created
@@ -179,7 +179,8 @@ async fn answers(sql_port: u16) -> Result<(), tokio_postgres::Error> {
 }
 
 async fn connect(url: &str) -> Result<tokio_postgres::Client, tokio_postgres::Error> {
-    let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
+    // The driver's default is the name of the process's user, who has none in many containers.
+    let (client, connection) = url.parse::<tokio_postgres::Config>()?.user("quorate").connect(NoTls).await?;
     tokio::spawn(async move {
         // Its error, if any, reaches the client too.
         let _ = connection.await;

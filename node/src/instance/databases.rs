@@ -2,12 +2,16 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
+use bytes::{Buf, Bytes};
+use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use quorate_gateway::{ConnectionInfo, Databases, Farewell, Gateway};
+use quorate_management::durability::Attempt;
 use quorate_management::orders::Orders;
 use quorate_management::{DatabaseNumber, DisconnectMode};
-use quorate_raft::peers::Peers;
+use quorate_raft::peers::{Identity, Peers, Service};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::storage;
 use quorate_txn::clock::Clock;
@@ -15,8 +19,9 @@ use quorate_txn::coordinator::Config;
 use quorate_txn::protocol::GatewayId;
 use quorate_txn::traits::Sets;
 
-use crate::data::database::Database;
+use crate::data::database::{Database, Shared};
 use crate::data::elements::Elements;
+use crate::data::roles::KnownRoles;
 use crate::data::router::Router;
 
 /// What databases of one gateway process need.
@@ -31,6 +36,8 @@ pub struct Surroundings {
     pub clock: Arc<Clock>,
     /// Bounds of transactions.
     pub config: Config,
+    /// Between two periodic epochs; zero: there are none.
+    pub epoch_interval: Duration,
 }
 
 /// The databases, by name.
@@ -54,8 +61,7 @@ struct State {
     surroundings: Option<Surroundings>,
     routers: HashMap<u32, Arc<Router>>,
     by_name: HashMap<String, Known>,
-    /// Numbers and names of all, by name; the databases share it.
-    all: Arc<RwLock<Vec<(u32, String)>>>,
+    shared: Shared,
     /// Whether orders have come since the process began: before that, nothing is known of any database.
     informed: bool,
     /// The instance ends: there are no databases any more.
@@ -144,6 +150,12 @@ impl KnownDatabases {
         disconnects.iter().filter_map(|(number, known)| known.ended.map(|ended| (*number, known.wish, ended))).collect()
     }
 
+    /// What came of the last epoch that was tried here, for each database that is not at durability 1.
+    pub fn attempts(&self) -> Vec<(DatabaseNumber, Attempt)> {
+        let state = self.state.read();
+        state.by_name.values().filter_map(|known| Some((known.number, known.database.last_attempt()?))).collect()
+    }
+
     /// The sessions of a database.
     pub fn connections(&self, database: &str) -> Vec<ConnectionInfo> {
         let all = self.gateway().map(|gateway| gateway.connections()).unwrap_or_default();
@@ -180,10 +192,18 @@ impl KnownDatabases {
             return;
         }
         state.informed = true;
+        if let Some(model) = &orders.model {
+            if model.roles.seed.is_some() && state.shared.roles.get().seed.is_none() {
+                // They were believed. One that slips past this can run no statement.
+                self.gateway().iter().for_each(|gateway| gateway.end_all());
+            }
+            state.shared.roles.take(&model.roles);
+        }
         // The name may be another database's by now.
         let stays = |name: &str, number| orders.databases.iter().any(|is| is.name == name && is.number == number);
         let gone: Vec<String> =
             state.by_name.extract_if(|name, known| !stays(name, known.number)).map(|(name, _)| name).collect();
+        let instances = || orders.instances.iter().map(|instance| instance.number).collect();
         for directory in &orders.databases {
             let router = state.router(directory.number);
             router.set_directory(directory);
@@ -192,12 +212,18 @@ impl KnownDatabases {
             {
                 (known.open, known.loaded) = (directory.open, directory.loaded);
                 known.database.set_directory(directory, orders.level);
+                known.database.set_gateways(instances());
                 continue;
             }
             let surroundings = state.surroundings.as_ref().expect("orders come to members of a grid only");
-            let (clock, config, all) = (surroundings.clock.clone(), surroundings.config.clone(), state.all.clone());
+            let (clock, config, all) = (
+                surroundings.clock.clone(),
+                (surroundings.config.clone(), surroundings.epoch_interval),
+                state.shared.clone(),
+            );
             let database =
                 Arc::new(Database::new(directory, surroundings.gateway, orders.level, router, all, clock, config));
+            database.set_gateways(instances());
             let (open, loaded) = (directory.open, directory.loaded);
             let known = Known { number: directory.number, open, loaded, database };
             state.by_name.insert(directory.name.clone(), known);
@@ -205,7 +231,7 @@ impl KnownDatabases {
         let mut all: Vec<(u32, String)> =
             orders.databases.iter().map(|directory| (directory.number, directory.name.clone())).collect();
         all.sort_unstable_by(|one, other| one.1.cmp(&other.1));
-        *state.all.write() = all;
+        *state.shared.all.write() = all;
         drop(state);
         self.disconnects.lock().retain(|number, _| orders.databases.iter().any(|known| known.number == *number));
         for directory in &orders.databases {
@@ -215,6 +241,11 @@ impl KnownDatabases {
         }
         let unloaded = orders.databases.iter().filter(|directory| !directory.loaded).map(|directory| &directory.name);
         unloaded.chain(&gone).for_each(|name| self.disconnect(name));
+    }
+
+    /// The grid's roles.
+    pub fn known_roles(&self) -> Arc<KnownRoles> {
+        self.state.read().shared.roles.clone()
     }
 
     /// A database by name, open or not.
@@ -237,6 +268,23 @@ impl KnownDatabases {
 }
 
 impl State {
+    /// 57P03 unless it is known which databases and roles there are.
+    fn admit(&self) -> Result<(), Error> {
+        let (message, hint) = if self.closed {
+            ("the instance is shutting down", "Connect to another instance.")
+        } else if self.surroundings.is_none() && !self.member {
+            ("this instance does not belong to a grid yet", "quorate-admin gridCreate makes one.")
+        } else if !self.informed {
+            (
+                "this instance is starting and does not know its databases yet",
+                "Try again in a moment, or ask another instance.",
+            )
+        } else {
+            return Ok(());
+        };
+        Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message).with_hint(hint))
+    }
+
     fn router(&mut self, database: u32) -> Arc<Router> {
         let surroundings = self.surroundings.as_ref().expect("databases exist in a grid only");
         let (peers, elements) = (surroundings.peers.clone(), surroundings.elements.clone());
@@ -244,23 +292,36 @@ impl State {
     }
 }
 
+/// Receives the questions of other gateways' sessions.
+pub struct SessionQuestions(pub Weak<KnownDatabases>);
+
+impl Service for SessionQuestions {
+    fn call(&self, _from: Identity, mut message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let database = self.0.upgrade().zip(message.try_get_u32().ok()).and_then(|(databases, number)| {
+            let state = databases.state.read();
+            state.by_name.values().find(|known| known.number == number).map(|known| known.database.clone())
+        });
+        Box::pin(async move {
+            let database = database.ok_or("the database is not known here")?;
+            database.answer_session(&message).await.ok_or_else(|| "there is no answer".to_owned())
+        })
+    }
+}
+
 impl Databases for KnownDatabases {
+    fn roles(&self) -> Result<Arc<quorate_sql::catalog::Roles>, Error> {
+        let state = self.state.read();
+        state.admit().map(|()| state.shared.roles.get())
+    }
+
+    fn gateway_number(&self) -> u32 {
+        self.state.read().surroundings.as_ref().map_or(0, |surroundings| surroundings.gateway.instance())
+    }
+
     fn open(&self, name: &str) -> Result<Arc<dyn storage::Database>, Error> {
         let state = self.state.read();
-        if state.closed {
-            return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the instance is shutting down")
-                .with_hint("Connect to another instance."));
-        }
+        state.admit()?;
         let Some(known) = state.by_name.get(name) else {
-            if state.surroundings.is_none() && !state.member {
-                return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "this instance does not belong to a grid yet")
-                    .with_hint("quorate-admin gridCreate makes one."));
-            }
-            if !state.informed {
-                let text = "this instance is starting and does not know its databases yet";
-                return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, text)
-                    .with_hint("Try again in a moment, or ask another instance."));
-            }
             return Err(Error::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))
                 .with_hint("quorate-admin dbStatus lists the databases."));
         };

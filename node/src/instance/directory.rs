@@ -29,6 +29,9 @@ const STARTS_KEPT: usize = 1000;
 /// What RocksDB, which keeps the log, always has in its directory.
 const LOG_CURRENT: &str = "CURRENT";
 
+/// The audit log.
+const AUDIT: &str = "audit.log";
+
 /// What `identity` holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
@@ -158,7 +161,7 @@ impl DataDirectory {
                 return Ok(());
             }
             // What a start that was cut off leaves, and what a file system of its own has.
-            if !["LOCK", "identity.new", "lost+found"].iter().any(|known| name == *known) {
+            if !["LOCK", "identity.new", AUDIT, "lost+found"].iter().any(|known| name == *known) {
                 strange = Some(name);
             }
         }
@@ -231,7 +234,7 @@ impl DataDirectory {
         }
         // Each may be missing. The lock is held until nothing else is left.
         drop(std::fs::remove_dir_all(self.path.join("scratch")));
-        for file in ["identity.new", "identity", "LOCK"] {
+        for file in [AUDIT, "identity.new", "identity", "LOCK"] {
             drop(std::fs::remove_file(self.path.join(file)));
         }
         self.made.remove();
@@ -324,6 +327,16 @@ impl DataDirectory {
     /// Copies under way to or from an element, on the same file system as its store.
     pub fn scratch(&self, number: u64) -> PathBuf {
         self.path.join("scratch").join(number.to_string())
+    }
+
+    /// Adds a line to the audit log. The file is opened each time, so that it can be moved away.
+    pub fn audit(&self, entry: &str) -> anyhow::Result<()> {
+        let path = self.path.join(AUDIT);
+        let append = || {
+            let mut file = File::options().create(true).append(true).open(&path)?;
+            std::io::Write::write_all(&mut file, format!("{entry}\n").as_bytes())
+        };
+        append().map_err(about("write", &path))
     }
 
     /// The newest orders of management.

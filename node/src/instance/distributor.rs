@@ -12,6 +12,7 @@ use quorate_management::distribution::{Change, Progress};
 use quorate_management::era::ERAS_LEVEL;
 use quorate_management::lifecycle::Target;
 use quorate_management::model::{self, DatabaseNumber};
+use quorate_management::topology::planner::{self, Next};
 use quorate_management::{Command, Model};
 use quorate_txn::distribution::{Goal, Overseer, Phase};
 use quorate_txn::traits::Sets as _;
@@ -52,8 +53,23 @@ struct Tally {
     progress: Progress,
     /// While rows are copied: since when, without the time in which that was paused.
     copying_since: Option<Instant>,
-    /// When what was copied so far is within the bandwidth.
+    meter: Meter,
+}
+
+/// Keeps work within a bandwidth.
+#[derive(Default)]
+pub(super) struct Meter {
     paid_until: Option<Instant>,
+}
+
+impl Meter {
+    /// When all that was charged so far is within so many bytes a second; 0 is no limit.
+    pub(super) fn charge(&mut self, bytes: u64, bandwidth: u64) -> Instant {
+        let now = Instant::now();
+        let cost =
+            if bandwidth == 0 { Duration::ZERO } else { Duration::from_secs_f64(bytes as f64 / bandwidth as f64) };
+        *self.paid_until.insert((self.paid_until.unwrap_or(now) + cost).max(now))
+    }
 }
 
 impl Distributor {
@@ -68,12 +84,12 @@ impl Distributor {
     /// Runs until it is dropped.
     pub(crate) async fn run(self: Arc<Self>, seat: Arc<Seat>, databases: Arc<KnownDatabases>, retention: Duration) {
         // The tasks end with this, whoever else holds the distributor.
-        let this = Ending(self);
+        let this = scopeguard::guard(self, |this| this.at_work.lock().clear());
         let active = || seat.member().filter(|member| member.group().term().is_some());
         let distributing = async {
             loop {
-                tokio::time::sleep(LOOK).await;
-                this.0.follow(active(), &databases);
+                quorate_raft::beat(LOOK).await;
+                this.follow(active(), &databases);
             }
         };
         let releasing = async {
@@ -99,21 +115,13 @@ impl Distributor {
                 let errand =
                     Arc::new(Errand { manager: manager.clone(), database, number, version, tally: Mutex::default() });
                 let counts = |set: &u32| recorded.distribution.is_recovering() || recorded.map.slots.contains(set);
-                let from = recorded.sets.iter().map(|set| set.id).filter(counts).collect();
+                let mut from: Vec<_> = recorded.sets.iter().map(|set| set.id).filter(counts).collect();
+                from.sort_by_key(|set| recorded.distribution.survivors.get(set));
                 let work = errand.clone().run(recorded.name.clone(), Goal { version, slots: goal.slots.clone(), from });
                 (errand, AbortOnDropHandle::new(tokio::spawn(quorate_raft::vital("a distribution panicked", work))))
             });
             at_work.insert(number, work);
         }
-    }
-}
-
-/// Ends the tasks of a distributor when it is dropped.
-struct Ending(Arc<Distributor>);
-
-impl Drop for Ending {
-    fn drop(&mut self) {
-        self.0.at_work.lock().clear();
     }
 }
 
@@ -154,11 +162,18 @@ impl Errand {
             }
             tokio::time::sleep(LOOK).await;
         };
+        self.say("finishing".to_owned());
+        if quorate_txn::failpoint::holds("distribution.reached") {
+            std::future::pending::<()>().await;
+        }
         // Until the model has no such goal any more, which ends this task.
         loop {
             let model = self.manager.last_known();
             if model.databases.get(&self.number).is_some_and(|database| model.replacements(database).next().is_some()) {
-                self.say("moving elements".to_owned());
+                self.say(match planner::next(&model, now_ms()) {
+                    Next::Wait(why) => format!("moving elements: {why}"),
+                    Next::Do(_) | Next::Done => "moving elements".to_owned(),
+                });
             } else {
                 let change = Change::Reached { version: self.version, notes: notes.clone() };
                 let recorded =
@@ -191,9 +206,11 @@ impl Overseer for Errand {
     fn phase(&self, phase: Phase) {
         let Tally { progress, copying_since, .. } = &mut *self.tally.lock();
         (*copying_since, progress.seconds_left) = ((phase == Phase::Copying).then(Instant::now), None);
+        let number = |set| self.database.router().number_of(set).unwrap_or(set);
         progress.state = match phase {
-            Phase::Waiting(set) => {
-                format!("waiting for replica set {}", self.database.router().number_of(set).unwrap_or(set))
+            Phase::Waiting(set) => format!("waiting for replica set {}", number(set)),
+            Phase::InDoubt(set) => {
+                format!("waiting for transactions in doubt in replica set {}, and the sets that they need", number(set))
             }
             Phase::Switching => "changing the map".to_owned(),
             Phase::Counting(rows) => {
@@ -207,9 +224,9 @@ impl Overseer for Errand {
     }
 
     async fn pace(&self, rows: u64, bytes: u64) {
-        let (now, (_, bandwidth)) = (Instant::now(), self.limits());
+        let (_, bandwidth) = self.limits();
         let paid_until = {
-            let Tally { progress, copying_since, paid_until } = &mut *self.tally.lock();
+            let Tally { progress, copying_since, meter } = &mut *self.tally.lock();
             if let Some(since) = copying_since {
                 (progress.rows_done, progress.bytes_done) = (progress.rows_done + rows, progress.bytes_done + bytes);
                 // Rows are inserted meanwhile.
@@ -218,9 +235,7 @@ impl Overseer for Errand {
                     / progress.rows_done as f64;
                 progress.seconds_left = left.is_finite().then_some(left.ceil() as u64);
             }
-            let cost =
-                if bandwidth == 0 { Duration::ZERO } else { Duration::from_secs_f64(bytes as f64 / bandwidth as f64) };
-            *paid_until.insert((paid_until.unwrap_or(now) + cost).max(now))
+            meter.charge(bytes, bandwidth)
         };
         tokio::time::sleep_until(paid_until).await;
         while self.limits().0 {

@@ -2,6 +2,8 @@
 //!
 //! It asks for as long as nobody answers. A refusal ends the start, with its remedy.
 
+use std::collections::HashSet;
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use quorate_management::InstanceSpec;
@@ -21,19 +23,19 @@ impl Instance {
     /// A data instance asks the management peers to let it in, until one does. A management instance waits to be gathered;
     /// if its peers are in a grid already, it joins as a new instance, unless it has lost what it knew of that grid.
     pub(super) async fn join(&self) -> anyhow::Result<Membership> {
-        let (mut missed, mut told) = (0, false);
+        let (mut missed, mut told, mut said) = (0, false, HashSet::new());
         loop {
             let mut counted = false;
             for address in self.config.management_peers.iter().map(ToString::to_string) {
                 if !self.spec.management {
-                    if let Some(membership) = self.ask_in(&address).await? {
+                    if let Some(membership) = self.ask_in(&address, &mut said).await? {
                         return Ok(membership);
                     }
                 } else if address != self.spec.peer_address
                     && let Ok(Greeting { grid: Some(grid), .. }) =
                         founding::wait_with(&self.peers, &address, &self.spec).await
                 {
-                    if let Some(membership) = self.ask_in(&address).await? {
+                    if let Some(membership) = self.ask_in(&address, &mut said).await? {
                         return Ok(membership);
                     }
                     // Once a round: none of the peers can let it in while they elect.
@@ -70,7 +72,7 @@ impl Instance {
     }
 
     /// Asks to be let into the grid at an address; `None` if it is worth asking again.
-    async fn ask_in(&self, address: &str) -> anyhow::Result<Option<Membership>> {
+    async fn ask_in(&self, address: &str, said: &mut HashSet<String>) -> anyhow::Result<Option<Membership>> {
         // Before the grid knows an instance that will not run in it.
         if let (Some(wanted), Ok(Greeting { grid: Some(grid), .. })) =
             (&self.config.grid, founding::hello(&self.peers, address).await)
@@ -88,7 +90,15 @@ impl Instance {
                 anyhow::bail!("{refused}; the data directory is {data}{advice}")
             }
             Err(error) => {
-                tracing::debug!(address, error = format!("{error:#}"), "not let into a grid yet");
+                // What the other side, or TLS, says of a certificate: somebody has to act.
+                let kind = error.root_cause().downcast_ref::<std::io::Error>().map(std::io::Error::kind);
+                let error = format!("{error:#}");
+                if matches!(kind, Some(ErrorKind::PermissionDenied | ErrorKind::InvalidData))
+                    && said.insert(error.clone())
+                {
+                    tracing::warn!(address, error, "not let into a grid");
+                }
+                tracing::debug!(address, error, "not let into a grid yet");
                 Ok(None)
             }
         }

@@ -6,17 +6,23 @@
 //!
 //! Two runtimes: one for consensus (Raft, peers, apply), one for SQL and operators, so that a scan cannot depose a leader.
 
+mod backups;
 pub mod databases;
 mod description;
 mod descriptors;
 pub mod directory;
 mod distributor;
+mod door;
 mod drain;
+mod http;
 mod inquiry;
 mod joining;
 mod listener;
+mod metrics;
+mod notify;
 mod old_copy;
 mod port;
+mod roles;
 mod verify;
 mod watchdog;
 
@@ -35,6 +41,7 @@ use quorate_management::InstanceSpec;
 use quorate_raft::log::{LogOptions, LogStore};
 use quorate_raft::peers::{FEATURE_LEVEL, Identity as PeerIdentity, Peers};
 use quorate_raft::{RaftHost, RaftTimes};
+use quorate_tls::{Credentials, Kind};
 use quorate_txn::clock::{Clock, SystemTimeSource};
 use quorate_txn::failpoint;
 use quorate_txn::protocol::GatewayId;
@@ -42,7 +49,7 @@ use quorate_txn::store::StoreMemory;
 use tokio::sync::{oneshot, watch};
 use tokio_util::task::TaskTracker;
 
-use crate::config::Config;
+use crate::config::{Config, PeerTls};
 use crate::data::element::Patience;
 use crate::data::elements::{self, Elements};
 use crate::data::router;
@@ -70,9 +77,9 @@ const OPERATORS_MAX: Duration = Duration::from_secs(5);
 const CONSENSUS_ENDS_MAX: Duration = Duration::from_secs(5);
 
 /// Threads of the runtime of consensus: half of the cores, since a group's tasks talk to each other all the time and a wake within a thread costs
-/// next to nothing.
+/// next to nothing. One is enough, since an apply that may take long is given a thread of its own (`Element::apply`).
 fn consensus_threads() -> usize {
-    std::thread::available_parallelism().map_or(2, |cores| cores.get() / 2).clamp(2, 8)
+    std::thread::available_parallelism().map_or(2, |cores| cores.get() / 2).clamp(1, 8)
 }
 
 /// Share of `memory_limit` that the stores' block cache takes; and the write buffer of each element.
@@ -89,6 +96,8 @@ pub(crate) struct Running {
     pub seat: Arc<Seat>,
     pub raft: RaftHost,
     pub distributor: Arc<Distributor>,
+    /// Works on backups and restores while this instance is the active manager.
+    backups: Arc<backups::Backups>,
     pub stop: Stop,
 }
 
@@ -100,12 +109,25 @@ pub fn run(config: Config, stop: Stop) -> BoxFuture<'static, anyhow::Result<()>>
 async fn run_instance(config: Config, stop: Stop) -> anyhow::Result<()> {
     // A start that fails leaves nothing behind: the directory is written to last.
     DataDirectory::check(&config.data)?;
-    let sql_listener = bind(&config.sql_listen.to_string(), "sql_listen")?;
-    let peer_listener = bind(&config.peer_listen.to_string(), "peer_listen")?;
+    let credentials = config.certificates.as_deref().map(Credentials::open).transpose().context("certificates")?;
+    if let Some(other) = credentials.iter().map(|own| own.subject()).find(|own| own.kind != Some(Kind::Instance)) {
+        anyhow::bail!("certificates: these are of {other}; make some with quorate cert instance");
+    }
+    let listeners = Listeners {
+        sql: bind(&config.sql_listen.to_string(), "sql_listen")?,
+        peer: bind(&config.peer_listen.to_string(), "peer_listen")?,
+        http: config.http_listen.as_ref().map(|address| bind(&address.to_string(), "http_listen")).transpose()?,
+    };
     let (directory, identity) = DataDirectory::open(&config.data)?;
     let directory = Arc::new(directory);
-    let result = run_in(directory.clone(), identity, config, sql_listener, peer_listener, stop).await;
+    let result = run_in(directory.clone(), identity, config, listeners, credentials, stop).await;
     result.inspect_err(|_| directory.forget())
+}
+
+struct Listeners {
+    sql: std::net::TcpListener,
+    peer: std::net::TcpListener,
+    http: Option<std::net::TcpListener>,
 }
 
 /// Runs an instance in its data directory.
@@ -113,13 +135,13 @@ async fn run_in(
     directory: Arc<DataDirectory>,
     mut identity: Identity,
     config: Config,
-    sql_listener: std::net::TcpListener,
-    peer_listener: std::net::TcpListener,
+    listeners: Listeners,
+    credentials: Option<Arc<Credentials>>,
     stop: Stop,
 ) -> anyhow::Result<()> {
     description::accept_move(&config, &directory, &mut identity)?;
     description::unchanged(&config, &identity)?;
-    old_copy::accept(&config, &directory, &mut identity).await?;
+    old_copy::accept(&config, &directory, &mut identity, credentials.as_ref()).await?;
     anyhow::ensure!(!agent::is_superseded(&directory, &identity)?, "{}: {}", config.data.display(), agent::SUPERSEDED);
     directory.write_identity(&identity)?;
     let descriptors = Descriptors::claim();
@@ -135,6 +157,7 @@ async fn run_in(
     let instance = Instance {
         spec: description::spec(&config, &identity),
         config,
+        credentials,
         directory,
         descriptors,
         consensus: consensus.handle().clone(),
@@ -159,7 +182,7 @@ async fn run_in(
         }
     }
     consensus.spawn(watchdog::watch(serving));
-    let result = instance.run(identity, sql_listener, peer_listener).await;
+    let result = instance.run(identity, listeners).await;
     // Not in the background: what still used the log while the process ends would crash it.
     let ended = tokio::task::spawn_blocking(move || consensus.shutdown_timeout(CONSENSUS_ENDS_MAX)).await;
     ended.context("end the runtime of consensus")?;
@@ -176,6 +199,7 @@ fn bind(address: &str, key: &str) -> anyhow::Result<std::net::TcpListener> {
 struct Instance {
     spec: InstanceSpec,
     config: Config,
+    credentials: Option<Arc<Credentials>>,
     directory: Arc<DataDirectory>,
     descriptors: Descriptors,
     consensus: tokio::runtime::Handle,
@@ -189,26 +213,34 @@ struct Instance {
 }
 
 impl Instance {
-    async fn run(
-        self,
-        mut identity: Identity,
-        sql_listener: std::net::TcpListener,
-        peer_listener: std::net::TcpListener,
-    ) -> anyhow::Result<()> {
+    async fn run(self, mut identity: Identity, listeners: Listeners) -> anyhow::Result<()> {
+        // Before any door opens.
+        if let Some(credentials) = &self.credentials
+            && let Some(model) = crate::management::kept::read(&self.directory)?.and_then(|orders| orders.model)
+        {
+            credentials.refuse(model.refused_keys());
+        }
+        let for_calls = self.credentials.clone().filter(|_| self.config.peer_tls >= PeerTls::Prefer);
+        for_calls.iter().for_each(|credentials| self.peers.use_tls(credentials.clone()));
         let management_peers = self.config.management_peers.iter().map(ToString::to_string).collect();
         let (founding, founded) = Founding::waiting(self.spec.clone(), self.config.grid.clone(), management_peers);
         self.peers.register(founding::SERVICE, Arc::new(founding::Receiver(founding.clone())));
-        let port = Arc::new(OperatorPort::new(
-            self.peers.clone(),
-            founding.clone(),
-            self.databases.clone(),
-            self.running.subscribe(),
-            identity.grid.is_some(),
-        ));
+        let port = Arc::new(OperatorPort {
+            peers: self.peers.clone(),
+            founding: founding.clone(),
+            databases: self.databases.clone(),
+            directory: self.directory.clone(),
+            credentials: for_calls,
+            running: self.running.subscribe(),
+            member: identity.grid.is_some(),
+        });
         let gateway_config = quorate_gateway::Config {
             max_connections: self.config.max_connections.min(self.descriptors.sessions),
             connections_bound: self.descriptors.bound(self.config.max_connections),
             opening_connections_max: self.descriptors.strangers,
+            credentials: self.credentials.clone(),
+            without_tls: self.config.without_tls,
+            without_passwords: self.config.without_passwords,
             ..quorate_gateway::Config::default()
         };
         let queries = quorate_query::Options {
@@ -218,19 +250,37 @@ impl Instance {
         let engine = quorate_query::Engine::new(&queries).context("prepare for queries")?;
         let gateway = Arc::new(Gateway::new(gateway_config, self.databases.clone(), Arc::new(engine)));
         self.databases.serve(&gateway);
-        let sql_listener = tokio::net::TcpListener::from_std(sql_listener).context("listen for SQL")?;
+        let sql_listener = tokio::net::TcpListener::from_std(listeners.sql).context("listen for SQL")?;
         let doors = self.stop.now.child_token();
         self.tasks.spawn(gateway.clone().serve(sql_listener, doors.clone()));
         let serving = listener::serve(
-            peer_listener,
+            listeners.peer,
             self.consensus.clone(),
-            self.peers.clone(),
             port,
-            self.spec.sql_address.as_str().into(),
-            self.descriptors.strangers,
+            door::Door {
+                gateway: gateway.clone(),
+                peers: self.peers.clone(),
+                sql_address: self.spec.sql_address.clone(),
+                most: self.descriptors.strangers,
+                credentials: self.credentials.clone().filter(|_| self.config.peer_tls >= PeerTls::Accept),
+                requires_tls: self.config.peer_tls == PeerTls::Require,
+            },
             self.stop.now.clone(),
         );
         let serving = self.tasks.spawn(serving);
+        if let Some(listener) = listeners.http {
+            let (directory, credentials) = (self.directory.clone(), self.credentials.clone());
+            let observed = metrics::Observed {
+                running: self.running.subscribe(),
+                gateway: gateway.clone(),
+                directory,
+                credentials,
+            };
+            let listener = tokio::net::TcpListener::from_std(listener).context("listen for HTTP")?;
+            self.tasks.spawn(doors.run_until_cancelled_owned(http::serve(listener, Arc::new(observed))));
+        }
+        // Not later: without a grid it would wait for an operator, who waits for it.
+        notify::notify("READY=1");
 
         let entered = self.enter(&mut identity, &founding, founded).await;
         if let Ok(Some(running)) = &entered {
@@ -241,6 +291,7 @@ impl Instance {
             self.stop.now.run_until_cancelled(drained).await;
         }
         tracing::info!("stopping");
+        notify::notify("STOPPING=1");
         // What is refused ends in the same order: its doors are open.
         self.stop.now.cancel();
         self.running.send_replace(None);
@@ -322,6 +373,14 @@ impl Instance {
         let seat = self.start_management(&raft, &membership, &orders, identity).await?;
         let elements = self.start_elements(&raft, &membership, incarnation)?;
         founding.joined(membership.clone(), &seat);
+        let (roles, runtime) = (self.databases.known_roles(), tokio::runtime::Handle::current());
+        roles::RoleChanges {
+            seat: Arc::downgrade(&seat),
+            roles: Arc::downgrade(&roles),
+            peers: self.peers.clone(),
+            runtime,
+        }
+        .connect(&roles);
         orders.act(self.on_orders(elements.clone(), identity));
         let agent = Agent {
             instance: membership.instance,
@@ -330,12 +389,17 @@ impl Instance {
             seat: seat.clone(),
             elements: elements.clone(),
             databases: self.databases.clone(),
+            credentials: self.credentials.clone(),
         };
         self.tasks.spawn(quorate_raft::vital("the management agent panicked", agent.run(self.stop.now.clone())));
         let distributor = Arc::new(Distributor::default());
         let distributing = distributor.clone().run(seat.clone(), self.databases.clone(), self.config.outcome_retention);
         let distributing = self.stop.now.clone().run_until_cancelled_owned(distributing);
         self.managing.spawn(quorate_raft::vital("the distribution of databases panicked", distributing));
+        let backups = Arc::new(backups::Backups::default());
+        let backing_up =
+            self.stop.now.clone().run_until_cancelled_owned(backups.clone().run(seat.clone(), self.databases.clone()));
+        self.managing.spawn(quorate_raft::vital("the work on backups panicked", backing_up));
         tracing::info!(grid = membership.name, instance = membership.instance, incarnation, "running");
         let running = Arc::new(Running {
             membership,
@@ -344,6 +408,7 @@ impl Instance {
             seat,
             raft,
             distributor,
+            backups,
             stop: self.stop.clone(),
         });
         self.running.send_replace(Some(running.clone()));
@@ -354,7 +419,7 @@ impl Instance {
     fn on_orders(&self, elements: Arc<Elements>, identity: &Identity) -> OnOrders {
         let (known, peers, directory) = (self.databases.clone(), self.peers.clone(), self.directory.clone());
         let (own, level) = (identity.identity, AtomicU32::new(identity.level()));
-        let stop = self.stop.clone();
+        let (stop, credentials) = (self.stop.clone(), self.credentials.clone());
         Box::new(move |orders| {
             if agent::is_deleted(orders, peers.identity().instance) && !stop.drained.is_cancelled() {
                 tracing::warn!("{}", agent::DELETED);
@@ -367,6 +432,9 @@ impl Instance {
             {
                 quorate_raft::fatal(&format!("cannot note the feature level of the grid: {error:#}"));
             }
+            if let Some((credentials, model)) = credentials.as_ref().zip(orders.model.as_ref()) {
+                credentials.refuse(model.refused_keys());
+            }
             agent::introduce(orders, &peers);
             known.take_orders(orders);
             elements.take_orders(&orders.elements);
@@ -375,7 +443,12 @@ impl Instance {
 
     async fn open_log(&self, lengths: &mut BTreeMap<u32, u64>) -> anyhow::Result<Arc<LogStore>> {
         let path = self.directory.log();
-        let options = LogOptions { skips_sync: failpoint::breaks("rule.fsync"), ..LogOptions::default() };
+        let options = LogOptions {
+            skips_sync: failpoint::breaks("rule.fsync"),
+            is_relaxable: quorate_txn::is_relaxable,
+            boot: quorate_raft::log::boot_id(),
+            ..LogOptions::default()
+        };
         let log = tokio::task::spawn_blocking(move || LogStore::open(&path, options)).await??;
         self.peers.answer_for(&log, lengths)?;
         Ok(log)
@@ -440,6 +513,10 @@ impl Instance {
             patience: Patience {
                 deadlock_timeout: self.config.deadlock_timeout,
                 in_doubt: self.config.in_doubt_patience,
+                history: quorate_txn::Retention {
+                    time: self.config.history_retention,
+                    bytes: self.config.history_size,
+                },
             },
             log_retention: self.config.log_retention,
             log_retention_time: self.config.log_retention_time,
@@ -451,10 +528,12 @@ impl Instance {
             clock,
             config: quorate_txn::coordinator::Config {
                 replica_set_timeout: self.config.replica_set_timeout,
+                deadlock_timeout: self.config.deadlock_timeout,
                 transaction_memory: usize::try_from(self.config.transaction_memory).context("transaction_memory")?,
                 on_panic: |what| quorate_raft::fatal(what),
                 ..quorate_txn::coordinator::Config::default()
             },
+            epoch_interval: self.config.epoch_interval,
         });
         let databases = self.databases.downgrade();
         elements.connect(Box::new(move |database| {
@@ -469,6 +548,8 @@ impl Instance {
             runtime: runtime.clone(),
         };
         self.peers.register(inquiry::SERVICE, Arc::new(receiver));
+        let questions = databases::SessionQuestions(Arc::downgrade(&self.databases));
+        self.peers.register(crate::data::gateways::SERVICE, Arc::new(questions));
         self.peers.register(verify::SERVICE, Arc::new(verify::Receiver { elements: Arc::downgrade(&elements) }));
         Ok(elements)
     }

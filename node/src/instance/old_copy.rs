@@ -2,27 +2,38 @@
 //!
 //! Today's orders are written before the identity, so nothing ever runs here by those of the copy. A start that is refused changes nothing.
 
+use std::sync::Arc;
+
 use anyhow::Context as _;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use quorate_management::old_copy::voted_alone;
 use quorate_raft::peers::{Identity as PeerIdentity, Peers, draw_start};
+use quorate_tls::Credentials;
 
 use super::directory::{DataDirectory, Identity, replace_file};
-use crate::config::Config;
+use crate::config::{Config, PeerTls};
 use crate::management::{agent, founding, kept};
 
 /// Starts that are left out: peers may have seen some that never reached management.
 const UNRECORDED_STARTS: u32 = 100;
 
 /// Changes `identity` so that nobody knows a newer start or a longer log; the caller writes it.
-pub(super) async fn accept(config: &Config, directory: &DataDirectory, identity: &mut Identity) -> anyhow::Result<()> {
+pub(super) async fn accept(
+    config: &Config,
+    directory: &DataDirectory,
+    identity: &mut Identity,
+    credentials: Option<&Arc<Credentials>>,
+) -> anyhow::Result<()> {
     let (true, Some(membership)) = (config.old_copy, &identity.grid) else { return Ok(()) };
     let (instances, elements) = kept::read(directory)?.map(|then| (then.instances, then.elements)).unwrap_or_default();
     let known = instances.into_iter().map(|other| other.peer_address);
     let mut addresses: Vec<String> = known.chain(config.management_peers.iter().map(ToString::to_string)).collect();
     addresses.retain(|address| *address != config.peer_address.to_string());
     let stranger = Peers::new(PeerIdentity { grid: uuid::Uuid::nil(), instance: 0, incarnation: identity.incarnation });
+    if let Some(credentials) = credentials.filter(|_| config.peer_tls >= PeerTls::Prefer) {
+        stranger.use_tls(credentials.clone());
+    }
     let asked: FuturesUnordered<_> =
         addresses.iter().map(|at| founding::go_back(&stranger, at, identity.identity)).collect();
     let verdict = asked.filter_map(std::future::ready).next().await;

@@ -3,24 +3,27 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_management::backup::{self, Place};
 use quorate_management::distribution::Progress;
 use quorate_management::era::Position;
 use quorate_management::inquiry::{Answer, Question};
 use quorate_management::model::{Database, SetId};
-use quorate_management::service::{Port, PortError, SetHashes};
+use quorate_management::service::{BackupPort, Port, PortError, SetHashes};
 use quorate_management::status::LiveView;
 use quorate_management::survey::Survey;
 use quorate_management::{Command, InstanceNumber, Millis, Model, Refused, Reply};
 use quorate_proto::admin as pb;
 use quorate_raft::peers::Peers;
 use quorate_sql::exec::{IndexReport, OrphanReport};
+use quorate_tls::Credentials;
 use tokio::sync::watch;
+use tonic::transport::{Channel, Endpoint};
 use uuid::Uuid;
 
 use super::Running;
 use super::databases::KnownDatabases;
-use super::directory::Membership;
-use super::{inquiry, verify};
+use super::directory::{DataDirectory, Membership};
+use super::{backups, inquiry, verify};
 use crate::management::founding::{self, Founding};
 use crate::management::group::{ManagementGroup, now_ms};
 
@@ -29,25 +32,18 @@ const FOUNDING_MAX: Duration = Duration::from_secs(20);
 
 /// The port.
 pub(crate) struct OperatorPort {
-    peers: Peers,
-    founding: Arc<Founding>,
-    databases: Arc<KnownDatabases>,
-    running: watch::Receiver<Option<Arc<Running>>>,
+    pub peers: Peers,
+    pub founding: Arc<Founding>,
+    pub databases: Arc<KnownDatabases>,
+    pub directory: Arc<DataDirectory>,
+    /// If other instances are called with TLS.
+    pub credentials: Option<Arc<Credentials>>,
+    pub running: watch::Receiver<Option<Arc<Running>>>,
     /// It belonged to a grid when it was started, so that while nothing runs it is starting.
-    member: bool,
+    pub member: bool,
 }
 
 impl OperatorPort {
-    pub(crate) fn new(
-        peers: Peers,
-        founding: Arc<Founding>,
-        databases: Arc<KnownDatabases>,
-        running: watch::Receiver<Option<Arc<Running>>>,
-        member: bool,
-    ) -> Self {
-        Self { peers, founding, databases, running, member }
-    }
-
     fn running(&self) -> Option<Arc<Running>> {
         self.running.borrow().clone()
     }
@@ -123,6 +119,9 @@ impl Port for OperatorPort {
     async fn create_grid(&self, name: String, k: u32) -> Result<Arc<Model>, PortError> {
         if let Some(running) = self.running() {
             return Err(PortError::Refused(Refused::GridExists(running.membership.name.clone())));
+        }
+        if self.is_member() {
+            return Err(not_running());
         }
         if !self.founding.spec().management {
             return Err(PortError::Failed(
@@ -229,6 +228,11 @@ impl Port for OperatorPort {
         Ok(reports.into_iter().map(told).collect())
     }
 
+    async fn owners(&self, database: &Database, set: SetId) -> Result<Vec<SetId>, String> {
+        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        known.owners(set).await.map_err(|error| error.message.clone())
+    }
+
     async fn census(&self, database: &Database, set: SetId) -> Result<Vec<pb::TableRows>, String> {
         let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
         known.census(set).await.map_err(|error| error.message.clone())
@@ -236,5 +240,55 @@ impl Port for OperatorPort {
 
     fn progress(&self, database: &Database) -> Option<Progress> {
         self.running()?.distributor.progress(database)
+    }
+
+    async fn connect(&self, endpoint: Endpoint, address: &str) -> Result<Channel, tonic::transport::Error> {
+        let (Some(credentials), address) = (self.credentials.clone(), address.to_owned()) else {
+            return endpoint.connect().await;
+        };
+        quorate_proto::connect_by(endpoint, move || credentials.clone().dial(address.clone())).await
+    }
+
+    fn takes(&self, proof: &quorate_management::keys::Proof) -> bool {
+        let orders = self.running().and_then(|running| running.seat.orders());
+        orders.as_ref().and_then(|orders| orders.model.as_ref()).is_none_or(|model| model.takes(proof))
+    }
+
+    fn audit(&self, entry: &str) {
+        // A full disk must not keep the operator out who comes to help.
+        if let Err(error) = tokio::task::block_in_place(|| self.directory.audit(entry)) {
+            tracing::warn!(error = format!("{error:#}"), entry, "the audit log cannot be written");
+        }
+    }
+}
+
+impl BackupPort for OperatorPort {
+    async fn epochs(&self, database: &Database) -> Result<pb::DbEpochsReply, String> {
+        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        known.epoch_status().await.map_err(|error| error.message.clone())
+    }
+
+    async fn probe(&self, place: &Place) -> Result<(), String> {
+        async { backups::open(place).await?.probe().await }.await.map_err(|error| error.to_string())
+    }
+
+    async fn stored(&self, place: &Place) -> Result<Vec<pb::StoredBackup>, String> {
+        let names = async { backups::open(place).await?.list().await }.await.map_err(|error| error.to_string())?;
+        let told = |name: quorate_backup::Name| pb::StoredBackup {
+            name: name.to_string(),
+            epoch: name.epoch,
+            time_ms: name.time_ms.try_into().unwrap_or(0),
+            full: name.is_full,
+        };
+        Ok(names.into_iter().map(told).collect())
+    }
+
+    async fn lineage(&self, place: &Place, backup: &str) -> Result<u16, String> {
+        let manifest = async { backups::open(place).await?.manifest(backups::name_of(backup)?).await };
+        manifest.await.map(|manifest| manifest.origin.lineage).map_err(|error| error.to_string())
+    }
+
+    fn job_progress(&self, run: u64) -> Option<backup::Progress> {
+        self.running()?.backups.progress(run)
     }
 }

@@ -46,7 +46,7 @@ async fn stands_still(serving: &Handle, turn: Duration, turns_max: u32, computes
                 return;
             }
         }
-        tokio::time::sleep(turn).await;
+        quorate_raft::beat(turn).await;
     }
 }
 

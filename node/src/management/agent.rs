@@ -164,9 +164,21 @@ pub struct Report {
     /// Copies that lack entries which its witnesses have not kept.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outrun: Vec<ElementNumber>,
+    /// What came of its last epochs, where the durability is not 1.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub attempts: Vec<(DatabaseNumber, quorate_management::durability::Attempt)>,
     /// Where it is, if its orders say otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved_to: Option<Location>,
+    /// When its certificate ends, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate_ends_ms: Option<i64>,
+    /// The fingerprint of that one's key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// What else there is to say of it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub certificate_notes: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -216,6 +228,8 @@ pub struct Agent {
     pub elements: Arc<Elements>,
     /// Whose sessions are reported.
     pub databases: Arc<KnownDatabases>,
+    /// Whose key and end are reported. Asking for that also has new ones taken.
+    pub credentials: Option<Arc<quorate_tls::Credentials>>,
 }
 
 /// Orders on their way to the disk and into effect. Reports go on beside that: they are what tells that a disk hangs.
@@ -263,7 +277,7 @@ impl Agent {
                 taking = None;
             }
             tokio::select! {
-                () = tokio::time::sleep(REPORT_INTERVAL) => {}
+                () = quorate_raft::beat(REPORT_INTERVAL) => {}
                 Ok(()) = changed.changed() => {}
                 () = stop.cancelled() => break,
             }
@@ -300,6 +314,10 @@ impl Agent {
             era: known.era,
             moves: self.elements.moved(),
             outrun: self.elements.outrun(),
+            attempts: self.databases.attempts(),
+            certificate_ends_ms: self.credentials.as_ref().map(|credentials| credentials.ends() * 1000),
+            key: self.credentials.as_ref().map(|credentials| credentials.subject().key),
+            certificate_notes: self.credentials.iter().flat_map(|credentials| credentials.notes()).collect(),
             moved_to: self.seat.unrecorded_move(),
             disk_hangs: self.seat.surroundings.raft.log().writing_for().max(keeping_for) >= Some(DISK_MAX),
         };

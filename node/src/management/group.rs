@@ -1,5 +1,6 @@
 //! A member of the management group: proposals, proven reads, and while it is the active one what the group does by itself.
 
+mod pace;
 mod seating;
 
 use std::collections::{BTreeMap, HashMap};
@@ -25,8 +26,9 @@ use super::agent::Report;
 use super::kept::KeptOrders;
 use super::machine::{ManagementMachine, decode_reply};
 use crate::instance::directory::Membership;
+use pace::Pace;
 
-/// How often the active member looks for instances that are gone and for repairs that are due.
+/// How often the active member looks for instances that are gone and for repairs that are due, while things happen.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// An instance that has said nothing for so long is down, although its connection stands.
@@ -196,6 +198,8 @@ impl ManagementGroup {
         if let Some(to) = report.moved_to.clone().filter(|to| model.would_relocate(instance, to) != Ok(false)) {
             news.insert(0, Command::Relocate { instance, to, at_ms: now_ms() });
         }
+        let key = report.key.as_ref().and_then(|key| model.news_of_key(instance, key));
+        news.extend(key.map(|change| Command::Keys { change, at_ms: now_ms() }));
         let awaited = report.moves.iter().filter(|outcome| model.moves().any(|(_, moving)| moving.id == outcome.id));
         news.extend(awaited.map(|outcome| Command::Topology { change: Change::Moved(*outcome), at_ms: now_ms() }));
         news.extend(report.disconnected.iter().filter_map(|(database, wish, sessions)| {
@@ -209,7 +213,14 @@ impl ManagementGroup {
                 at_ms: now_ms(),
             })
         }));
+        let attempts = report.attempts.clone();
         self.heard.lock().insert(instance, Heard { at: Instant::now(), report });
+        for (database, attempt) in attempts {
+            let heard = self.heard.lock();
+            let up = model.instances.values().filter(|instance| instance.up);
+            let known = up.map(|up| heard.get(&up.number).map_or(0, |heard| heard.report.known_sequence)).min();
+            news.extend(model.news_of_epoch(database, attempt, known.unwrap_or(0), now_ms()));
+        }
         // A proposal would fail; without one nothing else tells that another member has become the active one.
         if news.is_empty() && !self.group.prove(term).await {
             return Err(None);
@@ -321,6 +332,17 @@ impl ManagementGroup {
             sessions,
             heard_sequence: heard_sequence.unwrap_or(0),
             levels: self.levels(),
+            certificates: heard
+                .iter()
+                .filter_map(|(instance, heard)| {
+                    Some((*instance, (heard.report.certificate_ends_ms?, heard.report.certificate_notes.clone())))
+                })
+                .collect(),
+            failed_epochs: heard
+                .iter()
+                .flat_map(|(instance, heard)| heard.report.attempts.iter().map(move |attempt| (instance, attempt)))
+                .filter_map(|(instance, (database, attempt))| (!attempt.is_made).then_some((*database, *instance)))
+                .collect(),
             outrun: heard
                 .values()
                 .filter(|heard| heard.at.elapsed() < SILENCE_MAX)
@@ -394,12 +416,11 @@ impl ManagementGroup {
 
     /// The active member's regular work; runs until it is dropped.
     pub async fn run(self: Arc<Self>) {
-        let mut look = tokio::time::interval(LOOK);
-        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut written, mut purged) = (0, 0);
         let mut majority = Majority::default();
+        let mut pace = Pace::new(&self.group, &self.peers);
         loop {
-            look.tick().await;
+            pace.next_look().await;
             let model = self.last_known();
             // At once: if all instances end together, the first one that is back has nobody to ask, and shows what its file says.
             if model.sequence != written {
@@ -456,7 +477,9 @@ impl ManagementGroup {
             let Membership { uuid, name, k, founders, level, .. } = self.membership.clone();
             return vec![Command::CreateGrid { uuid, name, k, instances: founders, level, at_ms: now_ms() }];
         }
-        let mut commands = repair::due(model, now_ms());
+        let has_heard = |heard: &Heard| heard.report.known_sequence >= model.sequence;
+        let mut commands =
+            repair::due(model, now_ms(), |instance| self.heard.lock().get(&instance).is_some_and(has_heard));
         for (instance, Unreachable { reason, .. }) in unreachable {
             let known = &model.instances[&instance];
             if known.up {

@@ -79,6 +79,16 @@ impl Seat {
         (known.spec.location() != *here).then(|| here.clone())
     }
 
+    /// The manager that took this instance's last report.
+    pub fn active(&self) -> Option<InstanceNumber> {
+        *self.reports_to.lock()
+    }
+
+    /// The newest orders at hand.
+    pub fn orders(&self) -> Option<Arc<quorate_management::orders::Orders>> {
+        self.surroundings.orders.newest()
+    }
+
     /// Who may be active.
     pub(super) fn managers(&self) -> Vec<InstanceNumber> {
         match self.surroundings.orders.newest() {

@@ -163,7 +163,7 @@ impl Seat {
     /// Looks for a newer state wherever there may be one, and says where this instance has moved; runs until it is dropped.
     pub async fn look_out(self: Arc<Self>) {
         for round in 0.. {
-            tokio::time::sleep(LOOK).await;
+            quorate_raft::beat(LOOK).await;
             if let Some(here) = self.unrecorded_move() {
                 let news = Ask::Moved(here.peer_address);
                 join_all(self.informants().into_iter().map(|other| self.ask::<()>(other, &news))).await;
@@ -188,7 +188,7 @@ impl Seat {
     pub async fn look_around(self: Arc<Self>, configured: Vec<String>) {
         let peers = self.surroundings.raft.peers();
         let watch = async |address: String| loop {
-            tokio::time::sleep(LOOK).await;
+            quorate_raft::beat(LOOK).await;
             if self.reports_to.lock().is_none()
                 && let Some(instance) = founding::member_at(peers, &address).await
                 && (!peers.addresses().contains_key(&instance) || peers.unreachable(instance) == Some(true))

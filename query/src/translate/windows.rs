@@ -12,7 +12,7 @@ impl Translator {
         }
         let (columns, types) = (input.columns.clone(), input.types.clone());
         let seen = Relation { columns: columns[..width].to_vec(), types: types[..width].to_vec(), ..input };
-        let ((arguments, default, partition_by, order_by, filter), input) = self.over(seen, |this| {
+        let ((arguments, default, mut partition_by, mut order_by, filter), input) = self.over(seen, |this| {
             let mut arguments = Vec::with_capacity(call.arguments.len());
             let mut default = None;
             let types = match &call.function {
@@ -68,6 +68,7 @@ impl Translator {
             let filter = call.filter.as_ref().map(|filter| this.expression(filter, &Type::Bool)).transpose()?;
             Ok((arguments, default, partition_by, order_by, filter))
         })?;
+        let plan = self.with_keys(input.plan, &mut partition_by, &mut order_by)?;
         let definition = match &call.function {
             WindowFunction::Aggregate(function) if function.name == "count" => {
                 WindowFunctionDefinition::AggregateUDF(count_udaf())
@@ -119,7 +120,7 @@ impl Translator {
             (there, default)
         });
         exprs.push(EngineExpr::WindowFunction(Box::new(EngineWindow { fun: definition, params })).alias(&raw));
-        let plan = build(start(input.plan).window(exprs))?;
+        let plan = build(start(plan).window(exprs))?;
         // The engine numbers rows without a sign.
         let mut shown = datafusion::logical_expr::cast(column(&raw), data_type(&call.ty));
         if let Some((there, default)) = default {
@@ -128,6 +129,24 @@ impl Translator {
         let (relation, _) =
             self.extended(Relation { plan, columns, types, domain: input.domain }, vec![(shown, call.ty.clone())])?;
         Ok(relation)
+    }
+
+    /// Makes columns of the keys of a window: the engine does not recognise every expression as the one that it has sorted by.
+    fn with_keys(
+        &mut self,
+        plan: LogicalPlan,
+        partition_by: &mut [EngineExpr],
+        order_by: &mut [SortExpr],
+    ) -> Result<LogicalPlan, Error> {
+        let mut exprs: Vec<EngineExpr> = plan.schema().columns().into_iter().map(EngineExpr::Column).collect();
+        let width = exprs.len();
+        for key in partition_by.iter_mut().chain(order_by.iter_mut().map(|sort| &mut sort.expr)) {
+            if !matches!(key, EngineExpr::Column(_) | EngineExpr::Literal(..)) {
+                let name = self.name();
+                exprs.push(std::mem::replace(key, column(&name)).alias(name));
+            }
+        }
+        if exprs.len() == width { Ok(plan) } else { build(start(plan).project(exprs)) }
     }
 
     /// Whether a call gives NULL for every row, since it is asked for a row, or for parts, of an unknown number.
@@ -195,9 +214,10 @@ impl Translator {
     pub(super) fn numbered(
         &mut self,
         plan: LogicalPlan,
-        partition_by: Vec<EngineExpr>,
-        order_by: Vec<SortExpr>,
+        mut partition_by: Vec<EngineExpr>,
+        mut order_by: Vec<SortExpr>,
     ) -> Result<(LogicalPlan, String), Error> {
+        let plan = self.with_keys(plan, &mut partition_by, &mut order_by)?;
         let name = self.name();
         let params = WindowFunctionParams {
             args: Vec::new(),

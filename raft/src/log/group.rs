@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use bytes::{Bytes, BytesMut};
 use futures::Stream;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
-use openraft::{LogState, OptionalSend};
+use openraft::{EntryPayload, LogState, OptionalSend};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -261,8 +261,12 @@ impl RaftLogStorage<Types> for GroupLog {
     {
         let mut puts = Vec::new();
         let mut kept = Vec::new();
-        let mut bytes = 0;
+        let (mut bytes, mut lane) = (0, Lane::Relaxable(self.id));
         for entry in entries {
+            if !matches!(&entry.payload, EntryPayload::Normal(batch) if batch.commands.iter().all(self.store.options.is_relaxable))
+            {
+                lane = Lane::Fast;
+            }
             let mut form = BytesMut::with_capacity(codec::entry_size(&entry));
             codec::put_entry(&entry, &mut form);
             let form = form.freeze();
@@ -296,7 +300,7 @@ impl RaftLogStorage<Types> for GroupLog {
             }
             callback.io_completed(result);
         });
-        self.store.writer.submit(Lane::Fast, Operation { puts, deletes: Vec::new(), done });
+        self.store.writer.submit(lane, Operation { puts, deletes: Vec::new(), done });
         Ok(())
     }
 

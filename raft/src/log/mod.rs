@@ -1,7 +1,8 @@
 //! The log of an instance: one RocksDB that holds the entries and votes of all its groups.
 //!
 //! One ordered writer thread takes appends, votes, truncations and purges of every group from one queue; what waits together is
-//! one RocksDB batch and one fsync (group commit over groups). Callbacks run in order and only after the fsync. Invariants:
+//! one RocksDB batch and one fsync (group commit over groups). Callbacks run in order and only after the fsync, which is left out
+//! only for a batch of nothing but entries that may do without, of groups that are relaxed ([`unsynced`]). Invariants:
 //!
 //! - Writes of one group become durable in the order in which openraft issued them; a vote is durable before it is answered and with it
 //!   everything issued before.
@@ -16,7 +17,9 @@ mod store;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod unsynced;
 mod writer;
 
 pub use group::GroupLog;
 pub use store::{LogOptions, LogStore};
+pub use unsynced::boot_id;

@@ -2,9 +2,9 @@
 //!
 //! Keys: group (8 bytes), kind (1), index (8, entries only), all big-endian, so that a group's entries are one range; the key `format` holds the format,
 //! `marks` how far the logs of other instances were.
-//! Kind 1: vote, kind 2: last purged log id, kind 3: entry.
+//! Kind 1: vote, kind 2: last purged log id, kind 3: entry, kind 4: entries that were acknowledged may be forgotten.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use rocksdb::{
 };
 
 use super::group::{GroupLog, GroupState};
-use super::tail;
 use super::writer::{Lane, Operation, Writer};
+use super::{tail, unsynced};
 use crate::codec::{self, LogIdForm, VoteForm};
 use crate::types::{GroupId, RaftEntry, RaftLogId};
 
@@ -30,11 +30,12 @@ const MARKS_KEY: &[u8] = b"marks";
 const KIND_VOTE: u8 = 1;
 const KIND_PURGED: u8 = 2;
 const KIND_ENTRY: u8 = 3;
+const KIND_FORGETFUL: u8 = 4;
 
 /// Most files that the log keeps open. Old entries are read only for members that are behind.
 const OPEN_FILES: i32 = 128;
 
-/// Every write has an fsync of its own, so that a loss of power can cut off the last one only ([`tail`]).
+/// Unless groups are relaxed, every write has an fsync of its own, so that a loss of power can cut off the last one only ([`tail`]).
 pub(super) fn synced() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.set_sync(true);
@@ -52,11 +53,22 @@ pub struct LogOptions {
     pub before_sync: Option<fn()>,
     /// Acknowledge without the fsync, to show that tests notice. False in every real log.
     pub skips_sync: bool,
+    /// Whether a command of a relaxed group may be acknowledged before it is synced.
+    pub is_relaxable: fn(&Bytes) -> bool,
+    /// See [`boot_id`](super::boot_id). Without one no group is ever relaxed.
+    pub boot: Option<String>,
 }
 
 impl Default for LogOptions {
     fn default() -> Self {
-        Self { write_buffer: 16 << 20, tail_bytes: 4 << 20, before_sync: None, skips_sync: false }
+        Self {
+            write_buffer: 16 << 20,
+            tail_bytes: 4 << 20,
+            before_sync: None,
+            skips_sync: false,
+            is_relaxable: |_| false,
+            boot: None,
+        }
     }
 }
 
@@ -67,6 +79,8 @@ pub struct LogStore {
     pub(super) options: LogOptions,
     path: PathBuf,
     groups: Mutex<HashMap<GroupId, Arc<GroupState>>>,
+    /// Held while they change.
+    relaxed: Mutex<BTreeSet<GroupId>>,
     pub(super) appended_bytes: AtomicU64,
 }
 
@@ -92,7 +106,10 @@ impl LogStore {
         table.set_block_cache(&Cache::new_lru_cache(8 << 20));
         table.set_cache_index_and_filter_blocks(true);
         db_options.set_block_based_table_factory(&table);
-        let cut = tail::examine(path)?;
+        let forgetful = unsynced::forgetful(path, options.boot.as_deref())?;
+        let mut cut = tail::examine(path, !forgetful.is_empty())?;
+        // RocksDB would pass over what is missing. No process of this boot has got further than here, or the note would be gone.
+        cut.take_if(|_| !forgetful.is_empty()).map_or(Ok(()), tail::CutWrite::take_off)?;
         let db = match (DB::open(&db_options, path), cut) {
             // Only now is it sure that no other process writes there.
             (Err(error), Some(cut)) if error.kind() == ErrorKind::Corruption => {
@@ -115,6 +132,12 @@ impl LogStore {
             }
             None => db.put_opt(FORMAT_KEY, FORMAT, &synced()).map_err(|e| other(path, "write the log's format", e))?,
         }
+        for group in forgetful {
+            tracing::warn!(%group, "the machine stopped while entries were acknowledged without being synced");
+            note_forgetful(&db, group).map_err(|e| other(path, "note what may be forgotten", e))?;
+        }
+        // Opening has synced whatever was found.
+        unsynced::keep(path, "", &BTreeSet::new())?;
         let db = Arc::new(db);
         let writer = Writer::start(db.clone(), options.before_sync, options.skips_sync)?;
         Ok(Arc::new(Self {
@@ -123,6 +146,7 @@ impl LogStore {
             options,
             path: path.to_owned(),
             groups: Mutex::new(HashMap::new()),
+            relaxed: Mutex::default(),
             appended_bytes: AtomicU64::new(0),
         }))
     }
@@ -161,6 +185,25 @@ impl LogStore {
         self.db.write_opt(batch, &synced()).map_err(|e| other(&self.path, "remove a group from the log", e))
     }
 
+    /// These groups are relaxed from now on; when it returns, all others have synced what they have acknowledged. Blocks for some writes if that is a change.
+    pub fn relax(&self, groups: BTreeSet<GroupId>) -> Result<(), io::Error> {
+        let mut relaxed = self.relaxed.lock();
+        let Some(boot) = self.options.boot.as_deref().filter(|_| *relaxed != groups) else { return Ok(()) };
+        if !relaxed.is_subset(&groups) {
+            self.writer.relax(&*relaxed & &groups);
+            self.wait_for_writer()?;
+        }
+        unsynced::keep(&self.path, boot, &groups)?;
+        self.writer.relax(groups.clone());
+        *relaxed = groups;
+        Ok(())
+    }
+
+    /// Whether a group was relaxed when the machine stopped. Its element must never vote or acknowledge again; this ends with [`LogStore::remove_group`].
+    pub fn is_forgetful(&self, id: GroupId) -> Result<bool, io::Error> {
+        Ok(self.db.get(key(id, KIND_FORGETFUL)).map_err(|e| other(&self.path, "read the log", e))?.is_some())
+    }
+
     fn wait_for_writer(&self) -> Result<(), io::Error> {
         let (done, written) = std::sync::mpsc::channel();
         let done = Box::new(move |result| drop(done.send(result)));
@@ -168,9 +211,9 @@ impl LogStore {
         written.recv().map_err(|_| io::Error::other("the log writer has ended"))?
     }
 
-    /// Keys put and deleted since the log was made, all of them durably; `None` for a log that promises nothing.
+    /// Keys put and deleted durably since the log was made; `None` for a log that promises nothing.
     pub(crate) fn written(&self) -> Option<u64> {
-        (!self.options.skips_sync).then(|| self.db.latest_sequence_number())
+        (!self.options.skips_sync).then(|| self.writer.synced())
     }
 
     /// What was last kept by [`LogStore::keep_marks`].
@@ -289,6 +332,27 @@ impl LogStore {
     fn unreadable(&self, kind: io::ErrorKind, id: GroupId, index: u64, what: &str) -> io::Error {
         io::Error::new(kind, format!("{}: log of {id}: entry {index}: {what}", self.path.display()))
     }
+}
+
+/// Ends the log of a group at its first hole, too: a file may have lost its end while the next one has reached the disk.
+fn note_forgetful(db: &DB, id: GroupId) -> Result<(), rocksdb::Error> {
+    let (mut batch, mut read) = (WriteBatch::default(), ReadOptions::default());
+    read.set_iterate_upper_bound(key(id, KIND_ENTRY + 1));
+    let purged = db.get(purged_key(id))?.and_then(|bytes| codec::from_bytes::<LogIdForm>(&bytes, "purged log id").ok());
+    let mut next = purged.map_or(0, |id| id.index + 1);
+    let mut entries = db.raw_iterator_opt(read);
+    entries.seek(entry_key(id, next));
+    while let Some(key) = entries.key() {
+        if index_of(key) == next {
+            next += 1;
+        } else {
+            batch.delete(key);
+        }
+        entries.next();
+    }
+    entries.status()?;
+    batch.put(key(id, KIND_FORGETFUL), []);
+    db.write_opt(batch, &synced())
 }
 
 pub(super) fn vote_key(id: GroupId) -> Vec<u8> {

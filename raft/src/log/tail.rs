@@ -5,6 +5,9 @@
 //! incomplete. It is taken for that if nothing whole begins behind it, and what is wrong in it is missing as an unwritten page or the end of a file is.
 //! Anything else is damage, which must not shorten the log. RocksDB alone does not keep them apart: it takes a damaged length for the end, passes over a
 //! page of zeros in silence, and refuses a log whose last write lacks a page.
+//!
+//! While groups were relaxed, any number of writes at the end may be incomplete, and the log ends with the first that lacks a page or its end. Only
+//! damage that looks just so is taken for it; the marks of the other instances tell if that has cost something that was synced.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -34,25 +37,30 @@ pub(super) struct CutWrite {
     file: PathBuf,
     /// Where it begins.
     start: u64,
+    /// The files behind it, in which nothing was synced.
+    later: Vec<PathBuf>,
 }
 
 impl CutWrite {
     /// Takes it off the log. Being ended meanwhile does no harm: the file is either as it was or ends with a whole record.
     pub(super) fn take_off(self) -> Result<(), io::Error> {
-        let cut = || {
-            let file = std::fs::OpenOptions::new().write(true).open(&self.file)?;
-            file.set_len(self.start)?;
+        let cut = |path: &Path, length| {
+            let file = std::fs::OpenOptions::new().write(true).open(path)?;
+            file.set_len(length)?;
             file.sync_all()
         };
-        cut().map_err(|error| about(&self.file, &error))
+        tracing::warn!(file = %self.file.display(), at = self.start, "the log ends here: what follows has not reached the disk whole");
+        let mut cuts = self.later.iter().map(|file| (file, 0)).chain([(&self.file, self.start)]);
+        cuts.try_for_each(|(file, length)| cut(file, length).map_err(|error| about(file, &error)))
     }
 }
 
-/// Reads the write-ahead log in a directory, which nobody writes to, and looks whether it is whole but for its last write.
+/// Reads the write-ahead log in a directory, which nobody writes to, and looks whether it is whole but for its last write; or, if it `was_relaxed`
+/// when the machine stopped, up to where it is.
 ///
 /// # Errors
 /// `InvalidData` with the file and the place if it is damaged; what reading reports.
-pub(super) fn examine(directory: &Path) -> Result<Option<CutWrite>, io::Error> {
+pub(super) fn examine(directory: &Path, was_relaxed: bool) -> Result<Option<CutWrite>, io::Error> {
     let mut files: Vec<PathBuf> = Vec::new();
     let entries = match std::fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -69,8 +77,12 @@ pub(super) fn examine(directory: &Path) -> Result<Option<CutWrite>, io::Error> {
     for (n, file) in files.iter().enumerate() {
         let bytes = read(file)?;
         let Some(broken) = broken(&bytes) else { continue };
-        if is_cut(&bytes, &broken) && is_unused(&files[n + 1..])? {
-            return Ok(Some(CutWrite { file: file.clone(), start: broken.record as u64 }));
+        if (was_relaxed && is_unwritten(&bytes, broken.fragment))
+            || (is_cut(&bytes, &broken) && is_unused(&files[n + 1..])?)
+        {
+            // An fsync covers all files before its own.
+            let later = if was_relaxed { files[n + 1..].to_vec() } else { Vec::new() };
+            return Ok(Some(CutWrite { file: file.clone(), start: broken.record as u64, later }));
         }
         let damage = format!("{}: damaged at byte {}", file.display(), broken.fragment);
         return Err(io::Error::new(io::ErrorKind::InvalidData, damage));
@@ -100,7 +112,7 @@ fn is_unused(files: &[PathBuf]) -> Result<bool, io::Error> {
     Ok(true)
 }
 
-fn about(path: &Path, error: &io::Error) -> io::Error {
+pub(super) fn about(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
@@ -114,6 +126,15 @@ fn is_cut(bytes: &[u8], broken: &Broken) -> bool {
         fragment(bytes, start).is_some() || ends_early(bytes, start) || has_unwritten_page(&bytes[..end], start)
     });
     explained && (broken.fragment + 1..bytes.len()).all(|at| !matches!(fragment(bytes, at), Some((WHOLE | FIRST, _))))
+}
+
+/// Whether a part of the fragment that begins there has not reached the disk, whatever comes behind it.
+fn is_unwritten(bytes: &[u8], start: usize) -> bool {
+    let page_end = |at: usize| at.next_multiple_of(PAGE).min(bytes.len());
+    ends_early(bytes, start) || bytes[start..page_end(start + 1)].iter().all(|byte| *byte == 0) || {
+        let length = usize::from(u16::from_le_bytes([bytes[start + 4], bytes[start + 5]]));
+        has_unwritten_page(&bytes[..page_end(start + HEAD + length)], start)
+    }
 }
 
 /// Whether the file ends within the fragment that begins there.

@@ -235,7 +235,7 @@ async fn a_torn_end_is_cut_off_and_damage_before_the_end_is_an_error() {
     let record = [&super::tail::checksum(&write).to_le_bytes()[..], &12_u16.to_le_bytes(), &write].concat();
     for bytes in [&record[..], &record[..10], &[]] {
         std::fs::write(&next, bytes).unwrap();
-        assert!(super::tail::examine(&twice).unwrap().is_some());
+        assert!(super::tail::examine(&twice, false).unwrap().is_some());
     }
     std::fs::write(&next, &record).unwrap();
     let mut left = open(&twice).group(ONE).unwrap();
@@ -593,4 +593,86 @@ async fn a_write_that_waits_for_the_disk_is_seen() {
     DISK.wait();
     flushed.await.unwrap().unwrap();
     assert!(meanwhile.is_some() && store.writing_for().is_none());
+}
+
+/// Commands of term 1 may do without an fsync.
+fn open_in_boot(path: &Path, boot: &str) -> Arc<LogStore> {
+    let is_relaxable = |command: &Bytes| command.len() == 8 || command[0] == 1;
+    LogStore::open(path, LogOptions { is_relaxable, boot: Some(boot.to_owned()), ..LogOptions::default() }).unwrap()
+}
+
+#[tokio::test]
+async fn only_what_may_do_without_an_fsync_does_and_only_while_its_group_is_relaxed() {
+    let (_directory, path) = temporary();
+    let store = open_in_boot(&path, "first");
+    let (mut log, mut other) = (store.group(ONE).unwrap(), store.group(GroupId::MANAGEMENT).unwrap());
+    store.relax([ONE].into()).unwrap();
+    let (mut before, mark) = (store.syncs(), store.written());
+    let mut syncs = || store.syncs() - std::mem::replace(&mut before, store.syncs());
+    append(&mut log, entries(1, 0..3)).await;
+    assert_eq!((syncs(), store.written()), (0, mark));
+    append(&mut other, entries(1, 0..1)).await;
+    log.save_vote(&RaftVote::new(1, 1)).await.unwrap();
+    append(&mut log, vec![RaftEntry { payload: EntryPayload::Blank, ..entry(1, 3, 1) }]).await;
+    assert_eq!(syncs(), 3);
+    store.relax(BTreeSet::new()).unwrap();
+    append(&mut log, entries(1, 4..5)).await;
+    assert_eq!(syncs(), 2);
+    store.relax([ONE].into()).unwrap();
+    append(&mut log, vec![entry(1, 5, 1), entry(2, 6, 1)]).await;
+    assert_eq!(syncs(), 1);
+}
+
+#[tokio::test]
+async fn a_relaxed_group_is_forgetful_after_another_boot_alone_and_keeps_what_was_synced() {
+    for (boot, is_tightened, lost_page) in
+        [("first", false, None), ("next", true, None), ("next", false, None), ("next", false, Some(2))]
+    {
+        let (_directory, path) = temporary();
+        let store = open_in_boot(&path, "first");
+        let mut log = store.group(ONE).unwrap();
+        append(&mut log, entries(1, 0..10)).await;
+        let mark = store.written();
+        store.relax([ONE].into()).unwrap();
+        for index in 10..200 {
+            append(&mut log, entries(1, index..index + 1)).await;
+        }
+        if is_tightened {
+            store.relax(BTreeSet::new()).unwrap();
+        }
+        drop((log, store));
+        if let Some(page) = lost_page {
+            let file = last_wal(&path);
+            let mut bytes = std::fs::read(&file).unwrap();
+            bytes[page * 4096..][..4096].fill(0);
+            std::fs::write(file, bytes).unwrap();
+        }
+        drop(open_in_boot(&path, boot));
+        let store = open_in_boot(&path, "third");
+        assert_eq!(store.is_forgetful(ONE).unwrap(), boot == "next" && !is_tightened);
+        assert!(!store.is_forgetful(GroupId::MANAGEMENT).unwrap() && store.written() >= mark);
+        let kept = all(&mut store.group(ONE).unwrap()).await.len();
+        assert!(if lost_page.is_some() { (10..100).contains(&kept) } else { kept == 200 }, "{kept}");
+        store.remove_group(ONE).unwrap();
+        assert!(!store.is_forgetful(ONE).unwrap());
+    }
+}
+
+#[tokio::test]
+async fn damage_is_not_taken_for_the_loss_of_what_was_relaxed() {
+    let (_directory, path) = temporary();
+    let store = open_in_boot(&path, "first");
+    store.relax([ONE].into()).unwrap();
+    let mut log = store.group(GroupId::MANAGEMENT).unwrap();
+    for index in 0..20 {
+        append(&mut log, entries(1, index..index + 1)).await;
+    }
+    drop((log, store));
+    let file = last_wal(&path);
+    let mut bytes = std::fs::read(&file).unwrap();
+    let within = bytes.windows(50).position(|run| run == [1; 50]).unwrap();
+    bytes[within + 10] = 7;
+    std::fs::write(file, bytes).unwrap();
+    let refused = LogStore::open(&path, LogOptions::default()).err().unwrap();
+    assert!(refused.to_string().contains("damaged at byte"), "{refused}");
 }

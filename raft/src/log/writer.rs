@@ -2,7 +2,7 @@
 //!
 //! What nobody is in a hurry for goes by the [`Lane::Slow`], one operation a write, so that commits never wait behind much of it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,6 +16,7 @@ use rocksdb::{DB, WriteBatch, WriteOptions};
 
 use super::store::synced;
 use crate::EndOnPanic;
+use crate::types::GroupId;
 
 /// Most bytes in one write, so that nobody waits behind an endless batch.
 const WRITE_BYTES_MAX: usize = 8 << 20;
@@ -27,6 +28,8 @@ pub(super) type Done = Box<dyn FnOnce(Result<(), io::Error>) + Send>;
 #[derive(Clone, Copy)]
 pub(super) enum Lane {
     Fast,
+    /// Fast, and done without an fsync if the group is relaxed.
+    Relaxable(GroupId),
     Slow,
 }
 
@@ -53,6 +56,9 @@ pub(super) struct Writer {
 #[derive(Default)]
 struct Progress {
     syncs: AtomicU64,
+    /// RocksDB's sequence number after the last of those.
+    synced: AtomicU64,
+    relaxed: Mutex<BTreeSet<GroupId>>,
     /// When the write began that is under way.
     writing_since: Mutex<Option<Instant>>,
     /// A key and its value that wait for the next write.
@@ -63,6 +69,7 @@ impl Writer {
     pub(super) fn start(db: Arc<DB>, before_sync: Option<fn()>, skips_sync: bool) -> Result<Self, io::Error> {
         let (queue, operations) = channel();
         let progress = Arc::<Progress>::default();
+        progress.synced.store(db.latest_sequence_number(), Ordering::Relaxed);
         let shared = progress.clone();
         let thread = std::thread::Builder::new().name("log-writer".into()).spawn(move || {
             let _watch = EndOnPanic("the log writer panicked");
@@ -76,11 +83,20 @@ impl Writer {
         self.progress.syncs.load(Ordering::Relaxed)
     }
 
+    pub(super) fn synced(&self) -> u64 {
+        self.progress.synced.load(Ordering::Relaxed)
+    }
+
+    /// Holds for all writes that begin from now on.
+    pub(super) fn relax(&self, groups: BTreeSet<GroupId>) {
+        *self.progress.relaxed.lock() = groups;
+    }
+
     pub(super) fn writing_for(&self) -> Option<Duration> {
         self.progress.writing_since.lock().map(|since| since.elapsed())
     }
 
-    /// Has a key put with the next write, whenever that is, in place of one that still waits.
+    /// Has a key put with the next write that is synced, whenever that is, in place of one that still waits.
     pub(super) fn add_to_next(&self, key: &'static [u8], value: Bytes) {
         *self.progress.rider.lock() = Some((key, value));
     }
@@ -108,6 +124,8 @@ impl Drop for Writer {
     }
 }
 
+// `bench/instructions` counts it by its name.
+#[inline(never)]
 fn run(
     db: &DB,
     options: &WriteOptions,
@@ -115,7 +133,7 @@ fn run(
     before_sync: Option<fn()>,
     progress: &Progress,
 ) {
-    let mut slow = VecDeque::new();
+    let (mut slow, unsynced) = (VecDeque::new(), WriteOptions::default());
     loop {
         let first = if slow.is_empty() {
             let Ok(first) = operations.recv() else { return };
@@ -123,11 +141,12 @@ fn run(
         } else {
             None
         };
-        let (mut waiting, mut size) = (Vec::new(), 0);
+        let (mut waiting, mut size, mut syncs) = (Vec::new(), 0, false);
         for (lane, operation) in first.into_iter().chain(operations.try_iter()) {
+            syncs = syncs || !matches!(lane, Lane::Relaxable(group) if progress.relaxed.lock().contains(&group));
             match lane {
                 Lane::Slow => slow.push_back(operation),
-                Lane::Fast => {
+                Lane::Fast | Lane::Relaxable(_) => {
                     size += operation.size();
                     waiting.push(operation);
                 }
@@ -136,9 +155,10 @@ fn run(
                 break;
             }
         }
+        syncs |= !slow.is_empty();
         waiting.extend(slow.pop_front());
         let mut batch = WriteBatch::default();
-        if let Some((key, value)) = progress.rider.lock().take() {
+        if let Some((key, value)) = progress.rider.lock().take_if(|_| syncs) {
             batch.put(key, value);
         }
         for operation in &waiting {
@@ -153,11 +173,14 @@ fn run(
         if let Some(hook) = before_sync {
             hook();
         }
-        if let Err(error) = db.write_opt(batch, options) {
+        if let Err(error) = db.write_opt(batch, if syncs { options } else { &unsynced }) {
             crate::fatal(&format!("write the log: {error}"));
         }
         *progress.writing_since.lock() = None;
-        progress.syncs.fetch_add(1, Ordering::Relaxed);
+        if syncs {
+            progress.syncs.fetch_add(1, Ordering::Relaxed);
+            progress.synced.store(db.latest_sequence_number(), Ordering::Relaxed);
+        }
         for operation in waiting {
             (operation.done)(Ok(()));
         }

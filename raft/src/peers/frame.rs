@@ -5,6 +5,7 @@
 //! call number (8), message. Integers are big-endian.
 
 use std::io;
+use std::task::Poll;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -122,6 +123,8 @@ const WRITE_BYTES: usize = 256 << 10;
 #[derive(Default)]
 pub(super) struct Outbox {
     bytes: BytesMut,
+    /// TLS may have kept some of what it has taken.
+    is_unflushed: bool,
 }
 
 impl Outbox {
@@ -130,7 +133,7 @@ impl Outbox {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.bytes.is_empty()
+        self.bytes.is_empty() && !self.is_unflushed
     }
 
     pub(super) fn len(&self) -> usize {
@@ -144,14 +147,34 @@ impl Outbox {
 
     /// Writes some; nothing is lost if the future is dropped.
     pub(super) async fn write(&mut self, stream: &mut (impl AsyncWrite + Unpin)) -> Result<(), io::Error> {
-        if stream.write_buf(&mut self.bytes).await? == 0 {
+        if !self.bytes.is_empty() && stream.write_buf(&mut self.bytes).await? == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
-        if self.bytes.is_empty() && self.bytes.capacity() > 4 * WRITE_BYTES {
-            self.bytes = BytesMut::new();
+        if self.bytes.is_empty() {
+            if self.bytes.capacity() > 4 * WRITE_BYTES {
+                self.bytes = BytesMut::new();
+            }
+            self.is_unflushed = true;
+            stream.flush().await?;
+            self.is_unflushed = false;
         }
         Ok(())
     }
+}
+
+/// Lets the tasks that are ready run first, so that what they send shares the next write. Only where one thread runs them all: elsewhere it would
+/// wake another.
+pub(super) async fn let_others_pass() {
+    let mut waits = tokio::runtime::Handle::current().metrics().num_workers() == 1;
+    // Not tokio's `yield_now`, which has the sockets polled too.
+    std::future::poll_fn(|context| {
+        if !std::mem::take(&mut waits) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 /// What a caller says first.

@@ -20,9 +20,9 @@ use std::sync::{Arc, atomic};
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
+use quorate_tls::Stream;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -324,7 +324,7 @@ fn is_overtaken(incarnation: u32, starts: &BTreeMap<u32, u64>, newest: Start) ->
 /// Introduces us to the peer that we have connected to.
 pub(super) async fn introduce(
     shared: &Shared,
-    stream: &mut TcpStream,
+    stream: &mut Stream,
     buffer: &mut BytesMut,
     to: InstanceId,
 ) -> Result<Peer, Apart> {
@@ -356,7 +356,7 @@ pub(super) async fn introduce(
 /// Lets a caller introduce itself. What follows in `buffer` is for others.
 pub(super) async fn meet(
     shared: &Shared,
-    stream: &mut TcpStream,
+    stream: &mut Stream,
     buffer: &mut BytesMut,
     from: Identity,
 ) -> Result<Peer, Apart> {
@@ -364,7 +364,7 @@ pub(super) async fn meet(
     meeting.await.map_err(io::Error::from)?
 }
 
-async fn speak(shared: &Shared, stream: &mut TcpStream, buffer: &mut BytesMut, from: Identity) -> Result<Peer, Apart> {
+async fn speak(shared: &Shared, stream: &mut Stream, buffer: &mut BytesMut, from: Identity) -> Result<Peer, Apart> {
     let known = &shared.acquaintances;
     let begins = loop {
         match Frame::begins_request(buffer, SERVICE) {

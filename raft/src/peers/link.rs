@@ -9,15 +9,17 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
+use quorate_tls::{Protocol, Stream};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::frame::{Frame, Hello, Kind, Outbox, READ_BYTES, READ_RESERVE, read_welcome};
+use super::frame::{Frame, Hello, Kind, Outbox, READ_BYTES, READ_RESERVE, let_others_pass, read_welcome};
 use super::introduction::{self, Apart, Peer};
 use super::{CallError, Class, MESSAGE_BYTES_MAX, SILENCE_MAX, Shared, server};
+use crate::beat;
 use crate::types::InstanceId;
 
 const CONNECT_MAX: Duration = Duration::from_secs(2);
@@ -222,7 +224,7 @@ impl Task {
     }
 
     /// Connects, and learns who is there.
-    async fn meet(&self, buffer: &mut BytesMut) -> Result<TcpStream, Apart> {
+    async fn meet(&self, buffer: &mut BytesMut) -> Result<Stream, Apart> {
         // Without connections of this instance there is nobody left who wants this one.
         let shared = self.shared.upgrade().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
         let listened = || {
@@ -258,15 +260,16 @@ impl Task {
     /// Carries calls until the connection breaks (`Err`) or the link is dropped (`Ok`).
     async fn converse(
         &self,
-        mut stream: TcpStream,
+        stream: Stream,
         mut buffer: BytesMut,
         frames: &mut mpsc::UnboundedReceiver<Frame>,
     ) -> Result<(), io::Error> {
-        let (mut reader, mut writer) = stream.split();
+        let (mut reader, mut writer) = tokio::io::split(stream);
         let mut out = Outbox::default();
-        let mut ping = tokio::time::interval(PING_INTERVAL);
-        ping.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut ping = std::pin::pin!(beat(PING_INTERVAL));
         let mut heard = Instant::now();
+        // Since the last look.
+        let mut has_called = false;
         loop {
             buffer.reserve(READ_RESERVE);
             tokio::select! {
@@ -288,17 +291,22 @@ impl Task {
                 }
                 frame = frames.recv(), if !out.is_full() => {
                     let Some(frame) = frame else { return Ok(()) };
+                    has_called = true;
                     out.put(&frame);
+                    let_others_pass().await;
                     while !out.is_full() && let Ok(frame) = frames.try_recv() {
                         out.put(&frame);
                     }
                 }
-                _ = ping.tick() => {
+                () = &mut ping => {
+                    ping.set(beat(PING_INTERVAL));
                     if heard.elapsed() > SILENCE_MAX {
                         return Err(io::Error::new(io::ErrorKind::TimedOut, format!("silent for {SILENCE_MAX:?}")));
                     }
-                    // Also when much is heard: the other side listens for silence as well.
-                    out.put(&Frame { kind: Kind::Ping, service: 0, call: 0, message: Bytes::new() });
+                    // Hearing is not enough: the other side listens for silence as well.
+                    if !std::mem::take(&mut has_called) || heard.elapsed() > PING_INTERVAL {
+                        out.put(&Frame { kind: Kind::Ping, service: 0, call: 0, message: Bytes::new() });
+                    }
                 }
             }
         }
@@ -343,9 +351,10 @@ pub(super) async fn meet(
     hello: &Hello,
     buffer: &mut BytesMut,
     listened: impl FnOnce(),
-) -> Result<(TcpStream, Peer), Apart> {
-    let mut stream = connect(address, hello, listened).await.map_err(|error| match error.kind() {
-        io::ErrorKind::PermissionDenied => Apart::Refused(error.to_string()),
+) -> Result<(Stream, Peer), Apart> {
+    let mut stream = connect(shared, address, hello, listened).await.map_err(|error| match error.kind() {
+        // The latter is what TLS says of a certificate that either side does not take.
+        io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidData => Apart::Refused(error.to_string()),
         _ => Apart::Lost(error),
     })?;
     let introduced = introduction::introduce(shared, &mut stream, buffer, hello.to);
@@ -354,11 +363,20 @@ pub(super) async fn meet(
 }
 
 /// Connects and says hello. `listened` is called once somebody has taken the connection, even if the hello is refused then.
-pub(super) async fn connect(address: &str, hello: &Hello, listened: impl FnOnce()) -> Result<TcpStream, io::Error> {
+pub(super) async fn connect(
+    shared: &Shared,
+    address: &str,
+    hello: &Hello,
+    listened: impl FnOnce(),
+) -> Result<Stream, io::Error> {
     let attempt = async {
-        let mut stream = TcpStream::connect(address).await?;
+        let socket = TcpStream::connect(address).await?;
         listened();
-        stream.set_nodelay(true)?;
+        socket.set_nodelay(true)?;
+        let mut stream = match shared.credentials.get() {
+            Some(credentials) => credentials.connect(socket, Protocol::Peer).await?,
+            None => socket.into(),
+        };
         hello.write(&mut stream).await?;
         read_welcome(&mut stream).await?;
         Ok(stream)

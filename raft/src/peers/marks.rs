@@ -16,9 +16,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::{Class, Identity, Peers, Service, ServiceId};
-use crate::codec;
 use crate::log::LogStore;
 use crate::types::InstanceId;
+use crate::{beat, codec};
 
 /// Tells a mark.
 pub(crate) const SERVICE: ServiceId = 8;
@@ -110,13 +110,23 @@ impl Peers {
 /// Tells this instance's mark to its `fellows` until it is dropped. Followers exchange nothing else before they elect one of them.
 pub(crate) async fn spread(peers: Peers, fellows: impl Fn() -> BTreeSet<InstanceId>) {
     let marks = peers.marks();
+    let mut incoming = peers.incoming();
+    let mut confirmed = BTreeMap::new();
     loop {
-        tokio::time::sleep(ROUND).await;
+        beat(ROUND).await;
+        // A peer that connects anew may have been started anew, and has forgotten what it had not written.
+        if incoming.borrow_and_update().has_changed() {
+            confirmed.clear();
+        }
         let Some(mark) = marks.own() else { continue };
         let others = fellows().into_iter().filter(|fellow| *fellow != peers.identity().instance);
-        let told = join_all(others.map(|other| peers.send(other, Class::Consensus, SERVICE, codec::to_bytes(&mark))));
-        // Whoever misses it gets the next one.
-        drop(tokio::time::timeout(ROUND, told).await);
+        let tell = async |other| {
+            let told = peers.send(other, Class::Consensus, SERVICE, codec::to_bytes(&mark));
+            // Whoever misses it is told again.
+            matches!(tokio::time::timeout(ROUND, told).await, Ok(Ok(_))).then_some((other, mark))
+        };
+        let told = join_all(others.filter(|other| confirmed.get(other) != Some(&mark)).map(tell)).await;
+        confirmed.extend(told.into_iter().flatten());
     }
 }
 

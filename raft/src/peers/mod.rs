@@ -29,6 +29,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures::future::{BoxFuture, join_all};
 use parking_lot::{Mutex, RwLock};
+use quorate_tls::{Credentials, Stream};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -150,6 +151,8 @@ pub(crate) struct Shared {
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
     runtime: OnceLock<tokio::runtime::Handle>,
+    /// Peers are called with TLS, by these.
+    credentials: OnceLock<Arc<Credentials>>,
 }
 
 impl Shared {
@@ -208,8 +211,22 @@ impl Peers {
                 stop: CancellationToken::new(),
                 tasks: TaskTracker::new(),
                 runtime: OnceLock::new(),
+                credentials: OnceLock::new(),
             }),
         }
+    }
+
+    /// Makes all calls use TLS; before the first. Whether those who call have to is for whoever accepts them to say.
+    pub fn use_tls(&self, credentials: Arc<Credentials>) {
+        assert!(self.shared.credentials.set(credentials).is_ok(), "it is said once");
+    }
+
+    /// Tells a peer why it is not served.
+    pub async fn refuse(&self, mut stream: Stream, from: SocketAddr, reason: &str) -> io::Result<()> {
+        server::complain(&self.shared, from, reason);
+        // What is left unread would take the answer back.
+        Hello::read(&mut stream).await?.ok();
+        frame::write_welcome(&mut stream, Some(reason)).await
     }
 
     /// Who we are.
@@ -312,10 +329,10 @@ impl Peers {
     }
 
     /// Serves a connection that a peer opened; its preface is still unread. Returns when the connection ends.
-    pub async fn accept(&self, stream: tokio::net::TcpStream, from: SocketAddr) {
+    pub async fn accept(&self, stream: impl Into<Stream>, from: SocketAddr) {
         let end = self.shared.stop.child_token();
         tokio::select! {
-            result = server::serve(&self.shared, stream, from, &end) => if let Err(error) = result {
+            result = server::serve(&self.shared, stream.into(), from, &end) => if let Err(error) = result {
                 tracing::debug!(%from, %error, "peer connection ended");
             },
             () = end.cancelled() => {}
@@ -353,7 +370,7 @@ impl Peers {
 
     /// One call over a connection of its own to an address, before instances have numbers.
     pub async fn call_address(&self, address: &str, service: ServiceId, message: Bytes) -> Result<Bytes, io::Error> {
-        strangers::call(self.identity(), address, service, message).await
+        strangers::call(&self.shared, address, service, message).await
     }
 
     /// The peers whose machine answers that nobody listens at their address: their process has ended. A machine that is cut off or off

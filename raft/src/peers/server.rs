@@ -12,14 +12,15 @@ use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use quorate_tls::Stream;
 use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::frame::{CLASS_ONCE, Frame, Hello, Kind, Outbox, READ_BYTES, READ_RESERVE, write_welcome};
+use super::frame::{CLASS_ONCE, Frame, Hello, Kind, Outbox, READ_BYTES, READ_RESERVE, let_others_pass, write_welcome};
 use super::introduction::{self, Apart, Peer};
 use super::{Identity, MESSAGE_BYTES_MAX, Peers, SILENCE_MAX, Shared, WIRE_VERSION, relay, strangers};
+use crate::beat;
 use crate::types::InstanceId;
 
 /// A peer that connects has this long to say who it is.
@@ -37,11 +38,11 @@ pub(super) const NO_GRID: &str = "this instance does not belong to a grid yet";
 /// Serves a connection until it ends; `end` ends it when its peer is no longer wanted.
 pub(super) async fn serve(
     shared: &Arc<Shared>,
-    mut stream: TcpStream,
+    mut stream: Stream,
     address: SocketAddr,
     end: &CancellationToken,
 ) -> Result<(), io::Error> {
-    stream.set_nodelay(true)?;
+    stream.socket().set_nodelay(true)?;
     let hello = tokio::time::timeout(HELLO_MAX, Hello::read(&mut stream)).await.map_err(io::Error::from)??;
     let own = *shared.identity.read();
     let welcome = match hello {
@@ -82,7 +83,7 @@ pub(super) async fn serve(
     converse(shared, stream, buffer, hello.from).await
 }
 
-fn complain(shared: &Shared, address: SocketAddr, reason: &str) {
+pub(super) fn complain(shared: &Shared, address: SocketAddr, reason: &str) {
     if shared.identity.read().grid.is_nil() {
         // Nobody here knows yet who belongs to it: whoever calls tells its own operator.
         tracing::debug!(%address, reason, "refused a peer connection");
@@ -158,17 +159,11 @@ fn refuse(own: &Identity, hello: &Hello) -> Option<String> {
     None
 }
 
-async fn converse(
-    shared: &Arc<Shared>,
-    mut stream: TcpStream,
-    mut buffer: BytesMut,
-    from: Identity,
-) -> Result<(), io::Error> {
-    let (mut reader, mut writer) = stream.split();
+async fn converse(shared: &Arc<Shared>, stream: Stream, mut buffer: BytesMut, from: Identity) -> Result<(), io::Error> {
+    let (mut reader, mut writer) = tokio::io::split(stream);
     let mut out = Outbox::default();
     let mut answers: FuturesUnordered<Answer> = FuturesUnordered::new();
-    let mut ticks = tokio::time::interval(SILENCE_MAX / 4);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut look = std::pin::pin!(beat(SILENCE_MAX / 4));
     let mut heard = Instant::now();
     loop {
         while answers.len() < CALLS_MAX
@@ -190,12 +185,14 @@ async fn converse(
             }
             Some(frame) = answers.next() => {
                 out.put(&frame);
+                let_others_pass().await;
                 while let Some(Some(frame)) = answers.next().now_or_never() {
                     out.put(&frame);
                 }
             }
-            _ = ticks.tick() => {
-                // Peers ping all the time; one that was cut off leaves a connection that never ends.
+            () = &mut look => {
+                look.set(beat(SILENCE_MAX / 4));
+                // Peers call or ping all the time; one that was cut off leaves a connection that never ends.
                 if !reads {
                     heard = Instant::now();
                 } else if heard.elapsed() > SILENCE_MAX {

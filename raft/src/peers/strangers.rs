@@ -7,8 +7,8 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use quorate_tls::Stream;
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpStream;
 
 use super::frame::{CLASS_ONCE, Frame, Hello, Kind};
 use super::{Identity, Shared, link};
@@ -23,15 +23,17 @@ const EXCHANGE_MAX: Duration = Duration::from_secs(10);
 pub(super) const AT_ONCE_MAX: usize = 64;
 
 /// The caller's part.
-pub(super) async fn call(from: Identity, address: &str, service: u8, message: Bytes) -> Result<Bytes, io::Error> {
+pub(super) async fn call(shared: &Shared, address: &str, service: u8, message: Bytes) -> Result<Bytes, io::Error> {
     if message.len() > MESSAGE_BYTES_MAX {
         let text = format!("a message of {} bytes is too long for a single call", message.len());
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }
-    let mut stream = link::connect(address, &Hello { class: CLASS_ONCE, from, to: 0 }, || {}).await?;
+    let from = *shared.identity.read();
+    let mut stream = link::connect(shared, address, &Hello { class: CLASS_ONCE, from, to: 0 }, || {}).await?;
     let mut out = BytesMut::new();
     Frame { kind: Kind::Request, service, call: 1, message }.put(&mut out);
     stream.write_all(&out).await?;
+    stream.flush().await?;
     let answer = Frame::read(&mut stream, &mut BytesMut::new(), super::MESSAGE_BYTES_MAX).await?;
     match answer.kind {
         Kind::Answer => Ok(answer.message),
@@ -40,7 +42,7 @@ pub(super) async fn call(from: Identity, address: &str, service: u8, message: By
 }
 
 /// Answers one call and ends the connection.
-pub(super) async fn answer(shared: &Shared, mut stream: TcpStream, from: Identity) -> Result<(), io::Error> {
+pub(super) async fn answer(shared: &Shared, mut stream: Stream, from: Identity) -> Result<(), io::Error> {
     let exchange = async {
         let request = Frame::read(&mut stream, &mut BytesMut::new(), MESSAGE_BYTES_MAX).await?;
         let Frame { service, call, message, .. } = request;
@@ -65,7 +67,7 @@ pub(super) async fn answer(shared: &Shared, mut stream: TcpStream, from: Identit
 #[cfg(test)]
 mod tests {
     use tokio::io::AsyncReadExt as _;
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
     use uuid::Uuid;
 
     use super::*;
@@ -78,7 +80,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let (caller, called) = tokio::join!(TcpStream::connect(address), listener.accept());
         let began = tokio::time::Instant::now();
-        let ended = answer(&Peers::new(nobody).shared, called.unwrap().0, nobody).await;
+        let ended = answer(&Peers::new(nobody).shared, called.unwrap().0.into(), nobody).await;
         assert_eq!(ended.unwrap_err().kind(), io::ErrorKind::TimedOut);
         assert!(began.elapsed() < EXCHANGE_MAX + Duration::from_secs(1), "{:?}", began.elapsed());
         assert_eq!(caller.unwrap().read(&mut [0; 10]).await.unwrap(), 0, "the connection has ended");

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_raft::{GroupId, GroupOptions, Lost};
+use quorate_raft::{GroupId, GroupOptions, Lost, RaftTimes};
 
-use crate::support::{APPEND, Grid, Ledger, Mode, SET, command, element, until};
+use crate::support::{APPEND, Grid, Ledger, Mode, PATIENCE, SET, command, element, until};
 
 fn position(reply: &[u8]) -> u64 {
     u64::from_be_bytes(reply.try_into().expect("a reply is a position"))
@@ -195,5 +195,50 @@ async fn an_element_whose_store_is_older_than_its_log_does_not_start() {
     let expected =
         format!("the store of database 1 replica set 1 ends at entry none, but the log begins behind entry {purged}");
     assert_eq!(error.to_string(), expected);
+    grid.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_follower_hears_of_a_commit_when_it_is_needed_there_or_with_the_next_entry() {
+    let never = Duration::from_secs(86_400);
+    let times = RaftTimes { heartbeat: never, election_min: never * 2, election_max: never * 3 };
+    let grid = Grid::with_sets_and_times(1, times).await;
+    let (leader, _) = grid.leader(SET).await;
+    let (group, asking, other) = (grid.group(leader, SET), leader % 3 + 1, (leader + 1) % 3 + 1);
+    let has = |instance, number| grid.ledger(instance, SET).contains(number);
+    let before = grid.links[&(leader, other)].requests(APPEND);
+    for number in 1..=30 {
+        grid.propose(SET, number).await;
+        group.tell_committed(asking, group.last_index());
+        until("the follower that needs it applies it", || has(asking, number)).await;
+    }
+    grid.propose(SET, 31).await;
+    until("the next entry says it", || has(other, 30)).await;
+    // Some belong to the beginning of the term.
+    let appends = grid.links[&(leader, other)].requests(APPEND) - before;
+    assert!(appends < 40, "{appends} appends for 31 entries");
+    drop(group);
+    grid.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn an_entry_that_is_stuck_does_not_keep_the_next_from_the_log() {
+    let grid = Grid::with_sets(1).await;
+    for number in 1..=20 {
+        grid.propose(SET, number).await;
+    }
+    let (leader, term) = grid.leader(SET).await;
+    let group = grid.group(leader, SET);
+    grid.links.values().for_each(|link| link.set(Mode::Frozen));
+    let before = group.last_index();
+    let _stuck = group.propose(term, command(21, b""));
+    until("it is in the log", || group.last_index() > before).await;
+    let next = group.propose(term, command(22, b""));
+    tokio::select! {
+        () = until("the next is in the log too", || group.last_index() > before + 1) => {}
+        // The machine stood still for as long as the leader's lease.
+        refused = tokio::time::timeout(PATIENCE, next) => assert_eq!(refused, Ok(Err(Lost))),
+    }
+    drop(group);
     grid.stop().await;
 }

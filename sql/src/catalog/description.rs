@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Sequence, Statistics, Table, oids};
+use super::{Acl, Catalog, DatabaseAcl, Sequence, Statistics, Table, oids};
 use crate::error::Error;
 
 const TABLE: u8 = 1;
@@ -15,6 +15,7 @@ const TABLE: u8 = 1;
 const CONSTRAINED_TABLE: u8 = 2;
 const SEQUENCE: u8 = 3;
 const STATISTICS: u8 = 4;
+const ACL: u8 = 5;
 
 /// What one row of the catalog describes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +26,8 @@ pub enum Description {
     Sequence(Sequence),
     /// Stored under an id behind those of all tables.
     Statistics(TableStatistics),
+    /// The privileges that are not about single relations.
+    Acl(DatabaseAcl),
 }
 
 /// What ANALYZE found of the indexes of a table.
@@ -36,6 +39,15 @@ pub struct TableStatistics {
 
 fn write(form: u8, value: &impl Serialize) -> Vec<u8> {
     postcard::to_extend(value, vec![form]).expect("a description always serialises")
+}
+
+/// The privileges on a relation follow all else, if it has any.
+fn with_acl(row: Vec<u8>, acl: &Acl) -> Vec<u8> {
+    if acl.is_empty() { row } else { postcard::to_extend(acl, row).expect("a description always serialises") }
+}
+
+fn take_acl(mut rest: &[u8]) -> Result<Acl, Error> {
+    if rest.is_empty() { Ok(Acl::default()) } else { take(&mut rest) }
 }
 
 fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, Error> {
@@ -52,6 +64,7 @@ impl Description {
             Description::Table(table) => table.id,
             Description::Sequence(sequence) => sequence.id,
             Description::Statistics(statistics) => oids::index(statistics.table),
+            Description::Acl(_) => DatabaseAcl::ID,
         }
     }
 
@@ -67,10 +80,12 @@ impl Description {
             Description::Table(table) => table,
             Description::Sequence(_) => return Some("a sequence"),
             Description::Statistics(_) => return Some("ANALYZE"),
+            Description::Acl(_) => return Some("a privilege"),
         };
         let features = [
             (!table.indexes.is_empty(), "an index, a unique constraint or a foreign key"),
             (!table.foreign_keys.is_empty() || !table.references.is_empty(), "a foreign key"),
+            (!table.acl.is_empty(), "a privilege"),
             (!table.checks.is_empty(), "a check constraint"),
             (table.successor.is_some(), "changing the type of a column online"),
             (table.columns.iter().any(|column| column.generated.is_some()), "a generated column"),
@@ -81,12 +96,13 @@ impl Description {
     /// The stored form.
     pub fn encode(&self) -> Vec<u8> {
         match self {
-            Description::Sequence(sequence) => write(SEQUENCE, sequence),
+            Description::Sequence(sequence) => with_acl(write(SEQUENCE, sequence), &sequence.acl),
+            Description::Acl(acl) => write(ACL, acl),
             Description::Statistics(statistics) => write(STATISTICS, statistics),
             Description::Table(table) if self.feature_of_level_2().is_none() => write(TABLE, table),
             Description::Table(table) => {
                 let generated: Vec<_> = table.columns.iter().map(|column| column.generated).collect();
-                write(
+                let row = write(
                     CONSTRAINED_TABLE,
                     &(
                         table,
@@ -97,7 +113,8 @@ impl Description {
                         &table.successor,
                         generated,
                     ),
-                )
+                );
+                with_acl(row, &table.acl)
             }
         }
     }
@@ -109,7 +126,11 @@ impl Description {
     pub fn decode(mut bytes: &[u8]) -> Result<Description, Error> {
         let form: u8 = take(&mut bytes)?;
         let mut table: Table = match form {
-            SEQUENCE => return take(&mut bytes).map(Description::Sequence),
+            SEQUENCE => {
+                let sequence: Sequence = take(&mut bytes)?;
+                return Ok(Description::Sequence(Sequence { acl: take_acl(bytes)?, ..sequence }));
+            }
+            ACL => return take(&mut bytes).map(Description::Acl),
             STATISTICS => return take(&mut bytes).map(Description::Statistics),
             TABLE | CONSTRAINED_TABLE => take(&mut bytes)?,
             _ => return Err(Error::corrupted("a row of the catalog has an unknown format")),
@@ -119,6 +140,7 @@ impl Description {
             for (column, generated) in table.columns.iter_mut().zip(take::<Vec<_>>(&mut bytes)?) {
                 column.generated = generated;
             }
+            table.acl = take_acl(bytes)?;
         }
         table.check()?;
         Ok(Description::Table(table))
@@ -128,6 +150,9 @@ impl Description {
 impl Catalog {
     /// What is stored under an id.
     pub fn description(&self, id: u32) -> Option<Description> {
+        if id == DatabaseAcl::ID && *self.acl() != DatabaseAcl::default() {
+            return Some(Description::Acl(self.acl().clone()));
+        }
         if let Some(table) = oids::table_of_index(id) {
             let by_index: Vec<_> = self
                 .table_by_id(table)?

@@ -41,6 +41,7 @@ impl Catalog {
                     index.statistics = by_index.iter().find(|(id, _)| *id == index.id).map(|(_, found)| found.clone());
                 }
             }
+            Description::Acl(acl) => self.acl = Arc::new(acl),
             Description::Sequence(sequence) => {
                 self.names.insert(sequence.name.clone(), sequence.id);
                 self.sequences.insert(sequence.id, Arc::new(sequence));
@@ -70,6 +71,7 @@ impl Table {
             foreign_keys: Vec::new(),
             references: Vec::new(),
             successor: None,
+            acl: Default::default(),
         }
     }
 
@@ -182,7 +184,8 @@ impl Table {
 
     /// Removes a column that nothing names any more; stored rows keep its value until they are written again.
     pub(crate) fn drop_column(&mut self, column: usize) {
-        self.columns.remove(column);
+        let id = self.columns.remove(column).id;
+        self.acl.grants.retain(|granted| granted.column != Some(id));
         let shift = |positions: &mut Vec<usize>| {
             positions.iter_mut().filter(|position| **position > column).for_each(|position| *position -= 1)
         };

@@ -181,14 +181,23 @@ impl Index {
             || texts.any(|text| stored::columns(text).contains(&column.name))
     }
 
-    /// Names and types of its columns as a relation: the parts, then those of INCLUDE.
+    /// Names and types of its columns as a relation: the parts, then those of INCLUDE. A name that comes again gets a number.
     pub(crate) fn attributes(&self, table: &Table) -> Vec<(String, Type)> {
         let column = |id: &usize| (table.column_by_id(*id).name.clone(), table.layout[*id].clone());
         let parts = self.keys.iter().map(|part| match &part.indexed {
             Indexed::Column(id) => column(id),
             Indexed::Expression(text) => (stored::column_name(text), part.ty.clone()),
         });
-        parts.chain(self.include.iter().map(column)).collect()
+        let mut all: Vec<(String, Type)> = Vec::new();
+        for (plain, ty) in parts.chain(self.include.iter().map(column)) {
+            let (mut name, mut number) = (plain.clone(), 0);
+            while all.iter().any(|(taken, _)| *taken == name) {
+                number += 1;
+                name = format!("{plain}{number}");
+            }
+            all.push((name, ty));
+        }
+        all
     }
 }
 

@@ -10,7 +10,7 @@ pub const PUBLIC: u32 = 2200;
 pub const PG_CATALOG: u32 = 11;
 /// The schema `information_schema`.
 pub const INFORMATION_SCHEMA: u32 = 13000;
-/// The session's user, as PostgreSQL's first superuser.
+/// PostgreSQL's first superuser, who owns what has no owner.
 pub const USER: u32 = 10;
 /// The database.
 pub const DATABASE: u32 = 1;

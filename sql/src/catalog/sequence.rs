@@ -24,6 +24,8 @@ pub struct Sequence {
     pub(crate) counter: u128,
     /// What that counter begins with, and whether that number is taken.
     pub(crate) first: (i64, bool),
+    #[serde(skip)]
+    pub(crate) acl: super::Acl,
 }
 
 /// How one number follows another.
@@ -64,6 +66,7 @@ impl Sequence {
             owner: None,
             counter: 0,
             first: (1, false),
+            acl: Default::default(),
         };
         let (min, max) = (options.min.flatten(), options.max.flatten());
         let end = if options.increment.unwrap_or(1) > 0 { min.unwrap_or(1) } else { max.unwrap_or(-1) };

@@ -1,14 +1,16 @@
 //! What functions may ask of the session while a statement runs.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::Build;
 use super::deferred::Deferred;
-use crate::catalog::{Catalog, PUBLIC, Table};
-use crate::context::{EvalContext, SequenceCall};
+use crate::catalog::{Catalog, PUBLIC, Rights, Table, oids};
+use crate::context::{EvalContext, SequenceCall, SessionCall};
+use crate::coordination::{Coordination, Mark};
 use crate::error::{Error, SqlState};
 use crate::format::FormatSettings;
 use crate::keywords::quote_ident;
+use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::{Positions, SetScope, stored};
 use crate::plan::binder::Binder;
 use crate::sequences::{Numbers, position};
@@ -42,13 +44,17 @@ pub struct StatementContext {
 }
 
 /// What statements leave to the later ones of their session.
-#[derive(Debug, Default)]
 pub(crate) struct Remembered {
     pub numbers: Numbers,
+    pub coordination: Coordination,
     deferred: Mutex<Deferred>,
 }
 
 impl Remembered {
+    pub(crate) fn new(coordination: Coordination) -> Remembered {
+        Remembered { numbers: Numbers::default(), coordination, deferred: Mutex::default() }
+    }
+
     pub(crate) fn deferred(&self) -> MutexGuard<'_, Deferred> {
         self.deferred.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -56,12 +62,12 @@ impl Remembered {
     /// Forgets what holds for one transaction.
     pub(crate) fn forget_transaction(&self) {
         self.numbers.forget_epochs();
+        self.coordination.restore(Mark::default());
         *self.deferred() = Deferred::default();
     }
 }
 
 /// What does not change during a session.
-#[derive(Debug)]
 pub struct Identity {
     /// The user.
     pub user: String,
@@ -69,6 +75,34 @@ pub struct Identity {
     pub database: String,
     /// `pg_backend_pid()`.
     pub process_id: i32,
+    /// The OID of the role that its client has proved to be.
+    pub(crate) proved: OnceLock<u32>,
+    /// Those that were asked for last, with the role that was set.
+    rights: Mutex<Option<(Option<String>, Arc<Rights>)>>,
+}
+
+impl Identity {
+    pub(crate) fn new(user: String, database: String, process_id: i32) -> Identity {
+        Identity { user, database, process_id, proved: OnceLock::new(), rights: Mutex::default() }
+    }
+
+    /// What it may do now, as `role` if one is set. Errors: see [`Rights::of_session`].
+    pub(crate) fn rights(&self, database: &dyn Database, role: Option<&str>) -> Result<Arc<Rights>, Error> {
+        let (roles, mut kept) = (database.roles(), self.rights.lock().unwrap_or_else(PoisonError::into_inner));
+        if let Some((_, rights)) =
+            kept.as_ref().filter(|(of, rights)| of.as_deref() == role && Arc::ptr_eq(&rights.roles, &roles))
+        {
+            return Ok(rights.clone());
+        }
+        let rights = Arc::new(Rights::of_session(roles, &self.user, self.proved.get().copied(), role)?);
+        *kept = Some((role.map(str::to_owned), rights.clone()));
+        Ok(rights)
+    }
+
+    /// Those that its last statement ran with: a failure may have taken a SET ROLE back since.
+    pub(crate) fn last_rights(&self) -> Option<Arc<Rights>> {
+        self.rights.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|(_, rights)| rights.clone())
+    }
 }
 
 impl EvalContext for StatementContext {
@@ -98,8 +132,21 @@ impl EvalContext for StatementContext {
         &self.identity.database
     }
 
+    fn database_oid(&self) -> u32 {
+        let own = self.database.all().into_iter().find(|(_, name)| *name == self.identity.database);
+        own.map_or(oids::DATABASE, |(number, _)| number)
+    }
+
     fn user(&self) -> &str {
+        self.settings.role().unwrap_or(&self.identity.user)
+    }
+
+    fn session_user(&self) -> &str {
         &self.identity.user
+    }
+
+    fn rights(&self) -> Result<Arc<Rights>, Error> {
+        self.identity.rights(&*self.database, self.settings.role())
     }
 
     fn schema(&self) -> Option<String> {
@@ -144,6 +191,11 @@ impl EvalContext for StatementContext {
                 Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence"))
             })
         };
+        match self.admit_sequence(&call) {
+            // As in `pg_sequences`.
+            Err(_) if matches!(call, SequenceCall::Position(_, false)) => return Ok(Value::Null),
+            admitted => admitted?,
+        }
         let number = match call {
             SequenceCall::Next(_) if self.read_only => return Err(Error::read_only("nextval()")),
             SequenceCall::Set(..) if self.read_only => return Err(Error::read_only("setval()")),
@@ -161,6 +213,10 @@ impl EvalContext for StatementContext {
         Ok(number.into())
     }
 
+    fn coordinate(&self, call: SessionCall<'_>) -> Result<Value, Error> {
+        self.remembered.coordination.call(call, &*self.rights()?)
+    }
+
     fn deparse(&self, table: &Table, text: &str, ty: Option<&Type>, pretty: bool) -> String {
         self.binder().deparse(table, text, ty, pretty).unwrap_or_else(|| text.to_owned())
     }
@@ -171,6 +227,43 @@ impl EvalContext for StatementContext {
 }
 
 impl StatementContext {
+    /// 42501 unless the user may do this with a sequence.
+    fn admit_sequence(&self, call: &SequenceCall) -> Result<(), Error> {
+        let (oid, privileges) = match *call {
+            SequenceCall::Next(oid) => (oid, Privileges::USAGE | Privileges::UPDATE),
+            SequenceCall::Set(oid, ..) => (oid, Privileges::UPDATE),
+            SequenceCall::Position(oid, true) => (oid, Privileges::SELECT),
+            SequenceCall::Current(oid) | SequenceCall::Position(oid, false) => {
+                (oid, Privileges::USAGE | Privileges::SELECT)
+            }
+            SequenceCall::Last => return Ok(()),
+        };
+        let rights = self.rights()?;
+        let Some(sequence) = self.catalog.sequence_by_id(oid).filter(|_| !rights.is_superuser) else { return Ok(()) };
+        // An identity is a part of its table.
+        let fills = |(table, _): (&Table, _)| rights.has(&table.acl, Privileges::INSERT | Privileges::UPDATE, |_| true);
+        // A block that reads the past has an old catalog, and has just renewed the gateway's.
+        let newer = Some(self.database.cached_catalog())
+            .filter(|newer| self.read_only && newer.version() > self.catalog.version());
+        let acl = newer.as_ref().unwrap_or(&self.catalog).acl_of(oid).cloned().unwrap_or_default();
+        rights.require(&acl, privileges, ObjectKind::Sequence, &sequence.name).or_else(|refusal| {
+            let is_drawn =
+                matches!(call, SequenceCall::Next(_)) && self.catalog.identity_of(sequence).is_some_and(fills);
+            if is_drawn { Ok(()) } else { Err(refusal) }
+        })
+    }
+
+    /// 3D000 or 0A000 for any other database than the session's: what is said of one lies in it.
+    pub(crate) fn require_own_database(&self, name: &str) -> Result<(), Error> {
+        if name == self.identity.database {
+            Ok(())
+        } else if self.database.all().iter().any(|(_, known)| known == name) {
+            Err(Error::unsupported("a change of another database", format!("Connect to {name} for it.")))
+        } else {
+            Err(Error::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist")))
+        }
+    }
+
     /// For what is bound while a statement runs.
     pub(super) fn binder(&self) -> Binder<'_> {
         Binder::new(&self.catalog, self, Positions::NONE, &[])
@@ -197,11 +290,12 @@ impl StatementContext {
         let sources = virtual_tables::Sources {
             context: self,
             builds: &builds,
+            epochs: &|| blocking(&*self.database, self.database.epochs()),
             catalog: &self.catalog,
             settings: &self.settings,
             database: &self.identity.database,
             databases: &self.database.all(),
-            user: &self.identity.user,
+            rights: &*self.rights()?,
         };
         table.rows(&sources)
     }

@@ -11,6 +11,7 @@ mod constraints;
 mod drop;
 mod indexes;
 mod names;
+mod privileges;
 mod rewrite;
 mod sequences;
 mod tables;
@@ -21,7 +22,8 @@ use std::sync::Arc;
 use super::source::TableRows;
 use super::{Build, StatementContext};
 use crate::answer::Notice;
-use crate::catalog::{Catalog, Description, Sequence, Table};
+use crate::catalog::{Catalog, Description, Rights, Sequence, Table};
+use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::parse::Ddl;
 use crate::parse::ddl::Change;
@@ -41,7 +43,9 @@ pub(crate) async fn run(
     context.remembered.numbers.forget_epochs();
     let published = catalog.stamp();
     let context = StatementContext { catalog, ..context.clone() };
-    let mut editor = Editor { context, transaction, notices, published, alone, created: None, build: None };
+    let rights = context.rights()?;
+    let mut editor = Editor { context, rights, transaction, notices, published, alone, created: None, build: None };
+    editor.authorize(&ddl.change)?;
     match &ddl.change {
         Change::CreateTable(create) => editor.create_table(create).await?,
         Change::CreateIndex { table, name, if_not_exists, index } => {
@@ -63,6 +67,9 @@ pub(crate) async fn run(
         }
         Change::Reindex(name) => editor.reindex(name).await?,
         Change::Analyze(names) => editor.analyze(names).await?,
+        Change::Grant(grant) => editor.grant(grant)?,
+        Change::Owner(owned, to) => editor.change_owner(owned, to)?,
+        Change::DropOwned { roles, cascade } => editor.drop_owned_by(roles, *cascade)?,
     }
     editor.publish().await?;
     Ok(editor.build)
@@ -71,6 +78,7 @@ pub(crate) async fn run(
 struct Editor<'a> {
     /// With the catalog as far as it is edited.
     context: StatementContext,
+    rights: Arc<Rights>,
     transaction: &'a mut dyn Transaction,
     notices: &'a mut Vec<Notice>,
     /// The stamp of the catalog that the transaction has.

@@ -164,7 +164,7 @@ async fn add_entries(
 ) -> Result<(), Error> {
     let (target, scope) = (context.binder().target(table.clone())?, Scope::of(context));
     let mut entries = Vec::with_capacity(rows.len());
-    for found in fetch(&Access::whole_rows(table.clone()), rows, ReadMode::Lock, transaction).await? {
+    for found in fetch(&Access::whole_rows(table.clone()), rows, ReadMode::EXCLUSIVE, transaction).await? {
         for bound in target.indexes.iter().filter(|bound| bound.index.id == index) {
             entries.extend(bound.entry(table, &scope, &found.key, &found.row)?);
         }

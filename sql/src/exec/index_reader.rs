@@ -34,7 +34,8 @@ impl Entries {
         let singles = self.spans.iter().take(KEYS_AT_ONCE).take_while(|span| span.single).count();
         if self.pages.is_none() && singles > 0 {
             let keys: Vec<_> = self.spans.drain(..singles).map(|span| (span.placement, span.range.start)).collect();
-            let values = transaction.get(&keys, ReadMode::Snapshot).await?;
+            let mode = if self.scan.client { ReadMode::Client } else { ReadMode::Snapshot };
+            let values = transaction.get(&keys, mode).await?;
             return Ok(Some(
                 keys.into_iter()
                     .zip(values)
@@ -88,17 +89,24 @@ impl IndexReader {
         repeatable: bool,
     ) -> Result<IndexReader, Error> {
         let spans = path.spans(&access.table, scope)?;
-        let locks = access.lock && (limit.is_none() || matches!(spans[..], [Span { single: true, .. }]));
+        let lock = access.lock.filter(|_| limit.is_none() || matches!(spans[..], [Span { single: true, .. }]));
         let (ordered, reverse, limit) = (access.ordered, access.reverse, limit.filter(|_| access.limited));
         let step = limit.and_then(|limit| usize::try_from(limit).ok());
         let short = path.short && repeatable && step.is_none_or(|step| step <= KEYS_AT_ONCE);
-        let scan = Scan { ordered, reverse, limit, short, ..Scan::of_all(&access.table, path.bound.index.storage_id) };
+        let scan = Scan {
+            ordered,
+            reverse,
+            limit,
+            short,
+            client: true,
+            ..Scan::of_all(&access.table, path.bound.index.storage_id)
+        };
         Ok(IndexReader {
             path: path.clone(),
             entries: Entries::new(spans, scan),
             waiting: Vec::new().into_iter(),
             step: step.unwrap_or(KEYS_AT_ONCE).clamp(1, KEYS_AT_ONCE),
-            mode: if locks { ReadMode::Lock } else { ReadMode::Snapshot },
+            mode: lock.map_or(ReadMode::Client, ReadMode::Lock),
         })
     }
 

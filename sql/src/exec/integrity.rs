@@ -21,7 +21,7 @@ use crate::key;
 use crate::parse::ddl::Action;
 use crate::plan::access::Access;
 use crate::plan::index_path::Span;
-use crate::storage::{Placement, ReadMode, Scan, Transaction};
+use crate::storage::{Isolation, Placement, ReadMode, Scan, Transaction};
 use crate::value::{Row, Value};
 
 /// Most keys that a statement or a transaction keeps to look at later; about 100 bytes each.
@@ -281,11 +281,11 @@ pub(super) fn whole_rows(table: &Table, context: &StatementContext) -> Result<Ac
     Ok(Access::whole_rows(shared.clone()))
 }
 
-/// The keys of the rows that refer to any of `parents`, each with the place of that one. It stops when it has `enough`.
+/// The keys of the rows that refer to any of `parents`, each with the place of that one. It stops when it has `enough`; `None`: all are about to change.
 pub(super) async fn children(
     link: Link<'_>,
     parents: &[Row],
-    enough: usize,
+    enough: Option<usize>,
     context: &StatementContext,
     transaction: &mut dyn Transaction,
 ) -> Result<Vec<(Bytes, usize)>, Error> {
@@ -314,11 +314,14 @@ pub(super) async fn children(
     };
     Span::put_in_order(&mut spans);
     let (mut entries, mut found) = (Entries::new(spans, scan), Vec::new());
-    while found.len() < enough
+    // A child that is read and then waited for would end the transaction by having changed.
+    let locks = enough.is_none() && context.settings.isolation() != Isolation::Serializable;
+    let mode = if locks { ReadMode::EXCLUSIVE } else { ReadMode::Snapshot };
+    while enough.is_none_or(|enough| found.len() < enough)
         && let Some(page) = entries.next(transaction).await?
     {
         let rows = match index.filter(|index| !index.is_of_rows()) {
-            Some(index) => fetch(&access, &rows_named(table, index, &page)?, ReadMode::Snapshot, transaction).await?,
+            Some(index) => fetch(&access, &rows_named(table, index, &page)?, mode, transaction).await?,
             None => page.into_iter().map(|stored| Found::new(&access, stored)).collect::<Result<_, _>>()?,
         };
         for child in rows {
@@ -338,7 +341,7 @@ async fn refuse_children(
     context: &StatementContext,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
-    match children(link, parents, 1, context, transaction).await?.first() {
+    match children(link, parents, Some(1), context, transaction).await?.first() {
         Some((_, at)) if blames_parent => Err(still_referenced(link, &parents[*at])),
         Some((_, at)) => Err(orphan(link, &parents[*at])),
         None => Ok(()),

@@ -15,6 +15,7 @@ use crate::catalog::{Column, Index, Table};
 use crate::error::Error;
 use crate::plan::access::Access;
 use crate::plan::expression::Scope;
+use crate::plan::name_scope::Clause;
 use crate::plan::target::{BoundIndex, Record};
 use crate::storage::{
     Placement, ReadExtent, ReadMode, Scan, StoredRow, Transaction, TransactionOptions, current_catalog, repeated,
@@ -48,7 +49,8 @@ pub(crate) async fn indexes(context: &StatementContext) -> Result<Vec<String>, E
 /// Of one table, as it is now: DDL goes on.
 async fn indexes_of(id: u32, context: &StatementContext) -> Result<Vec<String>, Error> {
     let catalog = current_catalog(&mut *context.database.begin(&TransactionOptions::default())?).await?;
-    let (Some(table), mut notes) = (catalog.table_by_id(id), Vec::new()) else { return Ok(Vec::new()) };
+    let Some(table) = catalog.table_by_id(id) else { return Ok(Vec::new()) };
+    let mut notes = violations(table, context).await?;
     for index in &table.indexes {
         let bound = context.binder().bound_index(table, index)?;
         let mender = Mender { table, index, bound, context, unfit: OnceLock::new() };
@@ -72,6 +74,49 @@ async fn indexes_of(id: u32, context: &StatementContext) -> Result<Vec<String>, 
     Ok(notes)
 }
 
+/// Names the constraints that some rows break: a copy that lagged has them as they were before the constraint was made.
+async fn violations(table: &Arc<Table>, context: &StatementContext) -> Result<Vec<String>, Error> {
+    let required = table.columns.iter().enumerate();
+    let required = required.filter(|(at, column)| column.not_null && !table.key_columns().contains(at));
+    let mut required: Vec<_> = required.map(|(at, column)| (at, &column.name, 0u64)).collect();
+    let mut checks = Vec::new();
+    for check in table.checks.iter().filter(|check| check.valid) {
+        checks.push((context.binder().over(table, Clause::Check).stored_condition(&check.expression)?, &check.name, 0));
+    }
+    if required.is_empty() && checks.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut listing = begin(table, true, context).await?;
+    let mut rows = TableRows::new(Access::whole_rows(table.clone()));
+    while let Some(page) = rows.next(&mut *listing).await? {
+        for Found { row, .. } in &page {
+            required.iter_mut().for_each(|(at, _, count)| *count += u64::from(row[*at].is_null()));
+            for (condition, _, count) in &mut checks {
+                *count +=
+                    u64::from(matches!(condition.eval(&Scope::of(context), row), Ok(Value::Bool(false)) | Err(_)));
+            }
+        }
+    }
+    let required = required.into_iter().map(|(_, name, count)| (format!("NOT NULL of column \"{name}\""), count));
+    let checks = checks.into_iter().map(|(_, name, count)| (format!("constraint \"{name}\""), count));
+    let note =
+        |(what, count)| format!("Table \"{}\": {what} is broken by {count} of its rows; change them", table.name);
+    Ok(required.chain(checks).filter(|(_, count)| *count > 0).map(note).collect())
+}
+
+/// A transaction that fails if the table is not what it was.
+async fn begin(table: &Table, only_reads: bool, context: &StatementContext) -> Result<Box<dyn Transaction>, Error> {
+    let mut transaction = context.database.begin(&TransactionOptions::default())?;
+    if only_reads {
+        transaction.only_reads(ReadExtent::Block);
+    }
+    if transaction.catalog().await?.table_by_id(table.id).is_none_or(|now| now.version != table.version) {
+        return Err(Error::retry(format!("table \"{}\" was changed by a concurrent transaction", table.name)));
+    }
+    transaction.uses_table(table);
+    Ok(transaction)
+}
+
 struct Mender<'a> {
     table: &'a Arc<Table>,
     index: &'a Index,
@@ -82,17 +127,8 @@ struct Mender<'a> {
 }
 
 impl Mender<'_> {
-    /// A transaction that fails if the table is not what it was.
     async fn begin(&self, only_reads: bool) -> Result<Box<dyn Transaction>, Error> {
-        let mut transaction = self.context.database.begin(&TransactionOptions::default())?;
-        if only_reads {
-            transaction.only_reads(ReadExtent::Block);
-        }
-        if transaction.catalog().await?.table_by_id(self.table.id).is_none_or(|now| now.version != self.table.version) {
-            return Err(Error::retry(format!("table \"{}\" was changed by a concurrent transaction", self.table.name)));
-        }
-        transaction.uses_table(self.table);
-        Ok(transaction)
+        begin(self.table, only_reads, self.context).await
     }
 
     fn entries_of(&self, rows: &[Found]) -> Result<Vec<Record>, Error> {
@@ -193,7 +229,7 @@ fn is_plain_number(column: &Column) -> bool {
     column.ty.is_integer() && arguments.is_some_and(|text| !text.contains(')'))
 }
 
-/// Has the sequences whose counters lay in `lost` slots go on behind all that their columns hold. Gives what the operator has to know.
+/// Has the sequences whose counters lay in `lost` slots go on behind all that their columns hold, and those that refer to them. Gives what the operator has to know.
 pub(crate) async fn sequences(
     lost: &(dyn Fn(u16) -> bool + Sync),
     context: &StatementContext,
@@ -205,11 +241,22 @@ pub(crate) async fn sequences(
         crate::sequences::restore(database, sequence, None).await?;
         let mut listing = database.begin(&TransactionOptions::default())?;
         listing.only_reads(ReadExtent::Block);
-        let (mut furthest, mut is_used, mut is_hidden) = (None, false, false);
-        for table in current_catalog(&mut *listing).await?.tables() {
-            let drawing: Vec<usize> =
+        // Also if no row is left, some numbers are left out.
+        let mut furthest = Some(if sequence.steps.increment > 0 { sequence.steps.min } else { sequence.steps.max });
+        let (catalog, mut is_used, mut is_hidden) = (current_catalog(&mut *listing).await?, false, false);
+        for table in catalog.tables() {
+            let mut drawing: Vec<usize> =
                 (0..table.columns.len()).filter(|at| table.columns[*at].draws_from(sequence)).collect();
             is_hidden |= drawing.iter().any(|at| !is_plain_number(&table.columns[*at]));
+            // A new parent must not get the children of one that is lost.
+            for key in &table.foreign_keys {
+                let link = catalog.link(table.id, key.id)?;
+                let pairs = key.columns.iter().zip(&key.referenced);
+                let drawn = pairs.filter(|(_, referenced)| link.parent.column_by_id(**referenced).draws_from(sequence));
+                drawing.extend(drawn.map(|(column, _)| table.position(*column)));
+            }
+            drawing.sort_unstable();
+            drawing.dedup();
             if drawing.is_empty() {
                 continue;
             }

@@ -110,7 +110,7 @@ async fn remove(link: Link<'_>, keys: &[(Placement, Bytes)], context: &Statement
         }
         transaction.uses_table(link.child);
         let access = whole_rows(link.child, context)?;
-        let rows = fetch(&access, keys, ReadMode::Lock, &mut *transaction).await?;
+        let rows = fetch(&access, keys, ReadMode::EXCLUSIVE, &mut *transaction).await?;
         let mut writer = RowWriter::new(context.binder().target(access.table.clone())?, KeyCheck::Storage);
         for orphan in among(link, rows, &mut *transaction).await? {
             writer.change(Some(&orphan), None, context, &mut *transaction).await?;

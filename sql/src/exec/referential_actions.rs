@@ -103,10 +103,10 @@ impl<'c> Actions<'c> {
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         // Earlier steps may take so many out of its way.
-        let enough = if step.action == Action::Restrict { self.children.len() + 1 } else { usize::MAX };
+        let enough = (step.action == Action::Restrict).then(|| self.children.len() + 1);
         let found = children(step.link, &step.old, enough, context, transaction).await?;
         let Some((_, first)) = found.first() else { return Ok(()) };
-        if found.len() >= enough {
+        if enough.is_some_and(|enough| found.len() >= enough) {
             return Err(still_referenced(step.link, &step.old[*first]));
         }
         let number = self.steps.len();
@@ -136,7 +136,7 @@ impl<'c> Actions<'c> {
                 .iter()
                 .map(|row| Ok((Placement::of_key(table, &row[0].key)?, row[0].key.clone())))
                 .collect::<Result<Vec<_>, Error>>()?;
-            let locked = fetch(&access, &keys, ReadMode::Lock, transaction).await?;
+            let locked = fetch(&access, &keys, ReadMode::EXCLUSIVE, transaction).await?;
             if locked.len() != chunk.len() {
                 return Err(Error::retry("could not serialize access due to concurrent delete"));
             }

@@ -22,7 +22,7 @@ use crate::key;
 use crate::parse::ddl::Timing;
 use crate::plan::expression::Scope;
 use crate::plan::target::{Record, Target, Twins};
-use crate::storage::{Placement, ReadMode, Transaction};
+use crate::storage::{Isolation, Placement, ReadMode, Transaction};
 use crate::value::{Row, Value};
 
 /// Rows that are looked up and written in one go.
@@ -65,7 +65,7 @@ impl Held {
                 .map(|record| (record.placement, record.key.clone()))
                 .collect();
             if !keys.is_empty() {
-                let there = transaction.get(&keys, ReadMode::Snapshot).await?;
+                let there = transaction.get(&keys, ReadMode::Claim).await?;
                 let mut seen = HashSet::with_capacity(keys.len());
                 if let Some(((_, key), _)) =
                     keys.iter().zip(there).find(|((_, key), there)| there.is_some() || !seen.insert(&key[..]))
@@ -106,6 +106,8 @@ pub(super) struct RowWriter {
     moved: Held,
     /// Exclusive entries of updated rows, which wait for the latter reason.
     rekeyed: Held,
+    /// Below serializable, the first exclusive entries that were removed. They are locked, so that whoever wants them waits instead of spoiling the commit.
+    vacated: Vec<(Placement, Bytes)>,
     obligations: Obligations,
 }
 
@@ -115,7 +117,7 @@ impl RowWriter {
         let may_be_taken = target.table.primary_key.is_some() || target.table.indexes.iter().any(|index| index.unique);
         let to_check = if check == KeyCheck::Statement && may_be_taken { CHECKED_ROWS } else { 0 };
         let (inserted, moved, rekeyed, obligations) = Default::default();
-        RowWriter { target, to_check, inserted, moved, rekeyed, obligations }
+        RowWriter { target, to_check, inserted, moved, rekeyed, vacated: Vec::new(), obligations }
     }
 
     /// Replaces `old` by `new`: without an old row it inserts, without a new one it deletes. Rows have all columns of the table, in its order and of
@@ -218,6 +220,11 @@ impl RowWriter {
     ) -> Result<(), Error> {
         let scope = Scope::of(context);
         for bound in &target.indexes {
+            if let (Fate::Updated, Some((_, old)), Some((_, new))) = (fate, old, new)
+                && bound.is_unaffected(old, new)
+            {
+                continue;
+            }
             let (table, index) = (&target.table, &bound.index);
             let before = match old.map(|(key, row)| bound.entry(table, &scope, key, row)) {
                 // A row from before the index may be one that can have no entry.
@@ -229,6 +236,10 @@ impl RowWriter {
                 continue;
             }
             if let Some(before) = before {
+                let is_weak = context.settings.isolation() != Isolation::Serializable;
+                if is_weak && before.exclusive && index.role != Role::Anchor && self.vacated.len() < KEYS_AT_ONCE {
+                    self.vacated.push((before.placement, before.key.clone()));
+                }
                 remove(index, before, transaction).await?;
             }
             let Some(mut after) = after else { continue };
@@ -267,6 +278,9 @@ impl RowWriter {
 
     /// Writes what was held back, and leaves the rest of [`RowWriter::finish`] to the caller.
     pub(super) async fn flush(&mut self, transaction: &mut dyn Transaction) -> Result<Obligations, Error> {
+        if !self.vacated.is_empty() {
+            transaction.get(&std::mem::take(&mut self.vacated), ReadMode::Claim).await?;
+        }
         for held in [&mut self.inserted, &mut self.moved, &mut self.rekeyed] {
             if held.bytes > 0 {
                 held.write(&self.target.table, transaction).await?;

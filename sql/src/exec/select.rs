@@ -23,6 +23,9 @@ const TOP_SLACK: usize = 2;
 /// Below so many rows dropping is not worth it, unless they are large.
 const TOP_LEAST: usize = 4096;
 
+/// Rows that are kept beyond a LIMIT, in case the first ones cannot be locked.
+const SPARE_LEAST: usize = 8;
+
 /// Whether a sorted result that is held should be cut to its first rows now.
 fn is_surplus(rows: usize, wanted: usize, held: usize, run: &Run) -> bool {
     rows >= wanted.saturating_mul(TOP_SLACK).max(TOP_LEAST) || (rows > wanted && held > run.work_memory)
@@ -98,7 +101,11 @@ impl SelectStream {
                 }
             } else if plan.streams() {
                 match self.filtered(plan, run, transaction).await? {
-                    Some(rows) => project(plan, run, rows)?,
+                    Some(mut rows) => {
+                        // Functions may lock or notify: none is called for a row that LIMIT leaves out.
+                        rows.truncate(self.wanted());
+                        project(plan, run, rows)?
+                    }
                     None => break,
                 }
             } else {
@@ -162,6 +169,9 @@ impl SelectStream {
             let Some(found) = found(reader, plan, access, run, transaction).await? else { return Ok(None) };
             return first_locked(found, wanted, plan, access, run, transaction).await.map(Some);
         }
+        if let (SourceState::Locked(locker), Source::Locked(locked)) = (&mut self.source, &plan.source) {
+            return Box::pin(locker.next(wanted, locked, run, transaction)).await;
+        }
         match self.pulled(plan, run, transaction).await? {
             None => Ok(None),
             Some(Batch::Rows(rows)) => Ok(Some(rows)),
@@ -197,14 +207,15 @@ impl SelectStream {
             _ => Cow::Owned(Expr::And(left.to_vec())),
         };
         let scope = run.scope();
-        let mut result = Ok(());
-        rows.retain(|row| match (&result, filter.holds(&scope, row)) {
-            (Err(_), _) => false,
-            (Ok(()), Ok(holds)) => holds,
-            (Ok(()), Err(error)) => {
-                result = Err(error);
-                false
-            }
+        let (mut result, mut wanted) = (Ok(()), if plan.streams() { self.wanted() } else { usize::MAX });
+        rows.retain(|row| {
+            let holds = wanted > 0
+                && filter.holds(&scope, row).unwrap_or_else(|error| {
+                    (result, wanted) = (Err(error), 0);
+                    false
+                });
+            wanted -= usize::from(holds);
+            holds
         });
         result.map(|()| Some(Batch::Rows(rows)))
     }
@@ -230,10 +241,10 @@ impl SelectStream {
     ) -> Result<Option<Vec<Row>>, Error> {
         let wanted = self.left.map(|_| self.wanted());
         if let Some(wanted) = wanted
-            && let (SourceState::Table(reader), Source::Table(access)) = (&mut self.source, &plan.source)
+            && let (SourceState::Table(reader), Source::Table(access)) = (&self.source, &plan.source)
             && reader.needs_locking(access)
         {
-            return sorted_and_locked(reader, wanted, plan, access, run, transaction).await.map(Some);
+            return Box::pin(sorted_and_locked(wanted, plan, access, run, transaction)).await.map(Some);
         }
         let mut output = Collected::new(plan, wanted);
         match &plan.grouping {
@@ -305,15 +316,42 @@ async fn first_locked(
     Ok(rows)
 }
 
-/// ORDER BY and LIMIT with locks: rows are sorted as they were found, and only then are the first ones locked.
+/// ORDER BY and LIMIT with locks: rows are sorted as they were found, and only then are the first ones locked. If too many of them are passed
+/// over, the table is gone through again for more.
 async fn sorted_and_locked(
-    reader: &mut TableReader,
     wanted: usize,
     plan: &SelectPlan,
     access: &Access,
     run: &Run,
     transaction: &mut dyn Transaction,
 ) -> Result<Vec<Row>, Error> {
+    let (mut locked, mut tried) = (Vec::new(), HashSet::new());
+    while locked.len() < wanted {
+        let missing = wanted - locked.len();
+        let most = missing.saturating_add(SPARE_LEAST.max(4 * tried.len()));
+        let first = first_sorted(most, &tried, plan, access, run, transaction).await?;
+        let is_last = first.len() < most;
+        tried.extend(first.iter().map(|found| Bytes::copy_from_slice(&found.key)));
+        locked.extend(first_locked(first, missing, plan, access, run, transaction).await?);
+        if is_last {
+            break;
+        }
+    }
+    let mut rows = project(plan, run, locked)?;
+    rows.iter_mut().for_each(|row| row.truncate(plan.columns.len()));
+    Ok(rows)
+}
+
+/// The first rows by ORDER BY that were not `tried`.
+async fn first_sorted(
+    wanted: usize,
+    tried: &HashSet<Bytes>,
+    plan: &SelectPlan,
+    access: &Access,
+    run: &Run,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<Found>, Error> {
+    let mut reader = TableReader::new(access, run, Some(wanted as u64), None)?;
     // With what is worked out of each, for its sort keys.
     let mut first: Vec<(Row, Found)> = Vec::new();
     let memory = |first: &[(Row, Found)]| -> usize {
@@ -324,7 +362,8 @@ async fn sorted_and_locked(
         first.sort_by(|(a, _), (b, _)| compare(a, b, &plan.order_by));
         first.truncate(wanted);
     };
-    while let Some(found) = found(reader, plan, access, run, transaction).await? {
+    while let Some(mut found) = found(&mut reader, plan, access, run, transaction).await? {
+        found.retain(|found| !tried.contains(&found.key));
         let keys = project(plan, run, found.iter().map(|found| found.row.clone()).collect())?;
         let known = first.len();
         first.extend(keys.into_iter().zip(found));
@@ -339,10 +378,7 @@ async fn sorted_and_locked(
         crate::cancel::yield_now().await;
     }
     sort(&mut first);
-    let found = first.into_iter().map(|(_, found)| found).collect();
-    let mut rows = project(plan, run, first_locked(found, wanted, plan, access, run, transaction).await?)?;
-    rows.iter_mut().for_each(|row| row.truncate(plan.columns.len()));
-    Ok(rows)
+    Ok(first.into_iter().map(|(_, found)| found).collect())
 }
 
 /// Those rows for which a condition holds.

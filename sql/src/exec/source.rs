@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::index_reader::IndexReader;
+use super::locking::RowLocker;
 use super::relational::RowSource;
 use super::{BATCH_ROWS, Run, SelectStream};
 use crate::catalog::Distribution;
@@ -67,6 +68,7 @@ pub(super) enum SourceState {
     Kept(Arc<Vec<Row>>, usize),
     Table(TableReader),
     Subquery(Box<SelectStream>, Vec<usize>),
+    Locked(Box<RowLocker>),
     Relational(Box<dyn RowSource>),
 }
 
@@ -98,6 +100,7 @@ impl SourceState {
             Source::Subquery(plan, wanted) => {
                 SourceState::Subquery(Box::new(SelectStream::new(plan, run)?), wanted.clone())
             }
+            Source::Locked(plan) => SourceState::Locked(Box::new(RowLocker::new(plan, run)?)),
             Source::Relational(node) => SourceState::Relational(run.engine.start(node, run)?),
         })
     }
@@ -106,13 +109,16 @@ impl SourceState {
     pub(super) fn is_done(&self) -> bool {
         match self {
             SourceState::OneRow(left) => !left,
-            SourceState::Table(TableReader::Keys(keys)) => keys.len() == 0,
+            SourceState::Table(TableReader::Keys(keys, _)) => keys.len() == 0,
             SourceState::Table(TableReader::Scan { done, .. }) => *done,
             SourceState::Table(TableReader::Index(reader)) => reader.is_done(),
             SourceState::Series(series) => series.is_none(),
             SourceState::Rows(rows) => rows.len() == 0,
             SourceState::Kept(rows, given) => rows.len() == *given,
-            SourceState::Values(_) | SourceState::Subquery(..) | SourceState::Relational(_) => false,
+            SourceState::Values(_)
+            | SourceState::Subquery(..)
+            | SourceState::Locked(_)
+            | SourceState::Relational(_) => false,
         }
     }
 
@@ -172,6 +178,9 @@ impl SourceState {
                     batch.into_iter().map(|row| wanted.iter().map(|column| row[*column].clone()).collect()).collect(),
                 ))
             }
+            (SourceState::Locked(locker), Source::Locked(plan)) => {
+                Box::pin(locker.next(usize::MAX, plan, run, transaction)).await
+            }
             (SourceState::Relational(rows), _) => rows.next(run, transaction).await,
             _ => Err(Error::internal("a source and its state differ")),
         }
@@ -188,7 +197,7 @@ pub(super) enum Pulled {
 
 /// Reads a table by the way that the plan chose.
 pub(super) enum TableReader {
-    Keys(std::vec::IntoIter<(Placement, Bytes)>),
+    Keys(std::vec::IntoIter<(Placement, Bytes)>, ReadMode),
     Scan { scan: Scan, from: Option<ScanCursor>, done: bool },
     Index(Box<IndexReader>),
 }
@@ -200,24 +209,40 @@ impl TableReader {
         limit: Option<u64>,
         program: Option<&Bytes>,
     ) -> Result<TableReader, Error> {
+        if access.lock.is_some() && access.past.is_some() {
+            return Err(Error::unsupported("FOR UPDATE with AS OF SYSTEM TIME", "Rows of the past cannot change."));
+        }
         let lookup =
             access.lookup.as_ref().filter(|(slot, _)| matches!(run.slots[*slot], Slot::Value(Value::Array(_))));
         match lookup.map_or(&access.path, |(_, path)| path) {
             Path::Index(path) => {
-                let repeatable = matches!(run.plan.body, Body::Select(_));
+                let repeatable = !matches!(run.plan.body, Body::CopyOut(..));
                 Ok(TableReader::Index(Box::new(IndexReader::new(access, path, &run.scope(), limit, repeatable)?)))
             }
-            Path::Keys(values) => Ok(TableReader::Keys(keys(access, values, run)?.into_iter())),
+            Path::Keys(values) => {
+                let keys = keys(access, values, run)?;
+                // Under a LIMIT most may not be wanted.
+                let lock = access.lock.filter(|_| limit.is_none() || keys.len() == 1);
+                Ok(TableReader::Keys(keys.into_iter(), lock.map_or(ReadMode::Client, ReadMode::Lock)))
+            }
             Path::Range(range) => Ok(match key_range(access, range, run)? {
                 Some((placement, range)) => {
                     let limit = limit.filter(|_| access.limited);
                     let (ordered, reverse) = (access.ordered, access.reverse);
-                    let scan =
-                        Scan { placement, range, ordered, reverse, limit, program: program.cloned(), short: false };
+                    let scan = Scan {
+                        placement,
+                        range,
+                        ordered,
+                        reverse,
+                        limit,
+                        program: program.cloned(),
+                        short: false,
+                        client: true,
+                    };
                     TableReader::Scan { scan, from: None, done: false }
                 }
                 // A comparison with NULL: no rows.
-                None => TableReader::Keys(Vec::new().into_iter()),
+                None => TableReader::Keys(Vec::new().into_iter(), ReadMode::Client),
             }),
         }
     }
@@ -229,14 +254,18 @@ impl TableReader {
         run: &Run,
         transaction: &mut dyn Transaction,
     ) -> Result<Option<Vec<Found>>, Error> {
+        let mut past = access.past.as_ref().map(|past| past.begin());
+        let transaction: &mut dyn Transaction = match &mut past {
+            Some(past) => &mut **past,
+            None => transaction,
+        };
         match self {
-            TableReader::Keys(keys) => {
+            TableReader::Keys(keys, mode) => {
                 let wanted: Vec<(Placement, Bytes)> = keys.take(KEYS_AT_ONCE).collect();
                 if wanted.is_empty() {
                     return Ok(None);
                 }
-                let mode = if access.lock { ReadMode::Lock } else { ReadMode::Snapshot };
-                fetch(access, &wanted, mode, transaction).await.map(Some)
+                fetch(access, &wanted, *mode, transaction).await.map(Some)
             }
             TableReader::Index(reader) => Box::pin(reader.next(access, transaction)).await,
             TableReader::Scan { done: true, .. } => Ok(None),
@@ -246,8 +275,11 @@ impl TableReader {
                 *from = page.next;
                 let mut found = Vec::with_capacity(page.rows.len());
                 for stored in page.rows {
-                    let placement =
-                        if access.lock { Placement::of_key(&access.table, &stored.key)? } else { Placement::AllSlots };
+                    let placement = if access.lock.is_some() {
+                        Placement::of_key(&access.table, &stored.key)?
+                    } else {
+                        Placement::AllSlots
+                    };
                     found.push(Found { placement, row: decode(access, &stored.value)?, key: stored.key });
                 }
                 if run.cancel.is_cancelled() || found.len() > BATCH_ROWS {
@@ -273,7 +305,10 @@ impl TableReader {
         if *done {
             return Ok(None);
         }
-        let page = transaction.scan(scan, from.take()).await?;
+        let page = match &access.past {
+            Some(past) => past.begin().scan(scan, from.take()).await?,
+            None => transaction.scan(scan, from.take()).await?,
+        };
         *done = page.next.is_none();
         *from = page.next;
         // A page may have cost much and say nothing: let interrupts be seen.
@@ -290,11 +325,11 @@ impl TableReader {
 
     /// Whether rows come unlocked although the plan wants locks.
     pub(super) fn needs_locking(&self, access: &Access) -> bool {
-        access.lock
+        access.lock.is_some()
             && match self {
-                TableReader::Keys(_) => false,
+                TableReader::Keys(_, mode) => *mode == ReadMode::Client,
                 TableReader::Scan { .. } => true,
-                TableReader::Index(reader) => reader.mode != ReadMode::Lock,
+                TableReader::Index(reader) => reader.mode == ReadMode::Client,
             }
     }
 }
@@ -306,7 +341,7 @@ pub(super) async fn lock(
     transaction: &mut dyn Transaction,
 ) -> Result<Vec<Found>, Error> {
     let wanted: Vec<(Placement, Bytes)> = found.into_iter().map(|found| (found.placement, found.key)).collect();
-    fetch(access, &wanted, ReadMode::Lock, transaction).await
+    fetch(access, &wanted, access.lock.map_or(ReadMode::EXCLUSIVE, ReadMode::Lock), transaction).await
 }
 
 /// Reads rows by their keys. Those that are not there are left out.

@@ -1,7 +1,7 @@
 //! INSERT … ON CONFLICT.
 //!
 //! The keys that decide are locked, whether or not they are there, and read as they are now. So those who race for a key take turns, and each sees
-//! what the one before has left.
+//! what the one before has left. Below serializable they are looked at first, to lock no more than PostgreSQL does, and rows before their entries.
 
 use std::collections::HashSet;
 
@@ -18,7 +18,7 @@ use crate::plan::access::Access;
 use crate::plan::expression::Scope;
 use crate::plan::target::Target;
 use crate::plan::upsert::Upsert;
-use crate::storage::{Placement, ReadMode, StoredRow, Transaction};
+use crate::storage::{Isolation, Placement, ReadMode, StoredRow, Transaction};
 use crate::value::{Row, Value};
 
 /// A key that decides, and its index.
@@ -61,8 +61,10 @@ impl<'a> Upserter<'a> {
             complete(self.target, &scope, row)?;
             arbiters.push(self.arbiters(&scope, row)?);
         }
-        let keys: Vec<_> = arbiters.iter().flatten().map(|(_, placement, key)| (*placement, key.clone())).collect();
-        let mut stored = transaction.get(&keys, ReadMode::Lock).await?.into_iter();
+        if changes.run.context.settings.isolation() != Isolation::Serializable {
+            self.look_first(&mut rows, &mut arbiters, transaction).await?;
+        }
+        let mut stored = transaction.get(&keys_of(&arbiters), ReadMode::EXCLUSIVE).await?.into_iter();
         // Keys that were there just now, and whose rows have been updated since.
         let mut outdated = Vec::new();
         for (row, arbiters) in rows.into_iter().zip(arbiters) {
@@ -93,6 +95,33 @@ impl<'a> Upserter<'a> {
         Ok(())
     }
 
+    /// Leaves out the rows for which nothing is to be done, or locks those that are in the way as an UPDATE or a DELETE of them would.
+    async fn look_first(
+        &self,
+        rows: &mut Vec<Row>,
+        arbiters: &mut Vec<Vec<Arbiter<'a>>>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let updates = self.plan.new_row.is_some();
+        if updates && self.plan.arbiters.iter().all(|bound| bound.index.is_of_rows()) {
+            return Ok(());
+        }
+        let mut seen = transaction.get(&keys_of(arbiters), ReadMode::Client).await?.into_iter();
+        let mut in_the_way = Vec::new();
+        for (row, its) in std::mem::take(rows).into_iter().zip(std::mem::take(arbiters)) {
+            let before = in_the_way.len();
+            for ((index, _, key), value) in its.iter().zip(seen.by_ref()) {
+                let entry = value.map(|value| StoredRow { key: key.clone(), value });
+                in_the_way.extend(rows_named(&self.target.table, index, entry.as_slice())?);
+            }
+            if updates || in_the_way.len() == before {
+                rows.push(row);
+                arbiters.push(its);
+            }
+        }
+        if updates { transaction.get(&in_the_way, ReadMode::EXCLUSIVE).await.map(drop) } else { Ok(()) }
+    }
+
     async fn locked_row(
         &self,
         index: &Index,
@@ -103,9 +132,13 @@ impl<'a> Upserter<'a> {
             return Found::new(&self.access, entry);
         }
         let keys = rows_named(&self.target.table, index, &[entry])?;
-        let row = fetch(&self.access, &keys, ReadMode::Lock, transaction).await?.pop();
+        let row = fetch(&self.access, &keys, ReadMode::EXCLUSIVE, transaction).await?.pop();
         row.ok_or_else(|| Error::retry("could not serialize access due to concurrent delete"))
     }
+}
+
+fn keys_of(arbiters: &[Vec<Arbiter<'_>>]) -> Vec<(Placement, Bytes)> {
+    arbiters.iter().flatten().map(|(_, placement, key)| (*placement, key.clone())).collect()
 }
 
 fn second_time() -> Error {

@@ -5,6 +5,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use super::locking::lock_seen;
 use super::row_writer::{KeyCheck, RowWriter};
 use super::select::keep;
 use super::source::{Found, KEYS_MAX, TableReader, lock};
@@ -16,7 +17,7 @@ use crate::plan::expression::Expr;
 use crate::plan::select::{SelectPlan, Source};
 use crate::plan::target::Target;
 use crate::plan::write::{ChangePlan, InsertPlan, InsertSource, Returning};
-use crate::storage::{Placement, Scan, Transaction};
+use crate::storage::{Placement, RowLock, Scan, Transaction};
 use crate::value::{Row, Value, row_memory};
 
 /// What a row change did.
@@ -133,7 +134,7 @@ fn reads(query: &SelectPlan, table: u32) -> bool {
         Source::Table(access) => access.table.id == table,
         Source::Subquery(inner, _) => reads(inner, table),
         // Which of its leaves are still read when the first row comes out, only the engine knows.
-        Source::Relational(_) => true,
+        Source::Relational(_) | Source::Locked(_) => true,
         _ => false,
     }
 }
@@ -167,8 +168,14 @@ async fn change_locked(
     if let TableReader::Index(index) = &mut reader {
         let table = &plan.access.table;
         reader = match Box::pin(index.all_keys(table, KEYS_MAX, transaction)).await? {
-            Some(keys) => TableReader::Keys(keys.into_iter()),
-            None => TableReader::Scan { scan: Scan::of_all(table, table.storage_id), from: None, done: false },
+            Some(keys) => TableReader::Keys(
+                keys.into_iter(),
+                plan.access.lock.map_or(crate::storage::ReadMode::Client, crate::storage::ReadMode::Lock),
+            ),
+            None => {
+                let scan = Scan { client: true, ..Scan::of_all(table, table.storage_id) };
+                TableReader::Scan { scan, from: None, done: false }
+            }
         };
     }
     let search = plan.search.as_ref().filter(|_| reader.needs_locking(&plan.access));
@@ -213,7 +220,9 @@ async fn change_found(
         }
         yield_now().await;
     }
-    for (old, new, beside) in found {
+    let seen: Vec<&[Value]> = found.iter().map(|(old, ..)| &old.row[..]).collect();
+    let is_there = lock_seen(&plan.access, RowLock::EXCLUSIVE, &seen, run, transaction).await?;
+    for ((old, new, beside), _) in found.into_iter().zip(is_there).filter(|(_, is_there)| *is_there) {
         changes.make(Some(old), new, beside, transaction).await?;
     }
     Ok(())

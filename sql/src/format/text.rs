@@ -107,7 +107,8 @@ pub(crate) fn parse_value(text: &str, ty: &Type, settings: &FormatSettings) -> R
 }
 
 #[cold]
-pub(crate) fn undefined_relation(name: &str) -> Error {
+pub(crate) fn undefined_relation(written: &str) -> Error {
+    let name = written.replace('"', "");
     Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist"))
 }
 

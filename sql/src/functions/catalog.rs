@@ -36,12 +36,10 @@ pub(super) fn no_oid(_: Context<'_>, _: &[Value]) -> Result<Value> {
     Ok(Value::Oid(0))
 }
 
-/// `pg_get_userbyid(oid)`: the session's user is the only role.
+/// `pg_get_userbyid(oid)`
 pub(super) fn user_by_id(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(match oid(&a[0]) {
-        oids::USER => Value::text(context.user()),
-        other => Value::text(format!("unknown (OID={other})")),
-    })
+    let oid = oid(&a[0]);
+    Ok(context.rights()?.name_of(oid).map_or_else(|| Value::text(format!("unknown (OID={oid})")), Value::text))
 }
 
 fn is_pretty(argument: Option<&Value>) -> bool {
@@ -183,7 +181,9 @@ pub(super) fn schema_oid(context: Context<'_>, a: &[Value]) -> Result<Value> {
 
 /// `to_regrole(name)`
 pub(super) fn to_role(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(if unquoted(&a[0]) == context.user() { Value::Oid(oids::USER) } else { Value::Null })
+    let (rights, name) = (context.rights()?, unquoted(&a[0]));
+    let (oid, shown) = rights.shown(Some(&name));
+    Ok(if shown == name { Value::Oid(oid) } else { Value::Null })
 }
 
 /// `name::regrole`

@@ -1,6 +1,7 @@
 //! The scalar functions, as in PostgreSQL's `pg_proc`, and how a call finds its function.
 
 use super::sequences;
+use super::sessions::{self, EXCLUSIVE, SESSION, SHARED, TRANSACTION};
 use crate::cast::{CastContext, can_cast, resolve_cast};
 use crate::error::Error;
 use crate::functions::procedure::Procedure;
@@ -52,6 +53,9 @@ macro_rules! functions {
     };
     (@entry volatile, $name:literal, $parameters:expr, $result:expr, $eval:expr) => {
         Entry { name: $name, parameters: $parameters, result: $result, volatility: Volatility::Volatile, strict: true, eval: $eval }
+    };
+    (@entry acting, $name:literal, $parameters:expr, $result:expr, $eval:expr) => {
+        Entry { name: $name, parameters: $parameters, result: $result, volatility: Volatility::Volatile, strict: false, eval: $eval }
     };
     (@entry lenient, $name:literal, $parameters:expr, $result:expr, $eval:expr) => {
         Entry { name: $name, parameters: $parameters, result: $result, volatility: Volatility::Stable, strict: false, eval: $eval }
@@ -177,6 +181,8 @@ const TABLE: &[Entry] = functions! {
     fixed "reverse"(TEXT) -> TEXT, strings::reverse;
     fixed "overlay"(TEXT, TEXT, INT4) -> TEXT, strings::overlay;
     fixed "overlay"(TEXT, TEXT, INT4, INT4) -> TEXT, strings::overlay;
+    fixed "hashtext"(TEXT) -> INT4, super::hashes::text;
+    fixed "hashtextextended"(TEXT, INT8) -> INT8, super::hashes::text_extended;
     fixed "md5"(TEXT) -> TEXT, strings::md5;
     fixed "md5"(BYTEA) -> TEXT, strings::md5;
     fixed "ascii"(TEXT) -> INT4, strings::ascii;
@@ -295,7 +301,31 @@ const TABLE: &[Entry] = functions! {
     stable "pg_type_is_visible"(OID) -> BOOL, system::always_true;
     stable "pg_function_is_visible"(OID) -> BOOL, system::always_true;
     stable "pg_is_in_recovery"() -> BOOL, system::always_false;
-    stable "pg_advisory_unlock_all"() -> TEXT, system::empty_text;
+    volatile "pg_advisory_lock"(INT8) -> TEXT, sessions::lock::<SESSION, EXCLUSIVE>;
+    volatile "pg_advisory_lock"(INT4, INT4) -> TEXT, sessions::lock::<SESSION, EXCLUSIVE>;
+    volatile "pg_advisory_lock_shared"(INT8) -> TEXT, sessions::lock::<SESSION, SHARED>;
+    volatile "pg_advisory_lock_shared"(INT4, INT4) -> TEXT, sessions::lock::<SESSION, SHARED>;
+    volatile "pg_advisory_xact_lock"(INT8) -> TEXT, sessions::lock::<TRANSACTION, EXCLUSIVE>;
+    volatile "pg_advisory_xact_lock"(INT4, INT4) -> TEXT, sessions::lock::<TRANSACTION, EXCLUSIVE>;
+    volatile "pg_advisory_xact_lock_shared"(INT8) -> TEXT, sessions::lock::<TRANSACTION, SHARED>;
+    volatile "pg_advisory_xact_lock_shared"(INT4, INT4) -> TEXT, sessions::lock::<TRANSACTION, SHARED>;
+    volatile "pg_try_advisory_lock"(INT8) -> BOOL, sessions::try_lock::<SESSION, EXCLUSIVE>;
+    volatile "pg_try_advisory_lock"(INT4, INT4) -> BOOL, sessions::try_lock::<SESSION, EXCLUSIVE>;
+    volatile "pg_try_advisory_lock_shared"(INT8) -> BOOL, sessions::try_lock::<SESSION, SHARED>;
+    volatile "pg_try_advisory_lock_shared"(INT4, INT4) -> BOOL, sessions::try_lock::<SESSION, SHARED>;
+    volatile "pg_try_advisory_xact_lock"(INT8) -> BOOL, sessions::try_lock::<TRANSACTION, EXCLUSIVE>;
+    volatile "pg_try_advisory_xact_lock"(INT4, INT4) -> BOOL, sessions::try_lock::<TRANSACTION, EXCLUSIVE>;
+    volatile "pg_try_advisory_xact_lock_shared"(INT8) -> BOOL, sessions::try_lock::<TRANSACTION, SHARED>;
+    volatile "pg_try_advisory_xact_lock_shared"(INT4, INT4) -> BOOL, sessions::try_lock::<TRANSACTION, SHARED>;
+    volatile "pg_advisory_unlock"(INT8) -> BOOL, sessions::unlock::<EXCLUSIVE>;
+    volatile "pg_advisory_unlock"(INT4, INT4) -> BOOL, sessions::unlock::<EXCLUSIVE>;
+    volatile "pg_advisory_unlock_shared"(INT8) -> BOOL, sessions::unlock::<SHARED>;
+    volatile "pg_advisory_unlock_shared"(INT4, INT4) -> BOOL, sessions::unlock::<SHARED>;
+    volatile "pg_advisory_unlock_all"() -> TEXT, sessions::unlock_all;
+    acting "pg_notify"(TEXT, TEXT) -> TEXT, sessions::notify;
+    volatile "pg_cancel_backend"(INT4) -> BOOL, sessions::cancel;
+    volatile "pg_terminate_backend"(INT4) -> BOOL, sessions::terminate;
+    volatile "pg_blocking_pids"(INT4) -> ANY, sessions::blockers;
     fixed "pg_encoding_to_char"(INT4) -> NAME, system::encoding_to_char;
     lenient "inet_server_addr"() -> TEXT, system::inet_none;
     lenient "inet_client_addr"() -> TEXT, system::inet_none;
@@ -375,28 +405,28 @@ const TABLE: &[Entry] = functions! {
     stable "pg_operator_is_visible"(OID) -> BOOL, system::always_true;
     stable "pg_opclass_is_visible"(OID) -> BOOL, system::always_true;
     stable "pg_statistics_obj_is_visible"(OID) -> BOOL, system::always_true;
-    stable "has_table_privilege"(ANY, TEXT) -> BOOL, system::always_true;
-    stable "has_table_privilege"(ANY, ANY, TEXT) -> BOOL, system::always_true;
-    stable "has_any_column_privilege"(ANY, TEXT) -> BOOL, system::always_true;
-    stable "has_any_column_privilege"(ANY, ANY, TEXT) -> BOOL, system::always_true;
-    stable "has_schema_privilege"(ANY, TEXT) -> BOOL, system::always_true;
-    stable "has_schema_privilege"(ANY, ANY, TEXT) -> BOOL, system::always_true;
-    stable "has_database_privilege"(ANY, TEXT) -> BOOL, system::always_true;
-    stable "has_database_privilege"(ANY, ANY, TEXT) -> BOOL, system::always_true;
+    stable "has_table_privilege"(ANY, TEXT) -> BOOL, super::privileges::on_table;
+    stable "has_table_privilege"(ANY, ANY, TEXT) -> BOOL, super::privileges::on_table;
+    stable "has_any_column_privilege"(ANY, TEXT) -> BOOL, super::privileges::on_any_column;
+    stable "has_any_column_privilege"(ANY, ANY, TEXT) -> BOOL, super::privileges::on_any_column;
+    stable "has_schema_privilege"(ANY, TEXT) -> BOOL, super::privileges::on_schema;
+    stable "has_schema_privilege"(ANY, ANY, TEXT) -> BOOL, super::privileges::on_schema;
+    stable "has_database_privilege"(ANY, TEXT) -> BOOL, super::privileges::on_database;
+    stable "has_database_privilege"(ANY, ANY, TEXT) -> BOOL, super::privileges::on_database;
     stable "has_function_privilege"(ANY, TEXT) -> BOOL, system::always_true;
     stable "has_function_privilege"(ANY, ANY, TEXT) -> BOOL, system::always_true;
-    stable "has_sequence_privilege"(ANY, TEXT) -> BOOL, system::always_true;
-    stable "has_sequence_privilege"(ANY, ANY, TEXT) -> BOOL, system::always_true;
+    stable "has_sequence_privilege"(ANY, TEXT) -> BOOL, super::privileges::on_sequence;
+    stable "has_sequence_privilege"(ANY, ANY, TEXT) -> BOOL, super::privileges::on_sequence;
     stable "has_tablespace_privilege"(ANY, TEXT) -> BOOL, system::always_true;
     stable "has_tablespace_privilege"(ANY, ANY, TEXT) -> BOOL, system::always_true;
     stable "has_language_privilege"(ANY, TEXT) -> BOOL, system::always_true;
     stable "has_language_privilege"(ANY, ANY, TEXT) -> BOOL, system::always_true;
     stable "has_type_privilege"(ANY, TEXT) -> BOOL, system::always_true;
     stable "has_type_privilege"(ANY, ANY, TEXT) -> BOOL, system::always_true;
-    stable "pg_has_role"(ANY, TEXT) -> BOOL, system::always_true;
-    stable "pg_has_role"(ANY, ANY, TEXT) -> BOOL, system::always_true;
-    stable "has_column_privilege"(ANY, ANY, TEXT) -> BOOL, system::always_true;
-    stable "has_column_privilege"(ANY, ANY, ANY, TEXT) -> BOOL, system::always_true;
+    stable "pg_has_role"(ANY, TEXT) -> BOOL, super::privileges::of_role;
+    stable "pg_has_role"(ANY, ANY, TEXT) -> BOOL, super::privileges::of_role;
+    stable "has_column_privilege"(ANY, ANY, TEXT) -> BOOL, super::privileges::on_column;
+    stable "has_column_privilege"(ANY, ANY, ANY, TEXT) -> BOOL, super::privileges::on_column;
 };
 
 /// Functions that take any number of arguments of any type: fixed parameters first, then the rest.
@@ -515,7 +545,11 @@ pub fn resolve_function(name: &str, arguments: &[Type]) -> Result<FunctionSig, E
     Ok(FunctionSig {
         name: name.to_owned(),
         arguments: resolved,
-        result: if entry.result.same_base(&ANY) { Type::Array(Box::new(Type::Text)) } else { entry.result.clone() },
+        result: match (entry.result.same_base(&ANY), name) {
+            (true, "pg_blocking_pids") => Type::Array(Box::new(INT4)),
+            (true, _) => Type::Array(Box::new(TEXT)),
+            (false, _) => entry.result.clone(),
+        },
         volatility: entry.volatility,
         strict: entry.strict,
         body: Body::Code(entry.eval),

@@ -4,6 +4,7 @@ use sqlparser::tokenizer::Token;
 
 use super::data_type::data_type;
 use super::ddl::{AlterOperation, Change, ColumnChange, Generated, RelationKind, SequenceOptions, TypeChange};
+use super::privileges::Owned;
 use super::{Reader, Stop};
 use crate::error::Error;
 
@@ -22,22 +23,22 @@ impl Reader<'_> {
         if self.words(&["RENAME", "TO"]) {
             return Ok(Change::Rename { name, if_exists, to: self.table_name()?.name });
         }
+        if self.words(&["OWNER", "TO"]) {
+            return Ok(Change::Owner(Owned::Relation { name, if_exists }, self.role_name()?));
+        }
         match kind {
             RelationKind::Table => {
                 Ok(Change::AlterTable { name, if_exists, operations: self.list(Self::alter_operation)? })
             }
             RelationKind::Index => self.refuse_action("ALTER INDEX"),
-            RelationKind::Sequence if self.at_end() || self.sees("OWNER") || self.sees("SET") => {
-                self.refuse_action("ALTER SEQUENCE")
-            }
+            RelationKind::Sequence if self.at_end() || self.sees("SET") => self.refuse_action("ALTER SEQUENCE"),
             RelationKind::Sequence => Ok(Change::AlterSequence { name, if_exists, options: self.sequence_options()? }),
         }
     }
 
     fn refuse_action<T>(&mut self, command: &str) -> Result<T, Stop> {
         if self.sees("OWNER") {
-            let hint = "There are no owners yet. For a dump: pg_dump --no-owner.";
-            return Err(Error::unsupported(format_args!("{command} OWNER TO"), hint).into());
+            return Err(Error::unsupported("OWNER TO among other actions", "Give it a statement of its own.").into());
         }
         let Some(first) = REFUSED.iter().find(|word| self.word(word)) else { return self.unexpected() };
         let feature = match &self.parser.peek_token_ref().token {

@@ -9,7 +9,7 @@ use super::data_type::data_type;
 use super::ddl::{Change, Ddl};
 use super::statement::{Explain, SetScope, SetValue, Statement, TransactionModes};
 use super::strings::text_of;
-use super::{Reader, Stop};
+use super::{Reader, Stop, is_word};
 use crate::error::{Error, SqlState};
 use crate::format::{IntervalFields, IntervalStyle, parse_interval, parse_interval_fields};
 use crate::value::{Interval, TimeZone, USECS_PER_SEC};
@@ -23,6 +23,7 @@ impl Reader<'_> {
             _ => return self.unexpected(),
         };
         match first.as_str() {
+            "WITH" if self.changes_rows_behind_with() => return self.with_change(),
             "" | "SELECT" | "WITH" | "VALUES" | "TABLE" => return Ok(Statement::Query(self.parser.parse_query()?)),
             "INSERT" => return self.insert(),
             "UPDATE" | "DELETE" => return self.row_statement(),
@@ -49,8 +50,16 @@ impl Reader<'_> {
             "SAVEPOINT" => Ok(Statement::Savepoint(self.identifier()?)),
             "RELEASE" => Ok(Statement::Release(self.savepoint()?)),
             "SET" => self.set(),
+            "RESET" if self.words(&["SESSION", "AUTHORIZATION"]) => Ok(Statement::Reset(Some("role".to_owned()))),
             "RESET" => Ok(Statement::Reset(self.setting_or_all()?)),
             "SHOW" => Ok(Statement::Show(self.setting_or_all()?)),
+            "GRANT" | "REVOKE" => self.grant(first == "GRANT"),
+            "REASSIGN" => self.reassign_owned(),
+            "DROP" if self.words(&["OWNED", "BY"]) => self.drop_owned(),
+            "CREATE" if ["ROLE", "USER", "GROUP"].iter().any(|word| self.sees(word)) => self.create_role(),
+            "DROP" if ["ROLE", "USER", "GROUP"].iter().any(|word| self.sees(word)) => self.drop_role(),
+            "ALTER" if self.words(&["DEFAULT", "PRIVILEGES"]) => self.default_privileges(),
+            "ALTER" if ["DATABASE", "ROLE", "USER"].iter().any(|word| self.sees(word)) => self.set_default(),
             "CREATE" | "ALTER" | "DROP" | "TRUNCATE" | "REINDEX" => Ok(Statement::Ddl(Box::new(self.ddl(&first)?))),
             "COPY" => self.copy(),
             "EXPLAIN" => self.explain(tokens),
@@ -60,13 +69,18 @@ impl Reader<'_> {
                 self.word("PREPARE");
                 Ok(Statement::Deallocate(if self.word("ALL") { None } else { Some(self.identifier()?) }))
             }
+            "CALL" => self.call(),
             "DISCARD" => self.discard(),
             "DECLARE" => self.declare(),
             "FETCH" => self.fetch(false),
             "MOVE" => self.fetch(true),
             "CLOSE" if self.word("ALL") => Ok(Statement::Discard("CURSORS")),
             "CLOSE" => Ok(Statement::CloseCursor(self.identifier()?)),
-            "UNLISTEN" if self.parser.consume_token(&Token::Mul) => Ok(Statement::Discard("CHANNELS")),
+            "UNLISTEN" if self.parser.consume_token(&Token::Mul) => Ok(Statement::Unlisten(None)),
+            "UNLISTEN" => Ok(Statement::Unlisten(Some(self.channel()?))),
+            "LISTEN" => Ok(Statement::Listen(self.channel()?)),
+            "NOTIFY" => self.notify(),
+            "LOCK" => self.lock(),
             "VACUUM" => self.maintenance("VACUUM"),
             "ANALYZE" | "ANALYSE" => self.maintenance("ANALYZE"),
             _ => {
@@ -74,6 +88,34 @@ impl Reader<'_> {
                 self.unexpected()
             }
         }
+    }
+
+    /// Whether INSERT, UPDATE or DELETE follows the queries of the WITH that comes next.
+    fn changes_rows_behind_with(&self) -> bool {
+        let mut depth = 0;
+        for at in self.parser.index().. {
+            match self.parser.token_at(at).token {
+                Token::EOF => break,
+                Token::LParen => depth += 1,
+                Token::RParen => {
+                    depth -= 1;
+                    let next = self.parser.token_at(at + 1);
+                    if depth == 0 && next.token != Token::Comma && !is_word(next, "AS") {
+                        return ["INSERT", "UPDATE", "DELETE"].iter().any(|word| is_word(next, word));
+                    }
+                }
+                _ => {}
+            }
+        }
+        false
+    }
+
+    fn with_change(&mut self) -> Result<Statement, Stop> {
+        let with_token = self.parser.next_token().into();
+        let recursive = self.word("RECURSIVE");
+        let cte_tables = self.list(|reader| Ok(reader.parser.parse_cte()?))?;
+        let change = if self.sees("INSERT") { self.insert()? } else { self.row_statement()? };
+        Ok(Statement::With(Box::new(ast::With { with_token, recursive, cte_tables }), Arc::new(change)))
     }
 
     fn row_statement(&mut self) -> Result<Statement, Stop> {
@@ -144,7 +186,7 @@ impl Reader<'_> {
     }
 
     /// SET, its first word already read.
-    fn set(&mut self) -> Result<Statement, Stop> {
+    pub(super) fn set(&mut self) -> Result<Statement, Stop> {
         if self.words(&["SESSION", "CHARACTERISTICS", "AS", "TRANSACTION"]) {
             return Ok(Statement::SetTransaction { modes: self.transaction_modes()?, session: true });
         }
@@ -158,8 +200,7 @@ impl Reader<'_> {
         }
         // Any other is refused before.
         if self.words(&["SESSION", "AUTHORIZATION", "DEFAULT"]) {
-            let name = "session_authorization".to_owned();
-            return Ok(Statement::Set { scope: SetScope::Session, name, value: SetValue::Default });
+            return Ok(Statement::Set { scope: SetScope::Session, name: "role".to_owned(), value: SetValue::Default });
         }
         let scope = if self.word("LOCAL") {
             SetScope::Local
@@ -192,7 +233,7 @@ impl Reader<'_> {
             return Ok(Statement::Set { scope, name: "client_encoding".to_owned(), value });
         }
         let name = self.setting_name()?;
-        if !self.word("TO") && !self.parser.consume_token(&Token::Eq) {
+        if !self.word("TO") && !self.parser.consume_token(&Token::Eq) && name != "role" {
             return self.unexpected();
         }
         if self.word("DEFAULT") {
@@ -227,7 +268,7 @@ impl Reader<'_> {
     }
 
     /// A setting's name in lower case, with its dots.
-    fn setting_name(&mut self) -> Result<String, Stop> {
+    pub(super) fn setting_name(&mut self) -> Result<String, Stop> {
         let mut name = self.identifier()?;
         while self.parser.consume_token(&Token::Period) {
             name.push('.');
@@ -257,7 +298,7 @@ impl Reader<'_> {
         Ok(value)
     }
 
-    fn setting_or_all(&mut self) -> Result<Option<String>, Stop> {
+    pub(super) fn setting_or_all(&mut self) -> Result<Option<String>, Stop> {
         if self.word("ALL") {
             return Ok(None);
         }
@@ -317,7 +358,7 @@ impl Reader<'_> {
         }
         let statement = self.inner_statement(tokens)?;
         match statement {
-            Statement::Query(_) | Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) => {
+            _ if statement.is_about_rows() => {
                 Ok(Statement::Explain(Explain { verbose, statement: Arc::new(statement) }))
             }
             Statement::Execute { .. } => {
@@ -343,9 +384,7 @@ impl Reader<'_> {
         self.expect_word("AS")?;
         let statement = self.inner_statement(tokens)?;
         match statement {
-            Statement::Query(_) | Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) => {
-                Ok(Statement::Prepare { name, types, statement: Arc::new(statement) })
-            }
+            _ if statement.is_about_rows() => Ok(Statement::Prepare { name, types, statement: Arc::new(statement) }),
             _ => Err(Error::syntax("PREPARE takes a query, INSERT, UPDATE or DELETE").into()),
         }
     }
@@ -375,6 +414,16 @@ impl Reader<'_> {
             self.parser.expect_token(&Token::RParen)?;
         }
         Ok(Statement::Execute { name, arguments })
+    }
+
+    /// CALL, its first word already read.
+    fn call(&mut self) -> Result<Statement, Stop> {
+        if !self.word("epoch_create") {
+            self.parser.prev_token();
+            let refusal = Error::unsupported("CALL", "The only procedure is epoch_create().");
+            return Err(super::at(refusal, Some(self.parser.peek_token_ref()), self.positions).into());
+        }
+        self.in_parentheses(|_| Ok(Statement::CreateEpoch))
     }
 
     fn discard(&mut self) -> Result<Statement, Stop> {

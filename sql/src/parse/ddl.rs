@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::TableName;
+use super::privileges::{Grant, Owned};
+use super::roles::RoleName;
 use crate::types::Type;
 
 /// Names, each with its place in the text.
@@ -61,6 +63,12 @@ pub(crate) enum Change {
     Reindex(TableName),
     /// Of all tables if none is named.
     Analyze(Vec<TableName>),
+    Grant(Grant),
+    Owner(Owned, RoleName),
+    DropOwned {
+        roles: Vec<RoleName>,
+        cascade: bool,
+    },
 }
 
 /// What shares the names of a schema.

@@ -204,8 +204,12 @@ impl Dialect for QuorateDialect {
     }
 
     /// The library takes all that follows `DISTINCT FROM` for its operand, AND and OR included, and a list behind IN that begins with a subquery
-    /// for that subquery.
+    /// for that subquery. It knows no COLLATE behind a cast.
     fn parse_infix(&self, parser: &mut Parser, expr: &Expr, precedence: u8) -> Option<Result<Expr, ParserError>> {
+        if parser.parse_keyword(Keyword::COLLATE) {
+            let collation = parser.parse_object_name(false);
+            return Some(collation.map(|collation| Expr::Collate { expr: Box::new(expr.clone()), collation }));
+        }
         let negated = parser.peek_keyword(Keyword::NOT);
         let word = usize::from(negated);
         if matches!(&parser.peek_nth_token_ref(word).token, Token::Word(word) if word.keyword == Keyword::IN)

@@ -7,8 +7,6 @@ use crate::error::Error;
 
 const NO_HINT: &str = "";
 const ONE_TABLE: &str = "Create the table with the columns and the primary key that it needs.";
-const NO_ROLES: &str = "There are no roles yet; the server trusts whom it lets connect.";
-const POLL: &str = "Poll a table instead.";
 
 /// First words, the feature's name, and the hint. The first match counts.
 const REFUSED: &[(&[&str], &str, &str)] = &[
@@ -26,18 +24,14 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
     (&["CREATE", "FOREIGN"], "CREATE FOREIGN TABLE", NO_HINT),
     (&["CREATE", "SCHEMA"], "CREATE SCHEMA", "All tables are in the schema \"public\"."),
     (&["DROP", "SCHEMA"], "DROP SCHEMA", "All tables are in the schema \"public\"."),
+    (
+        &["ALTER", "SCHEMA"],
+        "ALTER SCHEMA",
+        "The one schema belongs to the owner of the database: ALTER DATABASE … OWNER TO.",
+    ),
+    (&["ALTER", "GROUP"], "ALTER GROUP", "Use GRANT and REVOKE."),
     (&["CREATE", "DATABASE"], "CREATE DATABASE", "Use quorate-admin dbCreate."),
     (&["DROP", "DATABASE"], "DROP DATABASE", "Use quorate-admin dbDestroy."),
-    (&["CREATE", "ROLE"], "CREATE ROLE", NO_ROLES),
-    (&["CREATE", "USER"], "CREATE USER", NO_ROLES),
-    (&["CREATE", "GROUP"], "CREATE GROUP", NO_ROLES),
-    (&["ALTER", "ROLE"], "ALTER ROLE", NO_ROLES),
-    (&["ALTER", "USER"], "ALTER USER", NO_ROLES),
-    (&["DROP", "ROLE"], "DROP ROLE", NO_ROLES),
-    (&["DROP", "USER"], "DROP USER", NO_ROLES),
-    (&["GRANT"], "GRANT", NO_ROLES),
-    (&["REVOKE"], "REVOKE", NO_ROLES),
-    (&["REASSIGN"], "REASSIGN OWNED", NO_ROLES),
     (&["CREATE", "TRIGGER"], "CREATE TRIGGER", NO_HINT),
     (&["CREATE", "EXTENSION"], "CREATE EXTENSION", NO_HINT),
     (&["CREATE", "FUNCTION"], "CREATE FUNCTION", NO_HINT),
@@ -59,12 +53,7 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
     (&["PREPARE", "TRANSACTION"], "PREPARE TRANSACTION", "Every transaction is committed on all replica sets at once."),
     (&["COMMIT", "PREPARED"], "COMMIT PREPARED", NO_HINT),
     (&["ROLLBACK", "PREPARED"], "ROLLBACK PREPARED", NO_HINT),
-    (&["LISTEN"], "LISTEN", POLL),
-    (&["UNLISTEN"], "UNLISTEN", POLL),
-    (&["NOTIFY"], "NOTIFY", POLL),
-    (&["LOCK"], "LOCK TABLE", "Use SELECT ... FOR UPDATE; transactions are serializable anyway."),
     (&["MERGE"], "MERGE", "Use UPDATE and INSERT in one transaction."),
-    (&["CALL"], "CALL", NO_HINT),
     (&["DO"], "DO", NO_HINT),
     (&["COMMENT"], "COMMENT", NO_HINT),
     (&["SECURITY"], "SECURITY LABEL", NO_HINT),
@@ -72,9 +61,7 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
     (&["LOAD"], "LOAD", NO_HINT),
     (&["IMPORT"], "IMPORT FOREIGN SCHEMA", NO_HINT),
     (&["ALTER", "SYSTEM"], "ALTER SYSTEM", "Change the configuration file of the instance."),
-    (&["ALTER", "DATABASE"], "ALTER DATABASE", "Use quorate-admin."),
-    (&["SET", "ROLE"], "SET ROLE", NO_ROLES),
-    (&["SET", "SESSION", "AUTHORIZATION"], "SET SESSION AUTHORIZATION", NO_ROLES),
+    (&["SET", "SESSION", "AUTHORIZATION"], "SET SESSION AUTHORIZATION", "Use SET ROLE."),
     (&["DROP", "VIEW"], "DROP VIEW", "There are no views."),
     (&["DROP", "FUNCTION"], "DROP FUNCTION", "There are no user-defined functions."),
     (&["DROP", "TYPE"], "DROP TYPE", "There are no user-defined types."),
@@ -95,10 +82,6 @@ pub(super) fn by_first_words(tokens: &[TokenWithSpan]) -> Option<Error> {
         pattern.len() <= words.len()
             && pattern.iter().zip(&words).all(|(expected, word)| expected.eq_ignore_ascii_case(word))
     };
-    // There are no channels, so there is nothing to do; pools say this to sessions that they take back.
-    if matches(&["UNLISTEN"]) && tokens.get(1).is_some_and(|token| token.token == Token::Mul) {
-        return None;
-    }
     if matches(&["SET", "SESSION", "AUTHORIZATION"])
         && tokens
             .get(3)

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use sqlparser::ast;
 
 use super::copy::Copy;
-use super::{Ddl, Insert};
+use super::{Ddl, Insert, LockTables, RoleStatement, SetDefault};
 use crate::types::Type;
 
 /// A table as a statement names it.
@@ -32,6 +32,8 @@ pub enum Statement {
     Update(Box<ast::Update>),
     /// DELETE.
     Delete(Box<ast::Delete>),
+    /// One of those three behind WITH.
+    With(Box<ast::With>, Arc<Statement>),
     /// Whatever changes the catalog.
     Ddl(Box<Ddl>),
     /// SET CONSTRAINTS.
@@ -107,13 +109,38 @@ pub enum Statement {
     Fetch(Fetch),
     /// CLOSE.
     CloseCursor(String),
-    /// DISCARD, with what was named (`ALL`, `PLANS`, `SEQUENCES`, `TEMP`); CLOSE ALL (`CURSORS`) and UNLISTEN * (`CHANNELS`).
+    /// DISCARD, with what was named (`ALL`, `PLANS`, `SEQUENCES`, `TEMP`); CLOSE ALL (`CURSORS`).
     Discard(&'static str),
     /// VACUUM without ANALYZE, with the tables named: nothing to do here.
     Vacuum(Vec<TableName>),
+    /// `CALL epoch_create()`.
+    CreateEpoch,
+    /// LOCK TABLE.
+    Lock(LockTables),
+    /// LISTEN.
+    Listen(String),
+    /// UNLISTEN; `None` for all channels.
+    Unlisten(Option<String>),
+    /// NOTIFY.
+    Notify {
+        /// The channel.
+        channel: String,
+        /// Empty if there is none.
+        payload: String,
+    },
+    /// A setting for later sessions.
+    SetDefault(Box<SetDefault>),
+    /// Whatever changes the roles.
+    Role(Box<RoleStatement>),
 }
 
 impl Statement {
+    /// Whether it is a query, INSERT, UPDATE or DELETE.
+    pub fn is_about_rows(&self) -> bool {
+        use Statement::{Delete, Insert, Query, Update, With};
+        matches!(self, Query(_) | Insert(_) | Update(_) | Delete(_) | With(..))
+    }
+
     /// Whether it may change what queries under way are about to read.
     pub fn may_change(&self) -> bool {
         matches!(
@@ -121,6 +148,7 @@ impl Statement {
             Statement::Insert(_)
                 | Statement::Update(_)
                 | Statement::Delete(_)
+                | Statement::With(..)
                 | Statement::Copy(_)
                 | Statement::Ddl(_)
                 | Statement::Execute { .. }

@@ -421,7 +421,6 @@ mod tests {
             ("create database d encoding 'UTF8' lc_collate = 'C'", "CREATE DATABASE"),
             ("create function f() returns int language 'sql' as 'select 1'", "CREATE FUNCTION"),
             ("comment on table t is 'x'", "COMMENT"),
-            ("set role 'x'", "SET ROLE"),
             ("set session authorization 'x'", "SET SESSION AUTHORIZATION"),
         ] {
             let error = parse(text).map(|_| ()).expect_err(text);

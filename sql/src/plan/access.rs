@@ -12,6 +12,7 @@ use crate::catalog::{Distribution, Table};
 use crate::error::Error;
 use crate::functions::BinaryOp;
 use crate::row::RowCodec;
+use crate::storage::{Past, RowLock};
 use crate::types::Type;
 use crate::value::Value;
 
@@ -35,9 +36,11 @@ pub struct Access {
     /// Descending.
     pub reverse: bool,
     /// Lock what is found, and read its newest version.
-    pub lock: bool,
+    pub lock: Option<RowLock>,
     /// LIMIT says how many rows are read at first.
     pub limited: bool,
+    /// It is read as it was then, not by the statement's transaction.
+    pub past: Option<Arc<dyn Past>>,
 }
 
 /// The way to the rows.
@@ -107,8 +110,9 @@ impl Access {
             lookup: None,
             ordered: false,
             reverse: false,
-            lock: false,
+            lock: None,
             limited: false,
+            past: None,
         }
     }
 

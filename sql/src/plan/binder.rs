@@ -20,6 +20,7 @@ use crate::catalog::{Catalog, Sequence, Table};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::parse::{Positions, TableName, fold};
+use crate::storage::Past;
 use crate::types::{Category, Type};
 use crate::value::Value;
 
@@ -75,7 +76,9 @@ pub struct Binder<'a> {
     pub catalog: &'a Arc<Catalog>,
     /// The session, for literals whose meaning depends on it.
     pub context: &'a dyn EvalContext,
-    positions: &'a Positions,
+    pub(super) positions: &'a Positions,
+    /// What the clauses AS OF SYSTEM TIME among those mean, in their order.
+    pub(super) pasts: &'a [Arc<dyn Past>],
     /// Types of parameters as far as they are known.
     pub parameters: Vec<Option<Type>>,
     /// What was found to be worked out first.
@@ -86,6 +89,11 @@ pub struct Binder<'a> {
     pub sequences: Vec<Arc<Sequence>>,
     /// Whether the answer shows what is in the catalog.
     pub shows_catalog: bool,
+    /// Relations that FOR UPDATE or FOR SHARE locks so far.
+    pub(super) locking: usize,
+    /// Whether it may wait for an advisory lock.
+    pub(super) may_wait: bool,
+    pub(super) needs: Vec<super::needs::Need>,
     /// The level being bound.
     pub level: Level,
     /// The levels around it, the outermost first.
@@ -113,11 +121,15 @@ impl<'a> Binder<'a> {
             catalog,
             context,
             positions,
+            pasts: &[],
             parameters: parameters.to_vec(),
             prerequisites: Vec::new(),
             tables: Vec::new(),
             sequences: Vec::new(),
             shows_catalog: false,
+            locking: 0,
+            may_wait: false,
+            needs: Vec::new(),
             level: Level::new(None, Clause::From),
             outer: Vec::new(),
             with: Vec::new(),

@@ -183,6 +183,9 @@ impl Binder<'_> {
         }
         if let ("array", FunctionArguments::Subquery(query)) = (name.as_str(), &function.args) {
             let (list, element) = self.list_subquery(query)?;
+            if matches!(element, Type::Array(_)) {
+                return Err(Error::unsupported("an array of arrays", ""));
+            }
             return Ok(Typed::new(list, Type::Array(Box::new(element))));
         }
         if is_aggregate(&name) {
@@ -266,11 +269,9 @@ impl Binder<'_> {
                 self.level.grouping = true;
                 Ok(Typed::new(Expr::Grouping(arguments.into_iter().map(|key| key.expr).collect()), Type::Int32))
             }
-            // Pools give up all locks of a session that they take back; there are none.
-            _ if (name.starts_with("pg_advisory_") || name.starts_with("pg_try_advisory_"))
-                && name != "pg_advisory_unlock_all" =>
-            {
-                Err(Error::unsupported("an advisory lock", "Lock a row with SELECT ... FOR UPDATE."))
+            _ if name.starts_with("pg_advisory_") => {
+                self.may_wait = true;
+                self.call(name, arguments)
             }
             ("to_regclass" | "pg_get_serial_sequence" | "pg_get_indexdef" | "pg_get_constraintdef", _) => {
                 self.shows_catalog = true;

@@ -77,7 +77,7 @@ impl Binder<'_> {
             if index.is_of_rows() && !path.has_list() && path.pattern.is_none() {
                 return None;
             }
-            path.covering = !access.lock && (index.is_of_rows() || path.covers(table, &access.columns));
+            path.covering = access.lock.is_none() && (index.is_of_rows() || path.covers(table, &access.columns));
             let (share, backwards) = (path.share(table, self.context), path.direction(table, &sorted));
             let stops = backwards.is_some() && order.limited;
             let few = |entries: u64| share * entries as f64 <= FEW;

@@ -16,7 +16,7 @@ use super::{Body, Plan};
 use crate::catalog::Distribution;
 use crate::format::{FormatSettings, to_text};
 use crate::key::{SLOTS, slot};
-use crate::storage::Placement;
+use crate::storage::{IfLocked, Placement, RowLock};
 use crate::value::Value;
 
 /// The lines for a plan.
@@ -43,6 +43,16 @@ pub fn lines(plan: &Plan, verbose: bool) -> Vec<String> {
         }
     }
     out.lines
+}
+
+/// How a lock differs from that of an UPDATE.
+fn manner(lock: RowLock) -> String {
+    let if_locked = match lock.if_locked {
+        IfLocked::Wait => "",
+        IfLocked::Skip => "; skips locked ones",
+        IfLocked::Fail => "; does not wait",
+    };
+    format!("{}{if_locked}", if lock.shared { "; shared" } else { "" })
 }
 
 struct Lines {
@@ -147,6 +157,7 @@ impl Lines {
             | Source::Series(_)
             | Source::Unnest(_)
             | Source::Kept(_)
+            | Source::Locked(_)
             | Source::Relational(_) => Vec::new(),
         }
     }
@@ -167,6 +178,12 @@ impl Lines {
             Source::Subquery(plan, _) => {
                 self.line("Subquery");
                 self.nested(|out| out.select(plan));
+            }
+            Source::Locked(locked) => {
+                for table in &locked.tables {
+                    self.line(&format!("Locks: the rows of {}{}", table.access.table.name, manner(table.lock)));
+                }
+                self.nested(|out| out.select(&locked.rows));
             }
             Source::Table(access) => self.access(access, names),
             Source::Relational(node) => self.node(node),
@@ -314,13 +331,13 @@ impl Lines {
                 out.nested(|out| out.access(&Access { path: path.clone(), lookup: None, ..access.clone() }, names));
             });
         }
-        if access.lock {
+        if let Some(lock) = access.lock {
             let how = if matches!(access.path, Path::Keys(_)) {
                 "Locks: the keys"
             } else {
                 "Locks: the keys found, then checks them again"
             };
-            self.nested(|out| out.line(how));
+            self.nested(|out| out.line(&format!("{how}{}", manner(lock))));
         }
     }
 

@@ -37,12 +37,13 @@ impl Relation {
             alias: alias.unwrap_or_else(|| table.name.clone()),
             table: table.id,
             columns: table.columns.iter().enumerate().map(column).collect(),
+            named: None,
         }
     }
 
     pub(super) fn of_columns(alias: String, columns: impl IntoIterator<Item = (String, Type)>) -> Relation {
         let columns = columns.into_iter().map(|(name, ty)| RelationColumn { name, ty, number: 0 }).collect();
-        Relation { alias, schema: None, table: 0, columns }
+        Relation { alias, schema: None, table: 0, columns, named: None }
     }
 }
 
@@ -69,7 +70,11 @@ impl Binder<'_> {
                 self.set_source("unnest", &arrays, alias.as_ref(), *with_ordinality)
             }
             TableFactor::Derived { subquery, alias, sample: None, .. } => {
-                let plan = self.query(subquery)?;
+                let mut plan = self.query(subquery)?;
+                // Few rows that are locked, as those of a queue: their partners are looked up.
+                if !subquery.locks.is_empty() && plan.limit.is_some() {
+                    plan = self.kept(plan)?;
+                }
                 let Some(alias) = alias else {
                     return Err(Error::syntax("subquery in FROM must have an alias")
                         .with_hint("For example, FROM (SELECT ...) [AS] foo."));
@@ -84,7 +89,10 @@ impl Binder<'_> {
     }
 
     fn named_source(&mut self, name: &TableName, alias: Option<String>) -> Result<(Source, Relation), Error> {
-        if let Some(found) = self.with_source(name, alias.clone()) {
+        if let Some(found) = self.with_source(name, alias.clone())? {
+            return Ok(found);
+        }
+        if let Some(found) = self.past_source(name, alias.as_ref())? {
             return Ok(found);
         }
         // As PostgreSQL's search path has it, pg_catalog comes before public.
@@ -99,7 +107,7 @@ impl Binder<'_> {
             return Ok(found);
         }
         let table = self.table(name)?;
-        let relation = Relation::of_table(&table, alias);
+        let relation = self.reading(&table, alias, super::needs::On::Columns);
         Ok((Source::Table(Box::new(Access::everything(table))), relation))
     }
 
@@ -311,6 +319,7 @@ impl Binder<'_> {
     fn table_columns(&mut self, name: &TableName, wanted: Option<Vec<usize>>) -> Result<SelectPlan, Error> {
         let (mut source, relation) = self.named_source(name, None)?;
         let wanted = wanted.unwrap_or_else(|| (0..relation.columns.len()).collect());
+        relation.named.iter().for_each(|named| named.note(wanted.iter().copied()));
         source = match source {
             Source::Table(access) => Source::Table(Box::new(access.wanting(wanted.clone()))),
             Source::Virtual(system, _) => Source::Virtual(system, wanted.clone()),

@@ -38,6 +38,13 @@ impl FromTree {
         }
     }
 
+    /// Whether an outer join gives rows with NULL in the place of the relation's.
+    pub(super) fn may_leave_null(&self, relation: usize) -> bool {
+        let FromTree::Join { left, right, kind, .. } = self else { return false };
+        let (side, keeps_other) = if left.holds(relation) { (left, JoinKind::Right) } else { (right, JoinKind::Left) };
+        *kind == keeps_other || *kind == JoinKind::Full || side.may_leave_null(relation)
+    }
+
     fn holds_all(&self, relations: &[usize]) -> bool {
         relations.iter().all(|relation| self.holds(*relation))
     }
@@ -213,6 +220,10 @@ impl Binder<'_> {
             return Err(Error::new(SqlState::DUPLICATE_ALIAS, message));
         }
         let number = self.level.relations.len();
+        if matches!(factor, TableFactor::Derived { subquery, .. } if !matches!(*subquery.body, ast::SetExpr::Values(_)))
+        {
+            self.level.derived.push(number);
+        }
         let star = (0..relation.columns.len()).map(|column| Star::Column { relation: number, column }).collect();
         self.level.relations.push(relation);
         sources.push(source);

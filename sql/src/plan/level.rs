@@ -31,6 +31,8 @@ pub struct Relation {
     pub table: u32,
     /// All columns.
     pub columns: Vec<RelationColumn>,
+    /// Those that are named, where that takes a privilege.
+    pub named: Option<super::needs::Named>,
 }
 
 /// A column of a level's rows.
@@ -116,6 +118,8 @@ pub struct Level {
     pub used: Vec<Used>,
     /// Those of FROM that refer to others on their left.
     pub lateral: Vec<usize>,
+    /// Those of FROM that are subqueries.
+    pub derived: Vec<usize>,
     /// Columns made by USING.
     pub merged: Vec<Merged>,
     /// What `*` stands for.
@@ -146,6 +150,7 @@ impl Level {
             relations,
             used: Vec::new(),
             lateral: Vec::new(),
+            derived: Vec::new(),
             merged: Vec::new(),
             aggregates: Vec::new(),
             windows: Vec::new(),
@@ -210,6 +215,12 @@ impl Level {
 
     /// The place of a column in the rows, which is made if there is none yet.
     pub fn place(&mut self, relation: usize, column: usize, position: Option<u32>) -> usize {
+        self.relations[relation].named.iter().for_each(|named| named.note([column]));
+        self.hidden_place(relation, column, position)
+    }
+
+    /// The same for a column that is needed to find or lock rows, and whose values the user learns nothing of.
+    pub(super) fn hidden_place(&mut self, relation: usize, column: usize, position: Option<u32>) -> usize {
         let known = self.used.iter().position(|used| (used.relation, used.column) == (relation, column));
         known.unwrap_or_else(|| {
             self.used.push(Used { relation, column, position });

@@ -68,20 +68,25 @@ impl Binder<'_> {
     fn plan_lookup(&mut self, from: usize, to: usize, sources: &mut [Source], filters: &[Vec<Expr>]) -> Option<()> {
         let read = |place: usize, besides: Option<Expr>| {
             let relation = self.level.used[place].relation;
-            let Source::Table(_) = sources[relation] else { return None };
+            match &sources[relation] {
+                Source::Table(_) => {}
+                Source::Subquery(plan, _) if matches!(plan.source, Source::Kept(_)) => {}
+                _ => return None,
+            }
             let filter = besides.into_iter().chain(filters[relation].iter().cloned()).collect();
             let (Node::Rows(plan), places) = self.leaf(relation, sources[relation].clone(), filter) else {
                 return None;
             };
-            let Source::Table(access) = plan.source.clone() else { return None };
+            let access = if let Source::Table(access) = &plan.source { Some(access.clone()) } else { None };
             Some((access, plan, places.iter().position(|used| *used == place)?))
         };
-        let (_, driver, at) = read(from, None).filter(|(access, ..)| access.is_selective())?;
-        read(to, None).filter(|(access, ..)| !access.is_selective())?;
+        let (_, driver, at) =
+            read(from, None).filter(|(access, ..)| access.as_deref().is_none_or(Access::is_selective))?;
+        read(to, None)?.0.filter(|access| !access.is_selective())?;
         let (slot, ty) = (self.prerequisites.len(), driver.columns[at].ty.clone());
         let op = resolve_binary(BinaryOp::Equal, &self.level.column_at(to).1.ty, &ty).ok()?;
         let among = Quantified { op, operand: Expr::Column(to), array: Expr::Slot(slot), all: false, negated: false };
-        let path = read(to, Some(Expr::Quantified(Box::new(among))))?.0.path;
+        let path = read(to, Some(Expr::Quantified(Box::new(among))))?.0?.path;
         path.values().iter().find(|values| matches!(values, KeyValues::Array(Expr::Slot(used)) if *used == slot))?;
         let Source::Table(access) = &mut sources[self.level.used[to].relation] else { return None };
         access.lookup = Some((slot, path));

@@ -41,6 +41,8 @@ pub enum Clause {
     Generation,
     /// The arguments of EXECUTE.
     Execute,
+    /// The moment of AS OF SYSTEM TIME.
+    AsOf,
     /// Inside the call of an aggregate.
     Aggregate,
     /// Inside the call of a window function, its window included.
@@ -72,6 +74,7 @@ impl Clause {
     pub fn name(self) -> &'static str {
         match self {
             Clause::Output => "SELECT",
+            Clause::AsOf => "AS OF SYSTEM TIME",
             Clause::From => "functions in FROM",
             Clause::Join => "JOIN/ON",
             Clause::Where => "WHERE",

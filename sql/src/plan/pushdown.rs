@@ -38,7 +38,7 @@ pub fn conditions(filter: &Option<Expr>) -> &[Expr] {
 /// What of a query is done at the replicas; `None` if nothing is.
 pub fn pushdown(plan: &SelectPlan) -> Option<Pushdown> {
     let Source::Table(access) = &plan.source else { return None };
-    if access.lock || !matches!(access.path, Path::Range(_)) {
+    if access.lock.is_some() || !matches!(access.path, Path::Range(_)) {
         return None;
     }
     let all = conditions(&plan.filter);

@@ -12,11 +12,13 @@ use super::binder::{Binder, Typed};
 use super::choice::Order;
 use super::expression::Expr;
 use super::level::{AggregateCall, Level};
+use super::locking::LockedRows;
 use super::name_scope::Clause;
 use super::output::{Output, order_expressions};
 use super::relational::{Node, SetKind};
 use super::series::SeriesPlan;
 use super::stages::Stages;
+use super::volatile::refuse_acting;
 use crate::answer::Column;
 use crate::cast::{CastContext, common_type};
 use crate::error::{Error, SqlState};
@@ -69,6 +71,8 @@ pub enum Source {
     Virtual(VirtualTable, Vec<usize>),
     /// A subquery, with the columns wanted.
     Subquery(Box<SelectPlan>, Vec<usize>),
+    /// The rows of a query over several relations with FOR UPDATE.
+    Locked(Box<LockedRows>),
     /// Several relations, or what else is more than the stages can do. The other parts of the plan do nothing then.
     Relational(Box<Node>),
 }
@@ -118,11 +122,6 @@ impl SelectPlan {
         }
     }
 
-    /// Whether it locks rows.
-    pub fn locks(&self) -> bool {
-        matches!(&self.source, Source::Table(access) if access.lock)
-    }
-
     /// Whether rows come out as the source gives them: no sorting, grouping or DISTINCT, which hold rows back.
     pub fn streams(&self) -> bool {
         self.grouping.is_none() && !self.distinct && self.order_by.is_empty()
@@ -138,7 +137,7 @@ impl Binder<'_> {
         refuse_clauses(query)?;
         let visible = self.with.len();
         if let Some(with) = &query.with {
-            self.bind_with(with, query)?;
+            self.bind_with(with, Some(query))?;
         }
         let plan = self.query_body(query);
         self.with.truncate(visible);
@@ -159,6 +158,10 @@ impl Binder<'_> {
                 }
                 let plan = self.query(inner)?;
                 self.over_subquery(query, plan)
+            }
+            // The library does not say where its name stands.
+            SetExpr::Table(_) if !self.positions.as_of().is_empty() => {
+                Err(Error::unsupported("TABLE in a statement with AS OF SYSTEM TIME", "Write SELECT * FROM."))
             }
             SetExpr::Table(table) => {
                 let name = table.table_name.clone().unwrap_or_default();
@@ -238,7 +241,7 @@ impl Binder<'_> {
         let keys = self.group_keys(select, &output)?;
         let (limit, offset) = self.limit(query)?;
         let condensed = keys.is_some() || !self.level.aggregates.is_empty() || distinct || on.is_some();
-        let lock = self.locks(query, &sources, condensed)?;
+        let locks = self.locks(query, &sources, tree.as_ref(), condensed)?;
 
         let mut windows = std::mem::take(&mut self.level.windows);
         let mut sets = std::mem::take(&mut self.level.sets);
@@ -255,16 +258,21 @@ impl Binder<'_> {
             || on.is_some()
             || grouped_relationally
             || filter.iter().chain(&having).chain(&output.exprs).any(Expr::is_relational);
+        let locked = if relational { self.rows_to_lock(&locks, &sources, &mut output)? } else { Vec::new() };
+        let lock = locks.first().map(|(_, lock)| *lock);
         let Output { exprs: mut output, mut types, columns, untyped } = output;
         self.untyped = untyped;
-        if self.level.void && grouping.is_none() && !lock {
+        if self.level.void && grouping.is_none() && lock.is_none() {
             return Ok(SelectPlan::without_rows(columns.into()));
         }
+        if lock.is_some() {
+            refuse_acting(&filter, "in the WHERE of a query with FOR UPDATE")?;
+        }
         if relational {
-            if lock {
-                return Err(Error::unsupported("FOR UPDATE here", "Lock rows of one table at a time."));
+            if limit.is_some() || lock.is_some() {
+                refuse_acting(&output, "in a query over several relations with LIMIT or FOR UPDATE")?;
             }
-            let stages = Stages {
+            let mut stages = Stages {
                 filter,
                 grouping,
                 windows,
@@ -278,6 +286,11 @@ impl Binder<'_> {
                 limit,
                 offset,
             };
+            if !locked.is_empty() {
+                let (limit, offset, all) = (stages.limit.take(), stages.offset.take(), stages.output.len());
+                let node = self.stages(sources, tree, stages, all)?;
+                return Ok(SelectPlan { limit, offset, ..SelectPlan::locked(node, locked, columns)? });
+            }
             let node = self.stages(sources, tree, stages, visible)?;
             return Ok(SelectPlan::of_node(node, columns.into()));
         }
@@ -312,8 +325,12 @@ impl Binder<'_> {
             | Source::Series(_)
             | Source::Unnest(_)
             | Source::Kept(_)
+            | Source::Locked(_)
             | Source::OneRow
             | Source::Relational(_) => {}
+        }
+        if limit.is_some() && (grouping.is_some() || distinct || !order_by.is_empty()) {
+            refuse_acting(&output, "in a query with LIMIT that sorts or groups")?;
         }
         Ok(SelectPlan {
             source,
@@ -357,37 +374,6 @@ impl Binder<'_> {
             Ok(Some(bound))
         };
         Ok((count(limit.or(fetch), Clause::Limit)?, count(offset, Clause::Offset)?))
-    }
-
-    /// Whether FOR UPDATE or FOR SHARE is there; both lock for writing.
-    fn locks(&self, query: &ast::Query, sources: &[Source], condensed: bool) -> Result<bool, Error> {
-        let Some(lock) = query.locks.first() else { return Ok(false) };
-        let strength = if lock.lock_type == ast::LockType::Update { "FOR UPDATE" } else { "FOR SHARE" };
-        match lock.nonblock {
-            Some(ast::NonBlock::Nowait) => {
-                return Err(Error::unsupported(format_args!("{strength} NOWAIT"), "Set statement_timeout."));
-            }
-            Some(ast::NonBlock::SkipLocked) => {
-                return Err(Error::unsupported(format_args!("{strength} SKIP LOCKED"), ""));
-            }
-            None => {}
-        }
-        if condensed {
-            let message = format!("{strength} is not allowed with GROUP BY, aggregate functions or DISTINCT");
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-        }
-        match sources {
-            [] | [Source::OneRow | Source::Series(_) | Source::Unnest(_)] => Ok(false),
-            [Source::Table(_)] => Ok(true),
-            [_, _, ..] => Err(Error::unsupported(
-                format_args!("{strength} of several tables"),
-                "Lock the rows of each with a statement of its own.",
-            )),
-            _ => Err(Error::new(
-                SqlState::FEATURE_NOT_SUPPORTED,
-                format!("{strength} cannot be applied to this source of rows"),
-            )),
-        }
     }
 
     fn values(&mut self, query: &ast::Query, values: &ast::Values) -> Result<SelectPlan, Error> {

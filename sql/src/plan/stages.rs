@@ -3,10 +3,11 @@
 use super::access::conjuncts;
 use super::binder::Binder;
 use super::expression::Expr;
-use super::joins::FromTree;
+use super::joins::{FromTree, rows};
 use super::level::{AggregateCall, WindowCall};
 use super::relational::Node;
 use super::select::{Grouping, SortKey, Source};
+use crate::answer::Column;
 use crate::error::Error;
 use crate::types::Type;
 
@@ -87,6 +88,7 @@ impl Binder<'_> {
             limit,
             offset,
         } = stages;
+        let is_bare = sources.is_empty() && filter.is_empty() && grouping.is_none() && windows.is_empty();
         let (mut node, layout) = self.join_tree(sources, tree, filter)?;
         let mut place = |column: usize| {
             layout.iter().position(|used| *used == column).expect("every column used comes out of FROM")
@@ -126,8 +128,19 @@ impl Binder<'_> {
             }
         }
         if !sets.is_empty() {
-            let width = node.types().len();
-            node = Node::Expand { input: Box::new(node), arrays: sets };
+            let mut width = node.types().len();
+            node = match &sets[..] {
+                // As in FROM, it comes row by row, without being held as a whole.
+                [(expr @ Expr::Series(series), ty)] if is_bare && !expr.is_relational() => {
+                    width = 0;
+                    Node::Rows(Box::new(rows(
+                        Source::Series(series.clone()),
+                        Vec::new(),
+                        vec![Column::plain("?column?", ty.clone())],
+                    )))
+                }
+                _ => Node::Expand { input: Box::new(node), arrays: sets },
+            };
             for expr in &mut output {
                 expr.rewrite(&mut |part| match part {
                     Expr::Element(n) => Some(Expr::Column(width + n)),

@@ -72,6 +72,13 @@ impl BoundIndex {
         }
     }
 
+    /// Whether a row that keeps its key keeps its entry too, as far as that is seen without making the two. Equal values have equal keys, but an
+    /// expression or an included column may tell them apart: 1.0 and 1.00.
+    pub(crate) fn is_unaffected(&self, old: &[Value], new: &[Value]) -> bool {
+        let stays = |key: &Expr| matches!(key, Expr::Column(column) if old[*column] == new[*column]);
+        self.predicate.is_none() && self.included.is_none() && self.keys.iter().all(stays)
+    }
+
     /// The entry of a whole row that lies under `row_key`.
     pub(crate) fn entry(
         &self,

@@ -64,7 +64,7 @@ impl Binder<'_> {
         let ast::OnConflictAction::DoUpdate(update) = &conflict.action else {
             return Ok(Upsert { arbiters, new_row: None, filter: None });
         };
-        self.level = Level::new(Some(Relation::of_table(table, alias)), Clause::Set);
+        self.level = Level::new(Some(self.reading(table, alias, super::needs::On::OnlyColumns)), Clause::Set);
         self.level.use_all();
         self.level.relations.push(Relation::of_table(table, Some("excluded".to_owned())));
         for column in 0..table.columns.len() {

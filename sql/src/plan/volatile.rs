@@ -16,7 +16,9 @@ impl SelectPlan {
     /// Whether its rows may be different each time.
     pub(super) fn is_volatile(&self) -> bool {
         let source = match &self.source {
-            Source::OneRow | Source::Table(_) | Source::Virtual(..) | Source::Kept(_) => false,
+            Source::OneRow | Source::Virtual(..) | Source::Kept(_) => false,
+            Source::Table(access) => access.lock.is_some(),
+            Source::Locked(_) => true,
             Source::Values(rows) => rows.iter().flatten().any(Expr::is_volatile),
             Source::Series(series) => [&series.start, &series.stop, &series.step].iter().any(|expr| expr.is_volatile()),
             Source::Unnest(array) => array.is_volatile(),
@@ -144,4 +146,20 @@ impl Binder<'_> {
         }
         Ok(())
     }
+}
+
+/// 0A000 if one of these expressions locks, notifies or signals: the caller would work it out for rows that are never given, or twice.
+pub(super) fn refuse_acting<'e>(exprs: impl IntoIterator<Item = &'e Expr>, place: &str) -> Result<(), Error> {
+    const ACTING: [&str; 5] = ["pg_advisory_", "pg_try_advisory_", "pg_notify", "pg_cancel_", "pg_terminate_"];
+    let mut found = None;
+    for expr in exprs {
+        expr.walk(&mut |part| match part {
+            Expr::Function(function, _) if ACTING.iter().any(|start| function.name.starts_with(start)) => {
+                found = Some(function.name.clone());
+            }
+            _ => {}
+        });
+    }
+    let hint = "Call it in an outer query: SELECT f(id) FROM (SELECT id FROM … LIMIT n) chosen.";
+    found.map_or(Ok(()), |name| Err(Error::unsupported(format_args!("{name}() {place}"), hint)))
 }

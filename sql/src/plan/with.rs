@@ -24,11 +24,13 @@ pub(super) struct WithQuery {
     plan: SelectPlan,
     /// How many levels were around it where it was planned.
     levels: usize,
+    /// Of its name in the text.
+    position: Option<u32>,
 }
 
 impl Binder<'_> {
-    /// Plans the queries of `query`'s WITH; their names are visible until the caller drops them.
-    pub(super) fn bind_with(&mut self, with: &ast::With, query: &ast::Query) -> Result<(), Error> {
+    /// Plans the queries of `query`'s WITH, or of one before a row change; their names are visible until the caller drops them.
+    pub(super) fn bind_with(&mut self, with: &ast::With, query: Option<&ast::Query>) -> Result<(), Error> {
         let begin = self.with.len();
         for (n, table) in with.cte_tables.iter().enumerate() {
             let name = fold(&table.alias.name);
@@ -47,16 +49,24 @@ impl Binder<'_> {
                     self.recursive(&name, table, *set_quantifier, (left, right), query)?
                 }
                 _ => {
+                    let locking = self.locking;
                     let mut plan = self.deeper(|binder| binder.query(&table.query))?;
                     // The step of a recursive query reads it again each time.
                     let later = with.cte_tables[n + 1..].iter();
                     let in_step =
                         with.recursive && later.map(|later| mentions(&later.query, &name)).any(|count| count > 0);
-                    if in_step || mentions(query, &name) > 1 {
+                    let once = usize::from(self.locking == locking);
+                    if in_step || query.is_none_or(|query| mentions(query, &name) > once) {
                         plan = self.kept(plan)?;
                     }
                     let columns = self.with_columns(&name, &table.alias, &plan.columns)?;
-                    WithQuery { name, columns, plan, levels: self.outer.len() }
+                    WithQuery {
+                        name,
+                        columns,
+                        plan,
+                        levels: self.outer.len(),
+                        position: self.place_of(&table.alias.name),
+                    }
                 }
             };
             self.with.push(query);
@@ -89,7 +99,7 @@ impl Binder<'_> {
         table: &ast::Cte,
         quantifier: SetQuantifier,
         (first, step): (&SetExpr, &SetExpr),
-        around: &ast::Query,
+        around: Option<&ast::Query>,
     ) -> Result<WithQuery, Error> {
         let query = &table.query;
         if query.order_by.is_some() || query.limit_clause.is_some() || query.fetch.is_some() {
@@ -108,6 +118,7 @@ impl Binder<'_> {
             columns: columns.clone(),
             plan: work,
             levels: self.outer.len(),
+            position: self.place_of(&table.alias.name),
         });
         let step = self.arm(step);
         self.with.pop();
@@ -132,18 +143,27 @@ impl Binder<'_> {
         let node = Node::Recursive { id, first: Box::new(first.into_node()), step: Box::new(step), all };
         let mut plan = SelectPlan::of_node(node, shown.into());
         // It names itself once.
-        if mentions(around, name) > 2 {
+        if around.is_none_or(|around| mentions(around, name) > 2) {
             plan = self.kept(plan)?;
         }
-        Ok(WithQuery { name: name.to_owned(), columns, plan, levels: self.outer.len() })
+        Ok(WithQuery {
+            name: name.to_owned(),
+            columns,
+            plan,
+            levels: self.outer.len(),
+            position: self.place_of(&table.alias.name),
+        })
     }
 
     /// The source and relation that a name of WITH stands for.
-    pub(super) fn with_source(&self, name: &TableName, alias: Option<String>) -> Option<(Source, Relation)> {
-        if name.schema.is_some() {
-            return None;
-        }
-        let query = self.with.iter().rev().find(|query| query.name == name.name)?;
+    pub(super) fn with_source(
+        &self,
+        name: &TableName,
+        alias: Option<String>,
+    ) -> Result<Option<(Source, Relation)>, Error> {
+        let query = self.with.iter().rev().find(|query| name.schema.is_none() && query.name == name.name);
+        let Some(query) = query else { return Ok(None) };
+        self.refuse_other_past(query.position, name.position)?;
         let relation = Relation::of_columns(alias.unwrap_or_else(|| name.name.clone()), query.columns.clone());
         let mut source = query.plan.clone().into_source();
         if let Source::Relational(node) = &mut source
@@ -151,7 +171,7 @@ impl Binder<'_> {
         {
             node.with_levels(self.outer.len() - query.levels);
         }
-        Some((source, relation))
+        Ok(Some((source, relation)))
     }
 
     /// UNION, INTERSECT, EXCEPT.

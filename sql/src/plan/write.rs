@@ -14,6 +14,7 @@ use super::joins::FromTree;
 use super::level::{Level, Relation};
 use super::literals::text_of;
 use super::name_scope::Clause;
+use super::needs::On;
 use super::relational::Node;
 use super::select::{SelectPlan, Source, conjunction, null};
 use super::target::Target;
@@ -24,7 +25,9 @@ use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 use crate::format::copy::CopyOptions;
 use crate::parse::ddl::Generated;
+use crate::parse::privileges::Privileges;
 use crate::parse::{Insert, Overriding, TableName, fold, parse_expression};
+use crate::storage::RowLock;
 use crate::types::Type;
 use crate::virtual_tables::VirtualTable;
 
@@ -71,7 +74,7 @@ pub struct ChangePlan {
     /// UPDATE: the whole new row over the old one. `None` for DELETE.
     pub new_row: Option<Vec<Expr>>,
     /// With FROM, USING, or subqueries that refer to the row: a query that finds the rows instead. Its columns are the whole old row, then for UPDATE
-    /// the whole new one. What it reads is not locked, but validated with the transaction.
+    /// the whole new one. They are locked when all are found.
     pub found_by: Option<Box<SelectPlan>>,
     /// The scan that finds which rows to lock, where neither keys nor a query name them, or an index names too many.
     pub search: Option<Search>,
@@ -169,6 +172,7 @@ impl Binder<'_> {
             }
         }
         let columns = named_columns(&table, &named)?;
+        self.need_columns(&table, Privileges::INSERT, &[]);
         let source = match &insert.source {
             // DEFAULT VALUES.
             None => InsertSource::Rows(vec![self.defaults(&table, &[])?]),
@@ -264,6 +268,7 @@ impl Binder<'_> {
                 }
                 rows.push(whole);
             }
+            self.need_columns(table, Privileges::INSERT, &columns[..width]);
             return Ok(InsertSource::Rows(rows));
         }
         if let SetExpr::Select(select) = &*query.body {
@@ -273,6 +278,7 @@ impl Binder<'_> {
         if plan.columns.len() > columns.len() {
             return Err(too_many());
         }
+        self.need_columns(table, Privileges::INSERT, &columns[..plan.columns.len()]);
         if explicit && plan.columns.len() < columns.len() {
             return Err(too_few());
         }
@@ -337,7 +343,7 @@ impl Binder<'_> {
         alias: Option<String>,
         items: &[ast::SelectItem],
     ) -> Result<Returning, Error> {
-        self.level = Level::new(Some(Relation::of_table(table, alias)), Clause::Returning);
+        self.level = Level::new(Some(self.reading(table, alias, On::OnlyColumns)), Clause::Returning);
         self.level.use_all();
         let (output, columns) = self.returning(items)?;
         Ok(Returning { output, columns })
@@ -368,7 +374,7 @@ impl Binder<'_> {
             return Err(Error::unsupported(format_args!("{command} of anything but a table"), ""));
         };
         let table = self.written_table(name)?;
-        let relation = Relation::of_table(&table, alias.as_ref().map(|alias| fold(&alias.name)));
+        let relation = self.reading(&table, alias.as_ref().map(|alias| fold(&alias.name)), On::OnlyColumns);
         Ok((table, relation))
     }
 
@@ -396,7 +402,7 @@ impl Binder<'_> {
     }
 
     /// The whole row after SET, over the old one.
-    pub(super) fn new_row(&mut self, table: &Table, assignments: &[ast::Assignment]) -> Result<Vec<Expr>, Error> {
+    pub(super) fn new_row(&mut self, table: &Arc<Table>, assignments: &[ast::Assignment]) -> Result<Vec<Expr>, Error> {
         let mut new_row: Vec<Expr> = (0..table.columns.len()).map(Expr::Column).collect();
         let mut changed = vec![false; table.columns.len()];
         for assignment in assignments {
@@ -425,6 +431,8 @@ impl Binder<'_> {
                 };
             }
         }
+        let changed: Vec<usize> = (0..changed.len()).filter(|column| changed[*column]).collect();
+        self.need_columns(table, Privileges::UPDATE, &changed);
         Ok(new_row)
     }
 
@@ -440,6 +448,7 @@ impl Binder<'_> {
         let (ast::FromTable::WithFromKeyword(from) | ast::FromTable::WithoutKeyword(from)) = &delete.from;
         let [target] = &from[..] else { return Err(Error::syntax("DELETE takes one table")) };
         let (table, relation) = self.target_relation(target, "DELETE")?;
+        self.need(&table, Privileges::DELETE, On::Table);
         self.level = Level::new(Some(relation), Clause::Where);
         self.level.use_all();
         let others = self.others(&table, delete.using.as_deref().unwrap_or_default())?;
@@ -469,7 +478,7 @@ impl Binder<'_> {
                 "Give the table a primary key, or use a condition on its own columns.",
             ));
         }
-        let old: Vec<usize> = (0..table.columns.len()).map(|column| self.level.place(0, column, None)).collect();
+        let old: Vec<usize> = (0..table.columns.len()).map(|column| self.level.hidden_place(0, column, None)).collect();
         let (node, layout) = self.join_tree(others.sources, others.tree, conjuncts(filter))?;
         let mut place = |column: usize| {
             layout.iter().position(|used| *used == column).expect("every column used comes out of FROM")
@@ -541,7 +550,7 @@ impl Binder<'_> {
         }
 
         let mut filter = conjuncts(filter);
-        let mut access = Access { lock: true, ..Access::whole_rows(table.clone()) };
+        let mut access = Access { lock: Some(RowLock::EXCLUSIVE), ..Access::whole_rows(table.clone()) };
         self.choose_access(&mut access, &mut filter, Order::default());
         let filter = conjunction(filter);
         let search = Search::of(&access, &filter);
@@ -560,6 +569,7 @@ impl Binder<'_> {
     ) -> Result<CopyInPlan, Error> {
         let table = self.writable(name)?;
         let columns = copied_columns(&table, columns)?;
+        self.need_columns(&table, Privileges::INSERT, &columns);
         let defaults = self.defaults(&table, &columns)?;
         Ok(CopyInPlan { target: self.target(table)?, columns, defaults, options: options.clone() })
     }

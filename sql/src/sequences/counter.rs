@@ -1,6 +1,6 @@
 //! The stored counter of a sequence, changed by small transactions of its own.
 //!
-//! A block is used only after its commit was acknowledged; one whose outcome is unknown is a gap.
+//! A block is used only after its commit was acknowledged; one whose outcome is unknown is a gap. At durability 0 an epoch must have it too.
 
 use std::time::{Duration, Instant};
 
@@ -10,13 +10,15 @@ use crate::catalog::{Sequence, Steps};
 use crate::error::{Error, SqlState};
 use crate::storage::system_rows::{SystemRow, encode};
 use crate::storage::{
-    Block, Database, Placement, ReadMode, Transaction, TransactionOptions, current_catalog, repeated,
+    Block, Database, Durability, Placement, ReadMode, Transaction, TransactionOptions, current_catalog, repeated,
 };
 
 /// A block that is used up within this time is followed by one twice as large, any other by a single number: at a person's pace numbers come in
 /// order from all gateways.
 const BRISK: Duration = Duration::from_millis(500);
 const BLOCK_MAX: i64 = 1 << 14;
+/// The least where each block costs an epoch.
+const BLOCK_RELAXED: i64 = 1 << 12;
 /// No gateway takes more than one in so many of the numbers that are left, so that others do not run out while it has plenty.
 const SHARE: i128 = 256;
 
@@ -52,7 +54,7 @@ impl Counter {
         self.epoch += 1;
         let row = SystemRow::epoch(sequence.counter);
         // The lock keeps back those who rely on the old one, who would else always be in the way.
-        row.read::<u64>(ReadMode::Lock, transaction).await?;
+        row.read::<u64>(ReadMode::EXCLUSIVE, transaction).await?;
         row.write(Some(encode(&self.epoch)), transaction).await
     }
 
@@ -93,10 +95,11 @@ pub(super) async fn take_block(
     let steps @ Steps { increment, min, max, cycle, cache } = sequence.steps;
     let (beginning, end, word) = if increment > 0 { (min, max, "maximum") } else { (max, min, "minimum") };
     let brisk = old.filter(|old| old.given == old.size && old.taken_at.elapsed() < BRISK);
-    let wanted = brisk.map_or(1, |old| old.size.saturating_mul(2).min(BLOCK_MAX)).max(cache);
-    repeated(|| async {
+    let least = if database.durability() == Durability::Synced { cache } else { cache.max(BLOCK_RELAXED) };
+    let wanted = brisk.map_or(1, |old| old.size.saturating_mul(2).min(BLOCK_MAX)).max(least);
+    let block = repeated(|| async {
         let mut transaction = database.begin(&TransactionOptions::default())?;
-        let mut counter = Counter::read(sequence, old, ReadMode::Lock, &mut *transaction).await?;
+        let mut counter = Counter::read(sequence, old, ReadMode::EXCLUSIVE, &mut *transaction).await?;
         let next = counter.last.checked_add(if counter.called { increment } else { 0 });
         let first = match next.filter(|next| (min..=max).contains(next)) {
             Some(next) => next,
@@ -124,7 +127,11 @@ pub(super) async fn take_block(
             committed => committed.map(|()| Ok(block)),
         }
     })
-    .await?
+    .await??;
+    if database.durability() != Durability::Synced {
+        database.create_epoch().await?;
+    }
+    Ok(block)
 }
 
 /// Going on by outdated or uncommitted options leaves a gap at worst, but going back by them would give numbers twice.
@@ -148,7 +155,7 @@ pub(super) async fn set(database: &dyn Database, sequence: &Sequence, last: i64,
     repeated(|| async {
         let mut transaction = database.begin(&TransactionOptions::default())?;
         let mut counter =
-            Counter { last, called, ..Counter::read(sequence, None, ReadMode::Lock, &mut *transaction).await? };
+            Counter { last, called, ..Counter::read(sequence, None, ReadMode::EXCLUSIVE, &mut *transaction).await? };
         counter.next_epoch(sequence, &mut *transaction).await?;
         counter.commit(sequence, transaction).await.map(|()| counter.epoch)
     })
@@ -166,8 +173,8 @@ pub(crate) async fn restore(database: &dyn Database, sequence: &Sequence, taken:
     let Steps { increment, min, max, .. } = sequence.steps;
     repeated(|| async {
         let mut transaction = database.begin(&TransactionOptions::default())?;
-        let mut counter = Counter::read(sequence, None, ReadMode::Lock, &mut *transaction).await?;
-        let known = SystemRow::epoch(sequence.counter).read(ReadMode::Lock, &mut *transaction).await?;
+        let mut counter = Counter::read(sequence, None, ReadMode::EXCLUSIVE, &mut *transaction).await?;
+        let known = SystemRow::epoch(sequence.counter).read(ReadMode::EXCLUSIVE, &mut *transaction).await?;
         counter.epoch = counter.epoch.max(known.unwrap_or(0));
         counter.next_epoch(sequence, &mut *transaction).await?;
         // No gateway may take the next write for the one that took its block.

@@ -2,10 +2,8 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
-use chrono::{DateTime, Utc};
-use futures::future::BoxFuture;
+use crate::cancel::Timer;
 
 /// The transaction status of ReadyForQuery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,17 +14,6 @@ pub enum TransactionStatus {
     InBlock,
     /// In a failed block: everything but its end is refused with 25P02 (`E`).
     Failed,
-}
-
-/// Time, as the session's host provides it: this crate has no runtime and no timers of its own.
-pub trait Timer: Send + Sync {
-    /// Completes after `duration` by a monotonic clock.
-    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
-
-    /// The wall clock, for `now()` and its kind. Only answers shown to people depend on it.
-    fn now(&self) -> DateTime<Utc> {
-        Utc::now()
-    }
 }
 
 /// What a session is given by its host.

@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::Session;
-use super::api::Timer;
 use super::savepoints::ends_transaction;
 use super::statement::interrupted;
-use crate::cancel::{Deadline, interruptible};
+use crate::cancel::{Deadline, Timer, interruptible};
 use crate::error::{Error, SqlState};
 use crate::exec::{Build, IndexReport, StatementContext, verify};
 use crate::storage::{Placement, repeated};

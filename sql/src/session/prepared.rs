@@ -9,6 +9,7 @@ use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::parse::{Parsed, Statement, parse};
 use crate::plan::Plan;
+use crate::storage::Past;
 use crate::types::Type;
 
 /// Texts kept a session.
@@ -21,7 +22,7 @@ const TEXT_BYTES_MAX: usize = 16 << 10;
 pub(super) struct Compiled {
     pub(super) parsed: Parsed,
     /// Parameter types that the client gave.
-    explicit: Vec<Option<Type>>,
+    pub(super) explicit: Vec<Option<Type>>,
     /// What the client of a prepared statement was told of its result.
     described: Option<Arc<[Column]>>,
     plan: Mutex<Option<Arc<Plan>>>,
@@ -37,15 +38,10 @@ impl Compiled {
         Compiled::new(Parsed { statement, positions: self.parsed.positions.clone() }, &self.explicit)
     }
 
-    /// The same with the types of parameters and result settled: later plans keep them.
-    pub(super) fn settled(self) -> Compiled {
-        let plan = self.plan.into_inner().unwrap_or_else(PoisonError::into_inner);
-        let explicit = match &plan {
-            Some(plan) => plan.parameters.iter().cloned().map(Some).collect(),
-            None => self.explicit,
-        };
-        let described = plan.as_ref().and_then(|plan| plan.columns.clone());
-        Compiled { parsed: self.parsed, explicit, described, plan: Mutex::new(plan) }
+    /// The same with the types of parameters and result settled as `plan` has them: later plans keep them.
+    pub(super) fn settled(self, plan: &Plan) -> Compiled {
+        let explicit = plan.parameters.iter().cloned().map(Some).collect();
+        Compiled { explicit, described: plan.columns.clone(), ..self }
     }
 
     /// Whether a plan gives what was described, if anything was.
@@ -70,12 +66,20 @@ impl Compiled {
     ///
     /// # Errors
     /// What planning reports.
-    pub(super) fn plan(&self, catalog: &Arc<Catalog>, context: &dyn EvalContext) -> Result<Arc<Plan>, Error> {
+    pub(super) fn plan(
+        &self,
+        catalog: &Arc<Catalog>,
+        context: &dyn EvalContext,
+        pasts: &[Arc<dyn Past>],
+    ) -> Result<Arc<Plan>, Error> {
         if let Some(plan) = self.fitting(catalog) {
             return Ok(plan);
         }
-        let plan = Arc::new(Plan::new(&self.parsed, catalog, context, &self.explicit)?);
-        *self.plan.lock().unwrap_or_else(PoisonError::into_inner) = Some(plan.clone());
+        let plan = Arc::new(Plan::new(&self.parsed, catalog, context, &self.explicit, pasts)?);
+        // The same words mean another past the next time.
+        if self.parsed.positions.as_of().is_empty() {
+            *self.plan.lock().unwrap_or_else(PoisonError::into_inner) = Some(plan.clone());
+        }
         Ok(plan)
     }
 }

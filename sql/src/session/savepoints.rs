@@ -8,6 +8,7 @@
 use super::Session;
 use super::transaction::{Block, Open};
 use crate::answer::CommandTag;
+use crate::coordination;
 use crate::error::{Error, SqlState};
 use crate::exec::deferred::DeferredMark;
 use crate::parse::TransactionModes;
@@ -23,6 +24,7 @@ pub(super) struct Savepoint {
     pub(super) number: u64,
     settings: Mark,
     deferred: DeferredMark,
+    coordination: coordination::Mark,
 }
 
 /// Whether nothing but the end of its transaction is left after an error.
@@ -38,20 +40,21 @@ impl Session {
     /// After an error. Without a savepoint the transaction is rolled back at once, so that its locks hold nobody up; a block stays, failed. Once more
     /// for the same error changes nothing.
     pub async fn fail(&mut self, error: &Error) {
-        if self.fail_at_savepoint(error) {
-            return;
+        if !self.fail_at_savepoint(error) {
+            let in_block = self.block != Block::None;
+            self.roll_back().await;
+            if in_block {
+                self.block = Block::Failed;
+            }
         }
-        let in_block = self.block != Block::None;
-        self.roll_back().await;
-        if in_block {
-            self.block = Block::Failed;
-        }
+        self.release_locks().await;
     }
 
     /// [`Session::fail`] in a block with a savepoint; false without one.
     pub(super) fn fail_at_savepoint(&mut self, error: &Error) -> bool {
         let Some(newest) = self.savepoints.last() else { return false };
         self.settings.restore(&newest.settings);
+        self.remembered.coordination.restore(newest.coordination);
         self.block = Block::Failed;
         match &mut self.open {
             // The error is an answer: the transaction cannot be repeated unseen any more.
@@ -113,6 +116,7 @@ impl Session {
             number,
             settings: self.settings.mark(),
             deferred: self.remembered.deferred().mark(),
+            coordination: self.remembered.coordination.mark(),
         });
         Ok(CommandTag::plain("SAVEPOINT"))
     }
@@ -141,6 +145,7 @@ impl Session {
         self.savepoints.truncate(at + 1);
         self.settings.restore(&self.savepoints[at].settings);
         self.remembered.deferred().restore(&self.savepoints[at].deferred);
+        self.remembered.coordination.restore(self.savepoints[at].coordination);
         self.block = Block::Open;
         self.portals_end = Some(self.portals_end.map_or(number, |end| end.min(number)));
         self.end_cursors_since(number);

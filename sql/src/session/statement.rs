@@ -4,25 +4,30 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Session;
 use super::losses::partial_notice;
+use super::others::set_default;
 use super::prepared::Compiled;
+use super::repeat::repeatably;
+use super::roles::authorize;
 use super::savepoints::ends_transaction;
 use super::streams::{CopyIn, CopyOut, Execution, Live, RowStream};
 use super::transaction::{Block, Open};
+use super::{Session, epochs};
 use crate::answer::{CommandTag, Notice};
 use crate::cancel::{CancelHandle, Deadline, Interrupt, interruptible};
 use crate::catalog::Catalog;
+use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::exec::context::{Identity, Remembered};
 use crate::exec::copy::{CopyInState, CopyOutState};
 use crate::exec::deferred::set_constraints;
+use crate::exec::locking::lock_tables;
 use crate::exec::{Build, Run, SelectStream, StatementContext, change, ddl, insert, memory};
 use crate::parse::Statement;
 use crate::parse::ddl::Change;
 use crate::plan::{Body, Plan};
 use crate::settings::{View, Wishes};
-use crate::storage::{Database, ReadExtent, Transaction};
+use crate::storage::{Database, DetachedView, Durability, Isolation, ReadExtent, StatementOptions, Transaction};
 use crate::value::{Row, Value};
 
 /// Result rows held back until their transaction is committed, in bytes. Larger results stream, and a lost race is an error at their end.
@@ -43,6 +48,7 @@ pub(super) enum End {
 }
 
 /// What a statement's context is made of.
+#[derive(Clone)]
 pub(super) struct Surroundings {
     pub(super) statement_timestamp: i64,
     pub(super) settings: View,
@@ -52,12 +58,16 @@ pub(super) struct Surroundings {
     pub(super) work_memory: usize,
     pub(super) engine: Arc<dyn crate::exec::relational::Engine>,
     pub(super) read_only: bool,
+    /// The whole block reads the past.
+    in_past: bool,
     /// Whether the transaction commits with the statement.
     pub(super) commits: bool,
     /// And has done nothing before it.
     pub(super) alone: bool,
     /// The statement has lost a race before.
     pub(super) repeated: bool,
+    /// The number of the savepoint that it may make for itself.
+    pub(super) savepoint: u64,
     pub(super) remembered: Arc<Remembered>,
 }
 
@@ -80,8 +90,16 @@ impl Surroundings {
     }
 }
 
-/// What an attempt came to. Like the [`Run`] beside it, what is large is boxed: both are copied at every level on their way up.
-enum Outcome {
+/// An attempt that has succeeded. What is large is boxed: it is copied at every level on its way up.
+pub(super) struct Attempted {
+    pub(super) run: Box<Run>,
+    pub(super) outcome: Outcome,
+    pub(super) notices: Vec<Notice>,
+    pub(super) view: Option<DetachedView>,
+}
+
+/// What an attempt came to.
+pub(super) enum Outcome {
     /// Rows so far, and the stream if there are more.
     Rows(Vec<Row>, Option<Box<SelectStream>>),
     /// All rows of a row change, with its tag.
@@ -110,10 +128,12 @@ impl Session {
             cancel: self.cancel.clone(),
             work_memory: self.environment.work_memory,
             engine: self.environment.engine.clone(),
-            read_only: self.settings.read_only(),
+            read_only: self.settings.read_only() || self.past.is_some(),
+            in_past: self.past.is_some(),
             commits: false,
             alone: false,
             repeated: false,
+            savepoint: self.savepoints_made,
             remembered: self.remembered.clone(),
         }
     }
@@ -131,7 +151,10 @@ impl Session {
         end: End,
     ) -> Result<Execution, Error> {
         match self.run_or_fail(compiled, parameters, end).await {
-            Ok(execution) => Ok(execution),
+            Ok(execution) => {
+                self.release_locks().await;
+                Ok(execution)
+            }
             Err(error) => {
                 self.fail(&error).await;
                 Err(error)
@@ -148,7 +171,14 @@ impl Session {
         let statement = compiled.parsed.statement.clone();
         self.refuse_in_failed_block(&statement)?;
         if let Some(result) = self.control(&statement).await {
-            return result.map(Execution::Done);
+            let tag = result?;
+            if !compiled.parsed.positions.as_of().is_empty() {
+                Box::pin(self.enter_past(compiled, &parameters)).await?;
+            }
+            return Ok(Execution::Done(tag));
+        }
+        if let Statement::CreateEpoch = &*statement {
+            return Box::pin(self.call_epoch_create(end)).await;
         }
         if let Statement::Execute { name, arguments } = &*statement {
             let (prepared, values) = self.execute_arguments(name, arguments, &compiled.parsed.positions)?;
@@ -186,6 +216,7 @@ impl Session {
                 return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
             }
             Statement::Ddl(ddl) if ddl.tag == "VACUUM" => self.refuse_in_block(ddl.tag)?,
+            Statement::Lock(_) => self.admit_table_lock()?,
             Statement::SetConstraints { .. } if self.block == Block::None && !self.several => {
                 self.warn("25P01", "SET CONSTRAINTS can only be used in transaction blocks");
             }
@@ -225,7 +256,8 @@ impl Session {
             Box::pin(self.settle_cursors(&compiled.parsed.statement)).await?;
         }
         let commits = end == End::Commit && self.block == Block::None;
-        let alone = commits && self.open.as_ref().is_none_or(|open| open.answered == 0);
+        let alone = commits && self.open.as_ref().is_none_or(|open| open.answered == 0 && !open.is_enlisted);
+        self.savepoints_made += 1;
         let mut surroundings = Surroundings { commits, alone, ..self.surroundings() };
         let mut deadline = self.deadline();
         let hold = if commits { hold } else { 0 };
@@ -233,22 +265,25 @@ impl Session {
         loop {
             self.open()?;
             match self.attempt(compiled, &parameters, &surroundings, &mut deadline, hold, commits).await {
-                Ok((run, outcome, notices)) => {
+                Ok(Attempted { run, outcome, notices, view }) => {
                     self.notices.extend(notices);
                     if let Outcome::Building(_, build) = &outcome {
                         Box::pin(self.build_index(build.clone(), deadline.as_mut())).await?;
                     }
-                    return Ok(self.execution(run, outcome, deadline, commits));
+                    return Ok(self.execution(run, outcome, view, deadline, commits));
                 }
                 Err((error, repeat)) => {
-                    let Some((age, began)) = repeat.filter(|_| error.is_retryable() && attempt < ATTEMPTS_MAX) else {
+                    let has_lost = error.is_retryable() || error.code == SqlState::DEADLOCK_DETECTED;
+                    // What it waits for is held by the session, not by the transaction.
+                    let has_lost = has_lost && self.remembered.coordination.wanted().is_none();
+                    let Some((age, began)) = repeat.filter(|_| has_lost && attempt < ATTEMPTS_MAX) else {
                         return Err(error);
                     };
                     attempt += 1;
                     surroundings.repeated = true;
                     self.open = Some(self.begin(Some(age), began)?);
-                    if attempt > 2 {
-                        let wait = BACKOFF_FIRST.saturating_mul(1 << (attempt - 3).min(16)).min(BACKOFF_LAST);
+                    self.remembered.coordination.undo_statement();
+                    if let Some(wait) = backoff(attempt) {
                         let sleep = pin!(self.environment.timer.sleep(wait));
                         interruptible(&self.cancel, deadline.as_mut(), None, sleep).await.map_err(interrupted)?;
                     }
@@ -259,7 +294,6 @@ impl Session {
 
     /// One attempt, the commit included. With the error come age and beginning of the transaction, if nothing of it has been seen and it may be
     /// repeated; the transaction is rolled back then.
-    #[allow(clippy::type_complexity)]
     async fn attempt(
         &mut self,
         compiled: &Compiled,
@@ -268,18 +302,18 @@ impl Session {
         deadline: &mut Option<Deadline>,
         hold: usize,
         commits: bool,
-    ) -> Result<(Box<Run>, Outcome, Vec<Notice>), (Error, Option<(u64, i64)>)> {
+    ) -> Result<Attempted, (Error, Option<(u64, i64)>)> {
         let Some(mut open) = self.open.take() else {
             return Err((Error::internal("a statement ran without a transaction"), None));
         };
-        let repeat = (open.answered == 0).then(|| (open.transaction.age(), open.began));
+        let repeat = (open.answered == 0 && !open.is_enlisted).then(|| (open.transaction.age(), open.began));
         let mut transaction_deadline = open.deadline.take();
         let result = {
-            let work = pin!(work(compiled, parameters, surroundings, &*self.database, &mut open, hold));
+            let work = pin!(work(compiled, parameters, surroundings, &mut open, hold));
             interruptible(&self.cancel, deadline.as_mut(), transaction_deadline.as_mut(), work).await
         };
         open.deadline = transaction_deadline;
-        let (run, outcome, notices) = match result {
+        let done = match result {
             Err(interrupt) => {
                 // How far it came is unknown; a savepoint takes all of it back, else only the end of the transaction is left.
                 self.keep_or_end(open, interrupt != Interrupt::TransactionTimedOut).await;
@@ -293,17 +327,24 @@ impl Session {
         };
         open.answered += 1;
         self.open = Some(open);
-        self.fulfil(&run.context.wishes).map_err(|error| (error, None))?;
-        if commits && outcome.is_complete() {
+        self.fulfil(&done.run.context.wishes).map_err(|error| (error, None))?;
+        if commits && done.outcome.is_complete() {
             self.commit().await.map_err(|error| (error, repeat))?;
         }
-        Ok((run, outcome, notices))
+        Ok(done)
     }
 
-    fn execution(&mut self, run: Box<Run>, outcome: Outcome, deadline: Option<Deadline>, commits: bool) -> Execution {
+    fn execution(
+        &mut self,
+        run: Box<Run>,
+        outcome: Outcome,
+        view: Option<DetachedView>,
+        deadline: Option<Deadline>,
+        commits: bool,
+    ) -> Execution {
         let serial = self.open.as_ref().map_or(0, |open| open.serial);
-        let partial = run.context.settings.partial_results() && only_reads(&run.plan.body);
-        let live = Live { serial, deadline, commits, partial };
+        let partial = run.context.settings.partial_results() && only_reads(&run.plan);
+        let live = Live { serial, deadline, commits, partial, view };
         match outcome {
             Outcome::Rows(rows, None) => {
                 Execution::Rows(RowStream::held(run.plan.columns.clone(), rows, CommandTag::counted("SELECT", 0)))
@@ -324,29 +365,54 @@ async fn work(
     compiled: &Compiled,
     parameters: &[Value],
     surroundings: &Surroundings,
-    database: &dyn Database,
     open: &mut Open,
     hold: usize,
-) -> Result<(Box<Run>, Outcome, Vec<Notice>), Error> {
+) -> Result<Attempted, Error> {
     let mut notices = Vec::new();
     let mut run = plan(compiled, parameters, surroundings, open).await?;
-    match perform(&mut run, surroundings, database, &mut *open.transaction, hold, &mut notices).await {
+    if run.plan.may_wait || surroundings.settings.isolation() == Isolation::ReadCommitted {
+        return Box::pin(repeatably(run, compiled, parameters, surroundings, open, hold)).await;
+    }
+    match perform(&mut run, surroundings, &mut *open.transaction, hold, &mut notices).await {
         Ok(outcome) => {
-            if !surroundings.commits && outcome.is_complete() {
-                open.transaction.confirm_tables().await?;
-            }
-            notices.extend(partial_notice(&mut *open.transaction));
-            Ok((run, outcome, notices))
+            finish(&outcome, surroundings, &mut *open.transaction, &mut notices).await?;
+            Ok(Attempted { run, outcome, notices, view: None })
         }
         Err(error) => Err(valid(error, &mut *open.transaction).await),
     }
+}
+
+/// What is left to do before a statement is answered.
+pub(super) async fn finish(
+    outcome: &Outcome,
+    surroundings: &Surroundings,
+    transaction: &mut dyn Transaction,
+    notices: &mut Vec<Notice>,
+) -> Result<(), Error> {
+    if outcome.is_complete() {
+        if surroundings.settings.isolation() != Isolation::Serializable {
+            transaction.end_statement().await?;
+        }
+        if !surroundings.commits {
+            transaction.confirm_tables().await?;
+        }
+    }
+    notices.extend(partial_notice(transaction));
+    Ok(())
+}
+
+/// The pause before an attempt, counted from 1.
+pub(super) fn backoff(attempt: u32) -> Option<Duration> {
+    attempt.checked_sub(3).map(|doubled| BACKOFF_FIRST.saturating_mul(1 << doubled.min(16)).min(BACKOFF_LAST))
 }
 
 /// An error that depends on data is an answer: if what was read does not hold any more, that is the error.
 pub(super) async fn valid(error: Error, transaction: &mut dyn Transaction) -> Error {
     // Errors of the transaction itself, of the system and of limits say nothing about data. But a row that is newer than the plan's
     // table looks damaged.
-    if matches!(error.code.class(), "53" | "57") || (ends_transaction(&error) && error.code != SqlState::DATA_CORRUPTED)
+    if matches!(error.code.class(), "53" | "57")
+        || error.code == SqlState::LOCK_NOT_AVAILABLE
+        || (ends_transaction(&error) && error.code != SqlState::DATA_CORRUPTED)
     {
         return error;
     }
@@ -356,22 +422,37 @@ pub(super) async fn valid(error: Error, transaction: &mut dyn Transaction) -> Er
     }
 }
 
-async fn plan(
+pub(super) async fn plan(
     compiled: &Compiled,
     parameters: &[Value],
     surroundings: &Surroundings,
     open: &mut Open,
 ) -> Result<Box<Run>, Error> {
+    let Surroundings { settings, alone, repeated, .. } = surroundings;
+    let (isolation, lock_timeout) = (settings.isolation(), settings.lock_timeout());
+    let (alone, repeated, locks_tables) = (*alone, *repeated, matches!(*compiled.parsed.statement, Statement::Lock(_)));
+    open.transaction.begin_statement(StatementOptions { isolation, lock_timeout, alone, repeated, locks_tables });
     if surroundings.read_only && !surroundings.commits {
         open.transaction.only_reads(ReadExtent::Block);
     }
+    let pasts = match compiled.parsed.positions.as_of() {
+        [] => Vec::new(),
+        _ => Box::pin(epochs::pasts(compiled, parameters, surroundings, open.began)).await?,
+    };
     loop {
         let catalog = open.transaction.catalog().await?;
         let context = surroundings.context(&catalog, open.began);
-        let planned = compiled.plan(&catalog, &context);
+        let (mut planned, rights) = (compiled.plan(&catalog, &context, &pasts), context.rights()?);
+        if let Ok(plan) = &planned
+            && !rights.is_superuser
+            && let reads_past = (surroundings.in_past || !pasts.is_empty())
+            && let Err(refusal) = Box::pin(authorize(plan, &rights, &catalog, reads_past, surroundings)).await
+        {
+            planned = Err(refusal);
+        }
         if let Ok(plan) = &planned
             && open.transaction.meets_ddl()
-            && open.transaction.await_tables(&plan.tables, !only_reads(&plan.body)).await?
+            && open.transaction.await_tables(&plan.tables, !only_reads(plan)).await?
         {
             continue;
         }
@@ -390,8 +471,8 @@ async fn plan(
                 open.transaction.uses_table(table);
             }
             open.catalog = Some(catalog);
-            open.transaction.allow_partial(surroundings.settings.partial_results() && only_reads(&plan.body));
-            if surroundings.commits && only_reads(&plan.body) {
+            open.transaction.allow_partial(surroundings.settings.partial_results() && only_reads(&plan));
+            if surroundings.commits && only_reads(&plan) {
                 open.transaction.only_reads(ReadExtent::Statement);
             }
             return Ok(Box::new(Run {
@@ -401,7 +482,7 @@ async fn plan(
                 slots: Vec::new(),
                 work_memory: surroundings.work_memory,
                 engine: surroundings.engine.clone(),
-                commits: surroundings.commits,
+                commits: surroundings.commits && !repeated && (alone || isolation == Isolation::Serializable),
                 cancel: surroundings.cancel.clone(),
             }));
         }
@@ -409,10 +490,9 @@ async fn plan(
 }
 
 /// Whether a statement does nothing but read. What its functions may do besides is up to the transaction.
-fn only_reads(body: &Body) -> bool {
-    match body {
-        Body::Select(select) => !select.locks(),
-        Body::CopyOut(..) => true,
+fn only_reads(plan: &Plan) -> bool {
+    match plan.body {
+        Body::Select(_) | Body::CopyOut(..) => !plan.locks,
         Body::Insert(_) | Body::Change(_) | Body::CopyIn(_) | Body::Explain(_) | Body::Utility(_) => false,
     }
 }
@@ -424,7 +504,7 @@ fn check(plan: &Plan, parameters: &[Value], surroundings: &Surroundings) -> Resu
             format!("there is no parameter ${}", parameters.len() + 1),
         ));
     }
-    if !surroundings.read_only {
+    if !surroundings.read_only && surroundings.database.durability() != Durability::ReadOnly {
         return Ok(());
     }
     let command = match &plan.body {
@@ -432,14 +512,15 @@ fn check(plan: &Plan, parameters: &[Value], surroundings: &Surroundings) -> Resu
         Body::Change(change) if change.is_update() => "UPDATE",
         Body::Change(_) => "DELETE",
         Body::CopyIn(_) => "COPY FROM",
-        Body::Select(select) if select.locks() => "SELECT FOR UPDATE",
+        Body::Select(_) | Body::CopyOut(..) if plan.locks => "SELECT FOR UPDATE",
         Body::Utility(statement) => match &**statement {
             Statement::Ddl(ddl) if !matches!(ddl.change, Change::Analyze(_)) => ddl.tag,
+            Statement::SetDefault(statement) => statement.tag,
             _ => return Ok(()),
         },
         Body::Select(_) | Body::CopyOut(..) | Body::Explain(_) => return Ok(()),
     };
-    Err(Error::read_only(command))
+    Err(if surroundings.read_only { Error::read_only(command) } else { Durability::refusal(command) })
 }
 
 /// Before a statement that may draw from sequences.
@@ -467,10 +548,9 @@ async fn prepare_numbers(
     Ok(())
 }
 
-async fn perform(
+pub(super) async fn perform(
     run: &mut Run,
     surroundings: &Surroundings,
-    database: &dyn Database,
     transaction: &mut dyn Transaction,
     hold: usize,
     notices: &mut Vec<Notice>,
@@ -479,7 +559,7 @@ async fn perform(
         Box::pin(prepare_numbers(&run.plan, surroundings, transaction)).await?;
     }
     if !run.plan.prerequisites.is_empty() {
-        Box::pin(run.prepare(database, transaction)).await?;
+        Box::pin(run.prepare(&*surroundings.database, transaction)).await?;
     }
     let plan = run.plan.clone();
     match &plan.body {
@@ -533,6 +613,14 @@ async fn perform(
             Statement::SetConstraints { names, deferred } => {
                 Box::pin(set_constraints(names, *deferred, &run.context, transaction)).await?;
                 Ok(Outcome::Done(CommandTag::plain("SET CONSTRAINTS")))
+            }
+            Statement::Lock(statement) => {
+                Box::pin(lock_tables(statement, run, transaction)).await?;
+                Ok(Outcome::Done(CommandTag::plain("LOCK TABLE")))
+            }
+            Statement::SetDefault(statement) => {
+                Box::pin(set_default(statement, &run.context, transaction)).await?;
+                Ok(Outcome::Done(CommandTag::plain(statement.tag)))
             }
             _ => Err(Error::internal("a statement of the session was planned")),
         },

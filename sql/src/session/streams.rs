@@ -17,6 +17,7 @@ use crate::error::{Error, SqlState};
 use crate::exec::copy::{CopyInState, CopyLines, CopyOutState};
 use crate::exec::{Run, SelectStream, memory};
 use crate::plan::Body;
+use crate::storage::DetachedView;
 use crate::value::Row;
 
 /// A statement that was started.
@@ -43,6 +44,8 @@ pub(super) struct Live {
     pub(super) commits: bool,
     /// Whether it may leave out replica sets that are down.
     pub(super) partial: bool,
+    /// The moment that it sees, if that is its own.
+    pub(super) view: Option<DetachedView>,
 }
 
 /// Rows of a statement.
@@ -123,6 +126,7 @@ impl RowStream {
                 let plan = run.plan.clone();
                 let Body::Select(select) = &plan.body else { return Err(Error::internal("rows of what is no query")) };
                 match stream.next(select, run, &mut *open.transaction).await {
+                    Ok(None) => open.transaction.end_statement().await.map(|()| None),
                     Ok(batch) => Ok(batch),
                     Err(error) => Err(valid(error, &mut *open.transaction).await),
                 }
@@ -346,6 +350,7 @@ impl CopyOut {
                 return Err(Error::internal("data of what is no COPY"));
             };
             match state.next(plan, options, run, &mut *open.transaction).await {
+                Ok(None) => open.transaction.end_statement().await.map(|()| None),
                 Ok(data) => Ok(data),
                 Err(error) => Err(valid(error, &mut *open.transaction).await),
             }
@@ -421,12 +426,18 @@ impl Session {
             return Err(Error::new(SqlState::INVALID_CURSOR_NAME, "the transaction of this result has ended"));
         };
         open.transaction.allow_partial(live.partial);
+        if let Some(view) = &mut live.view {
+            open.transaction.swap_view(&mut **view);
+        }
         let mut transaction_deadline = open.deadline.take();
         let result = {
             let work = pin!(work(&mut open));
             interruptible(&self.cancel, live.deadline.as_mut(), transaction_deadline.as_mut(), work).await
         };
         open.deadline = transaction_deadline;
+        if let Some(view) = &mut live.view {
+            open.transaction.swap_view(&mut **view);
+        }
         let result = match result {
             Err(interrupt @ Interrupt::TransactionTimedOut) => {
                 open.transaction.rollback().await;
@@ -446,6 +457,8 @@ impl Session {
 
     /// The end of a statement that was half done: commits where it commits by itself.
     async fn finish_live(&mut self, live: &Live) -> Result<(), Error> {
-        if live.commits && self.block == Block::None { self.commit().await } else { Ok(()) }
+        let ended = if live.commits && self.block == Block::None { self.commit().await } else { Ok(()) };
+        self.release_locks().await;
+        ended
     }
 }

@@ -36,6 +36,8 @@ pub(super) struct Open {
     pub(super) began: i64,
     /// Statements that were answered in it.
     pub(super) answered: u64,
+    /// Something of it is kept in the session for its commit.
+    pub(super) is_enlisted: bool,
     /// The catalog that the last statement saw, which statements prepared before have to fit.
     pub(super) catalog: Option<Arc<Catalog>>,
     /// `transaction_timeout`.
@@ -78,7 +80,10 @@ impl Session {
         self.transaction_id.store(0, Ordering::Relaxed);
         let id = Some(self.transaction_id.clone());
         let options = TransactionOptions { read_only: self.settings.read_only(), age_of, id };
-        let mut transaction = self.database.begin(&options)?;
+        let mut transaction = match &self.past {
+            Some(past) => past.begin(),
+            None => self.database.begin(&options)?,
+        };
         for savepoint in &self.savepoints {
             transaction.savepoint(savepoint.number);
         }
@@ -87,6 +92,7 @@ impl Session {
             serial: self.serial,
             began,
             answered: 0,
+            is_enlisted: false,
             catalog: None,
             deadline: self
                 .settings
@@ -111,7 +117,13 @@ impl Session {
             self.roll_back().await;
             return Err(error);
         }
+        let has_written = self.open.as_ref().is_some_and(|open| open.transaction.has_written());
+        let wants_epoch = self.wants_epoch || (has_written && self.settings.create_epoch_at_commit());
+        let is_to_stay = wants_epoch || (has_written && self.settings.durable_commit());
         let result = match self.open.take() {
+            Some(open) if self.remembered.coordination.is_used() => {
+                Box::pin(self.remembered.coordination.commit(open.transaction)).await
+            }
             Some(open) => open.transaction.commit().await,
             None => Ok(()),
         };
@@ -120,6 +132,9 @@ impl Session {
         }
         self.leave_block();
         self.settings.end_transaction(result.is_ok());
+        if is_to_stay && result.is_ok() {
+            return Box::pin(self.epoch_for_commit(wants_epoch)).await;
+        }
         result
     }
 
@@ -147,6 +162,7 @@ impl Session {
     fn leave_block(&mut self) {
         self.block = Block::None;
         self.block_began = None;
+        (self.past, self.wants_epoch) = (None, false);
         self.savepoints.clear();
         self.remembered.forget_transaction();
         self.end_cursors();
@@ -199,13 +215,10 @@ impl Session {
 
     fn set_modes(&mut self, modes: TransactionModes) -> Result<(), Error> {
         let begun = self.open.as_ref().is_some_and(|open| open.answered > 0);
-        if begun && modes.isolation.is_some() {
-            return Err(Error::new(
-                SqlState::ACTIVE_SQL_TRANSACTION,
-                "SET TRANSACTION ISOLATION LEVEL must be called before any query",
-            ));
+        if begun && modes.isolation.is_some_and(|level| level != self.settings.isolation_name()) {
+            return Err(level_too_late());
         }
-        if begun && modes.read_only == Some(false) && self.settings.read_only() {
+        if modes.read_only == Some(false) && (self.past.is_some() || (begun && self.settings.read_only())) {
             return Err(writable_too_late());
         }
         self.refuse_modes_at_savepoint(modes)?;
@@ -213,20 +226,32 @@ impl Session {
         Ok(())
     }
 
-    /// Changes settings. A read-only transaction stays that once it has read something or made a savepoint, by whatever name it is told
-    /// otherwise.
+    /// Changes settings. A transaction keeps its level, and a read-only one stays that, once it has read something or made a savepoint, by whatever
+    /// name it is told otherwise. A role has to be one that the user may be.
     pub(super) fn change_settings(
         &mut self,
         change: impl FnOnce(&mut Settings) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        if self.block == Block::None {
+        let (before, role) = (self.settings.mark(), self.settings.view());
+        self.change_modes_in_time(change)?;
+        let is_other = self.settings.view().role().is_some_and(|new| role.role() != Some(new));
+        if is_other { self.rights().map(drop).inspect_err(|_| self.settings.restore(&before)) } else { Ok(()) }
+    }
+
+    fn change_modes_in_time(&mut self, change: impl FnOnce(&mut Settings) -> Result<(), Error>) -> Result<(), Error> {
+        let begun = self.open.as_ref().is_some_and(|open| open.answered > 0);
+        if self.block == Block::None && !begun {
             return change(&mut self.settings);
         }
-        self.settings.settle_read_only();
-        let begun = self.open.as_ref().is_some_and(|open| open.answered > 0);
-        let fixed = self.settings.read_only() && (begun || !self.savepoints.is_empty());
+        self.settings.settle_modes();
+        let level = self.settings.isolation_name();
+        let fixed = self.settings.read_only() && (begun || !self.savepoints.is_empty() || self.past.is_some());
         let before = self.settings.mark();
         change(&mut self.settings)?;
+        if (begun || !self.savepoints.is_empty()) && self.settings.isolation_name() != level {
+            self.settings.restore(&before);
+            return Err(level_too_late());
+        }
         if fixed && !self.settings.read_only() {
             self.settings.restore(&before);
             self.refuse_modes_at_savepoint(TransactionModes { read_only: Some(false), ..TransactionModes::default() })?;
@@ -255,7 +280,8 @@ impl Session {
             }
             self.warn("25P01", "there is no transaction in progress");
         }
-        let modes = TransactionModes { read_only: Some(self.settings.read_only()), ..TransactionModes::default() };
+        let isolation = chain.then(|| self.settings.isolation_name());
+        let modes = TransactionModes { isolation, read_only: Some(self.settings.read_only()), deferrable: None };
         let tag = if commit && block != Block::Failed {
             if let Some(lost) = self.lost.take() {
                 self.roll_back().await;
@@ -274,6 +300,10 @@ impl Session {
         }
         Ok(CommandTag::plain(tag))
     }
+}
+
+fn level_too_late() -> Error {
+    Error::new(SqlState::ACTIVE_SQL_TRANSACTION, "SET TRANSACTION ISOLATION LEVEL must be called before any query")
 }
 
 fn writable_too_late() -> Error {

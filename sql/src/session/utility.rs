@@ -54,6 +54,14 @@ impl Session {
                 self.statements.clear();
                 done(Ok(()), "DEALLOCATE ALL")
             }
+            Statement::Listen(channel) => {
+                done(self.enlist().and_then(|()| self.remembered.coordination.listen(channel)), "LISTEN")
+            }
+            Statement::Unlisten(channel) => done(self.unlisten(channel.as_deref()), "UNLISTEN"),
+            Statement::Notify { channel, payload } => {
+                done(self.enlist().and_then(|()| self.remembered.coordination.notify(channel, payload)), "NOTIFY")
+            }
+            Statement::Role(statement) => Some(Box::pin(self.change_roles(statement)).await.map(Execution::Done)),
             Statement::CloseCursor(name) => done(self.close_cursor(name), "CLOSE CURSOR"),
             Statement::Discard(what) => Some(self.discard(what).map(Execution::Done)),
             Statement::Vacuum(tables) => Some(Box::pin(self.vacuum(tables)).await.map(Execution::Done)),
@@ -86,7 +94,9 @@ impl Session {
             "ALL" => {
                 self.refuse_in_block("DISCARD ALL")?;
                 self.remembered.numbers.discard();
-                self.settings.reset(None)?;
+                self.remembered.coordination.unlock_all();
+                self.unlisten(None)?;
+                [None, Some("role")].into_iter().try_for_each(|name| self.settings.reset(name))?;
                 self.statements.clear();
                 self.cursors.clear();
                 self.cache.clear();
@@ -104,7 +114,6 @@ impl Session {
                 self.cursors.clear();
                 CommandTag::plain("CLOSE CURSOR ALL")
             }
-            "CHANNELS" => CommandTag::plain("UNLISTEN"),
             _ => CommandTag::plain("DISCARD TEMP"),
         })
     }
@@ -189,13 +198,21 @@ impl Session {
             let compiled = Some(Arc::new(Compiled::new(parsed, &types)));
             return Ok(Prepared { compiled, parameters, columns: None });
         }
+        let is_control = matches!(*parsed.statement, Statement::Begin(..) | Statement::SetTransaction { .. });
         let compiled = Compiled::new(parsed, types);
+        let pasts = match is_control || compiled.parsed.positions.as_of().is_empty() {
+            true => Vec::new(),
+            false => {
+                let (surroundings, now) = (self.surroundings(), self.now());
+                Box::pin(super::epochs::pasts(&compiled, &[], &surroundings, now)).await?
+            }
+        };
         let catalog = match &mut self.open {
             Some(open) => open.transaction.catalog().await?,
             None => self.database.cached_catalog(),
         };
         let context = self.surroundings().context(&catalog, self.now());
-        let plan = match compiled.plan(&catalog, &context) {
+        let plan = match compiled.plan(&catalog, &context, &pasts) {
             Ok(plan) => plan,
             Err(error) => {
                 // It may be the cached catalog that is wrong.
@@ -204,13 +221,13 @@ impl Session {
                     return Err(error);
                 }
                 let context = self.surroundings().context(&current, self.now());
-                compiled.plan(&current, &context)?
+                compiled.plan(&current, &context, &pasts)?
             }
         };
         Ok(Prepared {
             parameters: plan.parameters.clone(),
             columns: plan.columns.clone(),
-            compiled: Some(Arc::new(compiled.settled())),
+            compiled: Some(Arc::new(compiled.settled(&plan))),
         })
     }
 

@@ -37,7 +37,7 @@ impl View {
             let (kind, bounds, words) = match known.kind {
                 Kind::Bool => ("bool", None, &[][..]),
                 Kind::Int(least, greatest) => ("integer", Some((least, greatest)), &[][..]),
-                Kind::Milliseconds | Kind::NoLimit => ("integer", Some((0, i64::from(i32::MAX))), &[][..]),
+                Kind::Milliseconds => ("integer", Some((0, i64::from(i32::MAX))), &[][..]),
                 Kind::Word(words) => ("enum", None, words),
                 Kind::Text | Kind::Name | Kind::Format | Kind::Encoding | Kind::Fixed => ("string", None, &[][..]),
             };

@@ -17,8 +17,6 @@ pub(super) enum Kind {
     Int(i64, i64),
     /// Milliseconds; a number without a unit is that already.
     Milliseconds,
-    /// A time limit that does not exist here: 0 only.
-    NoLimit,
     /// One of these words.
     Word(&'static [&'static str]),
     /// A part of [`crate::format::FormatSettings`].
@@ -51,7 +49,7 @@ const fn reported(name: &'static str, default: &'static str, kind: Kind, descrip
     Known { name, default, kind, reported: true, description }
 }
 
-const LEVELS: &[&str] = &["serializable", "repeatable read", "read committed", "read uncommitted"];
+pub(super) const LEVELS: &[&str] = &["serializable", "repeatable read", "read committed", "read uncommitted"];
 const MESSAGE_LEVELS: &[&str] = &[
     "debug5", "debug4", "debug3", "debug2", "debug1", "debug", "log", "info", "notice", "warning", "error", "fatal",
     "panic",
@@ -66,6 +64,12 @@ pub(super) static KNOWN: &[Known] = &[
     known("check_function_bodies", "on", Kind::Bool, ACCEPTED),
     reported("client_encoding", "UTF8", Kind::Encoding, "The client's character set: UTF8."),
     known("client_min_messages", "notice", Kind::Word(MESSAGE_LEVELS), "The least severe message that is sent."),
+    known(
+        "create_epoch_at_commit",
+        "off",
+        Kind::Bool,
+        "A commit that changes something is answered once an epoch has it.",
+    ),
     reported("DateStyle", "ISO, MDY", Kind::Format, "How dates are read and printed."),
     known("default_table_access_method", "heap", Kind::Text, ACCEPTED),
     known("default_tablespace", "", Kind::Text, ACCEPTED),
@@ -74,9 +78,10 @@ pub(super) static KNOWN: &[Known] = &[
         "default_transaction_isolation",
         "serializable",
         Kind::Word(LEVELS),
-        "The isolation level of new transactions; all run as serializable.",
+        "The isolation level of new transactions.",
     ),
     reported("default_transaction_read_only", "off", Kind::Bool, "Whether new transactions are read-only."),
+    known("durable_commit", "off", Kind::Bool, "At durability 0, a commit is answered once the next epoch has it."),
     known("escape_string_warning", "on", Kind::Bool, ACCEPTED),
     known("extra_float_digits", "1", Kind::Int(-15, 3), "How many digits of floating-point numbers are printed."),
     known("geqo", "on", Kind::Bool, ACCEPTED),
@@ -91,20 +96,22 @@ pub(super) static KNOWN: &[Known] = &[
     reported("integer_datetimes", "on", Kind::Fixed, "Always on."),
     reported("IntervalStyle", "postgres", Kind::Format, "How intervals are printed."),
     known("jit", "off", Kind::Bool, ACCEPTED),
-    reported("is_superuser", "on", Kind::Fixed, "Always on: there are no roles yet."),
+    reported("is_superuser", "on", Kind::Fixed, "Whether the user was a superuser when the session began."),
     known("lc_messages", "C", Kind::Text, ACCEPTED),
     known("lc_monetary", "C", Kind::Text, ACCEPTED),
     known("lc_numeric", "C", Kind::Text, ACCEPTED),
     known("lc_time", "C", Kind::Text, ACCEPTED),
     known("lc_collate", "C", Kind::Fixed, "Text is ordered by its bytes."),
     known("lc_ctype", "C.UTF-8", Kind::Fixed, "Character classes are Unicode's."),
-    known("lock_timeout", "0", Kind::NoLimit, "Always 0."),
+    known("lock_timeout", "0", Kind::Milliseconds, "How long a statement may wait for a lock."),
     known("log_statement", "none", Kind::Text, ACCEPTED),
     known("maintenance_work_mem", "65536", Kind::Text, ACCEPTED),
     known("max_identifier_length", "63", Kind::Fixed, "The longest name in bytes."),
     known("max_index_keys", "32", Kind::Fixed, "The most columns of a primary key."),
     known("partial_results", "off", Kind::Bool, "Queries leave out the rows of replica sets that are down."),
+    known("password_encryption", "scram-sha-256", Kind::Word(&["scram-sha-256"]), "How passwords are kept."),
     known("quote_all_identifiers", "off", Kind::Bool, ACCEPTED),
+    known("role", "none", Kind::Text, "The role that the session acts as."),
     known("row_security", "on", Kind::Bool, ACCEPTED),
     known(
         "search_path",
@@ -133,12 +140,7 @@ pub(super) static KNOWN: &[Known] = &[
     ),
     reported("TimeZone", "UTC", Kind::Format, "The time zone of timestamps."),
     known("transaction_deferrable", "off", Kind::Bool, "Of the current transaction."),
-    known(
-        "transaction_isolation",
-        "serializable",
-        Kind::Word(LEVELS),
-        "Of the current transaction; it runs as serializable.",
-    ),
+    known("transaction_isolation", "serializable", Kind::Word(LEVELS), "Of the current transaction."),
     known("transaction_read_only", "off", Kind::Bool, "Of the current transaction."),
     known("transaction_timeout", "0", Kind::Milliseconds, "How long a transaction may take."),
     known("vacuum_cost_delay", "0", Kind::Text, ACCEPTED),

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Placement;
-use super::system_rows::{BUILDS, COUNTERS, EPOCHS, PLACE_OF_BUILDS};
+use super::system_rows::{
+    BUILDS, COUNTERS, DEFAULTS, EPOCHS, LOCK_NAME_BYTES, LOCKS, NOTIFICATIONS, PLACE_OF_BUILDS, PLACE_OF_NOTIFICATIONS,
+};
 use crate::catalog::{Catalog, Index, Table, split_entry_value};
 use crate::error::Error;
 use crate::key;
@@ -23,6 +25,7 @@ enum Kind {
     Rows(Arc<Table>),
     Entries(Arc<Table>, Box<Index>),
     Counters,
+    Locks,
     Fixed(Placement),
 }
 
@@ -31,7 +34,7 @@ impl Extent {
     pub fn is_duplicate(&self) -> bool {
         match &self.0 {
             Kind::Rows(table) | Kind::Entries(table, _) => Placement::of_all(table) == Placement::Duplicate,
-            Kind::Counters => false,
+            Kind::Counters | Kind::Locks => false,
             Kind::Fixed(placement) => *placement == Placement::Duplicate,
         }
     }
@@ -46,6 +49,10 @@ impl Extent {
             Kind::Entries(table, index) => Placement::of_entry(table, index, key, value),
             Kind::Counters => {
                 Ok(Placement::Slot(key::slot_of_bytes(key.get(key::STORAGE_ID_LENGTH..).unwrap_or_default())))
+            }
+            Kind::Locks => {
+                let name = key.get(key::STORAGE_ID_LENGTH..key::STORAGE_ID_LENGTH + LOCK_NAME_BYTES);
+                Ok(Placement::Slot(key::slot_of_bytes(name.unwrap_or_default())))
             }
             Kind::Fixed(placement) => Ok(*placement),
         }
@@ -84,6 +91,9 @@ impl Extents {
             (COUNTERS, Kind::Counters),
             (EPOCHS, Kind::Fixed(Placement::Duplicate)),
             (BUILDS, Kind::Fixed(PLACE_OF_BUILDS)),
+            (LOCKS, Kind::Locks),
+            (NOTIFICATIONS, Kind::Fixed(PLACE_OF_NOTIFICATIONS)),
+            (DEFAULTS, Kind::Fixed(Placement::Duplicate)),
         ];
         for old in catalog.tables() {
             let twins = old.successor.as_ref().map(|successor| successor.table(old));

@@ -9,7 +9,16 @@ impl Scan {
     /// Of all keys that begin with `prefix`, in no order.
     pub(crate) fn of_prefix(placement: Placement, prefix: Vec<u8>) -> Scan {
         let range = key::prefix_range(prefix.into());
-        Scan { placement, range, ordered: false, reverse: false, limit: None, program: None, short: false }
+        Scan {
+            placement,
+            range,
+            ordered: false,
+            reverse: false,
+            limit: None,
+            program: None,
+            short: false,
+            client: false,
+        }
     }
 
     /// Of all rows of a table, or all entries of one of its indexes, by their storage id.

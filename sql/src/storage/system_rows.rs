@@ -15,6 +15,13 @@ pub(crate) const BUILDS: u32 = 18;
 /// All builds are in one slot, so that one read finds them.
 pub(crate) const PLACE_OF_BUILDS: Placement = Placement::Slot(0);
 
+pub(super) const LOCKS: u32 = 19;
+/// Bytes that name what is locked; they decide the slot of the keys that begin with them.
+pub(crate) const LOCK_NAME_BYTES: usize = 9;
+pub(super) const NOTIFICATIONS: u32 = 20;
+pub(super) const PLACE_OF_NOTIFICATIONS: Placement = Placement::Slot(0);
+pub(super) const DEFAULTS: u32 = 21;
+
 pub(crate) struct SystemRow {
     pub placement: Placement,
     pub key: Bytes,
@@ -39,6 +46,32 @@ impl SystemRow {
     /// How far the build of an index has come.
     pub(crate) fn build(index: u32) -> SystemRow {
         SystemRow::new(PLACE_OF_BUILDS, BUILDS, &index.to_be_bytes())
+    }
+
+    /// What is locked under a name, or with `rest` one of its holders.
+    pub(crate) fn lock(name: &[u8; LOCK_NAME_BYTES], rest: &[u8]) -> SystemRow {
+        SystemRow::new(Placement::Slot(key::slot_of_bytes(name)), LOCKS, &[name, rest].concat())
+    }
+
+    /// A key that those lock who lock a table. It is never written.
+    pub(crate) fn gate(table: u32, gate: u8) -> SystemRow {
+        let [a, b, c, d] = table.to_be_bytes();
+        SystemRow::lock(&[2, 0, 0, 0, 0, a, b, c, d], &[gate])
+    }
+
+    /// How many batches of notifications there have been.
+    pub(crate) fn notifications_sent() -> SystemRow {
+        SystemRow::new(PLACE_OF_NOTIFICATIONS, NOTIFICATIONS, &[])
+    }
+
+    /// A place in the ring of those batches.
+    pub(crate) fn notifications(place: u16) -> SystemRow {
+        SystemRow::new(PLACE_OF_NOTIFICATIONS, NOTIFICATIONS, &place.to_be_bytes())
+    }
+
+    /// The settings that sessions begin with.
+    pub(crate) fn defaults() -> SystemRow {
+        SystemRow::new(Placement::Duplicate, DEFAULTS, &[])
     }
 
     pub(crate) async fn read<T: DeserializeOwned>(

@@ -21,7 +21,7 @@ system_table! {
 
 system_table! {
     SCHEMATA = "information_schema"."schemata"(13101),
-    |sources| server::SCHEMAS.map(|(_, name)| (name, sources.database, sources.user)), |(name, database, user)| {
+    |sources| server::SCHEMAS.map(|(oid, name)| (name, sources.database, sources.owner(sources.schema_acl(oid)).1)), |(name, database, user)| {
         "catalog_name" "name" = database;
         "schema_name" "name" = name;
         "schema_owner" "name" = user;

@@ -3,6 +3,7 @@
 use super::{Definition, Sources, definitions, system_table, types};
 use crate::catalog::{Column, Distribution, PUBLIC, Table, oids};
 use crate::parse::ddl::Generated;
+use crate::parse::privileges::ObjectKind;
 use crate::types::Type;
 use crate::value::Value;
 
@@ -20,6 +21,7 @@ struct Relation<'a> {
     columns: usize,
     storage: u32,
     table: Option<&'a Table>,
+    acl: Option<&'a crate::catalog::Acl>,
 }
 
 fn has_indexes(table: &Table) -> bool {
@@ -63,23 +65,24 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
         columns,
         storage,
         table: None,
+        acl: None,
     };
     let mut found = Vec::new();
     for table in sources.catalog.tables() {
         found.push(Relation {
             table: Some(table),
+            acl: Some(&table.acl),
             ..public(table.id, &table.name, "r", table.columns.len(), table.storage_id)
         });
-        found.extend(table.visible_indexes().map(|index| {
-            public(index.id, &index.name, "i", index.keys.len() + index.include.len(), oids::index(index.storage_id))
+        found.extend(table.visible_indexes().map(|index| Relation {
+            acl: Some(&table.acl),
+            ..public(index.id, &index.name, "i", index.keys.len() + index.include.len(), oids::index(index.storage_id))
         }));
     }
-    found.extend(
-        sources
-            .catalog
-            .sequences()
-            .map(|sequence| public(sequence.id, &sequence.name, "S", SEQUENCE_COLUMNS.len(), sequence.id)),
-    );
+    found.extend(sources.catalog.sequences().map(|sequence| Relation {
+        acl: Some(&sequence.acl),
+        ..public(sequence.id, &sequence.name, "S", SEQUENCE_COLUMNS.len(), sequence.id)
+    }));
     found.extend(definitions().map(|table| Relation {
         oid: oids::system_table(table.oid),
         name: table.name.to_owned(),
@@ -88,6 +91,7 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
         columns: table.columns().count(),
         storage: 0,
         table: None,
+        acl: None,
     }));
     found
 }
@@ -99,7 +103,7 @@ system_table! {
         "relnamespace" "oid" = Value::Oid(relation.schema);
         "reltype" "oid" = Value::Oid(0);
         "reloftype" "oid" = Value::Oid(0);
-        "relowner" "oid" = Value::Oid(oids::USER);
+        "relowner" "oid" = Value::Oid(sources.owner(relation.acl).0);
         "relam" "oid" = Value::Oid(relation.method());
         "relfilenode" "oid" = Value::Oid(relation.storage);
         "reltablespace" "oid" = Value::Oid(0);
@@ -124,7 +128,11 @@ system_table! {
         "relrewrite" "oid" = Value::Oid(0);
         "relfrozenxid" "oid" = Value::Oid(0);
         "relminmxid" "oid" = Value::Oid(0);
-        "relacl" "text[]" = Value::Null;
+        "relacl" "text[]" = match relation.kind {
+            "r" => sources.acl_items(relation.acl, Ok(ObjectKind::Table)),
+            "S" => sources.acl_items(relation.acl, Ok(ObjectKind::Sequence)),
+            _ => Value::Null,
+        };
         "reloptions" "text[]" = Value::Null;
         "relpartbound" "text" = Value::Null;
     }
@@ -194,7 +202,9 @@ system_table! {
         "attislocal" "bool" = true;
         "attinhcount" "int4" = 0;
         "attcollation" "oid" = Value::Oid(types::collation(&attribute.ty));
-        "attacl" "text[]" = Value::Null;
+        "attacl" "text[]" = sources.catalog.table_by_id(attribute.relation).map(|table| {
+            sources.acl_items(Some(&table.acl), Err(table.columns[attribute.number - 1].id))
+        });
         "attoptions" "text[]" = Value::Null;
         "attfdwoptions" "text[]" = Value::Null;
         "attmissingval" "text" = attribute.column.and_then(|column| column.missing.as_deref());
@@ -219,10 +229,10 @@ system_table! {
 
 system_table! {
     PG_TABLES = "pg_catalog"."pg_tables"(12033),
-    |sources| sources.catalog.tables().map(|table| (table, sources.user)), |(table, user)| {
+    |sources| sources.catalog.tables(), |table| {
         "schemaname" "name" = PUBLIC;
         "tablename" "name" = table.name.as_str();
-        "tableowner" "name" = user;
+        "tableowner" "name" = sources.owner(Some(&table.acl)).1;
         "tablespace" "name" = Value::Null;
         "hasindexes" "bool" = has_indexes(table);
         "hasrules" "bool" = false;

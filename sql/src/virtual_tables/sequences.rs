@@ -29,7 +29,7 @@ system_table! {
     |sequence| {
         "schemaname" "name" = PUBLIC;
         "sequencename" "name" = sequence.name.as_str();
-        "sequenceowner" "name" = sources.user;
+        "sequenceowner" "name" = sources.owner(Some(&sequence.acl)).1;
         "data_type" "regtype" = Value::Oid(sequence.ty.oid());
         "start_value" "int8" = sequence.start;
         "min_value" "int8" = sequence.steps.min;

@@ -1,24 +1,31 @@
-//! What is not about single tables: schemas, the database, roles, access methods, tablespaces and settings.
+//! What is not about single tables: schemas, the database, access methods, tablespaces and settings.
 
 use super::{Definition, Sources, system_table};
 use crate::catalog::{IndexKey, PUBLIC, oids};
 use crate::error::{Error, SqlState};
+use crate::parse::privileges::ObjectKind;
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] =
-    &[&NAMESPACE, &DATABASE, &ROLES, &AUTHID, &USER, &SHADOW, &METHODS, &CLASSES, &TABLESPACE, &SETTINGS];
+pub(super) const TABLES: &[&Definition] = &[&NAMESPACE, &DATABASE, &METHODS, &CLASSES, &TABLESPACE, &SETTINGS, &EPOCHS];
 
 /// The schemas with their OIDs.
 pub(super) const SCHEMAS: [(u32, &str); 3] =
     [(oids::PG_CATALOG, "pg_catalog"), (oids::PUBLIC, PUBLIC), (oids::INFORMATION_SCHEMA, "information_schema")];
 
 system_table! {
-    NAMESPACE = "pg_catalog"."pg_namespace"(2615), |_sources| SCHEMAS, |(oid, name)| {
+    EPOCHS = "pg_catalog"."quorate_epochs"(19998), |sources| (sources.epochs)()?, |epoch| {
+        "epoch" "int8" = i64::try_from(epoch.number).ok();
+        "created" "timestamptz" = Value::TimestampTz(epoch.time);
+    }
+}
+
+system_table! {
+    NAMESPACE = "pg_catalog"."pg_namespace"(2615), |sources| SCHEMAS, |(oid, name)| {
         "oid" "oid" = Value::Oid(oid);
         "nspname" "name" = name;
-        "nspowner" "oid" = Value::Oid(oids::USER);
-        "nspacl" "text[]" = Value::Null;
+        "nspowner" "oid" = Value::Oid(sources.owner(sources.schema_acl(oid)).0);
+        "nspacl" "text[]" = sources.acl_items(sources.schema_acl(oid), Ok(ObjectKind::Schema));
     }
 }
 
@@ -34,7 +41,7 @@ system_table! {
     DATABASE = "pg_catalog"."pg_database"(1262), |sources| databases(sources), |(oid, name)| {
         "oid" "oid" = Value::Oid(oid);
         "datname" "name" = name;
-        "datdba" "oid" = Value::Oid(oids::USER);
+        "datdba" "oid" = Value::Oid(sources.owner(sources.database_acl(name)).0);
         "encoding" "int4" = 6;
         "datlocprovider" "char" = "c";
         "datistemplate" "bool" = false;
@@ -47,74 +54,7 @@ system_table! {
         "datctype" "text" = "C.UTF-8";
         "daticulocale" "text" = Value::Null;
         "datcollversion" "text" = Value::Null;
-        "datacl" "text[]" = Value::Null;
-    }
-}
-
-fn roles<'a>(sources: &Sources<'a>) -> [&'a str; 1] {
-    [sources.user]
-}
-
-system_table! {
-    ROLES = "pg_catalog"."pg_roles"(12000), |sources| roles(sources), |name| {
-        "rolname" "name" = name;
-        "rolsuper" "bool" = true;
-        "rolinherit" "bool" = true;
-        "rolcreaterole" "bool" = true;
-        "rolcreatedb" "bool" = true;
-        "rolcanlogin" "bool" = true;
-        "rolreplication" "bool" = true;
-        "rolconnlimit" "int4" = -1;
-        "rolpassword" "text" = "********";
-        "rolvaliduntil" "timestamptz" = Value::Null;
-        "rolbypassrls" "bool" = true;
-        "rolconfig" "text[]" = Value::Null;
-        "oid" "oid" = Value::Oid(oids::USER);
-    }
-}
-
-system_table! {
-    AUTHID = "pg_catalog"."pg_authid"(1260), |sources| roles(sources), |name| {
-        "oid" "oid" = Value::Oid(oids::USER);
-        "rolname" "name" = name;
-        "rolsuper" "bool" = true;
-        "rolinherit" "bool" = true;
-        "rolcreaterole" "bool" = true;
-        "rolcreatedb" "bool" = true;
-        "rolcanlogin" "bool" = true;
-        "rolreplication" "bool" = true;
-        "rolbypassrls" "bool" = true;
-        "rolconnlimit" "int4" = -1;
-        "rolpassword" "text" = Value::Null;
-        "rolvaliduntil" "timestamptz" = Value::Null;
-    }
-}
-
-system_table! {
-    USER = "pg_catalog"."pg_user"(12014), |sources| roles(sources), |name| {
-        "usename" "name" = name;
-        "usesysid" "oid" = Value::Oid(oids::USER);
-        "usecreatedb" "bool" = true;
-        "usesuper" "bool" = true;
-        "userepl" "bool" = true;
-        "usebypassrls" "bool" = true;
-        "passwd" "text" = "********";
-        "valuntil" "timestamptz" = Value::Null;
-        "useconfig" "text[]" = Value::Null;
-    }
-}
-
-system_table! {
-    SHADOW = "pg_catalog"."pg_shadow"(12005), |sources| roles(sources), |name| {
-        "usename" "name" = name;
-        "usesysid" "oid" = Value::Oid(oids::USER);
-        "usecreatedb" "bool" = true;
-        "usesuper" "bool" = true;
-        "userepl" "bool" = true;
-        "usebypassrls" "bool" = true;
-        "passwd" "text" = Value::Null;
-        "valuntil" "timestamptz" = Value::Null;
-        "useconfig" "text[]" = Value::Null;
+        "datacl" "text[]" = sources.acl_items(sources.database_acl(name), Ok(ObjectKind::Database));
     }
 }
 

@@ -1,5 +1,5 @@
 //! Sessions at gateways of their own race for few keys, step by step in a seeded order, while indexes are built and dropped, a column changes its type, and
-//! gateways are killed.
+//! gateways are killed. Each has one of the isolation levels.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
@@ -23,6 +23,8 @@ const SCHEMA: &str = "CREATE TABLE parent (id int PRIMARY KEY, code bigint);
         friend int REFERENCES parent INITIALLY DEFERRED);
     CREATE INDEX ON child (owner);
     CREATE TABLE ticket (number bigserial)";
+
+const LEVELS: [&str; 4] = ["serializable", "serializable", "repeatable read", "read committed"];
 
 /// Each with the query that finds it.
 const WRONGS: [(&str, &str); 2] = [
@@ -144,6 +146,8 @@ fn simulate(seed: u64, fault: Option<Fault>) -> Result<u64, String> {
         let mut session = session(Shaky { memory: memory.another_gateway(), fault, commits: Arc::default() }, NoEngine);
         let mut rng = StdRng::from_rng(rng);
         Box::pin(async move {
+            let level = LEVELS[rng.random_range(0..LEVELS.len())];
+            told.attempt(&mut session, &format!("SET default_transaction_isolation = '{level}'")).await;
             while told.wrong.borrow().is_none() {
                 if number == 0 {
                     told.administer(&mut session, &mut rng).await
@@ -186,6 +190,7 @@ fn every_planted_fault_is_found() {
         (Fault::EntriesOfOthersAreRemoved, "a wrong entry"),
         (Fault::CountersAreNotLocked, "a number twice"),
         (Fault::EpochsAreNotCompared, "an outdated number"),
+        (Fault::ConstraintsReadAsClientsDo, "an orphan"),
     ] {
         let found = (0..300).any(|seed| simulate(seed, Some(fault)).is_err_and(|wrong| wrong.starts_with(shows_as)));
         assert!(found, "{fault:?} never showed as {shows_as}");

@@ -1,5 +1,7 @@
 //! A gateway that gives the others a turn before every step, loses answers to commits, and can have a fault planted in it.
 
+use std::any::Any;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
@@ -12,7 +14,8 @@ use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::storage::{
-    Database, Placement, ReadMode, Scan, ScanCursor, ScanPage, SequenceBlocks, Transaction, TransactionOptions,
+    Database, DetachedView, Epoch, Gateways, Moment, Past, Placement, ReadMode, Scan, ScanCursor, ScanPage,
+    SequenceBlocks, StatementOptions, Transaction, TransactionOptions,
 };
 
 /// The storage id of the rows that tell of builds under way (`docs/data.md`).
@@ -29,6 +32,7 @@ pub enum Fault {
     EntriesOfOthersAreRemoved,
     CountersAreNotLocked,
     EpochsAreNotCompared,
+    ConstraintsReadAsClientsDo,
 }
 
 pub async fn turn() {
@@ -49,6 +53,14 @@ pub struct Shaky {
 
 #[async_trait]
 impl Database for Shaky {
+    fn roles(&self) -> Arc<quorate_sql::catalog::Roles> {
+        self.memory.roles()
+    }
+
+    async fn change_roles(&self, change: quorate_sql::catalog::RolesChange) -> Result<(), Error> {
+        self.memory.change_roles(change).await
+    }
+
     fn begin(&self, options: &TransactionOptions) -> Result<Box<dyn Transaction>, Error> {
         Ok(Box::new(Shaken { inner: self.memory.begin(options)?, gateway: self.clone() }))
     }
@@ -59,6 +71,22 @@ impl Database for Shaky {
 
     async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error> {
         self.memory.txid_status(txid).await
+    }
+
+    async fn create_epoch(&self) -> Result<u64, Error> {
+        self.memory.create_epoch().await
+    }
+
+    async fn epochs(&self) -> Result<Vec<Epoch>, Error> {
+        self.memory.epochs().await
+    }
+
+    async fn past(&self, moment: Moment) -> Result<Arc<dyn Past>, Error> {
+        self.memory.past(moment).await
+    }
+
+    fn gateways(&self) -> &dyn Gateways {
+        self.memory.gateways()
     }
 
     fn sequence_blocks(&self) -> &SequenceBlocks {
@@ -105,6 +133,30 @@ impl Shaken {
 
 #[async_trait]
 impl Transaction for Shaken {
+    fn begin_statement(&mut self, options: StatementOptions) {
+        self.inner.begin_statement(options);
+    }
+
+    async fn end_statement(&mut self) -> Result<(), Error> {
+        self.inner.end_statement().await
+    }
+
+    async fn restart_statement(&mut self) -> Result<(), Error> {
+        self.inner.restart_statement().await
+    }
+
+    async fn detach_view(&mut self) -> Result<Option<DetachedView>, Error> {
+        self.inner.detach_view().await
+    }
+
+    fn swap_view(&mut self, view: &mut dyn Any) {
+        self.inner.swap_view(view);
+    }
+
+    async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
+        self.inner.lock_range(placement, range, wait).await
+    }
+
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
         turn().await;
         let of_system = keys.iter().any(|(_, key)| key.starts_with(&[0; 3]));
@@ -112,9 +164,12 @@ impl Transaction for Shaken {
             return self.get_and_remove_unfinished(keys, mode).await;
         }
         let faulty = match mode {
-            ReadMode::Snapshot => self.has(Fault::ParentsAreNotValidated),
-            ReadMode::Lock if of_system => self.has(Fault::CountersAreNotLocked),
-            ReadMode::Lock => self.has(Fault::BuilderDoesNotLock) && self.age() == u64::MAX,
+            ReadMode::Snapshot if !of_system && self.has(Fault::ConstraintsReadAsClientsDo) => {
+                return self.inner.get(keys, ReadMode::Client).await;
+            }
+            ReadMode::Snapshot | ReadMode::Client | ReadMode::Claim => self.has(Fault::ParentsAreNotValidated),
+            ReadMode::Lock(_) if of_system => self.has(Fault::CountersAreNotLocked),
+            ReadMode::Lock(_) => self.has(Fault::BuilderDoesNotLock) && self.age() == u64::MAX,
         };
         if faulty { self.aside()?.get(keys, ReadMode::Snapshot).await } else { self.inner.get(keys, mode).await }
     }
@@ -143,6 +198,10 @@ impl Transaction for Shaken {
         if !self.has(Fault::EpochsAreNotCompared) {
             self.inner.expects(key, value);
         }
+    }
+
+    fn has_written(&self) -> bool {
+        self.inner.has_written()
     }
 
     async fn commit(self: Box<Self>) -> Result<(), Error> {

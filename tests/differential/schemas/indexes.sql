@@ -108,3 +108,20 @@ INSERT INTO place VALUES (5, 1)
 COMMIT
 ALTER TABLE place ADD UNIQUE NULLS NOT DISTINCT (rank) INITIALLY DEFERRED
 INSERT INTO place VALUES (9, 1) ON CONFLICT (rank) DO NOTHING
+
+-- Values that are equal and can be told apart.
+CREATE TABLE price (id int PRIMARY KEY, n numeric, note text)
+CREATE INDEX ON price (n)
+CREATE INDEX ON price (note) INCLUDE (n)
+CREATE UNIQUE INDEX ON price ((n::text))
+INSERT INTO price VALUES (1, 1.0, 'a')
+UPDATE price SET n = 1.00
+SELECT n FROM price WHERE n = 1
+SELECT n FROM price WHERE note = 'a'
+-- differs: the detail shows an expression as it is stored, not as pg_get_indexdef does
+INSERT INTO price VALUES (2, 1.00)
+INSERT INTO price VALUES (2, 1.0)
+
+-- Parts of one name.
+CREATE INDEX ON price (lower(note), lower(n::text), (id + 1), (id + 2), (note::text COLLATE "C"))
+SELECT attrelid::regclass::text, attname FROM pg_attribute WHERE attrelid::regclass::text LIKE 'price_lower%'

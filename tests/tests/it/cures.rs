@@ -8,7 +8,7 @@ use quorate_tests::instance::Instance;
 use quorate_tests::ports::Ports;
 
 use crate::lifecycle::{count, until};
-use crate::topology::{fill, replace_in_place, shown};
+use crate::topology::{fill, load_of, replace_in_place, shown};
 use crate::witnesses::verdict;
 
 /// Words from each row of the manual's table of failures, in its order, and from the name of its test; `None` where nothing is left to be cured.
@@ -223,7 +223,7 @@ async fn the_only_copy_goes_on_from_a_snapshot_on_request() {
     grid.restart(3);
     assert!(!grid.instance(3).ended(SETTLE).await.success() && grid.log_text(3).contains("keep this one"));
     refuses(&mut grid, &["--old-copy"], "mgmtStandbyStop localhost.instance3").await;
-    shown(&grid, "it is missed", |reply| reply.instances[2].status == "down").await;
+    shown(&grid, "it is missed", |reply| load_of(reply, 3).status == "down").await;
     grid.admin().must("mgmtStandbyStop localhost.instance3").await;
     let mut command = grid.instance(3).command();
     command.arg("--old-copy");

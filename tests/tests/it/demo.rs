@@ -95,6 +95,13 @@ async fn a_demo_comes_up_with_sample_data_and_comes_back_with_ours() {
     let mut session = gateways(base).session(1);
     assert_eq!(session.number("SELECT count(*) FROM customer").await.unwrap(), 8);
     session.batch("CREATE TABLE mine (id integer PRIMARY KEY); INSERT INTO mine VALUES (1), (2)").await.unwrap();
+    let url = first.said.iter().find_map(|line| line.strip_prefix("for applications: ")).unwrap();
+    let (application, connection) = tokio_postgres::connect(url, tokio_postgres::NoTls).await.unwrap();
+    let level = tokio::select! {
+        level = application.query_one("SHOW transaction_isolation", &[]) => level.unwrap(),
+        ended = connection => panic!("{ended:?}"),
+    };
+    assert_eq!(level.get::<_, &str>(0), "read committed");
     let pids = [first.pid("instance1"), first.pid("instance2"), first.pid("instance3")];
     let said = first.interrupt().await;
     assert!(said.iter().any(|line| line.starts_with("stopped")), "{said:?}");

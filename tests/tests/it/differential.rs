@@ -3,7 +3,7 @@
 //! The statements are in `tests/differential/*.sql`, one a line, with ⏎ for a newline; lines that begin with `--` are comments. A line `-- differs: REASON` says that the answers of the
 //! next statement differ and why; the test fails too when they do not differ any more. A line `-- shape: REASON` says that only the names of the columns and
 //! the number of rows have to agree, since values such as OIDs are each server's own. Rows are compared in order if the statement ends with an ORDER BY
-//! of its own, else as a set.
+//! of its own, else as a set. PostgreSQL gets statements without what says where rows and entries lie: DISTRIBUTE BY and GLOBAL.
 //!
 //! Queries over stored tables are asked a second time here so that the engine does with their rows what the compiled plans did: that too gives
 //! the same answers.
@@ -55,6 +55,10 @@ async fn ask(session: &mut Session, statement: &str) -> Answer {
         Err(Failure::Refused(_, text)) if text.starts_with("23") => Answer::Refused(text),
         Err(failure) => Answer::Refused(failure.code().unwrap_or_default().to_owned()),
     }
+}
+
+fn without_placement(statement: &str) -> String {
+    statement.split(" DISTRIBUTE BY ").next().unwrap_or_default().replace("CREATE GLOBAL ", "CREATE ")
 }
 
 /// The tables that the scripts make.
@@ -128,7 +132,7 @@ async fn compare_scripts(directory: &str, options: Options) -> usize {
                 continue;
             }
             let line = &*line.replace('⏎', "\n");
-            let (here, there) = (ask(&mut ours, line).await, ask(&mut theirs, line).await);
+            let (here, there) = (ask(&mut ours, line).await, ask(&mut theirs, &without_placement(line)).await);
             compared += 1;
             let place = format!("{}:{number}", script.file_name().unwrap().to_string_lossy());
             // A refusal ends the block that it is in, so it is not asked for again.

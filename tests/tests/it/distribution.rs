@@ -29,7 +29,7 @@ pub(super) async fn refused(grid: &Grid, line: &str, saying: &str) {
     assert!(ended.code == 1 && ended.err.contains(saying), "{line}: {}{}", ended.out, ended.err);
 }
 
-/// The rows that each set stores of a table, strays included, as an eviction would count them.
+/// The rows that each set owns of a table, as an eviction would count them.
 async fn stored(grid: &Grid, table: &str) -> Vec<u64> {
     let (mut rows, entries) = (Vec::new(), map(grid, "it is at rest", |reply| reply.goal == 0).await.map);
     for set in entries.iter().map(|entry| entry.replica_set).filter(|set| *set > 0).collect::<BTreeSet<_>>() {
@@ -127,7 +127,7 @@ pub(super) const ALL_KINDS: &str = "
     INSERT INTO heap SELECT generate_series(1, 300)";
 
 /// What each gateway says of those.
-async fn contents(grid: &Grid) -> Vec<Vec<Vec<Option<String>>>> {
+pub(super) async fn contents(grid: &Grid) -> Vec<Vec<Vec<Option<String>>>> {
     let mut answers = Vec::new();
     for (number, query) in (1..=3).cycle().zip([
         "SELECT count(*), sum(id), count(email) FROM parent",
@@ -163,6 +163,7 @@ async fn t29_t30_t33_t34_t35_t37_everything_moves_and_can_be_held_and_taken_back
     admin.must("dbDistribute demo -pause").await;
     refused(&grid, "dbDistribute demo -replicaSets 3 -apply", "Error 44").await;
     refused(&grid, "dbDistribute demo -reset", "Error 44").await;
+    admin.must("dbDistribute demo -replicaSets 5 -apply -nowait").await;
     assert!(grid.status().await.unwrap().next_steps.iter().any(|step| step.ends_with("dbDistribute demo -resume")));
     assert_eq!(block.refused("COMMIT").await, "40001");
     assert_eq!(contents(&grid).await, before);

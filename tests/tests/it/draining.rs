@@ -65,7 +65,7 @@ async fn an_instance_that_drains_leads_nothing_and_counts_as_gone() {
         ensure!(
             status.elements.iter().filter(|element| element.leader && element.instance != "instance1").count() == 3
         );
-        ensure!(!grid.admin().display().await?.instances[0].active);
+        ensure!(!grid.admin().display().await?.instances.iter().any(|it| it.active && it.name == "instance1"));
         Ok(())
     })
     .await;

@@ -41,7 +41,7 @@ fn installed() -> PathBuf {
 }
 
 /// The command that runs a program.
-fn command(program: &[&str]) -> Command {
+pub(super) fn command(program: &[&str]) -> Command {
     let mut command = match Path::new(program[0]).extension().and_then(|extension| extension.to_str()) {
         Some("py") => Command::new(installed().join("python/bin/python")),
         Some("js") => {

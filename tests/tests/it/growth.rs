@@ -10,7 +10,7 @@ use quorate_tests::namespaces::Hosts;
 use quorate_tests::wait::eventually;
 
 use crate::demo::ready;
-use crate::topology::{copying, fill, loads, shown};
+use crate::topology::{copying, fill, load_of, loads, shown};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn k_rises_and_falls_under_load() {
@@ -58,11 +58,11 @@ async fn lost_copies_are_those_that_are_dropped_and_nobody_waits_for_their_host(
     let mut grid = Grid::start_with(Options { managers: Some(1), ..Options::default() }).await;
     fill(&grid, "t", 30).await;
     // A preferred leader is the copy that stays, unless it is lost.
-    shown(&grid, "it leads a set", |reply| reply.instances[1].leaders == 1).await;
+    shown(&grid, "it leads a set", |reply| load_of(reply, 2).leaders == 1).await;
     grid.kill(2);
-    shown(&grid, "it is missed", |reply| reply.instances[1].status == "down").await;
+    shown(&grid, "it is missed", |reply| load_of(reply, 2).status == "down").await;
     grid.admin().must("gridModify -k 1 -apply -wait").await;
-    shown(&grid, "it has no copy, and is to get one", |reply| reply.instances[1].elements == 0 && !reply.done).await;
+    shown(&grid, "it has no copy, and is to get one", |reply| load_of(reply, 2).elements == 0 && !reply.done).await;
     assert_eq!(grid.session(1).number("SELECT count(*) FROM t").await.unwrap(), 30);
     grid.restart(2);
     assert_eq!(loads(&grid).await, [1; 3]);

@@ -113,14 +113,21 @@ async fn more_clients_than_files_are_refused_and_the_others_served() {
         .into_iter()
         .flat_map(|port| (0..200).map(move |_| TcpStream::connect(("127.0.0.1", port))))
         .collect();
-    // At once: after some seconds those who are silent are sent away.
-    let failure = grid.session(1).number("SELECT 1").await.unwrap_err();
-    assert_eq!(failure.code(), Some("53300"), "{failure}");
+    // They make room for those who speak, as long as there is any.
+    let mut others = Vec::new();
+    let failure = loop {
+        let mut other = grid.session(1);
+        match other.number("SELECT 1").await {
+            Ok(_) => others.push(other),
+            Err(failure) => break failure,
+        }
+    };
+    assert!(failure.code() == Some("53300") && (70..80).contains(&others.len()), "{}: {failure}", others.len());
     for id in 0..50 {
         session.batch(&format!("INSERT INTO t VALUES ({id})")).await.unwrap();
     }
     assert!(grid.admin().run(&["dbStatus"]).await.done().is_ok(), "operators find room beside those who are silent");
-    drop(idle);
+    drop((idle, others));
     eventually("there is room again", SETTLE, async || Ok(grid.session(1).number("SELECT 1").await?)).await;
     grid.finish().await;
 }

@@ -161,6 +161,108 @@ async fn t52_a_copy_that_lags_waits_for_the_others_or_is_revived_whoever_is_kill
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_survivor_that_lags_spoils_no_other_and_what_it_has_missed_is_named() {
+    let options = Options { instances: 7, managers: Some(1), dedicated: true, replica_sets: 2, ..Options::default() };
+    let mut grid = Grid::start_with(options).await;
+    let entries = map(&grid, "it is shown", |_| true).await.map;
+    let hosts = |set| -> Vec<usize> {
+        let of_set = entries.iter().filter(|entry| entry.replica_set == set);
+        of_set.map(|entry| entry.instance.trim_start_matches("instance").parse().unwrap()).collect()
+    };
+    let (first, second) = (hosts(1), hosts(2));
+    let mut session = grid.session(first[0]);
+    let tables = "CREATE TABLE kind (id int PRIMARY KEY) DUPLICATE; CREATE TABLE wide (id int PRIMARY KEY, v int); \
+        CREATE TABLE sparse (id int PRIMARY KEY, v int); INSERT INTO sparse SELECT generate_series(1, 40)";
+    session.batch(tables).await.unwrap();
+    grid.verify().await;
+    grid.kill(second[0]);
+    grid.kill(first[1]);
+    session.batch("ALTER TABLE wide ALTER v TYPE text").await.unwrap();
+    session.batch("UPDATE sparse SET v = 1; ALTER TABLE sparse ALTER v SET NOT NULL").await.unwrap();
+    session.batch("INSERT INTO kind SELECT generate_series(1, 10)").await.unwrap();
+    assert_eq!(session.number("BEGIN READ ONLY; SELECT count(*) FROM kind").await.unwrap(), 10);
+    [first[2], second[1], second[2]].into_iter().for_each(|number| grid.kill(number));
+    grid.restart(second[0]);
+    let said = eventually("both sets are revived", SETTLE, async || {
+        let planned = grid.admin().run(&["dbRevive", "demo", "-dryRun"]).await.done()?;
+        ensure!(planned.matches("survives").count() == 2, "{planned}");
+        Ok(planned + &grid.admin().run(&["dbRevive", "demo", "-yes"]).await.done()?)
+    })
+    .await;
+    assert_eq!(said.matches("it lacks").count(), 1, "{said}");
+    assert!(
+        said.contains("all its rows of table \"wide\"") && said.contains("NOT NULL of column \"v\" is broken"),
+        "{said}"
+    );
+    assert_eq!(grid.session(second[0]).number("SELECT count(*) FROM kind").await.unwrap(), 10);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_loss_is_counted_by_the_stored_map_and_makes_no_commit_look_aborted() {
+    let options = Options { instances: 2, managers: Some(1), k: 1, replica_sets: 1, ..Options::default() };
+    let mut grid = Grid::start_with(options).await;
+    let mut session = grid.session(1);
+    session.batch("CREATE TABLE pay (id int PRIMARY KEY, txid bigint)").await.unwrap();
+    for id in 0..40 {
+        let tenant = format!(
+            "CREATE TABLE ten{id} (id serial PRIMARY KEY); CREATE TABLE of{id} (id int PRIMARY KEY, ten int REFERENCES ten{id}); \
+             INSERT INTO ten{id} VALUES (setval('ten{id}_id_seq', 50000 + {id})); INSERT INTO of{id} SELECT generate_series(1, 9), 50000 + {id}"
+        );
+        session.batch(&tenant).await.unwrap();
+    }
+
+    // The new set dies after the switch, and management knows nothing of that.
+    grid.kill(1);
+    grid.restart_with(1, &["distribution.reached=hold".to_owned()]);
+    grid.settled().await;
+    grid.admin().must("dbDistribute demo -add localhost.instance2 -apply -nowait").await;
+    map(&grid, "the slots have moved", |reply| reply.state == "finishing").await;
+    // Of some of these only the new set knows.
+    let mut session = grid.session(1);
+    for id in 0..100 {
+        session.batch(&format!("INSERT INTO pay VALUES ({id}, txid_current())")).await.unwrap();
+    }
+    let txids = numbers(&grid, 1, "SELECT txid FROM pay").await;
+    (1..=2).for_each(|number| grid.kill(number));
+    grid.restart(1);
+    let command = last_resort(&grid).await;
+    grid.admin().must("dbDistribute demo -cancel -nowait").await;
+    eventually("the slots are counted", SETTLE, async || {
+        let said =
+            grid.admin().run(&command.replace("-apply", "-dryRun").split(' ').collect::<Vec<_>>()).await.done()?;
+        ensure!(said.contains("(2048 of 4096 slots"), "{said}");
+        Ok(())
+    })
+    .await;
+    grid.admin().must(&format!("{command} -yes")).await;
+
+    let (mut session, mut answers) = (grid.session(1), BTreeSet::new());
+    for txid in txids {
+        answers.insert(session.value(&format!("SELECT coalesce(txid_status({txid}), 'unknown')")).await.unwrap());
+    }
+    assert_eq!(answers, ["committed", "unknown"].map(str::to_owned).into());
+    for id in 0..40 {
+        assert!(
+            session.number(&format!("INSERT INTO ten{id} DEFAULT VALUES RETURNING id")).await.unwrap() > 50_000 + id
+        );
+    }
+    let mut aborted = Vec::new();
+    for _ in 0..10 {
+        aborted.push(session.number("BEGIN; SELECT txid_current()").await.unwrap());
+        session.batch("ROLLBACK").await.unwrap();
+    }
+    for txid in aborted {
+        eventually("later ones are told", SETTLE, async || {
+            ensure!(grid.session(1).value(&format!("SELECT txid_status({txid})")).await? == "aborted");
+            Ok(())
+        })
+        .await;
+    }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn t105_a_set_whose_files_are_all_gone_is_founded_anew_by_the_command_that_is_named() {
     let mut grid =
         Grid::start_with(Options { instances: 2, managers: Some(1), k: 1, replica_sets: 2, ..Options::default() })
@@ -188,18 +290,34 @@ async fn t105_a_set_whose_files_are_all_gone_is_founded_anew_by_the_command_that
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_command_takes_no_set_that_has_moved_up_to_its_number() {
-    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 5, ..Options::default() }).await;
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 7, ..Options::default() }).await;
     let sets = async || grid.status().await.unwrap().replica_sets.len();
     let [remove, evict] =
         ["remove", "evict"].map(|verb| format!("dbDistribute demo -{verb} localhost.instance1 -only 1 -apply -yes"));
-    for (command, left) in [(&remove, 4), (&remove, 4), (&evict, 3), (&evict, 3), (&remove, 3)] {
-        let before = sets().await;
-        let said = grid.admin().must(command).await;
-        assert_eq!((sets().await, said.contains("is not done again")), (left, left == before), "{command}: {said}");
+    for (command, left) in [(&remove, 6), (&evict, 5)] {
+        grid.admin().must(command).await;
+        grid.admin().must(&format!("dbDistribute demo -replicaSets {left} -apply")).await;
+        refused(&grid, command, "Error 56").await;
+        assert_eq!(sets().await, left);
     }
+    refused(&grid, &remove, "Error 56").await;
     grid.admin().must("dbDistribute demo -reset").await;
+    grid.admin().must("dbDistribute demo -evict localhost.instance1 -only 2").await;
     grid.admin().must(&evict).await;
-    assert_eq!(sets().await, 2);
+    refused(&grid, &evict, "Error 56").await;
+    assert_eq!(sets().await, 3);
+
+    // Whoever waits for a removal that an eviction takes back is told so.
+    crate::topology::fill(&grid, "t", 24_000).await;
+    grid.admin().must("dbDistribute demo -reset -bandwidth 1").await;
+    let evicts = async {
+        map(&grid, "rows are copied", |reply| reply.state == "copying rows").await;
+        grid.admin().must("dbDistribute demo -pause").await;
+        grid.admin().must(&evict.replace("-only 1", "-only 3")).await
+    };
+    let words: Vec<&str> = remove.split(' ').collect();
+    let (removal, _) = tokio::join!(grid.admin().run(&words), evicts);
+    assert_eq!((removal.code, removal.out.as_str(), sets().await), (1, "Distribution map Rolled Back\n", 2));
     let freed = grid.admin().must("dbDestroy demo -instance localhost.instance1 -wait").await;
     assert!(!freed.contains("demo is destroyed"), "{freed}");
     grid.finish().await;

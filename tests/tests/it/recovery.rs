@@ -554,3 +554,21 @@ async fn t14_t15_t16_t20_t22_an_instance_that_ends_itself_costs_others_a_retry_a
     assert_eq!(counts.unknown.load(Ordering::Relaxed), 0, "others were told every outcome");
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_instance_that_is_starting_founds_no_second_grid() {
+    let mut grid = Grid::start().await;
+    // A member waits a while for a frozen one when it starts.
+    grid.instance(2).signal("STOP");
+    grid.kill(1);
+    grid.restart(1);
+    let ended = eventually("it decides", SETTLE, async || {
+        let ended = grid.admin_at(1).run(&["gridCreate", "test"]).await;
+        anyhow::ensure!(ended.code != 3, "{ended:?}");
+        Ok(ended)
+    })
+    .await;
+    assert!(ended.err.starts_with("Error 3"), "{ended:?}");
+    grid.instance(2).signal("CONT");
+    grid.finish().await;
+}

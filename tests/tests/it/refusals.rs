@@ -35,7 +35,7 @@ async fn wrong_statements_get_postgresqls_sqlstates() {
         ("ROLLBACK TO s", "25P01"),
         ("RELEASE s", "25P01"),
         ("INSERT INTO t VALUES (1, 'b', 1, NULL) ON CONFLICT (name) DO NOTHING", "42P10"),
-        ("LISTEN channel", "0A000"),
+        ("CREATE RULE r AS ON INSERT TO t DO NOTHING", "0A000"),
     ];
     for (sql, expected) in cases {
         assert_eq!(session.refused(sql).await, expected, "{sql}");

@@ -8,6 +8,8 @@
 //! | `N$ sql STATEMENTS` | the same for `quorate sql` |
 //! | `! paste` | gives the commands that were recommended last to a shell |
 //! | `! kill N…`, `! lose N…`, `! start N…` | ends processes, ends them for good, starts them again |
+//! | `! hear` | waits until all instances act on what management has decided |
+//! | `! cut N…` | takes their power |
 //! | `! add N…` | starts one more instance, with these `management_peers`, and waits until it is up |
 //!
 //! Screens are compared word by word, without the rules of tables; `*` stands for a word, `…` for the rest of a line, `@N` for the address of instance N.
@@ -53,8 +55,17 @@ async fn act(grid: &mut Grid, action: &str, screen: &str) {
     let mut words = action.split(' ');
     let (verb, numbers) = (words.next().unwrap(), words.map(|number| number.parse::<usize>().unwrap()));
     match verb {
+        "hear" => {
+            let sequence = grid.status().await.unwrap().sequence;
+            let heard = async || {
+                anyhow::ensure!(grid.status().await?.heard_sequence >= sequence);
+                Ok(())
+            };
+            eventually("all have heard", SETTLE, heard).await;
+        }
         "paste" => paste(screen).await,
         "kill" => numbers.for_each(|number| grid.kill(number)),
+        "cut" => grid.cut_power(&numbers.collect::<Vec<_>>()),
         "lose" => numbers.for_each(|number| grid.lose(number)),
         "start" => {
             for number in numbers {
@@ -92,7 +103,10 @@ async fn follow(grid: &mut Grid, script: &str) {
             };
             // How far a command has come is said only if it takes its time.
             let notes = ended.err.lines().filter(|line| {
-                ended.code != 0 || !command.ends_with("-yes") || !line.starts_with("  ") || line.ends_with('.')
+                ended.code != 0
+                    || !(command.ends_with("-yes") || command.ends_with("-wait"))
+                    || !line.starts_with("  ")
+                    || line.ends_with('.')
             });
             let shown = notes.map(|line| format!("{line}\n")).collect::<String>() + &ended.out;
             let exit = if ended.code == 0 { String::new() } else { format!("[exit {}]", ended.code) };
@@ -178,4 +192,14 @@ async fn two_of_three_copies_are_lost_and_the_third_is_revived() {
 #[tokio::test(flavor = "multi_thread")]
 async fn t10_two_of_three_copies_are_lost_and_their_set_is_evicted() {
     run_on_data(6, include_str!("../../screens/eviction")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t12_t81_t83_t85_t87_t88_a_set_fails_at_durability_0_and_all_go_back() {
+    // Epochs are made when the script says so.
+    let config = "epoch_interval = '1h'\nreplica_set_timeout = '3s'".to_owned();
+    let options = Options { instances: 6, replica_sets: 2, config, power_cuts: true, ..Options::default() };
+    let mut grid = Grid::start_with(Options { managers: Some(3), ..options }).await;
+    follow(&mut grid, include_str!("../../screens/durability_0")).await;
+    grid.finish().await;
 }

@@ -1,7 +1,7 @@
 //! Instances come and go while clients work: elements move, nothing acknowledged is lost, and whoever was deleted stays out.
 
 use anyhow::ensure;
-use quorate_proto::admin::TopologyReply;
+use quorate_proto::admin::{InstanceLoad, TopologyReply};
 use quorate_tests::check::bank::Bank;
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::wait::eventually;
@@ -13,6 +13,12 @@ pub(super) async fn shown(grid: &Grid, what: &str, holds: impl Fn(&TopologyReply
         Ok(reply)
     })
     .await
+}
+
+/// That of the instance which the test calls by this number: the grid numbers them as they join.
+pub(super) fn load_of(reply: &TopologyReply, number: usize) -> &InstanceLoad {
+    let name = format!(".instance{number}");
+    reply.instances.iter().find(|load| load.name.ends_with(&name)).expect("the grid has it")
 }
 
 /// The elements of each instance, once nothing moves any more.
@@ -111,7 +117,7 @@ async fn an_instance_that_lost_its_directory_is_cured_by_the_command_that_it_nam
     assert!(!grid.instance(2).ended(SETTLE).await.success());
     let log = grid.log_text(2);
     let cure: Vec<&str> = log.rsplit_once("quorate-admin ").unwrap().1.split_whitespace().collect();
-    shown(&grid, "it is missed", |reply| reply.instances[1].status == "down").await;
+    shown(&grid, "it is missed", |reply| load_of(reply, 2).status == "down").await;
     grid.admin().run(&cure).await.done().unwrap();
     grid.restart(2);
     assert_eq!(loads(&grid).await, [3; 3]);

@@ -37,7 +37,21 @@ pub enum Condition {
 /// By the folder of its instance.
 pub struct Disk<'a>(pub(super) &'a Path);
 
-impl Disk<'_> {
+impl<'a> Disk<'a> {
+    /// That of an instance which the rig does not start; its data directory is `data` in `folder`.
+    #[must_use]
+    pub fn of(folder: &'a Path) -> Self {
+        Disk(folder)
+    }
+
+    /// Has a command run on it.
+    pub fn attach(&self, command: &mut std::process::Command) -> io::Result<()> {
+        let library = self.0.join("disk.so");
+        fs::write(&library, LIBRARY)?;
+        command.env(VARIABLE, self.0).env("LD_PRELOAD", library);
+        self.set(Condition::Sound)
+    }
+
     /// Holds at once.
     pub fn set(&self, condition: Condition) -> io::Result<()> {
         File::options()
@@ -68,6 +82,10 @@ impl Disk<'_> {
                 File::options().write(true).open(path)?.set_len(left)?;
                 lost += file.len() - left;
             }
+        }
+        // The machine is booted anew, which is to say that the log's note of what is unsynced names another boot.
+        if let Ok(note) = File::options().write(true).open(self.0.join("data/log/UNSYNCED")) {
+            note.write_all_at(b"earlier", 0)?;
         }
         Ok(lost)
     }

@@ -124,7 +124,7 @@ impl Host {
 }
 
 /// Where libfaketime is installed.
-pub(super) fn faketime() -> anyhow::Result<PathBuf> {
+pub fn faketime() -> anyhow::Result<PathBuf> {
     let debian = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
     let places = [&debian, "/usr/lib64", "/usr/lib", "/usr/local/lib"]
         .map(|folder| Path::new(folder).join("faketime/libfaketimeMT.so.1"));

@@ -21,8 +21,8 @@ use tokio_postgres::Config;
 
 use crate::client::Client;
 use disk::Condition;
-pub use host::Host;
 use host::Outfit;
+pub use host::{Host, faketime};
 use operator::{Operator, patiently};
 use ports::Ports;
 use proxy::Network;
@@ -79,7 +79,7 @@ impl Grid {
         let old = find(options.old_quorate.as_ref().unwrap_or(&new))?;
         std::fs::write(directory.join("disk.so"), disk::LIBRARY)?;
         // Seen from the folder of a host, since the loader takes no path with a blank in it.
-        let libraries = [PathBuf::from("../disk.so")].into_iter().chain(with_clocks.then(host::faketime).transpose()?);
+        let libraries = [PathBuf::from("../disk.so")].into_iter().chain(with_clocks.then(faketime).transpose()?);
         let outfit = Outfit {
             program: old.clone(),
             arguments: options.failpoint.iter().map(|failpoint| format!("--failpoint={failpoint}")).collect(),

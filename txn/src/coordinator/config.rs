@@ -14,6 +14,8 @@ pub struct Config {
     pub answer_timeout: Duration,
     /// How long a locked key or an unresolved intent is waited for (40001).
     pub lock_timeout: Duration,
+    /// When a transaction that waits for a lock first looks whether it is in a deadlock.
+    pub deadlock_timeout: Duration,
     /// How long a read waits for this instance's own element to catch up before it goes to the leader.
     pub follower_lag: Duration,
     /// How long a set may take to freeze for a cut before the others are thawed again.
@@ -53,6 +55,16 @@ pub struct Breaks {
     pub forget: bool,
     /// Repeat a commit that lost with its writes alone, without reading again.
     pub read_again: bool,
+    /// Call an epoch complete that only its first set has marked (rule 20).
+    pub mark: bool,
+    /// Give out what a view has read in several sets without validation (rule 22).
+    pub view: bool,
+    /// Lock a row that is newer than the view which it must be seen in (rule 22).
+    pub newer: bool,
+    /// Trust in locks: do not validate what was read under them (rule 22).
+    pub locked: bool,
+    /// Never find a deadlock (rule 13).
+    pub deadlocks: bool,
 }
 
 impl Default for Config {
@@ -61,6 +73,7 @@ impl Default for Config {
             replica_set_timeout: Duration::from_secs(5),
             answer_timeout: Duration::from_secs(3),
             lock_timeout: Duration::from_secs(30),
+            deadlock_timeout: Duration::from_millis(100),
             follower_lag: Duration::from_millis(10),
             freeze_patience: Duration::from_millis(250),
             heartbeat: Duration::from_millis(150),
@@ -72,6 +85,8 @@ impl Default for Config {
             breaks: Breaks {
                 early_ack: breaks("rule.all_prepare"),
                 read_again: breaks("rule.read_again"),
+                view: breaks("rule.view"),
+                newer: breaks("rule.newer"),
                 ..Breaks::default()
             },
         }

@@ -17,6 +17,10 @@ pub enum RetryCause {
     SnapshotTooOld,
     /// A lock was not obtained in the time its age allows.
     Lock,
+    /// It was the youngest in a circle of transactions that wait for each other.
+    Deadlock,
+    /// A row that it locks is newer than its view.
+    Newer,
     /// The leader changed, or a participant lost patience and had it aborted.
     LeaderChanged,
     /// Writes were lost on their way to be staged at a replica set, or may have been.
@@ -42,6 +46,14 @@ pub enum TxnError {
         /// The key.
         key: Bytes,
     },
+    /// 55P03: a lock was not obtained within the time that was given. The transaction can go on.
+    #[error("a lock is not available")]
+    Busy {
+        /// The key waited for, if known.
+        key: Option<Bytes>,
+        /// The holder, if known.
+        with: Option<TxnId>,
+    },
     /// 58000: a replica set that is needed had no leader for `replica_set_timeout`. Nothing was committed.
     #[error("replica set {set} is unavailable")]
     Unavailable {
@@ -54,6 +66,9 @@ pub enum TxnError {
         /// The transaction, for `txid_status`.
         txn: TxnId,
     },
+    /// 72000: the epoch that is read is no longer kept.
+    #[error("the epoch is no longer kept")]
+    EpochGone,
     /// 54000 or 53200: a bound was reached; the text names it.
     #[error("{0}")]
     Limit(String),
@@ -73,6 +88,15 @@ impl TxnError {
 
     pub(crate) fn retry(cause: RetryCause) -> Self {
         TxnError::Retry { cause, key: None, with: None }
+    }
+
+    /// The same, as seen by who reads at an epoch: for those there is no newer snapshot to try.
+    pub(crate) fn at_epoch(self) -> Self {
+        if matches!(self, TxnError::Retry { cause: RetryCause::SnapshotTooOld, .. }) {
+            TxnError::EpochGone
+        } else {
+            self
+        }
     }
 
     /// A refusal, as seen by the transaction `txn` which it ends.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::ids::Unfinished;
@@ -26,6 +26,8 @@ pub(crate) struct SetLink {
     pub(crate) beating: AtomicBool,
     /// It did not answer when it was to be frozen; cleared when a leader of it answers anything.
     pub(crate) suspect: AtomicBool,
+    /// The last call found it unavailable.
+    pub(crate) down: AtomicBool,
     /// Until when this instance's own element counts as behind.
     lags_until: Mutex<Option<Instant>>,
     /// New, proven snapshots.
@@ -42,6 +44,8 @@ pub(crate) struct SetLink {
 pub(crate) struct Job {
     pub(crate) news: News,
     pub(crate) txn: Arc<Unfinished>,
+    /// Closes when the job is done.
+    _done: Option<oneshot::Sender<()>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +63,7 @@ impl SetLink {
             holds: AtomicUsize::new(0),
             beating: AtomicBool::new(false),
             suspect: AtomicBool::new(false),
+            down: AtomicBool::new(false),
             lags_until: Mutex::new(None),
             fresh: Lane::default(),
             moved: Lane::default(),
@@ -93,7 +98,14 @@ impl SetLink {
 
     /// Leaves news to be delivered. After the coordinator has stopped nobody will: the leaders notice its silence.
     pub(crate) fn tell(&self, news: News, txn: &Arc<Unfinished>) {
-        let _ = self.jobs.send(Job { news, txn: Arc::clone(txn) });
+        let _ = self.jobs.send(Job { news, txn: Arc::clone(txn), _done: None });
+    }
+
+    /// [`SetLink::tell`]; what it gives is closed once the set has heard.
+    pub(crate) fn tell_watched(&self, news: News, txn: &Arc<Unfinished>) -> oneshot::Receiver<()> {
+        let (done, heard) = oneshot::channel();
+        let _ = self.jobs.send(Job { news, txn: Arc::clone(txn), _done: Some(done) });
+        heard
     }
 }
 

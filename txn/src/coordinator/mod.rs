@@ -3,7 +3,7 @@
 //! A transaction reads at one snapshot S, buffers its writes, and commits with one message to the only set involved or
 //! with one parallel round of prepares (`docs/transactions.md`, which also has the rules named in comments). Read in this
 //! order: `transaction` is what a session sees, `lane` how the sessions' snapshot requests are joined, `cut` how read-only transactions
-//! get a snapshot of several sets, `shared` how messages are sent and repeated, `background` what goes on after the answer.
+//! get a snapshot of several sets, `epochs` how one is kept, `deadlocks` how waiting ends, `shared` how messages are sent and repeated, `background` what goes on after the answer.
 //!
 //! What it relies on: leaders validate, so nothing here is trusted for correctness but three things. A transaction
 //! that takes data without proof of leadership validates all of it, with proof, before it ends (rules 7 and 11). Nothing
@@ -15,6 +15,8 @@
 mod background;
 mod config;
 mod cut;
+mod deadlocks;
+mod epochs;
 mod error;
 mod ids;
 mod lane;
@@ -33,10 +35,10 @@ use tokio::sync::mpsc;
 
 pub use config::{Breaks, Config};
 pub use error::{RetryCause, TxnError};
-pub use transaction::{Options, Page, ScanProgram, ScanRange, Transaction};
+pub use transaction::{LockLimit, Locked, Locking, Options, Page, ScanProgram, ScanRange, Transaction, View};
 
 use crate::clock::{Clock, Timestamp};
-use crate::protocol::{GatewayId, Operation, Reply, SetId, Succession, TxnId, TxnStatus};
+use crate::protocol::{Epoch, GatewayId, Operation, Reply, SetId, Succession, TxnId, TxnStatus, Waiting};
 use crate::traits::Sets;
 use ids::Ids;
 use shared::{Shared, unexpected};
@@ -71,6 +73,11 @@ impl Coordinator {
         Transaction::new(Arc::clone(&self.shared), options)
     }
 
+    /// Begins a transaction that reads the past, at an epoch and in its sets. It cannot write.
+    pub fn begin_at(&self, epoch: &Epoch) -> Transaction {
+        Transaction::at_epoch(Arc::clone(&self.shared), epoch.at)
+    }
+
     /// Names the sets of the database: all of them hear regularly of this gateway's watermark and oldest snapshot, also those that
     /// no transaction has used yet. Must be called within a tokio runtime.
     pub fn watch(&self, sets: &[SetId]) {
@@ -103,13 +110,31 @@ impl Coordinator {
     /// Lets `sets`, which are all of the database, forget commits that every one of them has known for `retention` (rule 19). While one does not
     /// answer, nothing is released.
     pub async fn release_outcomes(&self, sets: &[SetId], retention: Duration) -> Result<(), TxnError> {
+        let ended = self.successions().len();
         let all = futures::future::try_join_all(sets.iter().map(|set| self.undecided(*set))).await?;
+        if self.successions().len() != ended {
+            // A set that has ended meanwhile may have answered, and its successor may know less.
+            return Ok(());
+        }
         let known = all.into_iter().map(|(oldest, logged)| oldest.map_or(logged, Timestamp::prev)).min();
         let up_to = known.unwrap_or(Timestamp::ZERO).minus(retention);
         for set in sets {
             self.shared.ask(&self.shared.link(*set), None, Operation::Release { up_to }).await?;
         }
         Ok(())
+    }
+
+    /// Who waits for whom, in all sets that answer at once.
+    pub async fn waits(&self) -> Vec<Waiting> {
+        self.shared.waits().await
+    }
+
+    /// For how long the leader of a set has not heard from the gateway of an instance; those that live send a sign every second.
+    pub async fn silence(&self, set: SetId, instance: u32) -> Result<Duration, TxnError> {
+        match self.shared.ask(&self.shared.link(set), None, Operation::Silence { instance }).await? {
+            Reply::Silence(silence) => Ok(silence),
+            other => Err(unexpected("Silence", &other)),
+        }
     }
 
     /// Every transaction of this gateway below this id is finished.

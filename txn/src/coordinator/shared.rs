@@ -154,6 +154,7 @@ impl Shared {
         let waits = match &operation {
             Operation::Read { patience, .. } | Operation::ReadCut { patience, .. } => patience.limit_ms,
             Operation::Lock { patience, .. } | Operation::LockShared { patience, .. } => patience.limit_ms,
+            Operation::LockRows(request) => request.patience.limit_ms,
             _ => 0,
         };
         let limit = self.config.answer_timeout + Duration::from_millis(waits.into());
@@ -169,6 +170,7 @@ impl Shared {
             operation,
         };
         let answer = tokio::time::timeout(limit, self.sets.call(link.set, request)).await;
+        link.down.store(matches!(answer, Ok(Err(CallError::Unavailable(_)))), Ordering::Relaxed);
         let response = answer.unwrap_or(Err(CallError::Lost(link.set)))?;
         self.clock.merge(response.clock);
         if let Some(term) = response.term {

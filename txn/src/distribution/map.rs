@@ -31,7 +31,11 @@ pub struct Map {
     pub members: BTreeMap<SetId, Member>,
     /// Slots that have lost rows: nobody may use them until what depends on those is mended.
     pub closed: BTreeSet<Slot>,
-    /// What that has found, for the operator.
+    /// Slots that have ever lost rows.
+    pub lost: BTreeSet<Slot>,
+    /// How often any have.
+    pub losses: u32,
+    /// What mending has found, for the operator.
     pub(super) notes: Vec<String>,
     pub(super) owners: Vec<SetId>,
     pub(super) targets: BTreeMap<Slot, SetId>,
@@ -56,6 +60,8 @@ impl Map {
             routing: 0,
             members,
             closed: BTreeSet::new(),
+            lost: BTreeSet::new(),
+            losses: 0,
             notes: Vec::new(),
             owners,
             targets: BTreeMap::new(),

@@ -77,8 +77,10 @@ pub trait Schema: Send + Sync {
 /// What a mover is at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// A set has to answer, or to end what is prepared in it.
+    /// A set has to answer.
     Waiting(SetId),
+    /// What is prepared in a set has to end, which needs all who take part in it.
+    InDoubt(SetId),
     /// The map is being changed.
     Switching,
     /// So many rows are to be copied, as far as they are counted.

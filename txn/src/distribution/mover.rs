@@ -34,7 +34,8 @@ pub struct Goal {
     pub version: u64,
     /// The set of each slot.
     pub slots: Vec<SetId>,
-    /// The sets of the last goal that was reached, or after a loss all there are: the map is found from there.
+    /// The sets of the last goal that was reached, or after a loss all there are: the map is found from there. Of those that were founded from a copy,
+    /// the one whose copy was newest comes last.
     pub from: Vec<SetId>,
 }
 
@@ -200,8 +201,10 @@ impl Mover<'_> {
             if !unread.is_empty() {
                 continue;
             }
-            // One that has lost nothing, if there is any.
-            let source = heirs().max_by_key(|set| (map.members.contains_key(set), read[set].0)).unwrap_or(*newest);
+            // One that has lost nothing if there is any, else the one that has lost least.
+            let place = |set: &SetId| goal.from.iter().position(|other| other == set);
+            let merit = |set: &SetId| (map.members.contains_key(set), read[set].0, place(set));
+            let source = heirs().max_by_key(merit).unwrap_or(*newest);
             return Ok(Stored { catalog: catalog.clone(), source, map });
         }
     }
@@ -258,7 +261,7 @@ impl Mover<'_> {
         let waits = || self.overseer.phase(Phase::Waiting(set));
         let (mut oldest, now) = self.coordinator.undecided(set).await.inspect_err(|_| waits())?;
         while oldest.is_some_and(|oldest| oldest <= now) {
-            waits();
+            self.overseer.phase(Phase::InDoubt(set));
             tokio::time::sleep(LOOK_AGAIN).await;
             oldest = self.coordinator.undecided(set).await?.0;
         }
@@ -278,6 +281,8 @@ fn succeed(map: &mut Map, ended: &[Succession], source: SetId) {
         *owner = heir(ended, *owner).unwrap_or(NOBODY);
         map.closed.insert(slot);
     }
+    map.lost.extend(&map.closed);
+    map.losses += 1;
     let follow = |(set, member): (&SetId, &Member)| match heir(ended, *set)? {
         same if same == *set => Some((same, *member)),
         successor => Some((successor, Member { filling: true, strays: true })),

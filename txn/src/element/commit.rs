@@ -72,6 +72,10 @@ impl ReplicaSet {
         let late = state.is_late(txn);
         let known = state.prepared.contains_key(&txn);
         let leader = leader(&mut state);
+        // Before its memory is asked: what it has refused of a copy addressed to itself, its successor may execute.
+        if leader.term < term && !self.options.breaks.validated_term {
+            return Ok(Taken::Known { otherwise: Failure::NotLeader { hint: None } });
+        }
         if let Some(others) = leader.taken.get_mut(&txn) {
             let (sender, receiver) = oneshot::channel();
             others.push(sender);
@@ -87,10 +91,7 @@ impl ReplicaSet {
         }
         if leader.term != term && !self.options.breaks.validated_term {
             // Everything of earlier terms is applied or lost for ever, so what is not recorded was not executed.
-            let stale = leader.term < term;
-            let otherwise =
-                if stale { Failure::NotLeader { hint: None } } else { Failure::Refused(Refusal::WrongTerm) };
-            return Ok(Taken::Known { otherwise });
+            return Ok(Taken::Known { otherwise: Failure::Refused(Refusal::WrongTerm) });
         }
         leader.taken.insert(txn, Vec::new());
         Ok(Taken::New)
@@ -333,7 +334,7 @@ pub(super) fn answer(applied: Applied) -> Result<Reply, Failure> {
         Applied::Ended(Outcome::Aborted) => Err(Failure::Refused(Refusal::Aborted)),
         Applied::Prepared(at) => Ok(Reply::Prepared(at)),
         Applied::Forgotten => Err(Failure::Refused(Refusal::Forgotten)),
-        Applied::Ignored => Err(Failure::Refused(Refusal::WrongTerm)),
+        Applied::Ignored | Applied::Declined => Err(Failure::Refused(Refusal::WrongTerm)),
     }
 }
 

@@ -61,7 +61,7 @@ impl ReplicaSet {
                 Ok(Reply::Resolved(known))
             }
             Applied::Forgotten => Err(Failure::Refused(Refusal::Forgotten)),
-            Applied::Done | Applied::Prepared(_) | Applied::Ignored => Err(Failure::Unknown),
+            Applied::Done | Applied::Prepared(_) | Applied::Ignored | Applied::Declined => Err(Failure::Unknown),
         }
     }
 
@@ -90,7 +90,7 @@ impl ReplicaSet {
             Some(Applied::Ended(outcome)) => TxnStatus::Ended(outcome),
             Some(Applied::Prepared(at)) => TxnStatus::Prepared(at),
             Some(Applied::Forgotten) => TxnStatus::Forgotten,
-            Some(Applied::Done | Applied::Ignored) => return Err(Failure::Unknown),
+            Some(Applied::Done | Applied::Ignored | Applied::Declined) => return Err(Failure::Unknown),
         };
         Ok(Reply::Status(status))
     }

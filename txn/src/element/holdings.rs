@@ -1,11 +1,12 @@
-//! What transactions hold at a leader, and who waits for whom: for operators who look for the one that holds others up.
+//! What transactions hold at a leader, and who waits for whom: for operators who look for the one that holds others up, and for gateways that look for deadlocks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::ReplicaSet;
-use super::state::Wait;
-use crate::protocol::TxnId;
+use super::locks::OUTCOME_PATIENCE;
+use super::state::{State, Wait};
+use crate::protocol::{Failure, TxnId, Waiting};
 
 /// What one transaction has at a leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,17 +33,37 @@ impl ReplicaSet {
             let holding = all.entry(*txn).or_default();
             (holding.holds, holding.prepared) = (true, Some(now.saturating_sub(prepared.since)));
         }
-        let for_writes = state.waiters.iter().filter(|waiter| !waiter.woken.is_closed());
-        let for_writes = for_writes.filter_map(|waiter| match (waiter.by, waiter.wait) {
-            (Some(by), Wait::Ended(holder)) => Some((by, holder)),
-            _ => None,
-        });
-        for (waiter, holder) in leader.locks.waits().into_iter().chain(for_writes) {
-            let waits_for = &mut all.entry(waiter).or_default().waits_for;
+        for Waiting { txn, holder, .. } in self.waits(&state) {
+            let waits_for = &mut all.entry(txn).or_default().waits_for;
             if !waits_for.contains(&holder) {
                 waits_for.push(holder);
             }
         }
         Some(all)
+    }
+
+    /// Who waits here for whose locks or writes.
+    pub(super) fn waits(&self, state: &State) -> Vec<Waiting> {
+        let mut waits = state.leader.as_ref().map(|leader| leader.locks.waits()).unwrap_or_default();
+        let for_writes = state.waiters.iter().filter(|waiter| !waiter.woken.is_closed());
+        waits.extend(for_writes.filter_map(|waiter| match (waiter.by, waiter.wait) {
+            // Their ages are not kept: they count as the youngest.
+            (Some(txn), Wait::Ended(holder)) => {
+                Some(Waiting { txn, age: u64::MAX, holder, key: None, in_doubt: false })
+            }
+            _ => None,
+        }));
+        for wait in &mut waits {
+            let prepared = state.prepared.get(&wait.holder);
+            wait.in_doubt = prepared.is_some_and(|prepared| self.now() >= prepared.since + OUTCOME_PATIENCE);
+        }
+        waits
+    }
+
+    /// See [`crate::protocol::Operation::Silence`].
+    pub(super) fn silence(&self, instance: u32) -> Result<Duration, Failure> {
+        let leader = self.leading()?;
+        let own = leader.gateways.iter().filter(|(gateway, _)| gateway.instance() == instance);
+        Ok(self.now().saturating_sub(own.map(|(_, heard)| heard.at).max().unwrap_or(leader.since)))
     }
 }

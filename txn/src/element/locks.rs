@@ -6,6 +6,8 @@
 //! timeout. In every circle of waiters the youngest waits for an older one, so no deadlock lasts. A holder that is prepared or
 //! committing is part of no circle, and its locks go as soon as its outcome has come: that is waited for a little longer
 //! ([`OUTCOME_PATIENCE`]). Shared spans keep writers out: a later request for a key within waits, and a commit that writes into a span held by another is refused.
+//! Nobody queues behind those who wait for it. Sessions do not say that they hold locks: they stay in their queues, and look for circles in
+//! [`LockTable::waits`] of all sets.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -13,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::protocol::{GatewayId, Patience, Span, TxnId, is_system_key};
+use crate::protocol::{GatewayId, Patience, Span, TxnId, Waiting, is_system_key};
 
 /// How long whoever holds locks waits for the outcome of a transaction that only needs to be told: longer than it takes under load, and than it
 /// takes to find out what became of one whose gateway has gone; short enough not to hold others up when a set is down.
@@ -83,11 +85,13 @@ struct Owner {
 impl LockTable {
     /// Locks a key, at once or later.
     pub(crate) fn lock(&mut self, now: Duration, txn: TxnId, patience: &Patience, key: &Bytes) -> Acquired {
-        let free = self.spans_allow(key, txn, u64::MAX);
+        let is_first = self.shares(txn, key);
+        let free = self.spans_allow(key, txn, if is_first { 0 } else { u64::MAX });
         let lock = self.keys.entry(key.clone()).or_default();
         match lock.holder {
             Some((holder, _)) if holder == txn => return Acquired::Now,
-            None if free && lock.queue.is_empty() => {
+            // Whoever is in the queue of a free key waits for a span, and that waits for this transaction.
+            None if free => {
                 lock.holder = Some((txn, patience.age));
                 self.owners.entry(txn).or_default().keys.insert(key.clone());
                 return Acquired::Now;
@@ -95,10 +99,42 @@ impl LockTable {
             _ => {}
         }
         self.arrivals += 1;
-        let (waiter, fate) = waiter(now, txn, patience, self.arrivals);
-        lock.queue.push_back(waiter);
+        let (waiter, fate) = waiter(now, txn, patience, if is_first { 0 } else { self.arrivals });
+        lock.queue.insert(if is_first { 0 } else { lock.queue.len() }, waiter);
         self.queued.insert(key.clone());
         Acquired::Later(fate)
+    }
+
+    /// Locks a key for the transaction alone, or against writers.
+    pub(crate) fn lock_key(
+        &mut self,
+        now: Duration,
+        txn: TxnId,
+        patience: &Patience,
+        key: &Bytes,
+        shared: bool,
+    ) -> Acquired {
+        match shared {
+            true => self.lock_shared(now, txn, patience, &Span::key(key.clone())),
+            false => self.lock(now, txn, patience, key),
+        }
+    }
+
+    /// Somebody whom [`LockTable::lock_key`] would wait for.
+    pub(crate) fn in_the_way(&self, txn: TxnId, key: &Bytes, shared: bool) -> Option<TxnId> {
+        if shared {
+            return self.before_span(&Span::key(key.clone()), txn, u64::MAX).next();
+        }
+        let is_first = self.shares(txn, key);
+        match self.holder(key) {
+            Some(holder) => Some(holder).filter(|holder| *holder != txn),
+            None => self.spans_before(key, txn, if is_first { 0 } else { u64::MAX }).next(),
+        }
+    }
+
+    /// Whether the transaction holds a span with the key in it.
+    fn shares(&self, txn: TxnId, key: &Bytes) -> bool {
+        self.spans.iter().any(|lock| lock.txn == txn && lock.waiting.is_none() && lock.span.contains(key))
     }
 
     /// Locks a span against writers, at once or later.
@@ -174,21 +210,31 @@ impl LockTable {
         self.owners.keys().copied()
     }
 
-    /// Each transaction that waits, with the one whose lock it waits for.
-    pub(crate) fn waits(&self) -> Vec<(TxnId, TxnId)> {
+    /// Each transaction that waits, with each that it waits for.
+    pub(crate) fn waits(&self) -> Vec<Waiting> {
         let mut waits = Vec::new();
+        let mut note = |waiter: &Waiter, holder, key: &Bytes| {
+            if waiter.txn != holder && !waiter.fate.is_closed() && waiter.moved < waiter.until {
+                waits.push(Waiting {
+                    txn: waiter.txn,
+                    age: waiter.age,
+                    holder,
+                    key: Some(key.clone()),
+                    in_doubt: false,
+                });
+            }
+        };
         for key in &self.queued {
-            let Some(lock) = self.keys.get(key) else { continue };
-            for waiter in &lock.queue {
-                let held = lock.holder.map(|(holder, _)| holder).into_iter();
-                let shared = self.spans.iter().filter(|span| span.waiting.is_none() && span.span.contains(key));
-                waits.extend(held.chain(shared.map(|span| span.txn)).map(|holder| (waiter.txn, holder)));
+            for waiter in self.keys.get(key).into_iter().flat_map(|lock| &lock.queue) {
+                let holders = self.holder(key).into_iter().chain(self.spans_before(key, waiter.txn, waiter.arrival));
+                holders.for_each(|holder| note(waiter, holder, key));
             }
         }
-        for span in self.spans.iter().filter(|span| span.waiting.is_some()) {
-            waits.extend(holders_in(&self.keys, &span.span).map(|(holder, _)| (span.txn, holder)));
+        for lock in &self.spans {
+            let Some(waiter) = &lock.waiting else { continue };
+            let holders = self.before_span(&lock.span, lock.txn, lock.arrival);
+            holders.for_each(|holder| note(waiter, holder, &lock.span.start));
         }
-        waits.retain(|(waiter, holder)| waiter != holder);
         waits.sort_unstable();
         waits.dedup();
         waits
@@ -298,18 +344,34 @@ impl LockTable {
 
     /// Whether no shared span of another transaction keeps a key from being locked by a request of this arrival.
     fn spans_allow(&self, key: &Bytes, txn: TxnId, arrival: u64) -> bool {
-        !self.spans.iter().any(|lock| lock.keeps_out(txn, arrival) && lock.span.contains(key))
+        self.spans_before(key, txn, arrival).next().is_none()
+    }
+
+    /// The owners of the spans that keep a key from being locked by a request of this arrival.
+    fn spans_before<'a>(&'a self, key: &'a Bytes, txn: TxnId, arrival: u64) -> impl Iterator<Item = TxnId> + 'a {
+        let waits_for_it = move |lock: &SpanLock| {
+            lock.waiting.is_some() && holders_in(&self.keys, &lock.span).any(|(holder, _)| holder == txn)
+        };
+        let around = self.spans.iter().filter(move |lock| lock.keeps_out(txn, arrival) && lock.span.contains(key));
+        around.filter(move |lock| !waits_for_it(lock)).map(|lock| lock.txn)
     }
 
     /// Whether no key of the span is held by, or was asked for earlier by, another transaction.
-    fn keys_allow(&self, span: &SpanLock) -> bool {
-        !keys_in(&self.keys, &span.span).any(|(_, lock)| {
-            lock.holder.is_some_and(|(holder, _)| holder != span.txn)
-                || lock.queue.iter().any(|waiter| waiter.txn != span.txn && waiter.arrival < span.arrival)
+    fn keys_allow(&self, lock: &SpanLock) -> bool {
+        self.before_span(&lock.span, lock.txn, lock.arrival).next().is_none()
+    }
+
+    /// Those who hold a key of a span, or have asked for one before a request of this arrival and do not wait for the asker.
+    fn before_span<'a>(&'a self, span: &Span, txn: TxnId, arrival: u64) -> impl Iterator<Item = TxnId> + use<'a> {
+        let of_others = keys_in(&self.keys, span).filter(move |(_, lock)| lock.holder.is_none_or(|(by, _)| by != txn));
+        of_others.flat_map(move |(key, lock)| {
+            let earlier = lock.queue.iter().filter(move |waiter| waiter.txn != txn && waiter.arrival < arrival);
+            let earlier = earlier.filter(move |_| !self.shares(txn, key)).map(|waiter| waiter.txn);
+            lock.holder.map(|(holder, _)| holder).into_iter().chain(earlier)
         })
     }
 
-    /// Hands a free key to the first in its queue who still waits.
+    /// Hands a free key to the first in its queue who still waits, and whom no span keeps out.
     fn grant_key(&mut self, now: Duration, key: &Bytes) {
         while let Some(lock) = self.keys.get(key) {
             if lock.queue.is_empty() {
@@ -318,13 +380,13 @@ impl LockTable {
             if lock.holder.is_some() {
                 return;
             }
-            let Some(front) = lock.queue.front() else {
+            if lock.queue.is_empty() {
                 self.keys.remove(key);
                 return;
-            };
-            if !self.spans_allow(key, front.txn, front.arrival) {
-                return;
             }
+            let Some(front) = lock.queue.iter().find(|waiter| self.spans_allow(key, waiter.txn, waiter.arrival)) else {
+                return;
+            };
             let (txn, age) = (front.txn, front.age);
             let lock = self.keys.get_mut(key).expect("it was there above");
             // The same transaction may wait several times: a request is sent again when its connection broke, and a statement that was
@@ -446,6 +508,23 @@ mod tests {
     }
 
     #[test]
+    fn nobody_queues_behind_one_who_waits_for_a_span_that_waits_for_it() {
+        for is_held_at_first in [false, true] {
+            let (mut locks, other) = (LockTable::default(), Bytes::from_static(b"m"));
+            locks.lock(ms(0), TxnId(1), &patience(1, false), &other);
+            if is_held_at_first {
+                locks.lock(ms(0), TxnId(4), &patience(4, false), &k());
+            }
+            let span = Span::range(Bytes::from_static(b"a"), Bytes::from_static(b"z"));
+            let mut shared = locks.lock_shared(ms(0), TxnId(2), &patience(2, false), &span);
+            let mut behind = locks.lock(ms(0), TxnId(3), &patience(3, false), &k());
+            let mut awaited = locks.lock(ms(0), TxnId(1), &patience(1, false), &k());
+            locks.release(ms(1), TxnId(4));
+            assert_eq!((fate(&mut awaited), fate(&mut shared), fate(&mut behind)), (Some(Ok(())), None, None));
+        }
+    }
+
+    #[test]
     fn a_holder_whose_outcome_is_on_its_way_is_waited_for_longer() {
         let span = || Span::range(Bytes::from_static(b"a"), Bytes::from_static(b"z"));
         let mut locks = LockTable::default();
@@ -522,6 +601,25 @@ mod tests {
         assert_eq!((fate(&mut first), fate(&mut again), fate(&mut other)), (Some(Ok(())), Some(Ok(())), None));
         locks.release(ms(2), TxnId(2));
         assert_eq!(fate(&mut other), Some(Ok(())));
+    }
+
+    #[test]
+    fn nobody_queues_behind_those_who_wait_for_it() {
+        let (mut locks, patient) = (LockTable::default(), patience(1, false));
+        locks.lock_key(ms(0), TxnId(1), &patient, &k(), true);
+        let mut writer = locks.lock(ms(0), TxnId(2), &patient, &k());
+        let mut reader = locks.lock_key(ms(0), TxnId(3), &patient, &k(), true);
+        let waits: Vec<_> = locks.waits().iter().map(|wait| (wait.txn.0, wait.holder.0)).collect();
+        assert_eq!(waits, [(2, 1), (3, 2)]);
+        assert_eq!(locks.in_the_way(TxnId(1), &k(), false), None);
+        assert_eq!(locks.in_the_way(TxnId(4), &k(), true), Some(TxnId(2)));
+        assert_eq!(fate(&mut locks.lock(ms(0), TxnId(1), &patient, &k())), Some(Ok(())), "it shared the key");
+        let all = Span::range(Bytes::from_static(b"a"), Bytes::from_static(b"z"));
+        let mut table = locks.lock_shared(ms(0), TxnId(4), &patient, &all);
+        let further = Bytes::from_static(b"m");
+        assert_eq!(fate(&mut locks.lock(ms(0), TxnId(1), &patient, &further)), Some(Ok(())), "the span waits for it");
+        locks.release(ms(1), TxnId(1));
+        assert_eq!((fate(&mut writer), fate(&mut reader), fate(&mut table)), (Some(Ok(())), None, None));
     }
 
     #[test]

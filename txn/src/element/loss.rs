@@ -5,9 +5,11 @@
 //! successor answers for the set that it was founded from. All come to the same outcome, since they go by the same answers or by each other's outcomes.
 
 use std::collections::BTreeMap;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::join_all;
 
 use super::doubt::decide;
@@ -17,7 +19,9 @@ use super::{AppliedEntry, ReplicaSet};
 use crate::clock::Timestamp;
 use crate::command::{Command, Logged};
 use crate::protocol::{Failure, Operation, Outcome, Reply, SetId, TxnId, TxnStatus, heir};
-use crate::store::LEVEL_OF_LOSSES;
+use crate::store::kv::{Family, KeyRange};
+use crate::store::record::{LoggedWrite, VersionHead};
+use crate::store::{LEVEL_OF_LOSSES, StoreError};
 use crate::traits::ReplicaLog;
 
 /// What a copy would bring to a set that is founded from it.
@@ -27,6 +31,9 @@ pub struct Remains {
     pub until: Timestamp,
     /// Its set may have forgotten what was committed up to here.
     pub released: Timestamp,
+    /// The rows of the range that was asked for, as they are if all that it has prepared is committed.
+    pub rows: BTreeMap<Bytes, Bytes>,
+    range: Range<Bytes>,
     prepared: BTreeMap<TxnId, Timestamp>,
 }
 
@@ -37,10 +44,23 @@ impl Remains {
         for Logged { at, command, .. } in commands.filter(|logged| logged.term == entry.term) {
             self.until = self.until.max(at);
             match command {
-                Command::Prepare { txn, .. } => drop(self.prepared.entry(txn).or_insert(at)),
+                Command::Commit { writes, .. } => self.write(writes),
+                Command::Prepare { txn, record } => {
+                    self.prepared.entry(txn).or_insert(at);
+                    self.write(record.writes);
+                }
                 Command::Resolve { txn, .. } | Command::Settle { txn, .. } => drop(self.prepared.remove(&txn)),
                 _ => {}
             }
+        }
+    }
+
+    fn write(&mut self, writes: Vec<LoggedWrite>) {
+        for LoggedWrite { key, value } in writes.into_iter().filter(|write| self.range.contains(&write.key)) {
+            match value {
+                Some(value) => self.rows.insert(key, value),
+                None => self.rows.remove(&key),
+            };
         }
     }
 
@@ -51,11 +71,25 @@ impl Remains {
 }
 
 impl ReplicaSet {
-    /// By what it has applied.
-    pub fn remains(&self) -> Remains {
-        let state = self.state.lock();
-        let prepared = state.prepared.iter().map(|(txn, prepared)| (*txn, prepared.at)).collect();
-        Remains { until: state.logged, released: state.released, prepared }
+    /// By what it has applied, with the rows of a small `range`.
+    pub fn remains(&self, range: Range<Bytes>) -> Result<Remains, StoreError> {
+        let mut remains = {
+            let state = self.state.lock();
+            let prepared = state.prepared.iter().map(|(txn, prepared)| (*txn, prepared.at)).collect();
+            Remains { until: state.logged, released: state.released, rows: BTreeMap::new(), range, prepared }
+        };
+        let range = KeyRange { start: Some(&remains.range.start), end: Some(&remains.range.end), reverse: false };
+        self.store.kv().scan(Family::Rows, range, &mut |key, version| {
+            let (head, value) = VersionHead::split(version).ok_or_else(|| self.store.malformed(Family::Rows))?;
+            if !head.deleted {
+                remains.rows.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        for txn in remains.prepared.clone().into_keys() {
+            remains.write(self.store.prepared(txn)?.map(|record| record.writes).unwrap_or_default());
+        }
+        Ok(remains)
     }
 
     /// Whether the log lacks successions that this instance knows; they are proposed then.

@@ -12,7 +12,11 @@ mod claims;
 mod commit;
 mod cut;
 mod doubt;
+mod epochs;
+mod going_back;
 pub mod holdings;
+mod journal;
+mod locking;
 mod locks;
 mod loss;
 mod proof;
@@ -46,6 +50,8 @@ use crate::store::kv::Family;
 use crate::store::record::VersionHead;
 use crate::store::{Opened, Replicated, Store, StoreError, StoreLocation};
 use crate::traits::{NoPrograms, Programs, ReplicaLog, Sets};
+pub use epochs::Retention;
+pub use going_back::Marked;
 pub use loss::Remains;
 use proof::Proof;
 use state::{Heard, Leader, State, Wait, Woken};
@@ -70,6 +76,8 @@ pub struct Options {
     pub freeze_max: Duration,
     /// Versions younger than this are never collected.
     pub garbage_age: Duration,
+    /// Nor those that epochs within this need.
+    pub retention: Retention,
     /// How often the garbage-collection threshold is raised.
     pub garbage_interval: Duration,
     /// How often gateways' watermarks are written to the log.
@@ -94,6 +102,7 @@ impl Default for Options {
             deadlock_timeout: Duration::from_millis(100),
             freeze_max: Duration::from_millis(150),
             garbage_age: Duration::from_secs(10),
+            retention: Retention { time: Duration::from_secs(3600), bytes: 1 << 30 },
             garbage_interval: Duration::from_secs(5),
             watermark_interval: Duration::from_secs(1),
             recent_commits_max: 32_768,
@@ -155,6 +164,10 @@ pub struct Breaks {
     pub all_heirs: bool,
     /// Forget commits in several sets as soon as their gateway has finished them (rule 19).
     pub keep: bool,
+    /// Drop the versions that pinned epochs need (rule 20).
+    pub pins: bool,
+    /// Mark an epoch without waiting for the transactions that may lie in it (rule 20).
+    pub undecided: bool,
 }
 
 impl Breaks {
@@ -312,7 +325,9 @@ impl ReplicaSet {
             let replicated = self.replicated.lock();
             (replicated.clone(), self.raft_state.lock().written.clone())
         };
-        self.store.flush(&replicated)?;
+        let forgetful =
+            self.options.breaks.pins.then(|| Replicated { ledger: Default::default(), ..replicated.clone() });
+        self.store.flush(forgetful.as_ref().unwrap_or(&replicated))?;
         self.raft_state.lock().flushed.clone_from(&written);
         Ok(written)
     }
@@ -428,7 +443,10 @@ impl ReplicaSet {
             }
             Operation::Freeze { first } => Box::pin(self.freeze(first)).await,
             Operation::Cut { term, freeze, at } => Box::pin(self.cut(term, freeze, at)).await,
-            Operation::Lock { patience, keys } => Box::pin(self.lock_keys(&patience, &keys)).await,
+            Operation::Lock { patience, keys } => Box::pin(self.lock_keys(patience, keys)).await,
+            Operation::LockRows(request) => Box::pin(self.lock_rows(&request)).await,
+            Operation::Waits => Ok(Reply::Waits(self.waits(&*self.leading_state()?))),
+            Operation::Silence { instance } => self.silence(instance).map(Reply::Silence),
             Operation::LockShared { patience, spans } => Box::pin(self.lock_spans(&patience, &spans)).await,
             Operation::Unlock { txn } => self.unlock(txn).await,
             Operation::Commit { term, txn, snapshot, reads, writes } => {
@@ -448,6 +466,7 @@ impl ReplicaSet {
             Operation::InquireAfterLoss { txn, view } => self.inquire_after_loss(txn, view),
             Operation::Undecided { view } => Box::pin(self.undecided(view)).await,
             Operation::Release { up_to } => Box::pin(self.release(up_to)).await,
+            Operation::Epochs(asked) => Box::pin(self.epochs(*asked)).await.map(|reply| Reply::Epochs(reply.into())),
         }
     }
 

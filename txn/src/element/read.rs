@@ -153,7 +153,7 @@ impl ReplicaSet {
     /// A snapshot given out elsewhere, or moved: nothing may be assigned at or below it from now on (rule 5).
     fn adopt(&self, state: &mut State, at: Timestamp) -> Result<Result<Timestamp, Wait>, Failure> {
         check_reasonable(at)?;
-        if at < state.garbage && !self.options.breaks.garbage {
+        if !state.keeps(at, true) && !self.options.breaks.garbage {
             return Err(Failure::Refused(Refusal::SnapshotTooOld));
         }
         let horizon = state.horizon;
@@ -205,7 +205,7 @@ impl ReplicaSet {
         // Intents first: one that is resolved meanwhile has its rows in the store before it leaves the index.
         let pending = {
             let state = self.state.lock();
-            if snapshot < state.garbage && !self.options.breaks.garbage {
+            if !state.keeps(snapshot, cut) && !self.options.breaks.garbage {
                 return Ok(None);
             }
             let own_staged = own.filter(|own| state.staged.contains_key(own));
@@ -224,7 +224,7 @@ impl ReplicaSet {
         let at = ReadAt { snapshot, own: own_staged, cut: cut || self.options.breaks.uncertain };
         let answer = self.store.read(at, reads, &*self.options.programs).map_err(|error| self.fatal(error))?;
         // Compaction may have dropped versions while they were read, if the threshold has passed the snapshot.
-        if snapshot < self.state.lock().garbage && !self.options.breaks.garbage {
+        if !self.state.lock().keeps(snapshot, cut) && !self.options.breaks.garbage {
             return Ok(None);
         }
         for (number, pending) in pending.iter().enumerate() {

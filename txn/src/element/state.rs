@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use super::claims::Claims;
 use super::cut::Freezes;
+use super::journal::Journal;
 use super::locks::LockTable;
 use super::recent::Recent;
 use super::seen::Seen;
@@ -21,6 +22,7 @@ use crate::clock::{Clock, Timestamp};
 use crate::command::{Command, Logged, Upkeep};
 use crate::protocol::{Failure, GatewayId, LogIndex, Outcome, Refusal, Reply, SetId, Span, Succession, Term, TxnId};
 use crate::store::Replicated;
+use crate::store::ledger::Ledger;
 use crate::store::record::{PrepareRecord, StagedRecord};
 use crate::traits::{Proposal, ReplicaLog};
 
@@ -41,6 +43,8 @@ pub(crate) struct State {
     pub(crate) started: BTreeMap<u32, u32>,
     pub(crate) successions: Vec<Succession>,
     pub(crate) released: Timestamp,
+    pub(crate) ledger: Ledger,
+    pub(crate) superseded: u64,
     pub(crate) staged: BTreeMap<TxnId, StagedRecord>,
     /// Counts changes of staged writes.
     pub(crate) staged_changes: u64,
@@ -50,6 +54,8 @@ pub(crate) struct State {
     /// When rows were last written.
     pub(crate) written: Timestamp,
     // What only this element knows.
+    /// While a hold is followed.
+    pub(crate) journal: Option<Journal>,
     pub(crate) leader: Option<Leader>,
     pub(crate) waiters: Vec<Waiter>,
     /// Nothing will happen here any more, so nobody may wait for it.
@@ -169,6 +175,9 @@ impl State {
             started: replicated.started.clone(),
             successions: replicated.successions.clone(),
             released: replicated.released,
+            ledger: replicated.ledger.clone(),
+            superseded: replicated.superseded,
+            journal: replicated.ledger.followed_from().map(|_| Journal::new(replicated.logged)),
             staged: replicated.staged.clone(),
             staged_changes: 0,
             prepared: BTreeMap::new(),
@@ -197,7 +206,7 @@ impl State {
     /// Takes over what a written batch has changed, and wakes those who waited for it.
     pub(crate) fn publish(&mut self, replicated: &Replicated, effects: Vec<Effect>, now: Duration) {
         (self.applied, self.covering) = (replicated.applied, replicated.covering());
-        self.logged = replicated.logged;
+        (self.logged, self.superseded) = (replicated.logged, replicated.superseded);
         if self.horizon != replicated.horizon || self.garbage != replicated.garbage {
             self.horizon = replicated.horizon;
             self.garbage = replicated.garbage;
@@ -206,7 +215,19 @@ impl State {
             match effect {
                 Effect::Logged(at) => self.settle(at),
                 Effect::Prepared { txn, record, staged } => self.add_prepared(txn, &record, staged, now),
-                Effect::Ended { txn, outcome, at, keys, span } => self.end(txn, outcome, at, keys, span.is_some(), now),
+                Effect::Ended { txn, outcome, at, keys, span } => {
+                    if let Some(journal) = &mut self.journal {
+                        journal.note(at, &keys, span.as_ref());
+                    }
+                    self.end(txn, outcome, at, keys, span.is_some(), now);
+                }
+                Effect::Ledger => {
+                    self.ledger.clone_from(&replicated.ledger);
+                    match self.ledger.followed_from() {
+                        Some(from) => self.journal.get_or_insert_with(|| Journal::new(self.written)).forget(from),
+                        None => self.journal = None,
+                    }
+                }
                 Effect::Staged => {
                     self.staged.clone_from(&replicated.staged);
                     self.staged_changes += 1;
@@ -355,6 +376,11 @@ impl State {
         self.follow();
         self.waiters.clear();
         self.closed = true;
+    }
+
+    /// Whether all versions are there that a snapshot sees; below the threshold only those of a `cut` that is pinned are.
+    pub(crate) fn keeps(&self, snapshot: Timestamp, cut: bool) -> bool {
+        snapshot >= self.garbage || (cut && self.ledger.keeps(snapshot, self.garbage))
     }
 
     /// Whether a transaction lies below its gateway's watermark, as the log has it.

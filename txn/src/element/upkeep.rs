@@ -51,7 +51,13 @@ impl ReplicaSet {
         let decided = |txn| prepared.contains_key(&txn) || in_flight.claims(txn);
         leader.locks.expire(now, self.options.deadlock_timeout, &decided);
         let silent_for = |gateway: GatewayId| {
-            if started.get(&gateway.instance()).is_some_and(|running| gateway.incarnation() < *running) {
+            // What was only heard counts too: a leader may be deposed before it has logged that.
+            let is_successor = |heard: &GatewayId| {
+                heard.instance() == gateway.instance() && heard.incarnation() > gateway.incarnation()
+            };
+            if started.get(&gateway.instance()).is_some_and(|running| gateway.incarnation() < *running)
+                || leader.gateways.keys().any(is_successor)
+            {
                 return Duration::MAX;
             }
             now.saturating_sub(leader.gateways.get(&gateway).map_or(leader.since, |heard| heard.at.max(leader.since)))
@@ -79,6 +85,10 @@ impl ReplicaSet {
 
     fn propose_upkeep(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) {
         let (horizon, written, garbage) = (state.horizon, state.written, state.garbage);
+        let due = state.leader.as_ref().is_some_and(|leader| {
+            now >= leader.collected + self.options.garbage_interval && now >= leader.since + self.options.garbage_age
+        });
+        let retained_from = (due && garbage < written).then(|| self.retained_from(state));
         let State { leader: Some(leader), finished_below, started, .. } = state else { return };
         if leader.horizon_proposed > horizon && !leader.flight.contains_key(&leader.horizon_proposal) {
             // It was lost, and somebody may wait for it.
@@ -104,9 +114,7 @@ impl ReplicaSet {
             }
         }
         leader.note_time(now, self.clock.last(), self.options.garbage_age);
-        let due =
-            now >= leader.collected + self.options.garbage_interval && now >= leader.since + self.options.garbage_age;
-        if due && garbage < written {
+        if let Some(retained_from) = retained_from {
             let open = leader.gateways.values().filter_map(|heard| heard.oldest_snapshot).min();
             let old = leader.last.max(self.clock.last()).minus(self.options.garbage_age);
             // Behind a clock that was far ahead for a moment timestamps stand nearly still: then only their own past tells their age.
@@ -117,8 +125,10 @@ impl ReplicaSet {
                 .map_or(old, |(_, at)| old.max(*at));
             let threshold = open.map_or(old, |open| open.min(old));
             if threshold > garbage {
-                upkeep.garbage = threshold;
                 leader.collected = now;
+            }
+            if threshold.min(retained_from) > garbage {
+                upkeep.garbage = threshold.min(retained_from);
             }
         }
         if upkeep == Upkeep::default() && !leader.may_have_lost(now) {

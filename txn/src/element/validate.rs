@@ -313,7 +313,7 @@ impl ReplicaSet {
         }
     }
 
-    fn staged_by_others(&self, txn: TxnId, spans: &[Span]) -> Result<Option<Obstacle>, Failure> {
+    pub(super) fn staged_by_others(&self, txn: TxnId, spans: &[Span]) -> Result<Option<Obstacle>, Failure> {
         let stagers: Vec<TxnId> = self.leading_state()?.staged.keys().copied().filter(|other| *other != txn).collect();
         for span in spans {
             if let Some(staged) = self.first_staged(&stagers, span)? {

@@ -220,6 +220,7 @@ fn may_come_twice(operation: &Operation) -> bool {
             | Operation::Stage { .. }
             | Operation::Resolve { .. }
             | Operation::Lock { .. }
+            | Operation::LockRows(_)
             | Operation::Unlock { .. }
     )
 }

@@ -146,8 +146,10 @@ fn describe(error: &TxnError) -> String {
         }
         TxnError::Duplicate { key } => format!("23505 {}", name(key)),
         TxnError::Unavailable { set } => format!("58000 set {}", if *set == 1 { "A" } else { "B" }),
+        TxnError::Busy { .. } => "55P03".into(),
         TxnError::Unknown { .. } => "40003".into(),
         TxnError::Limit(what) => format!("54000 {what}"),
+        TxnError::EpochGone => "72000".into(),
         TxnError::Cancelled => "57P01".into(),
         TxnError::Fatal(what) => format!("XX000 {what}"),
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::history::{Key, Told, Value};
+use super::levels;
 use super::world::{Feature, KEYS_A_SET, World, begun, writer_of};
 use crate::coordinator::{Options, RetryCause, ScanRange, Transaction, TxnError};
 use crate::protocol::SetId;
@@ -20,13 +21,13 @@ fn value(txn: u32) -> Bytes {
 }
 
 /// A transaction and its line in the history.
-struct Session {
-    world: Arc<World>,
+pub(super) struct Session {
+    pub(super) world: Arc<World>,
     at: usize,
     number: u32,
-    txn: Transaction,
+    pub(super) txn: Transaction,
     /// What it has written so far, and has not taken back.
-    writes: Vec<(Key, Value)>,
+    pub(super) writes: Vec<(Key, Value)>,
     /// The number of its next savepoint.
     savepoint: u64,
     /// It saw what no single state explains; so it must not commit.
@@ -40,7 +41,11 @@ pub(crate) async fn client(world: Arc<World>, gateway: usize, transactions: usiz
     let more = usize::from(world.has(Feature::Straddle)) + 2 * usize::from(world.has(Feature::Garbage));
     for _ in 0..transactions + more {
         tokio::time::sleep(world.rng.ms(0, 10)).await;
-        transaction(&world, gateway).await;
+        if world.has(Feature::Levels) && world.rng.chance(70) {
+            levels::transaction(&world, gateway).await;
+        } else {
+            transaction(&world, gateway).await;
+        }
     }
 }
 
@@ -94,7 +99,8 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
         reads = rng.sample(&world.keys(), world.keys().len());
     }
     let locks = world.has(Feature::Locks);
-    let options = Options { shared_locks: locks && !cut && rng.chance(10), ..Options::default() };
+    let queues = world.has(Feature::Levels) && rng.chance(50);
+    let options = Options { shared_locks: locks && !cut && rng.chance(10), queues, ..Options::default() };
     let mut session = Session::begin(world, gateway, options);
     let mut ended = if cut { session.take_cut().await } else { Ok(()) };
     for key in reads {
@@ -131,7 +137,7 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
 }
 
 impl Session {
-    fn begin(world: &Arc<World>, gateway: usize, options: Options) -> Session {
+    pub(super) fn begin(world: &Arc<World>, gateway: usize, options: Options) -> Session {
         let txn = world.coordinator_of(gateway).begin(options);
         let mut history = world.history.lock();
         let number = history.len() as u32 + 1;
@@ -150,7 +156,7 @@ impl Session {
     }
 
     /// Notes a value seen. A transaction that commits must have seen the same all along.
-    fn saw(&mut self, key: Key, value: Value) {
+    pub(super) fn saw(&mut self, key: Key, value: Value) {
         if let Some((_, own)) = self.writes.iter().rev().find(|(k, _)| *k == key) {
             if *own != value {
                 self.torn = Some(format!("transaction {} does not see its own write of {key}", self.number));
@@ -163,7 +169,7 @@ impl Session {
         }
     }
 
-    async fn read(&mut self, key: Key) -> Result<(), TxnError> {
+    pub(super) async fn read(&mut self, key: Key) -> Result<(), TxnError> {
         let (set, bytes) = place(key);
         let values = self.txn.get(set, &[bytes]).await?;
         self.saw(key, writer_of(values[0].as_ref()));
@@ -208,7 +214,7 @@ impl Session {
         Ok(())
     }
 
-    async fn write(&mut self, key: Key, insert: bool) -> Result<(), TxnError> {
+    pub(super) async fn write(&mut self, key: Key, insert: bool) -> Result<(), TxnError> {
         let world = Arc::clone(&self.world);
         let (set, bytes) = place(key);
         if world.rng.chance(10) {
@@ -249,7 +255,7 @@ impl Session {
     }
 
     /// Commits or rolls back, and notes what the client was told. True if it committed.
-    async fn end(mut self, so_far: Result<(), TxnError>) -> bool {
+    pub(super) async fn end(mut self, so_far: Result<(), TxnError>) -> bool {
         let world = Arc::clone(&self.world);
         let mut ended = match so_far {
             Ok(()) if world.rng.chance(3) => Err(TxnError::Cancelled),

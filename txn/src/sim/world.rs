@@ -14,7 +14,7 @@ use super::history::{Key, Record, Told, Value, strictly_serializable, timestamp_
 use super::log::SimSet;
 use super::network::{Network, Port, Weather};
 use super::rng::Rng;
-use super::workload;
+use super::{epochs, workload};
 use crate::clock::{Clock, TimeSource};
 use crate::command::{Applied, Command, Logged};
 use crate::coordinator::{self, Coordinator};
@@ -57,10 +57,14 @@ pub(crate) enum Feature {
     Restart,
     /// Read-only transactions take long, over all sets, at cuts; they lose to no writer.
     Cuts,
+    /// Epochs are made, held, and read later.
+    Epochs,
+    /// Transactions queue for their locks, and some read in views.
+    Levels,
 }
 
 impl Feature {
-    pub(crate) const ALL: [Feature; 14] = [
+    pub(crate) const ALL: [Feature; 16] = [
         Feature::Slow,
         Feature::Lossy,
         Feature::Twice,
@@ -75,6 +79,8 @@ impl Feature {
         Feature::Stall,
         Feature::Restart,
         Feature::Cuts,
+        Feature::Epochs,
+        Feature::Levels,
     ];
 }
 
@@ -94,6 +100,10 @@ pub(crate) struct Broken {
     pub(crate) single_writes: bool,
     /// Scans take all rows that a set has.
     pub(crate) strays: bool,
+    /// At durability 0 no command is synced.
+    pub(crate) unsynced_marks: bool,
+    /// After a power cut sets keep what they have.
+    pub(crate) stays: bool,
 }
 
 /// How often things happen, per mille and step of a set.
@@ -121,6 +131,9 @@ pub(crate) struct World {
     events: AtomicU64,
     pub(crate) history: Mutex<Vec<Record>>,
     pub(crate) ids: Mutex<BTreeMap<TxnId, u32>>,
+    /// How many lines of the history are those of views.
+    pub(crate) views: AtomicU64,
+    pub(crate) chronicle: Mutex<epochs::Chronicle>,
     /// What must not happen and did.
     pub(crate) complaints: Mutex<Vec<String>>,
 }
@@ -224,6 +237,10 @@ impl World {
             options.garbage_age = Duration::from_millis(*rng.pick(&[0, 5, 100]));
             options.garbage_interval = Duration::from_millis(*rng.pick(&[5, 50]));
         }
+        if has(Feature::Epochs) {
+            let (ms, bytes) = *rng.pick(&[(0, u64::MAX), (0, u64::MAX), (10_000, u64::MAX), (u64::MAX, 20)]);
+            options.retention = element::Retention { time: Duration::from_millis(ms), bytes };
+        }
         options.freeze_max = Duration::from_millis(*rng.pick(&[5, 150, 3000]));
         options.recent_commits_max = *rng.pick(&[1, 4, 65_536]);
         let mut seats = Vec::new();
@@ -254,6 +271,8 @@ impl World {
             events: AtomicU64::new(0),
             history: Mutex::new(Vec::new()),
             ids: Mutex::new(BTreeMap::new()),
+            views: AtomicU64::new(0),
+            chronicle: Mutex::default(),
             complaints: Mutex::new(Vec::new()),
         });
         let gateways = (0..2).map(|at| Mutex::new(world.coordinator(at))).collect();
@@ -378,6 +397,10 @@ impl World {
         for _ in 0..rng.within(2, 4) {
             clients.push(spawn(rng.below(2)));
         }
+        let keepers = if self.has(Feature::Epochs) { rng.within(1, 2) } else { 0 };
+        for gateway in 0..keepers {
+            clients.push((gateway, tokio::spawn(epochs::keeper(Arc::clone(self), gateway))));
+        }
         if self.has(Feature::Crash) {
             for _ in 0..rng.within(1, 2) {
                 tokio::time::sleep(rng.ms(1, 80)).await;
@@ -409,6 +432,10 @@ impl World {
         let end = workload::read_everything(Arc::clone(self));
         if tokio::time::timeout(Duration::from_secs(60), end).await.is_err() {
             return Err("what is there in the end cannot be read".into());
+        }
+        if self.has(Feature::Epochs) {
+            let kept = tokio::time::timeout(Duration::from_secs(60), epochs::read_what_is_kept(self)).await;
+            kept.map_err(|_| "the last epochs cannot be read in the end")??;
         }
         let told = async {
             while self.gateways.iter().any(|gateway| gateway.lock().unfinished() > 0) {
@@ -523,7 +550,7 @@ impl World {
         if !timestamp_order_is_serial(&history, &self.committed(), keys) {
             return Err("the order of timestamps is no serial order".into());
         }
-        Ok(())
+        self.chronicle.lock().verdict(&history, &self.committed())
     }
 
     /// Commit timestamps by transaction, as the logs have them.

@@ -4,9 +4,11 @@
 //! store is always some prefix of the log. The log is replayed from the last flushed position after a restart; commands
 //! at or below the position that the store itself carries are skipped (see [`Replicated::applied`]).
 //!
-//! [`record`] describes what is written, [`versions`] how rows are read, [`thresholds`] what compaction drops.
+//! [`record`] describes what is written, [`versions`] how rows are read, [`thresholds`] what compaction drops, [`ledger`] which epochs there are.
 
+pub(crate) mod changes;
 pub(crate) mod kv;
+pub(crate) mod ledger;
 mod page;
 pub(crate) mod record;
 pub(crate) mod rocks;
@@ -25,6 +27,7 @@ use crate::clock::Timestamp;
 use crate::codec::{self, Malformed, Reader};
 use crate::protocol::{GatewayId, LogIndex, Outcome, Succession, TxnId};
 use kv::{Batch, Family, Fill, KeyRange, Kv, MemoryDisk, MemoryKv};
+use ledger::Ledger;
 use record::{Decided, PrepareRecord, StagedRecord};
 use rocks::RocksKv;
 pub use rocks::StoreMemory;
@@ -43,6 +46,9 @@ const FIRST_VERSION: u32 = 1;
 
 /// The feature level from which sets can end, and outcomes are kept for that.
 pub(crate) const LEVEL_OF_LOSSES: u32 = 2;
+
+/// The feature level from which there are epochs.
+pub(crate) const LEVEL_OF_EPOCHS: u32 = 2;
 
 const KEY_FORMAT: &[u8] = b"format";
 const KEY_RAFT_STATE: &[u8] = b"raft_state";
@@ -141,6 +147,11 @@ pub(crate) struct Replicated {
     pub(crate) successions: Vec<Succession>,
     /// Commits in several sets above this are kept for copies that lag.
     pub(crate) released: Timestamp,
+    /// Its epochs.
+    pub(crate) ledger: Ledger,
+    /// About how many bytes of rows have become older versions since the first epoch was marked. Only leaders' choices rest on it: after a crash within a
+    /// large transaction it differs between elements.
+    pub(crate) superseded: u64,
 }
 
 impl Replicated {
@@ -160,7 +171,12 @@ impl Replicated {
     }
 
     pub(crate) fn thresholds(&self) -> Thresholds {
-        Thresholds { garbage: self.garbage, finished_below: self.finished_below.clone(), released: self.released }
+        Thresholds {
+            garbage: self.garbage,
+            pinned: self.ledger.pinned(),
+            finished_below: self.finished_below.clone(),
+            released: self.released,
+        }
     }
 }
 
@@ -223,12 +239,15 @@ impl Store {
 
     fn load(&self, level: u32) -> Result<(Replicated, Vec<(TxnId, PrepareRecord)>), StoreError> {
         let meta = |_: Malformed| self.malformed(Family::Meta);
-        let mut replicated = Replicated { level, ..Replicated::default() };
+        let mut replicated = Replicated { level, ledger: self.ledger()?, ..Replicated::default() };
         if let Some(value) = self.get(Family::Meta, KEY_POSITION)? {
             let mut reader = Reader::new(value);
             replicated.applied = reader.u64().map_err(meta)?;
             replicated.partial = reader.u32().map_err(meta)?;
             replicated.logged = reader.timestamp().map_err(meta)?;
+            if !reader.is_empty() {
+                replicated.superseded = reader.varint().map_err(meta)?;
+            }
         }
         if let Some(value) = self.get(Family::Meta, KEY_THRESHOLDS)? {
             let mut reader = Reader::new(value);
@@ -350,10 +369,13 @@ impl Batch {
     }
 
     pub(crate) fn put_position(&mut self, replicated: &Replicated) {
-        let mut value = Vec::with_capacity(24);
+        let mut value = Vec::with_capacity(32);
         value.extend_from_slice(&replicated.applied.to_be_bytes());
         codec::put_varint(&mut value, u64::from(replicated.partial));
         codec::put_timestamp(&mut value, replicated.logged);
+        if replicated.superseded > 0 {
+            codec::put_varint(&mut value, replicated.superseded);
+        }
         self.put(Family::Meta, KEY_POSITION, value);
     }
 

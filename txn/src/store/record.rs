@@ -12,10 +12,12 @@
 //! | staged | row key | transaction, 0 deletion or 1 and the value |
 //! | meta | `format` | magic, version of everything here |
 //! | meta | `raft_state` | opaque: applied log id and membership of the consensus layer |
-//! | meta | `position` | last entry applied, commands applied of the next, highest timestamp logged |
+//! | meta | `position` | last entry applied, commands applied of the next, highest timestamp logged, bytes superseded if any were counted |
 //! | meta | `thresholds` | horizon, garbage-collection threshold |
 //! | meta | `successions` | the sets that have ended, each with its successor or 0 |
 //! | meta | `released` | up to where commits in several sets may be forgotten |
+//! | meta | `ledger` | the epochs that are pinned, and the holds |
+//! | meta | `E`, timestamp | a complete epoch above the garbage threshold |
 //! | meta | `F`, gateway | its low watermark |
 //! | meta | `S`, instance | its highest incarnation heard of |
 //! | meta | `T`, transaction | batches staged, lowest and highest key |

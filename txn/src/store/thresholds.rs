@@ -19,6 +19,8 @@ use crate::protocol::{GatewayId, Outcome, TxnId};
 pub(crate) struct Thresholds {
     /// Nobody reads or validates below this.
     pub(crate) garbage: Timestamp,
+    /// But at these cuts, ascending (rule 20).
+    pub(crate) pinned: Vec<Timestamp>,
     /// Outcomes of a gateway below its watermark are forgotten.
     pub(crate) finished_below: BTreeMap<GatewayId, TxnId>,
     /// But for commits above this that other sets took part in.
@@ -29,10 +31,19 @@ impl Thresholds {
     /// Whether compaction may drop an entry.
     pub(crate) fn is_garbage(&self, family: Family, key: &[u8], value: &[u8]) -> bool {
         match family {
-            // A deletion below the threshold leaves nothing that anybody may ask for: reads at or above find no row either way.
-            Family::Rows => VersionHead::decode(value).is_some_and(|v| v.deleted && v.changed() <= self.garbage),
+            // A deletion below the threshold leaves nothing that anybody may ask for: reads at or above find no row either way. But older
+            // versions are found by way of it.
+            Family::Rows => VersionHead::decode(value).is_some_and(|version| {
+                version.deleted
+                    && version.changed() <= self.garbage
+                    && self.pinned.first().is_none_or(|oldest| version.commit <= *oldest)
+            }),
             // Who reads at or above the threshold sees the successor, or finds it uncertain: it was committed at or below the threshold.
-            Family::History => record::superseded(value).is_some_and(|at| at <= self.garbage),
+            Family::History => record::superseded(value).is_some_and(|superseded| {
+                let version = record::history_version(value).and_then(VersionHead::decode);
+                let is_seen_at = |cut| version.is_none_or(|version| (version.commit..superseded).contains(cut));
+                superseded <= self.garbage && !self.pinned.iter().any(is_seen_at)
+            }),
             Family::Outcomes => match record::decode_decision(value) {
                 Ok((Outcome::Committed(at), Decided::Together | Decided::AfterLoss)) if at > self.released => false,
                 _ => record::decode_txn(key)

@@ -15,7 +15,7 @@ use super::page::{Page, after};
 use super::record::{self, VersionHead};
 use super::{Store, StoreError};
 use crate::clock::Timestamp;
-use crate::protocol::{ANSWER_BYTES, NewestRow, ReadAnswer, ReadOp, ReadResult, Span, TxnId};
+use crate::protocol::{ANSWER_BYTES, LockedRow, ReadAnswer, ReadOp, ReadResult, Span, TxnId};
 use crate::traits::Programs;
 
 /// A snapshot, and how to read at it.
@@ -224,16 +224,18 @@ impl Store {
     }
 
     /// The newest committed value of a key.
-    pub(crate) fn newest(&self, key: &[u8]) -> Result<NewestRow, StoreError> {
+    pub(crate) fn newest(&self, key: &[u8]) -> Result<LockedRow, StoreError> {
         let mut found = None;
         self.version(key, &mut |version| {
-            found = Some(VersionHead::split(version).map(|(head, value)| NewestRow {
+            found = Some(VersionHead::split(version).map(|(head, value)| LockedRow {
                 value: (!head.deleted).then(|| Bytes::copy_from_slice(value)),
                 changed: head.changed(),
+                committed: head.commit,
+                by: Some(head.txn),
             }));
         })?;
         match found {
-            None => Ok(NewestRow { value: None, changed: Timestamp::ZERO }),
+            None => Ok(LockedRow { value: None, changed: Timestamp::ZERO, committed: Timestamp::ZERO, by: None }),
             Some(row) => row.ok_or_else(|| self.malformed(Family::Rows)),
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_management::orders::{ElementOrder, Goal};
 use quorate_management::repair::LOST_FILES;
 use quorate_management::{ElementNumber, Status};
-use quorate_raft::{Group, GroupId, GroupOptions, Member};
+use quorate_raft::{Group, GroupId, GroupOptions, Member, beat};
 use quorate_txn::failpoint;
 use quorate_txn::protocol::SetId;
 use tokio::time::Instant;
@@ -22,6 +22,9 @@ use crate::files::may_exist;
 
 /// How often an element's transactions look at their timers.
 const TICK: Duration = Duration::from_millis(50);
+
+/// And how often while it rests: well within the time by which a leader keeps its horizon ahead, and for which a transaction may be in doubt.
+const RESTING_TICK: Duration = Duration::from_millis(250);
 
 /// How long each founder gives the one before it to found their group.
 const FOUNDING_TURN: Duration = Duration::from_secs(2);
@@ -46,11 +49,9 @@ pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
         }
         tokio::select! {
             () = entry.news.notified() => {}
-            () = tokio::time::sleep(until_tick(&elements.surroundings)), if state.element.is_some() || is_waiting(&state, &order) => {
+            () = next_tick(&state, &order), if state.element.is_some() || is_waiting(&state, &order) => {
                 let Some(element) = state.element.clone() else { continue };
-                duties.perform(&element, &order, confirmed, &elements.surroundings).await;
-                *entry.moved.lock() = duties.membership.outcome;
-                *entry.outrun.lock() = duties.outrun(&element);
+                // First: a flush without its directory would end the process.
                 if let Some(missing) = element.missing_files() {
                     let (database, set) = (&order.database_name, order.set);
                     let missing = missing.display();
@@ -59,13 +60,18 @@ pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
                         // Closing waits until nobody holds the element.
                         drop((state, element));
                         unload(&elements, &entry, &order).await;
-                    } else if duties.warns() {
+                        continue;
+                    }
+                    if duties.warns() {
                         tracing::error!(
                             database, set, element = order.element, %missing,
                             "the files of a running element are gone, and no other can take over: it goes on with what it has open"
                         );
                     }
                 }
+                duties.perform(&element, &order, confirmed, &elements.surroundings).await;
+                *entry.moved.lock() = duties.membership.outcome;
+                *entry.outrun.lock() = duties.outrun(&element);
             }
             () = elements.stop.cancelled() => {
                 let loaded = state.element.is_some();
@@ -80,14 +86,33 @@ pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
     }
 }
 
-/// All elements tick at the same moments, which wakes an idle instance once instead of once for each.
-fn until_tick(surroundings: &Surroundings) -> Duration {
-    TICK - Duration::from_nanos_u128(surroundings.clock.time().monotonic().as_nanos() % TICK.as_nanos())
+/// Waits until an element has to look at its timers again.
+async fn next_tick(state: &State, order: &ElementOrder) {
+    // A witness that comes to lead has to hand over before anybody is served.
+    let settled =
+        state.status == Status::Opened && order.moving().is_none() && !order.witnesses().contains(&order.element);
+    if let Some(element) = state.element.as_ref().filter(|element| settled && rests(element)) {
+        tokio::select! {
+            () = beat(RESTING_TICK) => return,
+            () = element.activity.noted() => {}
+        }
+    }
+    beat(TICK).await;
+}
+
+/// Whether nothing was asked of an element lately, and no transaction holds anything in it.
+fn rests(element: &Element) -> bool {
+    !element.activity.look() && {
+        let status = element.replica().status();
+        status.prepared + status.staged + status.locking == 0
+    }
 }
 
 /// What is to be loaded, and neither is nor has failed, waits for the element that it replaces to be gone.
 fn is_waiting(state: &State, order: &ElementOrder) -> bool {
-    matches!(order.goal, Goal::Open | Goal::Loaded) && state.failed_at != Some(order.attempt)
+    matches!(order.goal, Goal::Open | Goal::Loaded)
+        && state.failed_at != Some(order.attempt)
+        && state.status != Status::WaitingForSeed
 }
 
 /// Takes one step towards the order; `false` if there is nothing to do now.
@@ -116,6 +141,16 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) -> 
             if !running && seed(elements, order).is_some_and(|(seed, _)| !elements.has_evicted(seed)) =>
         {
             false
+        }
+        (Goal::Open | Goal::Loaded, Status::WaitingForSeed)
+            if order.is_halted || state.has().is_some_and(|(has, _)| has.is_forgetful) =>
+        {
+            false
+        }
+        (Goal::Open | Goal::Loaded, _) if running && order.is_halted => {
+            drop(state);
+            unload(elements, entry, order).await;
+            true
         }
         (Goal::Open | Goal::Loaded, _) if !running => {
             load(elements, entry, order).await;
@@ -194,7 +229,7 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) -> 
             elements.set_status(entry, Status::Evicted, "");
             true
         }
-        (Goal::Unloaded, Status::Unloading | Status::LoadFailed) => {
+        (Goal::Unloaded, Status::Unloading | Status::LoadFailed | Status::WaitingForSeed) => {
             elements.set_status(entry, Status::Unloaded, "");
             true
         }
@@ -235,7 +270,15 @@ async fn load(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) {
     let surroundings = &elements.surroundings;
     let directory = surroundings.directory.element(order.element);
     let creating = !order.created && !element::is_made(&directory);
-    elements.set_status(entry, if creating { Status::Creating } else { Status::Loading }, "");
+    let is_forgetful = match surroundings.raft.log().is_forgetful(GroupId { database: order.database, set: order.set })
+    {
+        Ok(is_forgetful) => is_forgetful,
+        Err(error) => return elements.set_status(entry, Status::LoadFailed, error.to_string()),
+    };
+    let waits = is_forgetful || order.is_halted;
+    if creating || !waits {
+        elements.set_status(entry, if creating { Status::Creating } else { Status::Loading }, "");
+    }
     entry.state.lock().made |= creating;
     if let Some(seed) = seed(elements, order)
         && let Err(error) = tokio::task::block_in_place(|| revival::found(surroundings, order, seed))
@@ -258,6 +301,9 @@ async fn load(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) {
         Ok(Err(OpenError::Failed(why))) => return elements.set_status(entry, failed, why),
         Err(error) => return elements.set_status(entry, failed, format!("opening the store failed: {error}")),
     };
+    if waits {
+        return wait_for_seed(elements, entry, order, element, is_forgetful).await;
+    }
     elements.set_status(entry, Status::Loading, "");
     match start_group(surroundings, &element, order).await {
         Ok(group) => {
@@ -274,6 +320,28 @@ async fn load(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) {
             elements.set_status(entry, Status::LoadFailed, format!("{LOST_FILES}: {error}"));
         }
         Err(error) => elements.set_status(entry, Status::LoadFailed, error.to_string()),
+    }
+}
+
+/// Says what a copy has, and closes it.
+async fn wait_for_seed(
+    elements: &Elements,
+    entry: &Entry,
+    order: &ElementOrder,
+    copy: Arc<Element>,
+    is_forgetful: bool,
+) {
+    let has = tokio::task::block_in_place(|| revival::recollection(&elements.surroundings, order, &copy, is_forgetful));
+    let why = match is_forgetful {
+        true => "its machine stopped at durability 0, so it may have forgotten commits",
+        false => "all replica sets go back to the last epoch",
+    };
+    match copy.close().await.map_err(anyhow::Error::from).and(has) {
+        Ok(has) => {
+            entry.state.lock().waiting = Some(Arc::new(has));
+            elements.set_status(entry, Status::WaitingForSeed, why);
+        }
+        Err(error) => elements.set_status(entry, Status::LoadFailed, format!("{error:#}")),
     }
 }
 

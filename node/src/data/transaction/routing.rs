@@ -3,12 +3,15 @@
 //! The map is never taken on trust: every table's row changes with it, and a transaction that compares none of those compares the map's own.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use quorate_sql::error::Error;
 use quorate_sql::storage::Placement;
-use quorate_txn::coordinator::{Options, TxnError};
+use quorate_txn::coordinator::{Coordinator, Options, TxnError};
 use quorate_txn::distribution::Slot;
 use quorate_txn::protocol::SetId;
 
@@ -16,6 +19,9 @@ use super::SessionTransaction;
 use crate::data::catalog::MAP;
 use crate::data::database::Access;
 use crate::data::errors::{moved, recovering};
+
+/// How long only the nearest set is asked, where any will do.
+const HEAD_START: Duration = Duration::from_millis(100);
 
 /// What a transaction knows that may go on without some sets.
 #[derive(Default)]
@@ -55,6 +61,7 @@ impl SessionTransaction {
 
     /// To be called before the map is gone by.
     pub(super) async fn relies_on_map(&mut self) {
+        self.rely_on_tables();
         if self.compares_map {
             return;
         }
@@ -135,28 +142,38 @@ impl SessionTransaction {
         if placement != Placement::AllSlots && !closed.is_empty() {
             return Vec::new();
         }
-        self.probe(&sets).await;
         if placement == Placement::Duplicate {
             // They are all there, wherever they are read.
-            if !self.partial.answered[&sets[0]] {
-                self.probe(&self.complete()).await;
-                sets = self.complete().into_iter().find(|set| self.partial.answered[set]).map_or(sets, |set| vec![set]);
-            }
-            return sets;
+            return self.first_to_answer(sets[0]).await.map_or(sets, |set| vec![set]);
         }
+        self.probe(&sets).await;
         self.partial.left_out.extend(sets.extract_if(.., |set| !self.partial.answered[set]));
         sets
     }
 
     async fn probe(&mut self, sets: &[SetId]) {
-        let coordinator = &self.database.coordinator;
         let unknown = sets.iter().copied().filter(|set| !self.partial.answered.contains_key(set));
-        let answers = join_all(unknown.map(|set| async move {
-            let answer = coordinator.begin(Options::default()).get(set, &[super::VersionRow::key()]).await;
-            (set, !matches!(answer, Err(TxnError::Unavailable { .. })))
-        }));
-        let answers = answers.await;
+        let answers = join_all(unknown.map(|set| answers(&self.database.coordinator, set, Duration::ZERO))).await;
         self.partial.answered.extend(answers);
+    }
+
+    /// Any set that answers, without waiting for one that does not.
+    async fn first_to_answer(&mut self, preferred: SetId) -> Option<SetId> {
+        let (all, answered) = (self.complete(), &mut self.partial.answered);
+        if let Some(set) = [preferred].iter().chain(&all).find(|set| answered.get(set) == Some(&true)) {
+            return Some(*set);
+        }
+        let delay = |set| if set == preferred { Duration::ZERO } else { HEAD_START };
+        let unknown = all.into_iter().filter(|set| !answered.contains_key(set));
+        let mut asked: FuturesUnordered<_> =
+            unknown.map(|set| answers(&self.database.coordinator, set, delay(set))).collect();
+        while let Some((set, has_answered)) = asked.next().await {
+            answered.insert(set, has_answered);
+            if has_answered {
+                return Some(set);
+            }
+        }
+        None
     }
 
     /// Whether a set may have rows that a scan has to pass over.
@@ -177,4 +194,13 @@ impl SessionTransaction {
         }
         Ok(served)
     }
+}
+
+/// Whether a set answers when it is asked after a delay.
+async fn answers(coordinator: &Coordinator, set: SetId, delay: Duration) -> (SetId, bool) {
+    if !delay.is_zero() {
+        tokio::time::sleep(delay).await;
+    }
+    let answer = coordinator.begin(Options::default()).get(set, &[super::VersionRow::key()]).await;
+    (set, !matches!(answer, Err(TxnError::Unavailable { .. })))
 }

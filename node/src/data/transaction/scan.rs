@@ -41,7 +41,11 @@ impl SessionTransaction {
                 bytes_max: PROGRAM_BYTES,
             }),
         };
-        let mut page = self.txn.scan(set, &range).await.map_err(self.fail())?;
+        let page = match self.weak.as_mut().filter(|_| scan.client) {
+            Some(weak) => self.txn.scan_in(&mut weak.sight.view, set, &range).await,
+            None => self.txn.scan(set, &range).await,
+        };
+        let mut page = page.map_err(self.fail())?;
         if sifts {
             page.rows = self.served_by(set, page.rows)?;
         }

@@ -12,7 +12,7 @@ use quorate_management::survey::MemberStanding;
 use quorate_raft::{Member, QUORUM_WAIT};
 use tokio::time::{Instant, timeout};
 
-use super::{LOOK, ManagementGroup, now_ms};
+use super::{LOOK, ManagementGroup, Pace, now_ms};
 
 /// How long a majority may take to confirm the active member in a survey: less than the survey waits for the member.
 const PROOF_MAX: Duration = Duration::from_secs(1);
@@ -64,8 +64,9 @@ impl ManagementGroup {
 
     /// While this member is the active one, makes those vote who are to; runs until it is dropped.
     pub async fn fill_seats(&self) {
+        let mut pace = Pace::new(&self.group, &self.peers);
         loop {
-            tokio::time::sleep(LOOK).await;
+            pace.next_look().await;
             if !self.note_role().0 {
                 continue;
             }

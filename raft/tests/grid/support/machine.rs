@@ -153,6 +153,10 @@ impl StateMachine for Ledger {
         self.leaderships.lock().push(term);
     }
 
+    fn may_lag(&self) -> bool {
+        true
+    }
+
     fn lost_leadership(&self) {
         let mut leaderships = self.leaderships.lock();
         if leaderships.last().is_some_and(|term| *term != 0) {

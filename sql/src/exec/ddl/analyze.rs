@@ -21,6 +21,15 @@ impl Editor<'_> {
         }
         let mut snapshot = self.snapshot()?;
         for old in self.catalog().tables() {
+            if !self.rights.owns(&old.acl) && !self.rights.owns(&self.context.catalog.acl().database) {
+                if named.contains(&old.id) {
+                    self.notice(
+                        "00000",
+                        format!("skipping \"{}\": only its owner or the database's can analyze it", old.name),
+                    );
+                }
+                continue;
+            }
             let mut table = (**old).clone();
             for index in &mut table.indexes {
                 if (named.is_empty() || named.contains(&old.id)) && !index.building && index.role != Role::Anchor {

@@ -137,6 +137,7 @@ impl Editor<'_> {
         if referenced.is_empty() {
             referenced = parent.declared_key().iter().map(|column| parent.columns[*column].id).collect();
         }
+        self.require_references(&parent, &referenced)?;
         let index = self.referenced_index(&parent, &referenced).await?;
         if columns.len() != referenced.len() {
             return Err(Error::new(

@@ -6,8 +6,22 @@ use super::Editor;
 use super::names::of_kind;
 use crate::catalog::{Constraint, Distribution, Link, Role};
 use crate::error::{Error, SqlState};
+use crate::keywords::quote_ident;
 use crate::parse::ddl::RelationKind;
 use crate::parse::{TableName, stored};
+
+/// A relation as messages about dependencies name it: as it has to be written in the statement that drops it.
+fn named(kind: &str, name: &str) -> String {
+    format!("{kind} {}", quote_ident(name))
+}
+
+fn constraint(name: &str, table: &str) -> String {
+    format!("constraint {name} on {}", named("table", table))
+}
+
+fn column_of(name: &str, table: &str) -> String {
+    format!("column {name} of {}", named("table", table))
+}
 
 fn required(dropped: &str, by: &str) -> Error {
     Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, format!("cannot drop {dropped} because {by} requires it"))
@@ -53,9 +67,9 @@ impl Editor<'_> {
         match kind {
             RelationKind::Table => self.drop_tables(&ids, cascade),
             RelationKind::Index => ids.iter().filter_map(|id| catalog.index(*id)).try_for_each(|(table, index)| {
-                let dropped = format!("index {}", index.name);
+                let dropped = named("index", &index.name);
                 if index.is_constraint() {
-                    return Err(required(&dropped, &format!("constraint {} on table {}", index.name, table.name)));
+                    return Err(required(&dropped, &constraint(&index.name, &table.name)));
                 }
                 self.drop_index(table.id, index.id, &dropped, cascade)
             }),
@@ -64,10 +78,7 @@ impl Editor<'_> {
                 let Some((table, column)) = catalog.identity_of(&sequence) else {
                     return self.drop_sequence(*id, cascade);
                 };
-                Err(required(
-                    &format!("sequence {}", sequence.name),
-                    &format!("column {} of table {}", column.name, table.name),
-                ))
+                Err(required(&named("sequence", &sequence.name), &column_of(&column.name, &table.name)))
             }),
         }
     }
@@ -77,7 +88,7 @@ impl Editor<'_> {
             self.table(*id).foreign_keys.iter().try_for_each(|key| self.drop_foreign_key(*id, key.id))?;
         }
         for id in ids {
-            self.drop_references(*id, |_| true, &format!("table {}", self.table(*id).name), cascade)?;
+            self.drop_references(*id, |_| true, &named("table", &self.table(*id).name), cascade)?;
             self.remove(*id);
         }
         self.drop_owned(|(table, _)| ids.contains(&table), cascade)
@@ -98,8 +109,8 @@ impl Editor<'_> {
             for (position, column) in
                 table.columns.iter().enumerate().filter(|(_, column)| column.draws_from(&sequence))
             {
-                let dependent = format!("default value for column {} of table {}", column.name, table.name);
-                self.cascade_to(&dependent, &format!("sequence {}", sequence.name), cascade)?;
+                let dependent = format!("default value for {}", column_of(&column.name, &table.name));
+                self.cascade_to(&dependent, &named("sequence", &sequence.name), cascade)?;
                 self.edit(table.id, |table| table.columns[position].default = None)?;
             }
         }
@@ -122,7 +133,7 @@ impl Editor<'_> {
         cascade: bool,
     ) -> Result<(), Error> {
         for link in self.catalog().links_to(&self.table(parent))?.into_iter().filter(depend) {
-            self.cascade_to(&format!("constraint {} on table {}", link.key.name, link.child.name), dropped, cascade)?;
+            self.cascade_to(&constraint(&link.key.name, &link.child.name), dropped, cascade)?;
             self.drop_foreign_key(link.child.id, link.key.id)?;
         }
         Ok(())
@@ -156,7 +167,7 @@ impl Editor<'_> {
         cascade: bool,
     ) -> Result<(), Error> {
         let table = self.table(id);
-        let dropped = format!("constraint {name} on table {}", table.name);
+        let dropped = constraint(name, &table.name);
         match self.if_exists(if_exists, table.find_constraint(name))? {
             None => Ok(()),
             Some(Constraint::Key(index)) if index.role == Role::Primary => {
@@ -172,8 +183,7 @@ impl Editor<'_> {
         let table = self.table(id);
         for generated in &table.columns {
             if generated.generation().is_some_and(|text| stored::columns(text).iter().any(|used| used == name)) {
-                let [dependent, dropped] =
-                    [&generated.name, name].map(|name| format!("column {name} of table {}", table.name));
+                let [dependent, dropped] = [&generated.name, name].map(|name| column_of(name, &table.name));
                 self.cascade_to(&dependent, &dropped, cascade)?;
                 self.drop_one_column(id, &generated.name, cascade).await?;
             }
@@ -184,7 +194,7 @@ impl Editor<'_> {
     async fn drop_one_column(&mut self, id: u32, name: &str, cascade: bool) -> Result<(), Error> {
         let table = self.table(id);
         let position = table.find_column(name)?;
-        let (column, dropped) = (table.columns[position].id, format!("column {name} of table {}", table.name));
+        let (column, dropped) = (table.columns[position].id, column_of(name, &table.name));
         table
             .foreign_keys
             .iter()

@@ -5,6 +5,7 @@ use super::names::of_kind;
 use crate::catalog::{Sequence, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{RelationKind, SequenceOptions};
+use crate::parse::privileges::ObjectKind;
 use crate::parse::{TableName, stored};
 use crate::sequences::position;
 
@@ -19,7 +20,7 @@ impl Editor<'_> {
             return Ok(());
         }
         let sequence = Sequence::new(self.transaction.new_storage_id().await?, name.name.clone(), options)?;
-        self.save_with_owner(sequence, options)
+        self.save_with_owner(Sequence { acl: self.new_acl(ObjectKind::Sequence), ..sequence }, options)
     }
 
     /// Makes a column draw from a new sequence of its own.
@@ -50,7 +51,8 @@ impl Editor<'_> {
         let sequence = Sequence::new(self.transaction.new_storage_id().await?, name, &options)?;
         let column = &mut table.columns[position];
         (column.default, column.not_null) = (Some(stored::next_value_of(&sequence.name)), true);
-        self.save_sequence(Sequence { owner: Some((table.id, column.id)), ..sequence });
+        let acl = self.context.catalog.acl().of_new(ObjectKind::Sequence, table.acl.owner.clone());
+        self.save_sequence(Sequence { owner: Some((table.id, column.id)), acl, ..sequence });
         Ok(())
     }
 
@@ -93,6 +95,7 @@ impl Editor<'_> {
             Some(None) => sequence.owner = None,
             Some(Some((table, column))) => {
                 let table = self.table(self.find_table(table)?);
+                self.rights.require_owner(&table.acl, "table", &table.name)?;
                 sequence.owner = Some((table.id, table.columns[table.find_column(column)?].id));
             }
         }

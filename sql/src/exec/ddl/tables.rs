@@ -8,6 +8,7 @@ use crate::parse::TableName;
 use crate::parse::ddl::{
     AlterOperation, ColumnChange, ConstraintDefinition, CreateTable, DistributeBy, RelationKind, Rule, SequenceOptions,
 };
+use crate::parse::privileges::{ObjectKind, Privileges};
 
 /// Keys come before what may refer to them.
 fn turn(constraint: &ConstraintDefinition) -> u8 {
@@ -25,7 +26,7 @@ impl Editor<'_> {
         }
         let id = self.transaction.new_storage_id().await?;
         (self.created, self.alone) = (Some(id), false);
-        let mut table = Table::new(id, &create.name.name);
+        let mut table = Table { acl: self.new_acl(ObjectKind::Table), ..Table::new(id, &create.name.name) };
         create.columns.iter().try_for_each(|column| table.add_column(column))?;
         for (position, column) in create.columns.iter().enumerate() {
             self.set_filling(&mut table, position, column.filling.as_ref()).await?;
@@ -176,6 +177,7 @@ impl Editor<'_> {
         let mut done = 0;
         while let Some(id) = ids.get(done) {
             let mut table = self.table(*id);
+            self.rights.require(&table.acl, Privileges::TRUNCATE, ObjectKind::Table, &table.name)?;
             for link in catalog.links_to(&table)? {
                 let child = &link.child.name;
                 if ids.contains(&link.child.id) {
@@ -198,6 +200,7 @@ impl Editor<'_> {
         }
         for sequence in catalog.sequences() {
             if restart_identity && sequence.owner.is_some_and(|(table, _)| ids.contains(&table)) {
+                self.rights.require_owner(&sequence.acl, "sequence", &sequence.name)?;
                 self.alter_sequence(sequence.id, &SequenceOptions { restart: Some(None), ..Default::default() })
                     .await?;
             }

@@ -62,8 +62,9 @@ impl Transaction {
     /// be reached knows; any other error if it certainly is not and will not be.
     pub async fn commit(mut self) -> Result<Option<Timestamp>, TxnError> {
         self.usable()?;
-        if !self.parts.iter().any(|part| part.writes_something()) {
+        if !self.has_written() {
             self.validate().await?;
+            self.give_up_locks().await;
             return Ok(None);
         }
         // Nothing is taken back any more, so all of it can be staged. One message carries a bounded amount.

@@ -1,13 +1,15 @@
 //! One transaction, as the session that runs it sees it.
 //!
 //! State is kept per replica set ([`Part`]): spans read, writes buffered, what a replica must have applied to be read at
-//! the snapshot, locks held. Reads are in `read`, writes and staging in `write`, savepoints in `savepoint`, the end in `commit`. After
-//! [`TxnError::Duplicate`] from [`Transaction::put`], [`TxnError::Limit`], and an operation that was dropped half way, the
+//! the snapshot, locks held. Reads are in `read`, those that are not validated at the commit in `view`, locks in `lock`, writes and staging in `write`, savepoints in `savepoint`, the end in `commit`. After
+//! [`TxnError::Duplicate`] from [`Transaction::put`], [`TxnError::Limit`], [`TxnError::Busy`], any error of a view, and an operation that was dropped half way, the
 //! transaction can go back to a savepoint. Any other error ends it: what is left is to roll back.
 
 mod commit;
+mod lock;
 mod read;
 mod savepoint;
+mod view;
 mod write;
 
 use std::fmt;
@@ -16,7 +18,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
+pub use lock::{LockLimit, Locked, Locking};
 pub use read::{Page, ScanProgram, ScanRange};
+pub use view::View;
 
 use super::cut::Cut;
 use super::error::TxnError;
@@ -36,6 +40,8 @@ pub struct Options {
     /// Read under shared locks. For a transaction over several sets whose validation has failed repeatedly: it then ends, at the
     /// cost of those who write what it reads.
     pub shared_locks: bool,
+    /// Wait for locks whatever the holder's age, and look for deadlocks meanwhile. Needs feature level 2, as does any but the default [`Locking`].
+    pub queues: bool,
     /// Where the transaction says its id as soon as it has one, for those who watch it.
     pub id: Option<Arc<AtomicU64>>,
 }
@@ -52,6 +58,8 @@ pub struct Transaction {
     origin: Option<SetId>,
     /// The snapshot is this cut through all sets: what is read at it was so at one instant.
     cut: Option<Arc<Cut>>,
+    /// The snapshot is an epoch: a cut too, of whose sets nothing is known yet.
+    past: bool,
     /// Something was read without proof, or elsewhere than where the snapshot comes from, or the snapshot was moved.
     unproven: bool,
     /// Everything read so far has been validated with proof.
@@ -64,6 +72,9 @@ pub struct Transaction {
     crossed: Option<u64>,
     /// Messages that commit are out, and what became of them is not known.
     committing: bool,
+    lock_limit: LockLimit,
+    /// Keys that it has asked to share.
+    keys_shared: usize,
     parts: Vec<Part>,
 }
 
@@ -102,14 +113,39 @@ impl Transaction {
             snapshot: None,
             origin: None,
             cut: None,
+            past: false,
             unproven: false,
             validated: true,
             doomed: false,
             savepoints: Vec::new(),
             crossed: None,
             committing: false,
+            lock_limit: LockLimit::Usual,
+            keys_shared: 0,
             parts: Vec::new(),
         }
+    }
+
+    pub(super) fn at_epoch(shared: Arc<Shared>, at: Timestamp) -> Self {
+        let mut transaction = Transaction::new(shared, Options::default());
+        transaction.set_snapshot(at);
+        transaction.past = true;
+        transaction
+    }
+
+    /// Whether it reads at an epoch.
+    pub fn is_past(&self) -> bool {
+        self.past
+    }
+
+    /// Whether it has something to commit.
+    pub fn has_written(&self) -> bool {
+        self.parts.iter().any(Part::writes_something)
+    }
+
+    /// The timestamp of the cut that it has taken.
+    pub(super) fn cut_at(&self) -> Option<Timestamp> {
+        self.cut.as_ref().map(|cut| cut.snapshot)
     }
 
     /// Its id, for `txid_current()`: given now if it has none yet.
@@ -168,6 +204,14 @@ impl Transaction {
             return Err(TxnError::retry(super::RetryCause::Doomed));
         }
         Ok(())
+    }
+
+    /// To be called before anything is written or locked.
+    fn writable(&self) -> Result<(), TxnError> {
+        if self.past {
+            return Err(TxnError::Fatal("the past cannot be changed".into()));
+        }
+        self.usable()
     }
 
     /// It has written or locked, so that its commit validates what it reads.

@@ -1,4 +1,4 @@
-//! Reads: at the transaction's snapshot, or under locks at the newest values.
+//! Reads at the transaction's snapshot, or at that of one of its views.
 //!
 //! A mere reader asks the leader what a replica must have applied, together with all other sessions, and reads at this
 //! instance's own element. Whoever writes anyway asks the leader for the rows at once, without proof: commit validates.
@@ -8,9 +8,9 @@
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, TryStreamExt};
 
-use super::{Part, Transaction};
+use super::{Part, Transaction, View};
 use crate::clock::Timestamp;
-use crate::coordinator::error::TxnError;
+use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::lane::Want;
 use crate::coordinator::shared::unexpected;
 use crate::protocol::{LogIndex, Operation, ReadAnswer, ReadOp, ReadResult, Reply, SetId, Span};
@@ -65,7 +65,7 @@ fn covers((low, high): &(Bytes, Bytes), read: &ReadOp) -> bool {
     }
 }
 
-fn value_of(result: ReadResult) -> Result<Option<Bytes>, TxnError> {
+pub(super) fn value_of(result: ReadResult) -> Result<Option<Bytes>, TxnError> {
     match result {
         ReadResult::Value(value) => Ok(value),
         page => Err(TxnError::Fatal(format!("a value was expected, {page:?} came"))),
@@ -87,13 +87,32 @@ impl Transaction {
 
     /// [`Transaction::get`], even after a failure within a large change: to find out whether the error itself stands. Only for keys that the
     /// transaction does not write.
-    pub async fn get_to_check(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, TxnError> {
+    pub fn get_to_check<'a>(
+        &'a mut self,
+        set: SetId,
+        keys: &'a [Bytes],
+    ) -> impl Future<Output = Result<Vec<Option<Bytes>>, TxnError>> + 'a {
+        self.get_by(None, set, keys)
+    }
+
+    pub(super) async fn get_by(
+        &mut self,
+        view: Option<&mut View>,
+        set: SetId,
+        keys: &[Bytes],
+    ) -> Result<Vec<Option<Bytes>>, TxnError> {
         let at = self.part(set);
         let own = &self.parts[at].writes;
         let reads: Vec<ReadOp> =
             keys.iter().filter(|key| own.get(key).is_none()).map(|key| ReadOp::Get { key: key.clone() }).collect();
-        let mut results = self.read(at, &reads).await?.into_iter();
-        let part = &mut self.parts[at];
+        let (reader, its) = self.reader(view, at);
+        let mut results = reader.read(its, &reads).await?.into_iter();
+        for read in reads {
+            if let ReadOp::Get { key } = read {
+                reader.parts[its].spans.point(key);
+            }
+        }
+        let part = &self.parts[at];
         let mut values = Vec::with_capacity(keys.len());
         for key in keys {
             if let Some(own) = part.writes.get(key) {
@@ -102,13 +121,21 @@ impl Transaction {
             }
             let result = results.next().ok_or_else(|| TxnError::Fatal("a read was answered in part".into()))?;
             values.push(value_of(result)?);
-            part.spans.point(key.clone());
         }
         Ok(values)
     }
 
     /// Reads a piece of a range of one set at the snapshot, own writes included. What it covered is validated with the rest.
     pub async fn scan(&mut self, set: SetId, range: &ScanRange) -> Result<Page, TxnError> {
+        self.scan_by(None, set, range).await
+    }
+
+    pub(super) async fn scan_by(
+        &mut self,
+        view: Option<&mut View>,
+        set: SetId,
+        range: &ScanRange,
+    ) -> Result<Page, TxnError> {
         self.usable()?;
         if range.start >= range.end {
             return Ok(Page::default());
@@ -130,7 +157,8 @@ impl Transaction {
         {
             (*rows_max, *bytes_max, *program) = (wanted.rows_max.max(1), wanted.bytes_max, Some(wanted.code.clone()));
         }
-        let (rows, output, resume) = match self.read(at, std::slice::from_ref(&read)).await?.pop() {
+        let (reader, its) = self.reader(view, at);
+        let (rows, output, resume) = match reader.read(its, std::slice::from_ref(&read)).await?.pop() {
             Some(ReadResult::Page { rows, resume }) => (rows, None, resume),
             Some(ReadResult::Output { result, resume }) => (Vec::new(), Some(result), resume),
             other => return Err(TxnError::Fatal(format!("a page was expected, {other:?} came"))),
@@ -140,66 +168,9 @@ impl Transaction {
             (Some(resume), false) => (&range.start, resume),
             (Some(resume), true) => (resume, &range.end),
         };
-        let part = &mut self.parts[at];
-        let rows = if output.is_some() { rows } else { part.writes.merge(rows, start, end, range.reverse) };
-        part.spans.range(start.clone(), end.clone());
+        reader.parts[its].spans.range(start.clone(), end.clone());
+        let rows = if output.is_some() { rows } else { self.parts[at].writes.merge(rows, start, end, range.reverse) };
         Ok(Page { rows, output, resume })
-    }
-
-    /// Locks keys of one set at its leader and reads their newest values, own writes included; one answer a key. The snapshot
-    /// moves up to them if everything read so far is unchanged.
-    pub async fn lock_get(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, TxnError> {
-        let mut values = Vec::with_capacity(keys.len());
-        while values.len() < keys.len() {
-            values.extend(self.lock_get_first(set, &keys[values.len()..]).await?);
-        }
-        Ok(values)
-    }
-
-    /// [`Transaction::lock_get`] of at least one key: of as many as one answer holds.
-    async fn lock_get_first(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, TxnError> {
-        self.usable()?;
-        self.unfinished();
-        let at = self.part(set);
-        let patience = self.patience(self.shared.config.lock_timeout);
-        // Before the message leaves: also a lost one may have locked.
-        self.hold(at);
-        let lock = Operation::Lock { patience, keys: keys.to_vec() };
-        let (safe, index, rows) = match self.shared.ask(&self.parts[at].link, self.txn(), lock).await? {
-            Reply::Locked { snapshot, index, rows } if (1..=keys.len()).contains(&rows.len()) => {
-                (snapshot, index, rows)
-            }
-            other => return Err(unexpected("Locked", &other)),
-        };
-        let keys = &keys[..rows.len()];
-        self.validated = false;
-        self.unproven = true;
-        let changed = rows.iter().map(|row| row.changed).max().unwrap_or(Timestamp::ZERO);
-        match self.snapshot {
-            None => {
-                self.set_snapshot(safe);
-                self.origin = Some(set);
-                self.parts[at].index = Some(index);
-            }
-            Some(snapshot) if changed > snapshot => Box::pin(self.raise(safe.max(changed))).await?,
-            Some(_) => {}
-        }
-        let reads: Vec<ReadOp> = keys.iter().map(|key| ReadOp::Get { key: key.clone() }).collect();
-        // Commit validates from the snapshot on. A leader that knows less than all there is up to it (its clock is behind, and
-        // it may be deposed) has not told what the rows are at the snapshot.
-        let behind = self.snapshot.is_some_and(|snapshot| safe < snapshot);
-        let stored: Vec<Option<Bytes>> = if behind || self.staged(at, &reads) {
-            self.parts[at].index = None;
-            Box::pin(self.read(at, &reads)).await?.into_iter().map(value_of).collect::<Result<_, _>>()?
-        } else {
-            rows.into_iter().map(|row| row.value).collect()
-        };
-        let part = &mut self.parts[at];
-        for key in keys {
-            part.spans.point(key.clone());
-        }
-        let own_or = |(key, stored)| part.writes.get(key).cloned().unwrap_or(stored);
-        Ok(keys.iter().map(|key| key.as_ref()).zip(stored).map(own_or).collect())
     }
 
     /// Validates, with proof of leadership in every set, that everything read so far was current at one instant, so that an answer
@@ -232,7 +203,7 @@ impl Transaction {
     }
 
     /// Moves the snapshot up if everything read so far is unchanged.
-    async fn raise(&mut self, to: Timestamp) -> Result<(), TxnError> {
+    pub(super) async fn raise(&mut self, to: Timestamp) -> Result<(), TxnError> {
         let from = self.moved_from(to)?;
         let txn = self.txn();
         let validate = |spans| Operation::Validate { txn, snapshot: from, spans, raise_to: Some(to), proof: false };
@@ -267,7 +238,7 @@ impl Transaction {
             .await
     }
 
-    async fn read(&mut self, at: usize, reads: &[ReadOp]) -> Result<Vec<ReadResult>, TxnError> {
+    pub(super) async fn read(&mut self, at: usize, reads: &[ReadOp]) -> Result<Vec<ReadResult>, TxnError> {
         if reads.is_empty() {
             return Ok(Vec::new());
         }
@@ -279,7 +250,17 @@ impl Transaction {
         let mut moves = 0;
         while results.len() < reads.len() {
             let left = &reads[results.len()..];
-            match self.read_once(at, left).await? {
+            let answer = match self.read_once(at, left).await {
+                // The clock of this set may be far ahead of the one that gave the snapshot. Then beginning anew would end the same way.
+                Err(TxnError::Retry { cause: RetryCause::SnapshotTooOld, .. }) if moves == 0 && self.cut.is_none() => {
+                    moves += 1;
+                    results.clear();
+                    Box::pin(self.catch_up(self.parts[at].link.set)).await?;
+                    continue;
+                }
+                answer => answer?,
+            };
+            match answer {
                 ReadAnswer::Rows(rows) if (1..=left.len()).contains(&rows.len()) => results.extend(rows),
                 ReadAnswer::Rows(rows) => {
                     return Err(TxnError::Fatal(format!(
@@ -320,9 +301,10 @@ impl Transaction {
     }
 
     async fn read_once(&mut self, at: usize, reads: &[ReadOp]) -> Result<ReadAnswer, TxnError> {
-        if let Some(index) = self.cut_index(at)
-            && !self.staged(at, reads)
-        {
+        if self.past {
+            return Box::pin(self.read_at_epoch(at, reads)).await.map_err(TxnError::at_epoch);
+        }
+        if let Some(index) = self.cut_index(at) {
             return Box::pin(self.read_at_cut(at, index, reads)).await;
         }
         let writing = self.writing();
@@ -372,9 +354,22 @@ impl Transaction {
         self.cut.as_ref()?.indexes.get(&self.parts[at].link.set).copied()
     }
 
-    async fn read_at_cut(&mut self, at: usize, index: LogIndex, reads: &[ReadOp]) -> Result<ReadAnswer, TxnError> {
+    async fn read_at_epoch(&mut self, at: usize, reads: &[ReadOp]) -> Result<ReadAnswer, TxnError> {
+        let index = match self.parts[at].index {
+            Some(index) => index,
+            // Any leader that has come past the epoch names a position that covers it: there is nothing to prove.
+            None => self.shared.snapshot(&self.parts[at].link, Want { at: self.snapshot, proof: false }).await?.index,
+        };
+        self.parts[at].index = Some(index);
+        self.read_at_cut(at, index, reads).await
+    }
+
+    async fn read_at_cut(&mut self, at: usize, mut index: LogIndex, reads: &[ReadOp]) -> Result<ReadAnswer, TxnError> {
         let Some(snapshot) = self.snapshot else { return Err(TxnError::Fatal("a cut without a snapshot".into())) };
-        if let Some(local) = self.shared.sets.local(self.parts[at].link.set)
+        if self.staged(at, reads) {
+            // What was staged after the cut lies behind the cut's position in the log.
+            index = self.shared.snapshot(&self.parts[at].link, Want { at: Some(snapshot), proof: true }).await?.index;
+        } else if let Some(local) = self.shared.sets.local(self.parts[at].link.set)
             && self.reaches(at, &*local, index).await
             && let Some(answer) = local.read(snapshot, true, reads)
         {
@@ -432,24 +427,6 @@ impl Transaction {
         }
     }
 
-    /// Locks what is about to be read against writers and moves the snapshot up to now: what was read before is locked too, so
-    /// it is unchanged.
-    async fn lock_shared(&mut self, at: usize, reads: &[ReadOp]) -> Result<(), TxnError> {
-        self.unfinished();
-        let patience = self.patience(self.shared.config.lock_timeout);
-        self.hold(at);
-        let span = |read: &ReadOp| match read {
-            ReadOp::Get { key } => Span::key(key.clone()),
-            ReadOp::Scan { start, end, .. } => Span::range(start.clone(), end.clone()),
-        };
-        let lock = Operation::LockShared { patience, spans: reads.iter().map(span).collect() };
-        match self.shared.ask(&self.parts[at].link, self.txn(), lock).await? {
-            Reply::Done => {}
-            other => return Err(unexpected("Done", &other)),
-        }
-        self.catch_up(self.parts[at].link.set).await
-    }
-
     /// Moves the snapshot up to what a set has now, if everything read so far is unchanged.
     pub async fn catch_up(&mut self, set: SetId) -> Result<(), TxnError> {
         let at = self.part(set);
@@ -472,7 +449,7 @@ impl Transaction {
     }
 
     /// Whether something that the read covers was staged by this transaction before.
-    fn staged(&self, at: usize, reads: &[ReadOp]) -> bool {
+    pub(super) fn staged(&self, at: usize, reads: &[ReadOp]) -> bool {
         self.parts[at].staged_keys.as_ref().is_some_and(|keys| reads.iter().any(|read| covers(keys, read)))
     }
 }

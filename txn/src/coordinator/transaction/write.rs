@@ -18,7 +18,7 @@ impl Transaction {
     /// Buffers a write to one set; `None` deletes. `insert` asks that the key be absent, which is found out at once if this
     /// transaction wrote it, else when it commits ([`TxnError::Duplicate`]; all that was read then held too). Above `transaction_memory` this waits until what is buffered has been staged.
     pub async fn put(&mut self, set: SetId, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), TxnError> {
-        self.usable()?;
+        self.writable()?;
         let size = key.len() + value.as_ref().map_or(0, Bytes::len);
         if size > WRITE_BYTES_MAX {
             return Err(TxnError::Limit(format!("a row of {size} bytes is above {WRITE_BYTES_MAX} bytes")));

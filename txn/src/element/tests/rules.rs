@@ -279,6 +279,8 @@ async fn rule_8_a_commit_message_is_executed_once_and_only_in_its_term() {
     // Another term refuses it; an older one knows that it is behind.
     let other = set.ask(commit(2, 4, Timestamp::ZERO, &[], &[("k", Some("v"))])).await;
     assert_eq!(other, Err(Failure::NotLeader { hint: None }));
+    let other = set.ask(commit(2, 3, Timestamp::ZERO, &[], &[("p", Some("v"))])).await;
+    assert_eq!(other, Err(Failure::NotLeader { hint: None }), "its own refusal says nothing of a later term");
     set.lead(3);
     let other = set.ask(commit(2, 4, Timestamp::ZERO, &[], &[("k", Some("v"))])).await;
     assert_eq!(other, Err(Failure::Refused(Refusal::WrongTerm)));

@@ -59,13 +59,14 @@ impl Grid {
         Ok(Known { version: number_in(rows[0].as_ref()), table: rows[1].clone(), map })
     }
 
-    async fn refresh(&self, gateway: usize, set: SetId) {
-        if let Ok(read) = self.read_catalog(&self.world.coordinator_of(gateway), set).await {
-            let mut known = self.known[gateway].lock();
-            if read.version > known.version {
-                *known = Arc::new(read);
-            }
+    /// Whether the set has answered.
+    async fn refresh(&self, gateway: usize, set: SetId) -> bool {
+        let Ok(read) = self.read_catalog(&self.world.coordinator_of(gateway), set).await else { return false };
+        let mut known = self.known[gateway].lock();
+        if read.version > known.version {
+            *known = Arc::new(read);
         }
+        true
     }
 }
 
@@ -92,7 +93,9 @@ impl Session {
     /// Whether all could be read. It is where the map says, and nowhere else.
     pub(super) async fn read_everything(grid: &Arc<Grid>) -> bool {
         let slots = grid.model.lock().slots.clone();
-        grid.refresh(0, slots[0]).await;
+        if !grid.refresh(0, slots[0]).await {
+            return false;
+        }
         let mut session = Session::begin(grid, 0).await;
         let map = session.known.map.clone();
         let is_plain = map.members.values().all(|member| !member.strays && !member.filling) && map.closed.is_empty();

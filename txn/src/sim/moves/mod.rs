@@ -236,8 +236,8 @@ impl Grid {
             *owner = heir.unwrap_or_else(|| *rng.pick(&others));
         }
         self.aim(model, model.slots.clone(), format!("lose {set} to {heir:?}, revived: {revives}"));
-        // The dead come back.
-        self.set(set).stall(rng.chance(50));
+        // The dead come back. What they tell a manager that has not heard of the loss is harmless only for as long as outcomes are retained.
+        self.set(set).stall(rng.chance(50) || self.retention.is_zero());
     }
 
     /// One process after the other works on the newest goal, until it is killed.

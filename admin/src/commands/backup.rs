@@ -1,0 +1,233 @@
+//! The commands for backups, and their screens. Waiting only looks: the grid goes on without this program.
+
+use std::time::Duration;
+
+use quorate_proto::admin as pb;
+use tokio::time::Instant;
+
+use super::distribution::{PROGRESS, refused};
+use super::{Session, note};
+use crate::cli::{BackupArgs, RestoreArgs, Transfer};
+use crate::client::{Failure, Kind};
+use crate::table::{self, number, text};
+use crate::wait::{INTERVAL, PATIENCE};
+use crate::zone::Zone;
+use crate::{Exit, plain};
+
+/// How long one request may take: the location is tried, and listed.
+const LIMIT: Duration = Duration::from_secs(120);
+
+impl Session {
+    pub(super) async fn db_backup(&self, args: &BackupArgs) -> Result<Exit, Failure> {
+        let request = pb::DbBackupRequest {
+            database: args.database.clone(),
+            location: args.to.clone(),
+            action: args.action().to_owned(),
+            key_file: args.transfer.key_file.clone(),
+            keep: args.keep,
+            keep_seconds: args.keep_hours.map(|hours| u64::from(hours) * 3600),
+            bandwidth: args.transfer.bandwidth,
+            warn_after_seconds: args.warn_after.map(|hours| u64::from(hours) * 3600),
+            epoch: args.epoch,
+        };
+        let send = async |mut client: pb::AdminClient<_>| client.db_backup(request.clone()).await;
+        let kind = if request.action.is_empty() { Kind::Question } else { Kind::Change };
+        let mut reply = self.grid.call(kind, LIMIT, send).await?;
+        if reply.run != 0 {
+            return self.see_job_through(reply, &args.transfer).await;
+        }
+        if !args.transfer.nowait && (args.cancel || args.transfer.wait.is_some()) {
+            let is_awaited =
+                |job: &pb::BackupJob| if args.cancel { job.state == "cancelling" } else { is_under_way(job) };
+            reply = self.await_jobs(reply, is_awaited, &args.transfer).await?;
+        }
+        self.print(&reply, || jobs(&reply, self.zone))?;
+        Ok(Exit::Done)
+    }
+
+    pub(super) async fn db_restore(&self, args: &RestoreArgs) -> Result<Exit, Failure> {
+        let request = pb::DbRestoreRequest {
+            database: args.database.clone(),
+            location: args.from.clone(),
+            new_name: args.new_name.clone(),
+            key_file: args.transfer.key_file.clone(),
+            epoch: args.epoch,
+            time_ms: args.time,
+            replica_sets: args.replica_sets,
+            bandwidth: args.transfer.bandwidth,
+            list: args.list,
+        };
+        let send = async |mut client: pb::AdminClient<_>| client.db_restore(request.clone()).await;
+        let reply = self.grid.call(if args.list { Kind::Question } else { Kind::Change }, LIMIT, send).await?;
+        if args.list {
+            self.print(&reply, || stored(&reply, self.zone))?;
+            return Ok(Exit::Done);
+        }
+        self.see_job_through(reply, &args.transfer).await
+    }
+
+    /// Waits for the end of the job that has begun, and says how it was.
+    async fn see_job_through(&self, began: pb::DbBackupReply, transfer: &Transfer) -> Result<Exit, Failure> {
+        let (name, run, already) = (plain::text(&began.database).into_owned(), began.run, began.already);
+        let look = format!("quorate-admin dbBackup {name}");
+        if already {
+            note("This is under way already, with the options that it was begun with");
+        }
+        if transfer.nowait {
+            self.print(&began, || format!("The grid goes on with it; see how far it is: {look}\n"))?;
+            return Ok(Exit::Done);
+        }
+        let ended = self.await_jobs(began, |job| job.run == run && is_under_way(job), transfer).await?;
+        let ended = pb::DbBackupReply { run, already, ..ended };
+        let Some(job) = ended.jobs.iter().find(|job| job.run == run) else {
+            return Err(refused("Another job has taken its place", format!("See how that is: {look}")));
+        };
+        let hint = if job.work == "restore" {
+            format!("See what can be done: quorate-admin dbStatus {name}")
+        } else {
+            String::new()
+        };
+        let good = match (job.state.as_str(), &job.last_good) {
+            ("failed", _) => return Err(refused(format!("It has failed: {}", job.message), hint)),
+            ("cancelled", _) | (_, None) => return Err(refused("It was cancelled", hint)),
+            (_, Some(good)) => good,
+        };
+        let epoch = format!("epoch {} of {}", good.epoch, self.zone.event(good.current_ms));
+        let (kind, location) = (if good.full { "full" } else { "incremental" }, &job.location);
+        self.print(&ended, || match job.work.as_str() {
+            "restore" => format!("Database {name} is restored to {epoch}\nNext: quorate-admin dbOpen {name}\n"),
+            "verify" => format!("The backup of {epoch} can be restored\n"),
+            work => {
+                let more = if work == "continuous" {
+                    format!("It goes on until: {look} -to LOCATION -cancel\n")
+                } else {
+                    String::new()
+                };
+                format!(
+                    "Database {name} is backed up to {location}: {epoch}, {kind}, {} rows, {}\n{more}",
+                    good.rows,
+                    size(good.bytes)
+                )
+            }
+        })?;
+        Ok(Exit::Done)
+    }
+
+    async fn await_jobs(
+        &self,
+        mut now: pb::DbBackupReply,
+        is_awaited: impl Fn(&pb::BackupJob) -> bool,
+        transfer: &Transfer,
+    ) -> Result<pb::DbBackupReply, Failure> {
+        let request = pb::DbBackupRequest { database: now.database.clone(), ..Default::default() };
+        let look = async |mut client: pb::AdminClient<_>| client.db_backup(request.clone()).await;
+        let hint = format!(
+            "The grid goes on with it; see how far it is: quorate-admin dbBackup {}",
+            plain::text(&now.database)
+        );
+        let start = Instant::now();
+        let (mut answered, mut quiet_until, mut said) = (start, start + PROGRESS, String::new());
+        while let Some(job) = now.jobs.iter().find(|job| is_awaited(job)) {
+            let state = plain::text(&progress(job)).into_owned();
+            if let Some(seconds) = transfer.wait.filter(|seconds| (1..=start.elapsed().as_secs()).contains(seconds)) {
+                return Err(Failure::TimedOut { seconds, state, hint });
+            }
+            if state != said && Instant::now() >= quiet_until {
+                note(&format!("  {state}"));
+                (said, quiet_until) = (state, Instant::now() + PROGRESS);
+            }
+            tokio::time::sleep(INTERVAL).await;
+            match self.grid.call(Kind::Question, super::LIMIT, look).await {
+                Ok(reply) => (now, answered) = (reply, Instant::now()),
+                // It has a number if it is about the database, which may have been destroyed.
+                Err(Failure::Refused(refusal)) if refusal.number != 0 => return Err(Failure::Refused(refusal)),
+                Err(failure) if answered.elapsed() > PATIENCE => return Err(failure),
+                Err(_) => {}
+            }
+        }
+        Ok(now)
+    }
+}
+
+/// A continuous one has done what is waited for with its first backup.
+fn is_under_way(job: &pb::BackupJob) -> bool {
+    let has_one = job.work == "continuous" && job.last_good.as_ref().is_some_and(|good| good.run == job.run);
+    !has_one && !["done", "cancelled", "failed"].contains(&job.state.as_str())
+}
+
+fn size(bytes: u64) -> String {
+    if bytes < 10 << 20 { format!("{} KiB", bytes.div_ceil(1 << 10)) } else { format!("{} MiB", bytes >> 20) }
+}
+
+fn progress(job: &pb::BackupJob) -> String {
+    let mut said = job.state.clone();
+    if job.epoch != 0 {
+        let all = job.rows.map(|rows| format!(" of {rows}")).unwrap_or_default();
+        said += &format!(", epoch {}: {}{all} rows, {}", job.epoch, job.rows_done, size(job.bytes_done));
+    }
+    if job.bandwidth != 0 && is_under_way(job) {
+        said += &format!(", {} MiB/s at most", job.bandwidth);
+    }
+    if job.message.is_empty() { said } else { format!("{said}: {}", job.message) }
+}
+
+fn jobs(reply: &pb::DbBackupReply, zone: Zone) -> String {
+    if reply.jobs.is_empty() {
+        return format!(
+            "No backup of database {0} is known. Take one: quorate-admin dbBackup {0} -to LOCATION\n",
+            reply.database
+        );
+    }
+    let row = |job: &pb::BackupJob| {
+        let (epoch, time) =
+            job.last_good.map(|good| (good.epoch.to_string(), zone.event(good.current_ms))).unwrap_or_default();
+        vec![job.location.clone(), job.work.clone(), epoch, time, progress(job)]
+    };
+    let columns = [text("Location"), text("Job"), number("Last good epoch"), text("As of"), text("State")];
+    table::render(&columns, &reply.jobs.iter().map(row).collect::<Vec<_>>())
+}
+
+/// Of many incremental backups in a row only the first and the last ones.
+fn stored(reply: &pb::DbBackupReply, zone: Zone) -> String {
+    const SHOWN: usize = 10;
+    if reply.stored.is_empty() {
+        return format!("There is no backup of database {} there\n", reply.database);
+    }
+    let row = |backup: &pb::StoredBackup| {
+        let kind = if backup.full { "full" } else { "incremental" };
+        // Whole, so that `-time` finds the backup by it.
+        let time = format!("{}.{:03}", zone.event(backup.time_ms), backup.time_ms.rem_euclid(1000));
+        vec![backup.epoch.to_string(), time, kind.to_owned()]
+    };
+    let mut rows = Vec::new();
+    for chain in reply.stored.chunk_by(|_, next| !next.full) {
+        let (first, rest) = chain.split_at(chain.len().min(SHOWN));
+        let (hidden, last) = rest.split_at(rest.len().saturating_sub(SHOWN));
+        rows.extend(first.iter().map(row));
+        rows.extend(
+            (!hidden.is_empty())
+                .then(|| vec![String::new(), String::new(), format!("{} more; -json lists all", hidden.len())]),
+        );
+        rows.extend(last.iter().map(row));
+    }
+    table::render(&[number("Epoch"), text("Time"), text("Kind")], &rows)
+}
+
+/// `dbStatus -epochs`.
+pub(super) fn epochs(reply: &pb::DbEpochsReply, zone: Zone) -> String {
+    let shown = |epoch: pb::Epoch| format!("{} of {}", epoch.number, zone.event(epoch.time_ms));
+    let range = match (reply.oldest, reply.newest) {
+        (Some(oldest), Some(newest)) => {
+            format!("Newest epoch: {}\nOldest that can be read: {}", shown(newest), shown(oldest))
+        }
+        _ => "No epoch can be read".to_owned(),
+    };
+    let row = |set: &pb::SetEpochs| {
+        let [marked, complete] =
+            [set.marked, set.complete].map(|epoch| if epoch == 0 { String::new() } else { epoch.to_string() });
+        vec![set.number.to_string(), marked, complete, set.message.clone()]
+    };
+    let columns = [number("RS"), number("On disk"), number("Complete"), text("Message")];
+    let sets = table::render(&columns, &reply.replica_sets.iter().map(row).collect::<Vec<_>>());
+    format!("Database {} epochs\n\n{range}\n\n{sets}", reply.database)
+}

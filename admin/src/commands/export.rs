@@ -1,0 +1,122 @@
+//! `dbExport` and `dbImport`: this program is a SQL client for them, and does the work itself.
+
+use std::time::Duration;
+
+use quorate_export::{Error, Format, Transferred};
+use quorate_proto::admin as pb;
+use quorate_tls::{Protocol, Stream, postgres};
+use serde_json::json;
+use tokio::task::JoinSet;
+use tokio_postgres::{Client, NoTls};
+
+use super::distribution::refused;
+use super::{LIMIT, Session};
+use crate::cli::{ExportArgs, ImportArgs, Tables};
+use crate::client::{Failure, Kind};
+use crate::table::{self, number, text};
+use crate::{Exit, plain};
+
+const CONNECT_MAX: Duration = Duration::from_secs(5);
+
+fn failed(error: &Error, hint: &str) -> Failure {
+    refused(plain::text(&error.to_string()), hint.to_owned())
+}
+
+impl Session {
+    pub(super) async fn db_export(&self, args: &ExportArgs) -> Result<Exit, Failure> {
+        let (client, _connection) = self.connect(&args.tables).await?;
+        let format = if args.format == "csv" { Format::Csv } else { Format::Parquet };
+        let exported = tokio::select! {
+            exported = quorate_export::export(&client, (&args.to, format), &args.tables.named, args.epoch) => exported,
+            // So that what is half written goes.
+            Ok(()) = tokio::signal::ctrl_c() => Err(Error::Invalid("Interrupted".to_owned())),
+        };
+        let (epoch, files) = exported.map_err(|error| failed(&error, "No file was written"))?;
+        self.transferred(&args.tables, &files, Some(epoch))
+    }
+
+    pub(super) async fn db_import(&self, args: &ImportArgs) -> Result<Exit, Failure> {
+        let (client, _connection) = self.connect(&args.tables).await?;
+        let files =
+            quorate_export::import(&client, &args.from, &args.tables.named).await.map_err(|error| match &error {
+                // Only the commit's own error does not name a file.
+                Error::Database(lost) if lost.code().is_none_or(|code| code.code() == "40003") => {
+                    failed(&error, "All rows were added or none: look at the tables before you repeat it")
+                }
+                _ => failed(&error, "No row was added"),
+            })?;
+        self.transferred(&args.tables, &files, None)
+    }
+
+    fn transferred(&self, tables: &Tables, files: &[Transferred], epoch: Option<u64>) -> Result<Exit, Failure> {
+        let path = |file: &Transferred| file.path.display().to_string();
+        let listed = files.iter().map(|file| json!({ "table": file.table, "file": path(file), "rows": file.rows }));
+        let document = json!({ "database": tables.database, "epoch": epoch, "files": Vec::from_iter(listed) });
+        self.print(&document, || {
+            let row = |file: &Transferred| {
+                [file.table.clone(), file.rows.to_string(), path(file)]
+                    .map(|cell| plain::text(&cell).into_owned())
+                    .to_vec()
+            };
+            let listed =
+                table::render(&[text("Table"), number("Rows"), text("File")], &Vec::from_iter(files.iter().map(row)));
+            let done = epoch
+                .map_or("has the rows of these files".to_owned(), |epoch| format!("is exported as of epoch {epoch}"));
+            format!("Database {} {done}\n\n{listed}", plain::text(&tables.database))
+        })?;
+        Ok(Exit::Done)
+    }
+
+    /// A connection to a gateway: with TLS, to an instance of the same authority, if this program has certificates.
+    async fn reach(&self, address: &str) -> std::io::Result<Stream> {
+        let mut socket = tokio::net::TcpStream::connect(address).await?;
+        socket.set_nodelay(true)?;
+        let Some(pass) = self.grid.pass() else { return Ok(socket.into()) };
+        if !postgres::ask_for_tls(&mut socket).await? {
+            return Err(std::io::Error::other("this instance has no TLS"));
+        }
+        pass.encrypt(socket, Protocol::Sql).await
+    }
+
+    /// A session, which lasts as long as what comes with it.
+    async fn connect(&self, tables: &Tables) -> Result<(Client, JoinSet<()>), Failure> {
+        let addresses = match &tables.gateway {
+            Some(address) => vec![address.clone()],
+            None => {
+                let send = async |mut client: pb::AdminClient<_>| client.grid_display(pb::GridDisplayRequest {}).await;
+                let instances = self.grid.call(Kind::Question, LIMIT, send).await?.instances.into_iter();
+                instances.filter(|instance| instance.up && instance.data).map(|instance| instance.sql_address).collect()
+            }
+        };
+        let hint = "Name an address at which SQL clients reach the database from here: -gateway HOST:PORT";
+        let mut failure = refused("No instance with data is up", hint.to_owned());
+        for address in addresses {
+            let mut config = crate::pass::session_of(&self.user);
+            config.dbname(&tables.database);
+            let stream =
+                match tokio::time::timeout(CONNECT_MAX, self.reach(&address)).await.map_err(Into::into).flatten() {
+                    Ok(stream) => stream,
+                    Err(error) => {
+                        failure = failed(&Error::Invalid(format!("{address}: {error}")), hint);
+                        continue;
+                    }
+                };
+            match config.connect_raw(stream, NoTls).await {
+                Ok((client, connection)) => {
+                    let mut task = JoinSet::new();
+                    // The client is told what breaks it.
+                    task.spawn(async move { drop(connection.await) });
+                    return Ok((client, task));
+                }
+                Err(error) if error.code().is_some_and(|code| code.code() != "28P01") => {
+                    failure = failed(&error.into(), "")
+                }
+                Err(error) => {
+                    let hint = "In a secured grid this needs a role: --user, with its password in PGPASSWORD";
+                    failure = failed(&Error::Invalid(format!("{address}: {}", Error::from(error))), hint);
+                }
+            }
+        }
+        Err(failure)
+    }
+}

@@ -1,0 +1,74 @@
+//! How this program says who it is, in a grid with TLS: by a certificate, or by the password of a role.
+//!
+//! A password is proved as in a session of SQL, by SCRAM, before gRPC begins on the same connection. It never leaves this program.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use quorate_tls::{Credentials, Protocol, Stream, Trust};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
+use tokio_postgres::config::SslMode;
+use tokio_postgres::{Config, NoTls};
+
+/// See the module's text.
+#[derive(Clone, Debug)]
+pub enum Pass {
+    /// Of an operator or a viewer.
+    Certificate(Arc<Credentials>),
+    /// With the role's name.
+    Password(Trust, String),
+}
+
+/// What a session begins with, on a connection whose TLS is seen to elsewhere. The password is that of `PGPASSWORD`.
+pub(crate) fn session_of(user: &str) -> Config {
+    let mut config = Config::new();
+    config.user(user).application_name("quorate-admin").ssl_mode(SslMode::Disable);
+    if let Ok(password) = std::env::var("PGPASSWORD") {
+        config.password(password);
+    }
+    config
+}
+
+impl Pass {
+    /// The certificate of a directory; if it has only the authority's, the password of `user`.
+    ///
+    /// # Errors
+    /// For files that cannot be used.
+    pub fn open(directory: &Path, user: &str) -> Result<Pass, quorate_tls::Error> {
+        if Credentials::are_in(directory) {
+            Credentials::open(directory).map(Pass::Certificate)
+        } else {
+            Trust::open(directory).map(|trust| Pass::Password(trust, user.to_owned()))
+        }
+    }
+
+    /// The handshake with an instance.
+    pub(crate) async fn encrypt(&self, socket: TcpStream, protocol: Protocol) -> io::Result<Stream> {
+        match self {
+            Pass::Certificate(credentials) => credentials.connect(socket, protocol).await,
+            Pass::Password(trust, _) => trust.connect(socket, protocol).await,
+        }
+    }
+
+    /// A connection to `HOST:PORT` on which gRPC is next.
+    pub(crate) async fn dial(self, address: String) -> io::Result<Stream> {
+        let socket = TcpStream::connect(address).await?;
+        socket.set_nodelay(true)?;
+        let Pass::Password(_, user) = &self else { return self.encrypt(socket, Protocol::Admin).await };
+        let mut stream = self.encrypt(socket, Protocol::AdminByPassword).await?;
+        let proved = session_of(user).connect_raw(&mut stream, NoTls).await.map(drop);
+        let denied = |text: String| io::Error::new(io::ErrorKind::PermissionDenied, text);
+        proved.map_err(|error| match error.as_db_error() {
+            Some(refusal) => denied(format!("{}. {}", refusal.message(), refusal.hint().unwrap_or_default())),
+            None if std::env::var_os("PGPASSWORD").is_none() => {
+                denied("the certificates have no tls.crt, and PGPASSWORD has no password".to_owned())
+            }
+            None => io::Error::other(error),
+        })?;
+        // The instance waits for this, since the driver would have swallowed whatever came after the exchange.
+        stream.write_u8(0).await?;
+        Ok(stream)
+    }
+}

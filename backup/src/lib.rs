@@ -1,0 +1,42 @@
+//! Backups: a database as it was at an epoch, in a directory or a bucket.
+//!
+//! A backup is a [`Manifest`] that names *chunks* of rows as they are stored, each with its slot; so it can be put into any number of replica sets, and by
+//! any later program. An incremental one has what differs from the one before it. It exists once its manifest does, which is written last.
+//!
+//! This crate knows no SQL and no transactions: a database is a [`Source`] or a [`Destination`]. Read in this order: `manifest` (what is stored), `seal`
+//! (each object's bytes), `location` and `repository` (where), `take`, `restore`.
+
+mod error;
+mod expiry;
+mod location;
+mod manifest;
+mod repository;
+mod restore;
+mod seal;
+mod take;
+#[cfg(test)]
+mod tests;
+
+use async_trait::async_trait;
+
+pub use error::Error;
+pub use expiry::Keep;
+pub use manifest::{Epoch, Manifest, Name, Origin, Record};
+pub use repository::Repository;
+pub use restore::{Chain, Destination};
+pub use take::{Kind, Source, Taker, View};
+
+/// Whoever watches a backup or a restore, and may hold it back.
+#[async_trait]
+pub trait Overseer: Send + Sync {
+    /// It begins with a backup, of which so many rows are `done` before; `rows` are all, if that is known.
+    fn begin(&self, epoch: &Epoch, done: u64, rows: Option<u64>);
+
+    /// So many rows, and bytes of the repository, were gone through since the last call. The work goes on when this returns.
+    async fn pace(&self, rows: u64, bytes: u64);
+
+    /// Whether somebody reads backups of this repository, so that none may expire now.
+    fn is_read(&self) -> bool {
+        false
+    }
+}

@@ -1,0 +1,143 @@
+//! What a backup consists of. Everything here is stored, as postcard: it may be changed only with the version in `seal`.
+
+use std::fmt;
+use std::ops::Range;
+use std::str::FromStr;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// A moment of a database.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Epoch {
+    /// As operators know it.
+    pub number: u64,
+    /// Its timestamp.
+    pub at: u64,
+    /// When it was made, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// The replica sets that it goes through.
+    pub sets: Vec<u32>,
+}
+
+/// Which database a backup is of.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// Differs from that of any other database, whatever their names.
+    pub identity: String,
+    /// How many restores lie between it and a database that was created empty.
+    pub lineage: u16,
+}
+
+/// A row, or its deletion.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// Where it belongs; `None`: into every replica set.
+    pub slot: Option<u16>,
+    /// Its key.
+    pub key: Bytes,
+    /// `None`: it is deleted.
+    pub value: Option<Bytes>,
+}
+
+impl Record {
+    /// Bytes of its key and value.
+    #[must_use]
+    pub fn weight(&self) -> usize {
+        self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
+    }
+}
+
+/// An object with records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Chunk {
+    /// Begins with the sequence number of the backup that has written it.
+    pub(crate) name: String,
+    pub(crate) records: u64,
+    /// Of the object.
+    pub(crate) bytes: u64,
+    /// Of the records, as they are encoded.
+    pub(crate) hash: u128,
+}
+
+/// Names a backup, and says enough to choose one without reading any.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Name {
+    /// Its place among the backups of its repository, from 1.
+    pub sequence: u64,
+    /// The number of its epoch.
+    pub epoch: u64,
+    /// The time of that, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// It needs no other.
+    pub is_full: bool,
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = if self.is_full { "full" } else { "incremental" };
+        write!(f, "{:010}-{}-{}-{kind}", self.sequence, self.epoch, self.time_ms)
+    }
+}
+
+impl FromStr for Name {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let [sequence, epoch, time_ms, kind] = text.split('-').collect::<Vec<_>>()[..] else { return Err(()) };
+        let number = |text: &str| text.parse().map_err(drop);
+        let name = Name {
+            sequence: number(sequence)?,
+            epoch: number(epoch)?,
+            time_ms: number(time_ms)?,
+            is_full: kind == "full",
+        };
+        (name.to_string() == text && name.sequence < u64::MAX).then_some(name).ok_or(())
+    }
+}
+
+/// One backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    pub(crate) sequence: u64,
+    /// Which wish of an operator it was taken for.
+    pub(crate) run: u64,
+    /// Whose it is.
+    pub origin: Origin,
+    /// What it shows.
+    pub epoch: Epoch,
+    /// Changes whenever rows may have gone to other replica sets.
+    pub layout: u64,
+    /// The backup that it has the differences from.
+    pub(crate) parent: Option<Name>,
+    /// The keys that the catalog knows of, ascending. Earlier backups have rows of others, which were dropped since.
+    pub(crate) extents: Vec<Range<Bytes>>,
+    /// All rows of the catalog; perhaps a chunk of an earlier backup.
+    pub(crate) catalog: Chunk,
+    pub(crate) chunks: Vec<Chunk>,
+    /// Bytes of the full backup that it goes back to, if it is incremental.
+    pub(crate) full_bytes: u64,
+    /// Number and bytes of the incremental ones between that and this.
+    pub(crate) between: (u64, u64),
+}
+
+impl Manifest {
+    /// Its name.
+    #[must_use]
+    pub fn name(&self) -> Name {
+        let Epoch { number: epoch, time_ms, .. } = self.epoch;
+        Name { sequence: self.sequence, epoch, time_ms, is_full: self.parent.is_none() }
+    }
+
+    /// Its own records: rows, entries of indexes, and deletions.
+    #[must_use]
+    pub fn records(&self) -> u64 {
+        self.chunks.iter().map(|chunk| chunk.records).sum()
+    }
+
+    /// What those take in the repository.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.chunks.iter().map(|chunk| chunk.bytes).sum()
+    }
+}

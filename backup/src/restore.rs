@@ -1,0 +1,148 @@
+//! Reading a backup back: a full one, and the incremental ones up to it, in their order.
+//!
+//! Their records are numbered through. A destination remembers up to which it has them, so a restore goes on where another has stopped.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use async_trait::async_trait;
+use futures::{StreamExt as _, TryStreamExt as _};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::manifest::{Chunk, Manifest, Name, Record};
+use crate::{Error, Overseer, Repository};
+
+/// Objects that are read at once.
+const READS_MAX: usize = 16;
+/// But no more when so many of their bytes are on the way; they take several times that once they are open.
+const READ_BYTES_MAX: u64 = 4 << 20;
+/// Small chunks are gathered to so many bytes of keys and values.
+const WRITE_BYTES: usize = if cfg!(test) { 1 << 9 } else { 4 << 20 };
+
+/// An empty database that is being restored. Whoever has been overtaken by another restore of the same backup must change nothing.
+#[async_trait]
+pub trait Destination: Send + Sync {
+    /// It has all records with lower numbers than this.
+    async fn position(&self) -> Result<u64, Error>;
+
+    /// Writes numbered records in their order, and moves the position to `end`.
+    async fn write(&self, records: Vec<(u64, Record)>, end: u64) -> Result<(), Error>;
+
+    /// Writes the catalog, by which the rows become tables.
+    async fn finish(&self, catalog: Vec<Record>) -> Result<(), Error>;
+}
+
+/// A backup with all that it needs.
+pub struct Chain {
+    repository: Repository,
+    /// The full one first.
+    manifests: Vec<Manifest>,
+}
+
+impl Chain {
+    /// That of the backup `name`.
+    ///
+    /// # Errors
+    /// Any that names an object.
+    pub async fn of(repository: &Repository, name: Name) -> Result<Chain, Error> {
+        // Each names the one before it, but there may be thousands: those that are most likely needed are read at once.
+        let mut likely = repository.list().await?;
+        likely.retain(|other| *other <= name);
+        likely.drain(..likely.iter().rposition(|other| other.is_full).unwrap_or(0));
+        let reads = futures::stream::iter(likely).map(|name| async move {
+            match repository.manifest(name).await {
+                Err(error) if error.is_transient() => Err(error),
+                read => Ok((name, read)),
+            }
+        });
+        let mut read: BTreeMap<_, _> = reads.buffer_unordered(READS_MAX).try_collect().await?;
+        let (mut manifests, mut next) = (Vec::new(), Some(name));
+        while let Some(name) = next {
+            let manifest = match read.remove(&name) {
+                Some(read) => read?,
+                None => repository.manifest(name).await?,
+            };
+            next = manifest.parent;
+            if next.is_some_and(|parent| parent.sequence >= name.sequence) {
+                return Err(Error::Damaged(name.to_string()));
+            }
+            manifests.push(manifest);
+        }
+        manifests.reverse();
+        Ok(Chain { repository: repository.clone(), manifests })
+    }
+
+    /// The backup itself.
+    #[must_use]
+    pub fn newest(&self) -> &Manifest {
+        self.manifests.last().expect("a chain has the backup that it is of")
+    }
+
+    /// Reads every byte that a restore would, and keeps none.
+    ///
+    /// # Errors
+    /// Any that names an object.
+    pub async fn verify(&self, overseer: &dyn Overseer) -> Result<(), Error> {
+        self.restore(&Nowhere, overseer).await
+    }
+
+    /// Writes what the destination lacks.
+    ///
+    /// # Errors
+    /// Any that names an object, and those of the destination. It may be called again then.
+    pub async fn restore(&self, destination: &dyn Destination, overseer: &dyn Overseer) -> Result<(), Error> {
+        let (newest, position) = (self.newest(), destination.position().await?);
+        let catalog = self.repository.chunk(&newest.catalog).await?;
+        let mut chunks =
+            Vec::from_iter(self.manifests.iter().flat_map(|manifest| &manifest.chunks)).into_iter().peekable();
+        let mut number = 0;
+        while let Some(done) = chunks.next_if(|chunk| number + chunk.records <= position) {
+            number += done.records;
+        }
+        overseer.begin(&newest.epoch, number, Some(self.manifests.iter().map(Manifest::records).sum()));
+        let is_known = |record: &Record| {
+            let extent = newest.extents.get(newest.extents.partition_point(|extent| extent.end <= record.key));
+            extent.is_some_and(|extent| extent.start <= record.key)
+        };
+        let (mut reads, mut gathered, mut bytes) = (VecDeque::<(&Chunk, _)>::new(), Vec::new(), 0);
+        loop {
+            while reads.len() < READS_MAX
+                && reads.iter().map(|(chunk, _)| chunk.bytes.max(chunk.records * 16)).sum::<u64>() < READ_BYTES_MAX
+                && let Some(chunk) = chunks.next()
+            {
+                let (repository, own) = (self.repository.clone(), chunk.clone());
+                reads.push_back((
+                    chunk,
+                    AbortOnDropHandle::new(tokio::spawn(async move { repository.chunk(&own).await })),
+                ));
+            }
+            let Some((chunk, read)) = reads.pop_front() else { break };
+            let records = read.await.map_err(|error| Error::Storage(error.to_string()))??;
+            bytes += records.iter().map(Record::weight).sum::<usize>();
+            gathered.extend((number..).zip(records).filter(|(_, record)| is_known(record)));
+            number += chunk.records;
+            if bytes >= WRITE_BYTES || (reads.is_empty() && chunks.peek().is_none()) {
+                destination.write(std::mem::take(&mut gathered), number).await?;
+                bytes = 0;
+            }
+            overseer.pace(chunk.records, chunk.bytes).await;
+        }
+        destination.finish(catalog).await
+    }
+}
+
+struct Nowhere;
+
+#[async_trait]
+impl Destination for Nowhere {
+    async fn position(&self) -> Result<u64, Error> {
+        Ok(0)
+    }
+
+    async fn write(&self, _: Vec<(u64, Record)>, _: u64) -> Result<(), Error> {
+        Ok(())
+    }
+
+    async fn finish(&self, _: Vec<Record>) -> Result<(), Error> {
+        Ok(())
+    }
+}

@@ -1,0 +1,332 @@
+//! Backups of a database in memory, into a directory, with failures anywhere.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use tempfile::TempDir;
+
+use super::*;
+
+type Rows = BTreeMap<Bytes, Bytes>;
+
+/// Keys begin with the number of their table; only one table exists at a time.
+#[derive(Clone, Default)]
+struct State {
+    table: u8,
+    layout: u64,
+    rows: Rows,
+}
+
+struct Database {
+    rng: Mutex<StdRng>,
+    /// Of so many calls in a hundred one fails.
+    failures: u32,
+    now: Mutex<State>,
+    epochs: Mutex<Vec<State>>,
+    /// Epochs below this are gone, unless they are held.
+    kept_from: AtomicU64,
+    held: Mutex<Vec<u64>>,
+    pages: AtomicU64,
+}
+
+impl Database {
+    fn new(seed: u64, failures: u32) -> Database {
+        Database {
+            rng: Mutex::new(StdRng::seed_from_u64(seed)),
+            failures,
+            now: Mutex::default(),
+            epochs: Mutex::default(),
+            kept_from: AtomicU64::new(0),
+            held: Mutex::default(),
+            pages: AtomicU64::new(0),
+        }
+    }
+
+    fn chance(&self, percent: u32) -> bool {
+        self.rng.lock().random_ratio(percent, 100)
+    }
+
+    fn may_fail(&self) -> Result<(), Error> {
+        if self.chance(self.failures) { Err(Error::Database("a test wanted this".into())) } else { Ok(()) }
+    }
+
+    fn write(&self, count: usize) {
+        let (mut now, mut rng) = (self.now.lock(), self.rng.lock());
+        for _ in 0..count {
+            let key = Bytes::from(vec![now.table, rng.random()]);
+            match rng.random_ratio(1, 4) {
+                true => now.rows.remove(&key),
+                false => now.rows.insert(key, vec![rng.random(); 40].into()),
+            };
+        }
+    }
+
+    fn keeps(&self, epoch: &Epoch) -> bool {
+        epoch.number >= self.kept_from.load(Ordering::Relaxed) || self.held.lock().contains(&epoch.number)
+    }
+
+    fn at(&self, epoch: &Epoch) -> Result<State, Error> {
+        self.keeps(epoch).then(|| self.epochs.lock()[epoch.number as usize].clone()).ok_or(Error::EpochGone)
+    }
+
+    fn forget(&self) {
+        self.kept_from.store(self.epochs.lock().len() as u64, Ordering::Relaxed);
+    }
+}
+
+#[async_trait]
+impl Source for Database {
+    fn origin(&self) -> Origin {
+        Origin { identity: "test".into(), lineage: 0 }
+    }
+
+    async fn create_epoch(&self) -> Result<Epoch, Error> {
+        self.may_fail()?;
+        let mut epochs = self.epochs.lock();
+        epochs.push(self.now.lock().clone());
+        let number = epochs.len() as u64 - 1;
+        Ok(Epoch { number, at: number, time_ms: number, sets: Vec::new() })
+    }
+
+    async fn epoch_after(&self, _: &Epoch) -> Result<Option<Epoch>, Error> {
+        self.create_epoch().await.map(Some)
+    }
+
+    async fn hold(&self, epochs: &[&Epoch]) -> Result<bool, Error> {
+        self.may_fail()?;
+        let are_kept = epochs.iter().all(|epoch| self.keeps(epoch));
+        if are_kept {
+            *self.held.lock() = epochs.iter().map(|epoch| epoch.number).collect();
+        }
+        Ok(are_kept)
+    }
+
+    async fn view(&self, epoch: &Epoch) -> Result<Box<dyn View + '_>, Error> {
+        Ok(Box::new((self, self.at(epoch)?, epoch.clone())))
+    }
+}
+
+#[async_trait]
+impl View for (&Database, State, Epoch) {
+    fn layout(&self) -> u64 {
+        self.1.layout
+    }
+
+    fn catalog(&self) -> Vec<Record> {
+        vec![Record { slot: None, key: vec![self.1.table].into(), value: None }]
+    }
+
+    fn extents(&self) -> Vec<Range<Bytes>> {
+        vec![vec![self.1.table].into()..vec![self.1.table + 1].into()]
+    }
+
+    async fn page(&self, since: Option<&Epoch>, cursor: &[u8]) -> Result<(Vec<Record>, Option<Vec<u8>>), Error> {
+        let (database, state, epoch) = self;
+        database.may_fail()?;
+        database.pages.fetch_add(1, Ordering::Relaxed);
+        database.write(1);
+        let (before, after) =
+            (since.map(|since| database.at(since)).transpose()?.unwrap_or_default(), database.at(epoch)?);
+        assert!(since.is_none() || before.layout == state.layout, "only epochs of one layout are compared");
+        let first = cursor.first().copied().unwrap_or(0);
+        let keys = (first..=first + 7).map(|last| Bytes::from(vec![state.table, last]));
+        let changed = keys.filter(|key| before.rows.get(key) != after.rows.get(key));
+        let records = changed.map(|key| Record { slot: Some(0), value: after.rows.get(&key).cloned(), key });
+        Ok((records.collect(), first.checked_add(8).map(|next| vec![next])))
+    }
+}
+
+/// Rows, position, and the table that the catalog names.
+struct Restored<'a>(&'a Database, Mutex<(Rows, u64, Option<u8>)>);
+
+#[async_trait]
+impl Destination for Restored<'_> {
+    async fn position(&self) -> Result<u64, Error> {
+        Ok(self.1.lock().1)
+    }
+
+    async fn write(&self, records: Vec<(u64, Record)>, end: u64) -> Result<(), Error> {
+        self.0.may_fail()?;
+        let (rows, position, _) = &mut *self.1.lock();
+        for (_, Record { key, value, .. }) in records {
+            match value {
+                Some(value) => rows.insert(key, value),
+                None => rows.remove(&key),
+            };
+        }
+        *position = end;
+        Ok(())
+    }
+
+    async fn finish(&self, catalog: Vec<Record>) -> Result<(), Error> {
+        self.1.lock().2 = Some(catalog[0].key[0]);
+        Ok(())
+    }
+}
+
+struct Nobody;
+
+#[async_trait]
+impl Overseer for Nobody {
+    fn begin(&self, _: &Epoch, _: u64, _: Option<u64>) {}
+
+    async fn pace(&self, _: u64, _: u64) {}
+}
+
+async fn repository() -> (TempDir, Repository) {
+    // In memory if that can be: every object is synced.
+    let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+    let repository = Repository::open(folder.path().to_str().unwrap(), "shop", None).await.unwrap();
+    (folder, repository)
+}
+
+/// By one process after the other, until one has got through.
+async fn take(repository: &Repository, database: &Database, wish: (u64, Kind, Option<Keep>)) -> Manifest {
+    loop {
+        match Taker::new(repository, database, &Nobody, wish).take().await {
+            Ok(taken) => return taken.clone(),
+            Err(error) => assert!(error.is_transient(), "{error}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn every_backup_that_is_listed_restores_to_its_epoch_whatever_fails() {
+    let mut incremental = 0;
+    for seed in 0..12 {
+        let ((_folder, repository), database) = (repository().await, Database::new(seed, 2));
+        let keep = database.chance(50).then_some(Keep { chains: 2, ..Keep::default() });
+        for run in 0..8 {
+            if database.chance(15) {
+                let now = &mut *database.now.lock();
+                (now.table, now.rows) = (now.table + 1, Rows::new());
+            }
+            database.now.lock().layout += u64::from(database.chance(10));
+            database.write(if database.chance(50) { 200 } else { 3 });
+            database.forget();
+            if database.chance(30) {
+                let mut taker = Taker::new(&repository, &database, &Nobody, (run, Kind::Continuous, keep));
+                for _ in 0..3 {
+                    drop(taker.take().await);
+                }
+            } else {
+                take(
+                    &repository,
+                    &database,
+                    (run, if database.chance(20) { Kind::Full } else { Kind::Incremental }, keep),
+                )
+                .await;
+            }
+        }
+        take(&repository, &database, (8, Kind::Incremental, keep)).await;
+        let names = repository.list().await.unwrap();
+        assert!(names.iter().filter(|name| name.is_full).count() <= keep.map_or(usize::MAX, |keep| keep.chains));
+        for name in names {
+            let (chain, restored) =
+                (Chain::of(&repository, name).await.unwrap(), Restored(&database, Mutex::default()));
+            while let Err(error) = chain.restore(&restored, &Nobody).await {
+                assert!(error.is_transient(), "{error}");
+            }
+            let ((rows, _, table), then) = (restored.1.into_inner(), &database.epochs.lock()[name.epoch as usize]);
+            assert_eq!((&rows, table), (&then.rows, Some(then.table)), "seed {seed}, {name}");
+            incremental += usize::from(!name.is_full);
+        }
+    }
+    assert!(incremental > 30, "only {incremental} were incremental");
+}
+
+#[tokio::test]
+async fn a_backup_that_was_cut_off_goes_on_at_its_epoch_and_one_that_is_done_is_not_repeated() {
+    struct Stops(AtomicU64, tokio::sync::Notify);
+
+    #[async_trait]
+    impl Overseer for Stops {
+        fn begin(&self, _: &Epoch, _: u64, _: Option<u64>) {}
+
+        async fn pace(&self, rows: u64, _: u64) {
+            if self.0.fetch_add(rows, Ordering::Relaxed) > 100 {
+                self.1.notify_one();
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    let ((_folder, repository), database) = (repository().await, Database::new(1, 0));
+    database.write(2000);
+    let (stops, wish) = (Stops(AtomicU64::new(0), tokio::sync::Notify::new()), (1, Kind::Full, None));
+    let mut taker = Taker::new(&repository, &database, &stops, wish);
+    tokio::select! {
+        _ = taker.take() => panic!("it was to be held"),
+        () = stops.1.notified() => database.forget(),
+    }
+    database.pages.store(0, Ordering::Relaxed);
+    let taken = take(&repository, &database, wish).await;
+    assert!(taken.epoch.number == 0 && database.pages.load(Ordering::Relaxed) <= 16, "{taken:?}");
+    assert_eq!(taken.records(), database.epochs.lock()[0].rows.len() as u64);
+    assert_eq!(take(&repository, &database, wish).await, taken);
+    assert!(database.held.lock().is_empty(), "a full backup leaves nothing held");
+}
+
+#[tokio::test]
+async fn whichever_object_is_damaged_or_missing_is_named() {
+    let ((folder, repository), database) = (repository().await, Database::new(2, 0));
+    let mut name = None;
+    for run in 0..2 {
+        database.write(60);
+        name = Some(take(&repository, &database, (run, Kind::Incremental, None)).await.name());
+    }
+    let verify = async || Chain::of(&repository, name.unwrap()).await?.verify(&Nobody).await;
+    for part in ["backups", "chunks"] {
+        for file in std::fs::read_dir(folder.path().join("shop").join(part)).unwrap().collect::<Vec<_>>() {
+            let (path, object) =
+                file.map(|file| (file.path(), format!("{part}/{}", file.file_name().display()))).unwrap();
+            let whole = std::fs::read(&path).unwrap();
+            std::fs::write(&path, &whole[1..]).unwrap();
+            assert_eq!(verify().await, Err(Error::Damaged(object.clone())));
+            std::fs::remove_file(&path).unwrap();
+            assert_eq!(verify().await, Err(Error::Missing(object)));
+            std::fs::write(&path, whole).unwrap();
+        }
+    }
+    assert_eq!(verify().await, Ok(()));
+}
+
+#[tokio::test]
+async fn nothing_is_built_on_backups_that_are_gone() {
+    let ((folder, repository), database) = (repository().await, Database::new(3, 0));
+    let mut taker = Taker::new(&repository, &database, &Nobody, (1, Kind::Continuous, None));
+    let mut next = async || {
+        database.write(5);
+        taker.take().await.map(Manifest::name)
+    };
+    assert_eq!([next().await, next().await].map(|name| name.unwrap().is_full), [true, false]);
+    std::fs::remove_dir_all(&folder).unwrap();
+    assert!(next().await.is_err_and(|error| error.is_transient()) && !folder.path().exists());
+    std::fs::create_dir(&folder).unwrap();
+    let (full, _) = (next().await.unwrap(), next().await.unwrap());
+    std::fs::remove_file(folder.path().join(format!("shop/backups/{full}"))).unwrap();
+    assert!(full.is_full && take(&repository, &database, (2, Kind::Incremental, None)).await.name().is_full);
+}
+
+#[tokio::test]
+async fn a_key_is_not_forgotten_and_neither_what_is_foreign_nor_what_is_recent_expires() {
+    let ((folder, plain), database) = (repository().await, Database::new(4, 0));
+    let key = folder.path().join("key");
+    std::fs::write(&key, [7; 32]).unwrap();
+    let sealed = Repository::open(folder.path().to_str().unwrap(), "shop", key.to_str()).await.unwrap();
+    take(&plain, &database, (1, Kind::Full, None)).await;
+    let long = Keep { chains: 1, time: std::time::Duration::MAX };
+    for (run, keep, left) in [(2, long, 2), (3, long, 3), (4, Keep::default(), 2)] {
+        take(&sealed, &database, (run, Kind::Full, Some(keep))).await;
+        assert_eq!(sealed.list().await.unwrap().len(), left);
+    }
+    assert_eq!(Chain::of(&plain, plain.list().await.unwrap()[0]).await.unwrap().verify(&Nobody).await, Ok(()));
+    let forgotten = Taker::new(&plain, &database, &Nobody, (5, Kind::Incremental, None)).take().await.map(drop);
+    assert!(matches!(forgotten, Err(Error::Key(..))), "{forgotten:?}");
+}

@@ -1,0 +1,147 @@
+//! Files are named after their tables. Whatever in a name could mean something to a file system is written as `%` and its code.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use percent_encoding::percent_decode_str;
+
+use crate::Error;
+
+/// How rows are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// As COPY does, with a header.
+    Csv,
+    /// Compressed with zstd.
+    Parquet,
+}
+
+impl Format {
+    fn extension(self) -> &'static str {
+        match self {
+            Format::Csv => "csv",
+            Format::Parquet => "parquet",
+        }
+    }
+}
+
+pub(crate) fn name(table: &str, format: Format) -> String {
+    let spelt = |letter: char| match letter {
+        '_' | '-' | ' ' => letter.to_string(),
+        _ if letter.is_ascii() && !letter.is_ascii_alphanumeric() => format!("%{:02X}", u32::from(letter)),
+        _ => letter.to_string(),
+    };
+    format!("{}.{}", table.chars().map(spelt).collect::<String>(), format.extension())
+}
+
+/// The table of a file. What stands between its first dot and the extension does not count, so that a table can have several.
+fn table_of(path: &Path) -> Option<(String, Format)> {
+    let extension = path.extension()?.to_ascii_lowercase();
+    let format = [Format::Csv, Format::Parquet].into_iter().find(|format| extension == format.extension())?;
+    let (stem, _) = path.file_name()?.to_str()?.split_once('.').filter(|(stem, _)| !stem.is_empty())?;
+    Some((percent_decode_str(stem).decode_utf8().ok()?.into_owned(), format))
+}
+
+/// See [`crate::import`].
+pub(crate) fn find(from: &Path, named: &[String]) -> Result<Vec<(String, PathBuf, Format)>, Error> {
+    let invalid = |why: String| Err(Error::Invalid(why).about(from));
+    let about = |error: std::io::Error| Error::from(error).about(from);
+    if !fs::metadata(from).map_err(about)?.is_dir() {
+        return match (table_of(from), named) {
+            (None, _) => invalid("its name has to end with .csv or .parquet".to_owned()),
+            (Some((table, format)), []) => Ok(vec![(table, from.to_owned(), format)]),
+            (Some((_, format)), [table]) => Ok(vec![(table.clone(), from.to_owned(), format)]),
+            _ => invalid("one file goes into one table".to_owned()),
+        };
+    }
+    let mut found = Vec::new();
+    for entry in fs::read_dir(from).map_err(about)? {
+        let path = entry.map_err(about)?.path();
+        let wanted = table_of(&path).filter(|(table, _)| named.is_empty() || named.contains(table));
+        found.extend(wanted.map(|(table, format)| (table, path, format)));
+    }
+    found.sort_by(|one, other| one.1.cmp(&other.1));
+    let has_both = |(table, _, format): &&(String, PathBuf, Format)| {
+        found.iter().any(|(other, _, other_format)| other == table && other_format != format)
+    };
+    if let Some((table, ..)) = found.iter().find(has_both) {
+        return invalid(format!("table {table:?} has files of both formats here; name the file, or move one away"));
+    }
+    match named.iter().find(|table| found.iter().all(|(other, ..)| other != *table)) {
+        Some(missing) => invalid(format!("there is no file of table {missing:?}")),
+        None if found.is_empty() => invalid("no name of a file here ends with .csv or .parquet".to_owned()),
+        None => Ok(found),
+    }
+}
+
+/// Files that are being written, under names that no import takes. They go when this is dropped.
+pub(crate) struct Drafts {
+    directory: PathBuf,
+    paths: Vec<PathBuf>,
+    drafts: Vec<PathBuf>,
+    last: Option<File>,
+}
+
+impl Drafts {
+    /// Makes the directory, and refuses names that are taken there.
+    pub(crate) fn new(directory: &Path, names: impl Iterator<Item = String>) -> Result<Drafts, Error> {
+        fs::create_dir_all(directory).map_err(|error| Error::from(error).about(directory))?;
+        let paths = Vec::from_iter(names.map(|name| directory.join(name)));
+        if let Some(taken) = paths.iter().find(|path| path.symlink_metadata().is_ok()) {
+            return Err(Error::Invalid("it is there already; remove it, or name another directory".into()).about(taken));
+        }
+        Ok(Drafts { directory: directory.to_owned(), paths, drafts: Vec::new(), last: None })
+    }
+
+    /// The next one, and what it will be called.
+    pub(crate) fn create(&mut self, number: usize) -> Result<(PathBuf, File), Error> {
+        let path = self.paths[number].clone();
+        let draft = path.with_added_extension(format!("{}.part", std::process::id()));
+        let about = |error: std::io::Error| Error::from(error).about(&path);
+        // One is open at a time, however many tables there are.
+        self.sync_last()?;
+        let file = File::create_new(&draft).map_err(about)?;
+        self.drafts.push(draft);
+        self.last = Some(file.try_clone().map_err(about)?);
+        Ok((path, file))
+    }
+
+    /// Gives all their names, durably.
+    pub(crate) fn finish(mut self) -> Result<(), Error> {
+        self.sync_last()?;
+        for (draft, path) in self.drafts.iter().zip(&self.paths) {
+            fs::rename(draft, path).map_err(|error| Error::from(error).about(path))?;
+        }
+        Ok(File::open(&self.directory)?.sync_all()?)
+    }
+
+    fn sync_last(&mut self) -> Result<(), Error> {
+        Ok(self.last.take().map_or(Ok(()), |file| file.sync_all())?)
+    }
+}
+
+impl Drop for Drafts {
+    fn drop(&mut self) {
+        self.drafts.iter().for_each(|draft| drop(fs::remove_file(draft)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn any_name_of_a_table_is_that_of_a_file_in_the_directory_and_is_read_back() {
+        let mut rng = StdRng::seed_from_u64(1);
+        for _ in 0..2000 {
+            let letters = (0..rng.random_range(1..8)).map(|_| "./\\%2F\n\"aä ".chars().choose(&mut rng).unwrap());
+            let table: String = letters.collect();
+            let path = Path::new("d").join(name(&table, Format::Csv));
+            assert_eq!((path.parent(), table_of(&path)), (Some(Path::new("d")), Some((table, Format::Csv))));
+        }
+        assert_eq!(table_of(Path::new("sale.0001.PARQUET")), Some(("sale".to_owned(), Format::Parquet)));
+        assert_eq!(table_of(Path::new("._sale.csv")), None);
+    }
+}

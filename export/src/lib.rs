@@ -1,0 +1,148 @@
+//! Tables as files for other tools, CSV or Parquet, and back. It is a SQL client like any other, and knows nothing of the server.
+//!
+//! An export is one epoch of the database; a file gets its name when all are whole. An import is one transaction, into tables that exist. Memory does
+//! not grow with the tables.
+
+mod csv;
+mod files;
+mod parquet;
+mod tables;
+
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use futures::SinkExt as _;
+use tokio::sync::mpsc;
+use tokio_postgres::Client;
+
+pub use files::Format;
+use tables::{Table, quoted};
+
+/// Whatever the database's sessions begin with, files are the same, and long work is not cut short.
+const SETTINGS: &str = "SET TimeZone = 'UTC'; SET DateStyle = 'ISO, MDY'; SET IntervalStyle = postgres; SET bytea_output = hex; \
+    SET extra_float_digits = 1; SET statement_timeout = 0; SET transaction_timeout = 0; SET lock_timeout = 0; \
+    SET idle_in_transaction_session_timeout = 0; SET idle_session_timeout = 0";
+
+/// Why nothing was exported or imported. The texts are for operators.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// What was asked for makes no sense.
+    #[error("{0}")]
+    Invalid(String),
+    /// A file cannot be written or read, or the database has refused its rows.
+    #[error("{}: {why}", path.display())]
+    File {
+        /// Which.
+        path: PathBuf,
+        /// What is wrong.
+        why: Box<Error>,
+    },
+    /// See there.
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    /// See there.
+    #[error(transparent)]
+    Parquet(#[from] ::parquet::errors::ParquetError),
+    /// The database has refused, or the connection broke.
+    #[error("{}", said(.0))]
+    Database(#[from] tokio_postgres::Error),
+}
+
+fn said(error: &tokio_postgres::Error) -> String {
+    let Some(refusal) = error.as_db_error() else {
+        return std::error::Error::source(error).map_or(error.to_string(), |cause| format!("{error}: {cause}"));
+    };
+    let more = [refusal.where_(), refusal.detail(), refusal.hint()].into_iter().flatten();
+    more.fold(format!("{} ({})", refusal.message(), refusal.code().code()), |text, more| format!("{text}; {more}"))
+}
+
+impl Error {
+    fn about(self, path: &Path) -> Error {
+        Error::File { path: path.to_owned(), why: Box::new(self) }
+    }
+}
+
+/// One table and its file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Transferred {
+    /// Its name.
+    pub table: String,
+    /// The file.
+    pub path: PathBuf,
+    /// How many.
+    pub rows: u64,
+}
+
+/// Writes the tables that are named, or all, into a directory, as they are at an epoch: a new one unless one is given. Gives its number.
+///
+/// # Errors
+/// Any; no file is left then, and none that was there is ever replaced.
+pub async fn export(
+    client: &Client,
+    (directory, format): (&Path, Format),
+    named: &[String],
+    epoch: Option<u64>,
+) -> Result<(u64, Vec<Transferred>), Error> {
+    let epoch = match epoch {
+        Some(epoch) => epoch,
+        None => client.query_one("CALL epoch_create()", &[]).await?.try_get::<_, i64>(0)?.unsigned_abs(),
+    };
+    client.batch_execute(&format!("{SETTINGS}; BEGIN AS OF SYSTEM TIME {epoch}")).await?;
+    let tables = tables::read(client, named).await?;
+    let names = tables.iter().map(|table| files::name(&table.name, format));
+    let (mut drafts, mut done) = (files::Drafts::new(directory, names)?, Vec::new());
+    for (number, table) in tables.iter().enumerate() {
+        let (path, file) = drafts.create(number)?;
+        let rows = match format {
+            Format::Csv => csv::write(client, table, file).await,
+            Format::Parquet => parquet::write(client, table, file).await,
+        };
+        done.push(Transferred { rows: rows.map_err(|error| error.about(&path))?, table: table.name.clone(), path });
+    }
+    client.batch_execute("COMMIT").await?;
+    drafts.finish().map(|()| (epoch, done))
+}
+
+/// Adds the rows of a file, or of those in a directory, to the tables whose names they have: parents before their children. Then the sequences of these go
+/// on behind their columns. With tables `named`, only their files are read; a single file goes into the one that is named.
+///
+/// # Errors
+/// Any; no row is added then, unless the error says that the outcome of the commit is unknown.
+pub async fn import(client: &Client, from: &Path, named: &[String]) -> Result<Vec<Transferred>, Error> {
+    let files = files::find(from, named)?;
+    client.batch_execute(&format!("{SETTINGS}; BEGIN; SET CONSTRAINTS ALL DEFERRED")).await?;
+    let names = Vec::from_iter(files.iter().map(|(table, ..)| table.clone()));
+    let (tables, mut done) = (tables::parents_first(tables::read(client, &names).await?), Vec::new());
+    for table in &tables {
+        for (_, path, format) in files.iter().filter(|(name, ..)| *name == table.name) {
+            let rows = copy_in(client, table, path, *format).await.map_err(|error| error.about(path))?;
+            done.push(Transferred { table: table.name.clone(), path: path.clone(), rows });
+        }
+    }
+    // Before the commit: numbers that are left out do no harm, those that come twice do.
+    for table in &tables {
+        table.advance_sequences(client).await?;
+    }
+    client.batch_execute("COMMIT").await?;
+    Ok(done)
+}
+
+/// Gives data for COPY to a function, a piece at a time, until that says `false`.
+type Reading = Box<dyn FnOnce(&dyn Fn(Bytes) -> bool) -> Result<(), Error> + Send>;
+
+async fn copy_in(client: &Client, table: &Table, path: &Path, format: Format) -> Result<u64, Error> {
+    let (columns, reading, options) = match format {
+        Format::Csv => csv::read(path).map(|(columns, reading)| (columns, reading, "(FORMAT csv, HEADER)"))?,
+        Format::Parquet => parquet::read(path, table).map(|(columns, reading)| (columns, reading, "(FORMAT text)"))?,
+    };
+    let columns = Vec::from_iter(columns.iter().map(|name| quoted(table.spelling_of(name)))).join(", ");
+    let copy = format!("COPY {} ({columns}) FROM STDIN {options}", quoted(&table.name));
+    let (mut sink, (sender, mut pieces)) = (Box::pin(client.copy_in(&copy).await?), mpsc::channel(2));
+    let reader = tokio::task::spawn_blocking(move || reading(&|piece| sender.blocking_send(piece).is_ok()));
+    while let Some(piece) = pieces.recv().await {
+        sink.send(piece).await?;
+    }
+    // The library for Parquet panics at some damage.
+    reader.await.map_err(|_| Error::Invalid("the file is damaged".to_owned()))??;
+    Ok(sink.as_mut().finish().await?)
+}

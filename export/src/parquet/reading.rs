@@ -1,0 +1,249 @@
+//! From the columns of a file, whoever wrote it, to the text that COPY takes; the table's own types then say what it means.
+
+use std::fs::File;
+use std::path::Path;
+
+use bytes::Bytes;
+use chrono::{Datelike as _, NaiveDate};
+use parquet::basic::{ConvertedType, LogicalType, TimeUnit, Type as Physical};
+use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
+use parquet::data_type::DataType;
+use parquet::file::reader::{FileReader as _, SerializedFileReader};
+use parquet::schema::types::ColumnDescriptor;
+use tokio_postgres::types::Type;
+
+use super::MICROS_A_DAY;
+use crate::tables::Table;
+use crate::{Error, Reading};
+
+/// Rows that are read at once.
+const BATCH_ROWS: usize = 1024;
+/// Days from the year 1 to 1970, and of 400 years, after which the calendar repeats itself.
+const DAYS_TO_1970: i64 = 719_163;
+const DAYS_A_CYCLE: i64 = 146_097;
+
+/// What the numbers or bytes of a column stand for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Meaning {
+    Plain,
+    Unsigned,
+    Text,
+    Uuid,
+    /// With so many digits behind the point.
+    Decimal(u8),
+    Date,
+    /// In units of which a second has so many.
+    Time(i64),
+    Timestamp(i64),
+}
+
+/// `target` is the type of the table's column.
+fn meaning(column: &ColumnDescriptor, target: Option<&Type>) -> Option<Meaning> {
+    let per_second = |unit: &TimeUnit| match unit {
+        TimeUnit::MILLIS => 1000,
+        TimeUnit::MICROS => 1_000_000,
+        TimeUnit::NANOS => 1_000_000_000,
+    };
+    Some(match (column.logical_type_ref(), column.converted_type()) {
+        _ if column.max_rep_level() > 0 || column.path().parts().len() > 1 => return None,
+        (Some(LogicalType::Time(time)), _) => Meaning::Time(per_second(&time.unit)),
+        (Some(LogicalType::Timestamp(timestamp)), _) => Meaning::Timestamp(per_second(&timestamp.unit)),
+        (Some(LogicalType::Uuid), _) => Meaning::Uuid,
+        (Some(LogicalType::Float16), _) | (_, ConvertedType::INTERVAL) => return None,
+        (_, ConvertedType::UTF8 | ConvertedType::ENUM | ConvertedType::JSON) => Meaning::Text,
+        (_, ConvertedType::DECIMAL) => Meaning::Decimal(column.type_scale().try_into().ok()?),
+        (_, ConvertedType::DATE) => Meaning::Date,
+        (_, ConvertedType::TIME_MILLIS) => Meaning::Time(1000),
+        (_, ConvertedType::TIME_MICROS) => Meaning::Time(1_000_000),
+        (_, ConvertedType::TIMESTAMP_MILLIS) => Meaning::Timestamp(1000),
+        (_, ConvertedType::TIMESTAMP_MICROS) => Meaning::Timestamp(1_000_000),
+        (_, ConvertedType::UINT_32 | ConvertedType::UINT_64) => Meaning::Unsigned,
+        // Older tools do not say that bytes are text.
+        _ if column.physical_type() == Physical::BYTE_ARRAY && target != Some(&Type::BYTEA) => Meaning::Text,
+        // A duration is a number of which the file does not say the unit.
+        _ if target == Some(&Type::INTERVAL) => return None,
+        _ => Meaning::Plain,
+    })
+}
+
+/// The day so many after 1970-01-01, and what has to follow its time.
+fn date(days: i64) -> (String, &'static str) {
+    // The library's years end sooner than those of a column.
+    let (cycles, within) =
+        ((days + DAYS_TO_1970).div_euclid(DAYS_A_CYCLE), (days + DAYS_TO_1970).rem_euclid(DAYS_A_CYCLE));
+    let day = NaiveDate::from_num_days_from_ce_opt(within as i32).expect("it lies in the first 400 years");
+    let year = i64::from(day.year()) + cycles * 400;
+    let (year, era) = if year > 0 { (year, "") } else { (1 - year, " BC") };
+    (format!("{year:04}-{:02}-{:02}", day.month(), day.day()), era)
+}
+
+fn time(micros: i64) -> String {
+    let seconds = micros / 1_000_000;
+    format!("{:02}:{:02}:{:02}.{:06}", seconds / 3600, seconds / 60 % 60, seconds % 60, micros % 1_000_000)
+}
+
+fn decimal(unscaled: i128, scale: u8) -> String {
+    let (sign, scale) = (if unscaled < 0 { "-" } else { "" }, usize::from(scale));
+    let digits = format!("{:0width$}", unscaled.unsigned_abs(), width = scale + 1);
+    let (whole, fraction) = digits.split_at(digits.len() - scale);
+    format!("{sign}{whole}{}{fraction}", if scale > 0 { "." } else { "" })
+}
+
+/// `most` is the greatest number that its column can hold.
+fn number(value: i64, most: i64, meaning: Meaning) -> String {
+    let micros = |per_second| (i128::from(value) * 1_000_000).div_euclid(i128::from(per_second));
+    match meaning {
+        Meaning::Date | Meaning::Timestamp(_) if value == most => "infinity".to_owned(),
+        Meaning::Date | Meaning::Timestamp(_) if value <= -most => "-infinity".to_owned(),
+        Meaning::Date => {
+            let (date, era) = date(value);
+            date + era
+        }
+        Meaning::Timestamp(per_second) => {
+            let (micros, day) = (micros(per_second), i128::from(MICROS_A_DAY));
+            let (date, era) = date(micros.div_euclid(day) as i64);
+            format!("{date} {}{era}", time(micros.rem_euclid(day) as i64))
+        }
+        Meaning::Time(per_second) => time(micros(per_second) as i64),
+        Meaning::Decimal(scale) => decimal(value.into(), scale),
+        Meaning::Unsigned => (value as u64 & (most as u64 * 2 + 1)).to_string(),
+        Meaning::Plain | Meaning::Text | Meaning::Uuid => value.to_string(),
+    }
+}
+
+fn bytes(value: &[u8], meaning: Meaning) -> Option<String> {
+    Some(match meaning {
+        Meaning::Text => {
+            let text = str::from_utf8(value).ok()?.replace('\\', "\\\\");
+            text.replace('\t', "\\t").replace('\n', "\\n").replace('\r', "\\r")
+        }
+        Meaning::Uuid => uuid::Uuid::from_slice(value).ok()?.to_string(),
+        Meaning::Decimal(scale) => {
+            let mut wide = [if *value.first()? < 0x80 { 0 } else { 0xff }; 16];
+            wide.get_mut(16_usize.checked_sub(value.len())?..)?.copy_from_slice(value);
+            decimal(i128::from_be_bytes(wide), scale)
+        }
+        _ => format!("\\\\x{}", hex::encode(value)),
+    })
+}
+
+/// Whole ones fit integers, too: pandas makes floats of those if one is NULL.
+fn float(value: impl std::fmt::Debug) -> Option<String> {
+    Some(format!("{value:?}").trim_end_matches(".0").to_owned())
+}
+
+/// The next values of a column, as COPY takes them.
+fn next<T: DataType>(
+    reader: &mut ColumnReaderImpl<T>,
+    column: &ColumnDescriptor,
+    text: impl Fn(&T::T) -> Option<String>,
+) -> Result<Vec<String>, Error> {
+    let (mut levels, mut values) = (Vec::new(), Vec::new());
+    let (rows, ..) = reader.read_records(BATCH_ROWS, Some(&mut levels), None, &mut values)?;
+    let mut values = values.iter();
+    let mut text_of = |row: usize| match levels.get(row) {
+        Some(0) => Some("\\N".to_owned()),
+        _ => text(values.next()?),
+    };
+    let unfit =
+        || Error::Invalid(format!("column {:?} has a value that is not of its type, or too large", column.name()));
+    (0..rows).map(|row| text_of(row).ok_or_else(unfit)).collect()
+}
+
+fn next_of(reader: &mut ColumnReader, column: &ColumnDescriptor, meaning: Meaning) -> Result<Vec<String>, Error> {
+    match reader {
+        ColumnReader::BoolColumnReader(reader) => next(reader, column, |value| Some(value.to_string())),
+        ColumnReader::Int32ColumnReader(reader) => {
+            next(reader, column, |value| Some(number((*value).into(), i32::MAX.into(), meaning)))
+        }
+        ColumnReader::Int64ColumnReader(reader) => {
+            next(reader, column, |value| Some(number(*value, i64::MAX, meaning)))
+        }
+        ColumnReader::Int96ColumnReader(reader) => {
+            next(reader, column, |value| Some(number(value.to_micros(), i64::MAX, Meaning::Timestamp(1_000_000))))
+        }
+        ColumnReader::FloatColumnReader(reader) => next(reader, column, |value| float(value)),
+        ColumnReader::DoubleColumnReader(reader) => next(reader, column, |value| float(value)),
+        ColumnReader::ByteArrayColumnReader(reader) => next(reader, column, |value| bytes(value.data(), meaning)),
+        ColumnReader::FixedLenByteArrayColumnReader(reader) => {
+            next(reader, column, |value| bytes(value.data(), meaning))
+        }
+    }
+}
+
+/// The names of a file's columns, and its rows.
+pub(crate) fn read(path: &Path, table: &Table) -> Result<(Vec<String>, Reading), Error> {
+    let file = SerializedFileReader::new(File::open(path)?)?;
+    let (schema, mut columns) = (file.metadata().file_metadata().schema_descr_ptr(), Vec::new());
+    for (place, column) in schema.columns().iter().enumerate() {
+        let why = || {
+            format!("column {:?} is nested, or of a type that is not read; write it as text", column.path().parts()[0])
+        };
+        // pandas writes the numbers of its rows, too.
+        if !column.name().starts_with("__index_level_") {
+            columns.push((
+                place,
+                column.clone(),
+                meaning(column, table.type_of(column.name()).as_ref()).ok_or_else(|| Error::Invalid(why()))?,
+            ));
+        }
+    }
+    let names = columns.iter().map(|(_, column, _)| column.name().to_owned()).collect();
+    let reading = move |give: &dyn Fn(Bytes) -> bool| {
+        for number in 0..file.num_row_groups() {
+            let group = file.get_row_group(number)?;
+            let readers = columns.iter().map(|(place, ..)| group.get_column_reader(*place));
+            let mut readers = readers.collect::<Result<Vec<_>, _>>()?;
+            loop {
+                let batch =
+                    readers.iter_mut().zip(&columns).map(|(reader, (_, column, is))| next_of(reader, column, *is));
+                let (batch, mut lines) = (batch.collect::<Result<Vec<_>, _>>()?, String::new());
+                let rows = batch.first().map_or(0, Vec::len);
+                if batch.iter().any(|values| values.len() != rows) {
+                    return Err(Error::Invalid("its columns differ in length: it is damaged".to_owned()));
+                }
+                for (row, place) in (0..rows).flat_map(|row| (0..batch.len()).map(move |place| (row, place))) {
+                    lines.push_str(&batch[place][row]);
+                    lines.push(if place + 1 < batch.len() { '\t' } else { '\n' });
+                }
+                if rows == 0 {
+                    break;
+                } else if !give(lines.into()) {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    };
+    Ok((names, Box::new(reading)))
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn times_of_any_unit_are_those_of_the_calendar() {
+        let mut rng = StdRng::seed_from_u64(1);
+        for _ in 0..5000 {
+            let millis = rng.random_range(-62_135_596_800_000..253_402_300_800_000);
+            let wanted = chrono::DateTime::from_timestamp_millis(millis).unwrap().format("%F %T%.6f").to_string();
+            assert_eq!(number(millis, i64::MAX, Meaning::Timestamp(1000)), wanted);
+            assert_eq!(number(millis * 1000, i64::MAX, Meaning::Timestamp(1_000_000)), wanted);
+        }
+        assert_eq!(number(-1, i64::MAX, Meaning::Timestamp(1_000_000_000)), "1969-12-31 23:59:59.999999");
+        assert_eq!(number(-DAYS_TO_1970, i32::MAX.into(), Meaning::Date), "0001-12-31 BC");
+    }
+
+    #[test]
+    fn numbers_keep_their_signs_and_scales() {
+        assert_eq!([10.0, -0.0, 0.5, 1e20].map(|value| float(value).unwrap()), ["10", "-0", "0.5", "1e20"]);
+        assert_eq!(number(-1, i32::MAX.into(), Meaning::Unsigned), u32::MAX.to_string());
+        assert_eq!(number(-1, i64::MAX, Meaning::Unsigned), u64::MAX.to_string());
+        assert_eq!(bytes(&[0xff, 0x85], Meaning::Decimal(2)).unwrap(), "-1.23");
+        assert_eq!([decimal(5, 0), decimal(-5, 3)], ["5", "-0.005"]);
+        assert_eq!((bytes(&[], Meaning::Decimal(0)), bytes(&[1; 17], Meaning::Decimal(0))), (None, None));
+    }
+}

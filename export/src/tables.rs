@@ -1,0 +1,102 @@
+//! What the catalog says of tables.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+use crate::Error;
+
+/// A column that is not generated.
+#[derive(Clone, Debug)]
+pub(crate) struct Column {
+    pub(crate) name: String,
+    pub(crate) type_oid: u32,
+    /// PostgreSQL's `atttypmod`.
+    pub(crate) modifier: i32,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Table {
+    oid: u32,
+    pub(crate) name: String,
+    pub(crate) columns: Vec<Column>,
+    /// Those that its foreign keys refer to.
+    parents: Vec<u32>,
+}
+
+/// A name as SQL takes it, whatever is in it.
+pub(crate) fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// The tables that are named, or all; by name.
+pub(crate) async fn read(client: &Client, named: &[String]) -> Result<Vec<Table>, Error> {
+    let columns = "SELECT c.oid, c.relname::text, a.attname::text, a.atttypid, a.atttypmod
+        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_attribute a ON a.attrelid = c.oid
+        WHERE n.nspname = 'public' AND c.relkind = 'r' AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated <> 's' ORDER BY a.attnum";
+    let mut tables = BTreeMap::<u32, Table>::new();
+    for row in client.query(columns, &[]).await? {
+        let table = tables.entry(row.try_get(0)?).or_default();
+        (table.oid, table.name) = (row.try_get(0)?, row.try_get(1)?);
+        table.columns.push(Column { name: row.try_get(2)?, type_oid: row.try_get(3)?, modifier: row.try_get(4)? });
+    }
+    for row in client.query("SELECT conrelid, confrelid FROM pg_constraint WHERE contype = 'f'", &[]).await? {
+        let (child, parent): (u32, u32) = (row.try_get(0)?, row.try_get(1)?);
+        tables.entry(child).and_modify(|table| table.parents.push(parent));
+    }
+    let mut tables =
+        Vec::from_iter(tables.into_values().filter(|table| named.is_empty() || named.contains(&table.name)));
+    tables.sort_by(|one, other| one.name.cmp(&other.name));
+    match named.iter().find(|name| tables.iter().all(|table| table.name != **name)) {
+        Some(missing) => Err(Error::Invalid(format!("the database has no table {missing:?}"))),
+        None => Ok(tables),
+    }
+}
+
+/// As far as circles allow.
+pub(crate) fn parents_first(mut left: Vec<Table>) -> Vec<Table> {
+    let (mut ordered, mut waiting) = (Vec::new(), BTreeSet::from_iter(left.iter().map(|table| table.oid)));
+    while !left.is_empty() {
+        let is_free =
+            |table: &Table| table.parents.iter().all(|parent| *parent == table.oid || !waiting.contains(parent));
+        let next = left.remove(left.iter().position(is_free).unwrap_or(0));
+        waiting.remove(&next.oid);
+        ordered.push(next);
+    }
+    ordered
+}
+
+impl Table {
+    /// The column that a file means: other tools write names in capitals, or with blanks around them.
+    pub(crate) fn spelling_of<'a>(&'a self, name: &'a str) -> &'a str {
+        let names = || self.columns.iter().map(|column| column.name.as_str());
+        let alike = || names().find(|own| own.eq_ignore_ascii_case(name.trim()));
+        names().find(|own| *own == name).or_else(alike).unwrap_or(name)
+    }
+
+    /// The type of the column that a file means.
+    pub(crate) fn type_of(&self, name: &str) -> Option<Type> {
+        Type::from_oid(self.columns.iter().find(|column| column.name == self.spelling_of(name))?.type_oid)
+    }
+
+    /// Has the sequences that its columns own go on behind what is in those.
+    pub(crate) async fn advance_sequences(&self, client: &Client) -> Result<(), Error> {
+        let owned = "SELECT s.seqrelid::regclass::text, a.attname::text, s.seqincrement > 0, s.seqmin, s.seqmax
+            FROM pg_sequence s JOIN pg_depend d ON d.objid = s.seqrelid JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
+            WHERE d.refobjid = $1 AND d.deptype IN ('a', 'i') AND a.atttypid IN (20, 21, 23)";
+        for row in client.query(owned, &[&self.oid]).await? {
+            let (sequence, column): (&str, _) = (row.try_get(0)?, quoted(row.try_get(1)?));
+            let (furthest, beyond) = if row.try_get(2)? { ("max", "greatest") } else { ("min", "least") };
+            let (table, least, most): (_, i64, i64) = (quoted(&self.name), row.try_get(3)?, row.try_get(4)?);
+            let taken =
+                format!("SELECT {furthest}({column}) AS n FROM {table} WHERE {column} BETWEEN {least} AND {most}");
+            // Also if it is beyond already: the numbers that gateways hold may not be.
+            let advance = format!(
+                "SELECT setval($1::text, {beyond}(n, last_value)) FROM ({taken}) AS taken, {sequence} WHERE n IS NOT NULL"
+            );
+            client.execute(&advance, &[&sequence]).await?;
+        }
+        Ok(())
+    }
+}

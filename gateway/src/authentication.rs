@@ -1,0 +1,168 @@
+//! Who a client is: by its certificate or by SCRAM once the grid is secured, and before that by its word, if it comes from where that is believed.
+//!
+//! A role that does not exist, or has no password, goes through the same exchange as any other, with a made-up salt that is the same at every instance.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::time::{Duration, SystemTime};
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
+use quorate_sql::catalog::Roles;
+use quorate_sql::error::{Error, SqlState};
+use quorate_sql::parse::Verifier;
+use quorate_sql::value::timestamp_from_system;
+use quorate_tls::Kind;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::Instant;
+
+use crate::message::{self, violation};
+use crate::scram::{self, Exchange};
+use crate::startup::{Client, Refusal};
+use crate::{Config, reply};
+
+/// What a wrong password costs all later attempts for the same role from the same address, and how long one waits at most.
+const PENALTY: Duration = Duration::from_millis(250);
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// Above so many entries those are forgotten that are over.
+const REMEMBERED: usize = 1000;
+/// As real verifiers have them.
+const ITERATIONS: u32 = 4096;
+const SALT_BYTES: usize = 16;
+
+/// When each role is next answered at each address. A right password waits too: else it would be told by its speed.
+#[derive(Default)]
+pub(crate) struct Failures(Mutex<HashMap<(IpAddr, String), Instant>>);
+
+impl Failures {
+    fn answer_at(&self, address: IpAddr, user: &str, has_failed: bool) -> Option<Instant> {
+        let (mut all, now, key) = (self.0.lock(), Instant::now(), (address, user.to_owned()));
+        let free = all.get(&key).copied().filter(|free| *free > now);
+        if !has_failed {
+            return free;
+        }
+        if all.len() > REMEMBERED {
+            all.retain(|_, free| *free > now);
+        }
+        let at = (free.unwrap_or(now) + PENALTY).min(now + WAIT_MAX);
+        all.insert(key, at);
+        Some(at)
+    }
+}
+
+fn refused(message: impl Into<String>, hint: &str) -> Error {
+    Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).with_hint(hint)
+}
+
+impl Client {
+    /// 28000 for a connection without TLS where that is needed.
+    pub(crate) fn admit_channel(&self, config: &Config) -> Result<(), Error> {
+        if self.is_encrypted() || self.is_local() || config.without_tls {
+            return Ok(());
+        }
+        Err(refused("connections from other machines need TLS", "Connect with sslmode=verify-full."))
+    }
+
+    /// The OID of the role that it has proved to be; `None` where it need not.
+    pub(crate) async fn authenticate(
+        &mut self,
+        user: &str,
+        roles: &Roles,
+        config: &Config,
+        failures: &Failures,
+    ) -> Result<Option<u32>, Refusal> {
+        let Some(seed) = &roles.seed else {
+            if self.is_local() || config.without_passwords {
+                return Ok(None);
+            }
+            let message = "this grid has no passwords yet, and takes sessions only from the machines of its instances";
+            return Err(refused(message, "quorate-admin gridSecure").into());
+        };
+        let role = roles.all.get(user);
+        // Only now: whoever knows the roles knows the keys too.
+        let certificate =
+            self.certificate.take().filter(|shown| config.credentials.iter().all(|own| !own.refuses(&shown.key)));
+        if !certificate.is_some_and(|shown| shown.kind == Some(Kind::Client) && shown.name == user) {
+            let salt = scram::sign(seed, user.as_bytes())[..SALT_BYTES].to_vec();
+            let made_up =
+                Verifier { iterations: ITERATIONS, salt, stored_key: rand::random(), server_key: rand::random() };
+            let server_final = self.exchange(role.and_then(|role| role.verifier.as_ref()).unwrap_or(&made_up)).await?;
+            let now = timestamp_from_system(SystemTime::now());
+            let server_final =
+                server_final.filter(|_| role.is_some_and(|role| role.valid_until.is_none_or(|end| now < end)));
+            if let Some(at) = failures.answer_at(self.address.ip(), user, server_final.is_none()) {
+                tokio::time::sleep_until(at).await;
+            }
+            let Some(server_final) = server_final else {
+                // A name that is no role may be a password in the wrong field.
+                tracing::info!(client = %self.address, role = ?role.map(|_| user), "wrong password");
+                let message = format!("password authentication failed for user \"{user}\"");
+                return Err(Error::new(SqlState::INVALID_PASSWORD, message).into());
+            };
+            self.ask(reply::SASL_FINAL, server_final.as_bytes()).await?;
+        }
+        let role = role.filter(|role| role.login);
+        Ok(Some(
+            role.ok_or_else(|| refused(format!("role \"{user}\" is not permitted to log in"), "It needs LOGIN."))?.oid,
+        ))
+    }
+
+    async fn exchange(&mut self, verifier: &Verifier) -> Result<Option<String>, Refusal> {
+        let offer = self.end_point.iter().map(|_| scram::BOUND).chain([scram::PLAIN, ""]);
+        self.ask(reply::SASL, offer.flat_map(|mechanism| [mechanism, "\0"]).collect::<String>().as_bytes()).await?;
+        // The mechanism, a zero, the length of the rest, and the rest.
+        let first = self.answer().await?;
+        let end = first.iter().position(|byte| *byte == 0).unwrap_or(first.len());
+        let first = (text(&first[..end])?, text(first.get(end + 5..).unwrap_or_default())?);
+        let nonce = BASE64_STANDARD.encode(rand::random::<[u8; 18]>());
+        let exchange = Exchange::begin(verifier, first, self.end_point.as_deref(), &nonce)?;
+        self.ask(reply::SASL_CONTINUE, exchange.server_first.as_bytes()).await?;
+        Ok(exchange.finish(text(&self.answer().await?)?)?)
+    }
+
+    async fn ask(&mut self, step: i32, data: &[u8]) -> std::io::Result<()> {
+        let mut output = BytesMut::new();
+        reply::authentication(step, data, &mut output);
+        self.stream.write_all(&output).await?;
+        self.stream.flush().await
+    }
+
+    async fn answer(&mut self) -> Result<Bytes, Refusal> {
+        loop {
+            // Before room is made for it.
+            if self.input.first().is_some_and(|kind| *kind != b'p') {
+                return Err(violation("expected SASL response").into());
+            }
+            if let Some(frame) = message::next_frame(&mut self.input, 0)? {
+                return Ok(frame.body);
+            }
+            if self.stream.read_buf(&mut self.input).await? == 0 {
+                // As psql does before it asks its user for the password.
+                return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
+            }
+        }
+    }
+}
+
+fn text(bytes: &[u8]) -> Result<&str, Error> {
+    std::str::from_utf8(bytes).map_err(|_| violation("malformed SCRAM message"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn guesses_slow_down_only_those_for_the_same_role_from_the_same_address() {
+        let (failures, here, there) = (Failures::default(), IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let waits =
+            |address, user, has_failed| failures.answer_at(address, user, has_failed).map(|at| at - Instant::now());
+        assert_eq!([waits(here, "ann", true), waits(here, "ann", true)], [Some(PENALTY), Some(2 * PENALTY)]);
+        assert_eq!(
+            [waits(here, "ann", false), waits(here, "bob", false), waits(there, "ann", false)],
+            [Some(2 * PENALTY), None, None]
+        );
+        assert_eq!((0..100).filter_map(|_| waits(here, "ann", true)).max(), Some(WAIT_MAX));
+    }
+}

@@ -1,0 +1,65 @@
+//! `gridSecure` and `gridRevoke`. Both return once the instances that are up have heard: the operator's next step is to try the door.
+
+use quorate_proto::admin::{self as pb, AdminClient};
+use tokio::time::Instant;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status as GrpcStatus};
+
+use super::{ACTIVE_TIMEOUT, AdminService, LOOK_AGAIN, Port, PortError, forwarded_change};
+use crate::command::{Command, Reply};
+use crate::keys;
+use crate::roles::{self, Secret};
+
+/// Hexadecimal digits of a key's fingerprint.
+const FINGERPRINT_DIGITS: usize = 32;
+
+impl<P: Port> AdminService<P> {
+    async fn announce(&self, command: Command) -> Result<(), PortError> {
+        let (reply, until) = (self.port.propose(command).await??, Instant::now() + ACTIVE_TIMEOUT);
+        let is_unheard = || matches!(reply, Reply::Changed { sequence } if self.port.live().heard_sequence < sequence);
+        while is_unheard() && Instant::now() < until {
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn secure(
+        &self,
+        request: Request<pb::GridSecureRequest>,
+    ) -> Result<Response<pb::GridSecureReply>, GrpcStatus> {
+        let pb::GridSecureRequest { superuser, verifier } = request.get_ref();
+        if !verifier.starts_with("SCRAM-SHA-256$") || verifier.len() > 255 {
+            return Err(GrpcStatus::invalid_argument("verifier is one of SCRAM-SHA-256, not a password"));
+        }
+        let here = || async {
+            let already = self.port.read().await?.roles.seed.is_some();
+            let (verifier, seed) = (Secret(verifier.clone()), Secret(uuid::Uuid::new_v4().to_string()));
+            let change = roles::Change::Secure { superuser: superuser.clone(), verifier, seed };
+            self.announce(Command::Roles { change, at_ms: self.port.now_ms() }).await?;
+            Ok(pb::GridSecureReply { already })
+        };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.grid_secure(request).await };
+        self.inquire(&request, here, there).await.map_err(forwarded_change)
+    }
+
+    pub(super) async fn revoke(
+        &self,
+        request: Request<pb::GridRevokeRequest>,
+    ) -> Result<Response<pb::GridRevokeReply>, GrpcStatus> {
+        let key = request.get_ref().key.to_ascii_lowercase();
+        if key.len() != FINGERPRINT_DIGITS || !key.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            let text = format!(
+                "A key has {FINGERPRINT_DIGITS} hexadecimal digits: quorate cert show and the audit log name it"
+            );
+            return Err(quorate_proto::Refused { number: 0, text, hint: String::new() }
+                .into_status(tonic::Code::InvalidArgument));
+        }
+        let here = || async {
+            self.announce(Command::Keys { change: keys::Change::Revoke(key.clone()), at_ms: self.port.now_ms() })
+                .await?;
+            Ok(pb::GridRevokeReply { refused: self.port.read().await?.refused_keys().into_iter().collect() })
+        };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.grid_revoke(request).await };
+        self.inquire(&request, here, there).await.map_err(forwarded_change)
+    }
+}

@@ -1,0 +1,177 @@
+//! Who may give which command, and the audit log.
+//!
+//! Every request passes here before the service sees it. The list below has to name every call of the contract, or this does not compile. The
+//! server says who calls by a [`Caller`] in the request's extensions; a request without one is refused.
+
+use std::sync::Arc;
+
+use quorate_proto::{self as proto, admin as pb};
+use serde::Serialize;
+use serde_json::json;
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Request, Response, Status as GrpcStatus};
+
+use super::{AdminService, Port};
+use crate::keys::Proof;
+
+/// In a forwarded request: who gave it, and its proof. The instance that was asked may be behind with what counts.
+const ON_BEHALF_OF: &str = "quorate-caller-bin";
+/// The number of the refusal for want of rights.
+const NOT_PERMITTED: u32 = 72;
+/// Bytes of a request that the audit log shows.
+const AUDITED_BYTES_MAX: usize = 16 << 10;
+
+/// What a caller may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Clearance {
+    /// Nothing.
+    None,
+    /// What changes nothing.
+    Viewer,
+    /// Everything.
+    Operator,
+    /// Everything, also in the name of an operator.
+    Instance,
+}
+
+/// Who is at the other end of a connection.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    /// For people: who, and from where.
+    pub name: String,
+    /// What it may do.
+    pub clearance: Clearance,
+    /// How it has shown that, if at all.
+    pub proof: Option<Proof>,
+}
+
+/// Has a request that is passed on say who gave it.
+pub(super) fn on_behalf_of<Q>(original: &Request<Q>, copy: &mut Request<Q>) {
+    if let Some(caller) = original.extensions().get::<Caller>() {
+        let named = json!([caller.name, caller.proof]).to_string();
+        copy.metadata_mut().insert_bin(ON_BEHALF_OF, MetadataValue::from_bytes(named.as_bytes()));
+    }
+}
+
+/// The operators' service behind its guard.
+#[derive(Debug)]
+pub struct Guarded<P>(AdminService<P>);
+
+impl<P: Port> Guarded<P> {
+    /// That of one instance.
+    pub fn new(port: Arc<P>) -> Self {
+        Self(AdminService::new(port))
+    }
+
+    async fn guard<Q: Serialize, T, F: Future<Output = Result<Response<T>, GrpcStatus>>>(
+        &self,
+        (command, only_looks): (&str, bool),
+        mut request: Request<Q>,
+        serve: impl FnOnce(Request<Q>) -> F,
+    ) -> Result<Response<T>, GrpcStatus> {
+        let nobody = || Caller { name: "nobody".to_owned(), clearance: Clearance::None, proof: None };
+        let mut caller = request.extensions().get::<Caller>().cloned().unwrap_or_else(nobody);
+        let named = request.metadata().get_bin(ON_BEHALF_OF).and_then(|name| name.to_bytes().ok());
+        let named = named.filter(|_| caller.clearance == Clearance::Instance);
+        let holds = |caller: &Caller| caller.proof.as_ref().is_none_or(|proof| self.0.port.takes(proof));
+        let (mut still_holds, mut via) = (holds(&caller), None);
+        if let Some((name, proof)) = named.and_then(|named| serde_json::from_slice(&named).ok()) {
+            via = Some(std::mem::replace(&mut caller, Caller { name, clearance: Clearance::Operator, proof }).name);
+            still_holds &= holds(&caller);
+        }
+        let is_allowed =
+            still_holds && caller.clearance >= if only_looks { Clearance::Viewer } else { Clearance::Operator };
+        if is_allowed && only_looks {
+            request.extensions_mut().insert(caller);
+            return serve(request).await;
+        }
+        let mut said = json!(request.get_ref());
+        if let Some(fields) = said.as_object_mut() {
+            fields.remove("verifier");
+            // What is refused may have credentials anywhere in it.
+            if let Some(location) =
+                fields.get_mut("location").filter(|url| url.as_str().is_some_and(|url| url.contains(['@', '?'])))
+            {
+                let url = location.as_str().and_then(|url| url.split('?').next()).unwrap_or_default();
+                *location = json!(if location.to_string().contains('@') { "…" } else { url });
+            }
+        }
+        if said.to_string().len() > AUDITED_BYTES_MAX {
+            said = json!("too long");
+        }
+        let audit = |outcome: &str| {
+            let time_ms = self.0.port.now_ms();
+            let entry = json!({ "time_ms": time_ms, "caller": caller.name, "via": via, "command": command, "request": said, "outcome": outcome });
+            self.0.port.audit(&entry.to_string());
+        };
+        if !is_allowed {
+            audit("denied");
+            let text = format!("This command is not for {}", caller.name);
+            let hint = "Use the certificate of an operator: quorate-admin --certificates DIRECTORY".to_owned();
+            return Err(proto::Refused { number: NOT_PERMITTED, text, hint }.into_status(Code::PermissionDenied));
+        }
+        // Before it is done: its caller may hang up, and the instance may end.
+        audit("asked");
+        request.extensions_mut().insert(caller.clone());
+        let answer = serve(request).await;
+        audit(answer.as_ref().map_or_else(GrpcStatus::message, |_| "accepted"));
+        answer
+    }
+}
+
+/// Each call with its types, and when it changes nothing and shows no user's rows.
+macro_rules! guarded {
+    ($($call:ident($request:ident) -> $reply:ident, $only_looks:expr;)*) => {
+        #[tonic::async_trait]
+        impl<P: Port> pb::Admin for Guarded<P> {
+            $(async fn $call(&self, request: Request<pb::$request>) -> Result<Response<pb::$reply>, GrpcStatus> {
+                let only_looks: fn(&pb::$request) -> bool = $only_looks;
+                let command = (stringify!($call), only_looks(request.get_ref()));
+                self.guard(command, request, |request| self.0.$call(request)).await
+            })*
+        }
+    };
+}
+
+guarded! {
+    grid_create(GridCreateRequest) -> GridCreateReply, |_| false;
+    grid_secure(GridSecureRequest) -> GridSecureReply, |_| false;
+    grid_revoke(GridRevokeRequest) -> GridRevokeReply, |_| false;
+    grid_display(GridDisplayRequest) -> GridDisplayReply, |_| true;
+    grid_events(GridEventsRequest) -> GridEventsReply, |_| true;
+    grid_upgrade(GridUpgradeRequest) -> GridUpgradeReply, |request| !request.finalize;
+    grid_balance(GridBalanceRequest) -> TopologyReply, |request| {
+        *request == pb::GridBalanceRequest { plan: request.plan, ..Default::default() }
+    };
+    mgmt_status(MgmtStatusRequest) -> MgmtStatusReply, |_| true;
+    mgmt_active_switch(MgmtChangeRequest) -> MgmtChangeReply, |_| false;
+    mgmt_standby_start(MgmtChangeRequest) -> MgmtChangeReply, |_| false;
+    mgmt_standby_stop(MgmtChangeRequest) -> MgmtChangeReply, |_| false;
+    mgmt_active_start(MgmtActiveStartRequest) -> MgmtChangeReply, |_| false;
+    instance_stop(InstanceStopRequest) -> InstanceStopReply, |_| false;
+    model_change(ModelChangeRequest) -> TopologyReply, |_| false;
+    db_create(DbCreateRequest) -> DbChangeReply, |_| false;
+    db_load(DbLoadRequest) -> DbChangeReply, |_| false;
+    db_open(DbOpenRequest) -> DbChangeReply, |_| false;
+    db_close(DbCloseRequest) -> DbChangeReply, |_| false;
+    db_unload(DbUnloadRequest) -> DbChangeReply, |_| false;
+    db_disconnect(DbDisconnectRequest) -> DbChangeReply, |_| false;
+    db_disconnect_status(DbDisconnectStatusRequest) -> DbDisconnectStatusReply, |_| true;
+    db_connections(DbConnectionsRequest) -> DbConnectionsReply, |_| true;
+    xact_rollback(XactRollbackRequest) -> XactRollbackReply, |_| false;
+    db_details(DbDetailsRequest) -> DbDetailsReply, |_| true;
+    db_destroy(DbDestroyRequest) -> DbChangeReply, |_| false;
+    db_status(DbStatusRequest) -> DbStatusReply, |_| true;
+    db_verify(DbVerifyRequest) -> DbVerifyReply, |_| false;
+    db_orphans(DbOrphansRequest) -> DbOrphansReply, |_| false;
+    db_distribute(DbDistributeRequest) -> DbDistributeReply, |request| {
+        *request == pb::DbDistributeRequest { database: request.database.clone(), ..Default::default() }
+    };
+    db_revive(DbReviveRequest) -> DbDistributeReply, |_| false;
+    db_epochs(DbEpochsRequest) -> DbEpochsReply, |_| true;
+    db_backup(DbBackupRequest) -> DbBackupReply, |request| {
+        *request == pb::DbBackupRequest { database: request.database.clone(), ..Default::default() }
+    };
+    db_restore(DbRestoreRequest) -> DbBackupReply, |_| false;
+    db_durability(DbDurabilityRequest) -> DbChangeReply, |_| false;
+}

@@ -1,0 +1,250 @@
+//! The epochs of a database as this instance makes and reads them.
+//!
+//! An epoch goes through the sets that are read by the map at its cut. It can be read as long as all of those keep it, so not after one has left or was
+//! lost. The instance that leads the first set makes the periodic ones; any makes those that its sessions ask for.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
+
+use futures::future::{join_all, try_join_all};
+use quorate_management::durability::Phase;
+use quorate_management::model::id_of;
+use quorate_proto::admin as pb;
+use quorate_sql::catalog::Catalog;
+use quorate_sql::error::{Error, SqlState};
+use quorate_sql::storage::{self, Moment, Past};
+use quorate_sql::value::timestamp_from_system;
+use quorate_txn::coordinator::{self, Options, TxnError};
+use quorate_txn::protocol::{Epoch, Selection, SetId, Standing};
+
+use super::catalog::{Known, MAP, table_key};
+use super::database::{Database, Inner};
+use super::errors::recovering;
+use super::transaction::SessionTransaction;
+
+/// How often an epoch is tried while the sets answer, and how long it waits in between at most.
+const ATTEMPTS: (u32, Duration) = (50, Duration::from_millis(20));
+/// Between two periodic epochs at durability 0, if none is set.
+const RELAXED_INTERVAL: Duration = Duration::from_secs(1);
+/// Between two attempts at one that a change of the durability waits for, or the end of the read-only mode.
+const AWAITED: Duration = Duration::from_millis(250);
+/// The most that are listed, the newest.
+const LISTED_MAX: u32 = 100_000;
+/// A list does not wait longer for a set to say which epochs it has let go of.
+const LOOK_MAX: Duration = Duration::from_secs(1);
+
+/// Lets all who wait for an epoch share the next one.
+#[derive(Default)]
+pub(super) struct Maker {
+    begun: AtomicU64,
+    /// The last attempt has frozen the sets in vain.
+    had_no_cut: AtomicBool,
+    /// Which of those has ended last, and how.
+    last: tokio::sync::Mutex<Option<(u64, Result<Epoch, Error>)>>,
+}
+
+/// Never ends. Without an `interval` none are made at durability 1.
+pub(super) async fn keep_making(database: Arc<Inner>, interval: Duration) {
+    let durability = &database.durability;
+    let period = if interval.is_zero() { RELAXED_INTERVAL } else { interval };
+    loop {
+        let is_periodic = tokio::select! {
+            () = quorate_raft::beat(period) => !interval.is_zero() || durability.order().phase != Phase::Synced,
+            () = durability.news.notified() => false,
+            () = tokio::time::sleep(AWAITED), if durability.awaits_epoch() => false,
+        };
+        let (order, is_awaited) = (durability.order(), durability.awaits_epoch());
+        if !database.works_at_level_2() || !(is_periodic || is_awaited) {
+            continue;
+        }
+        // Somebody has to find that it fails, also if no first set is left.
+        let is_failing = order.has_lost_set && matches!(order.phase, Phase::Changing | Phase::Relaxed);
+        if (is_failing || database.router.leads(database.starting_point().await.sets[0].0))
+            && let Err(error) = database.make_epoch(!is_awaited).await
+        {
+            tracing::debug!(database = database.name, %error, "an epoch is made later");
+        }
+    }
+}
+
+/// An epoch's time as a `timestamptz`.
+fn time_of(time_ms: u64) -> i64 {
+    timestamp_from_system(UNIX_EPOCH + Duration::from_millis(time_ms))
+}
+
+impl Inner {
+    /// An epoch with all that was committed before the call.
+    pub(super) async fn create_epoch(&self) -> Result<Epoch, Error> {
+        self.require_level_2("an epoch")?;
+        let asked = self.maker.begun.load(Ordering::SeqCst);
+        let mut last = self.maker.last.lock().await;
+        if let Some((_, made)) = last.as_ref().filter(|(number, _)| *number > asked) {
+            return made.clone();
+        }
+        let number = self.maker.begun.fetch_add(1, Ordering::SeqCst) + 1;
+        last.insert((number, self.make_epoch(false).await)).1.clone()
+    }
+
+    /// A new epoch; with `unless_unchanged` the newest, if the database is still as it was then.
+    pub(super) async fn make_epoch(&self, unless_unchanged: bool) -> Result<Epoch, Error> {
+        let order = self.durability.order();
+        let made = self.cut_and_mark(unless_unchanged).await;
+        self.durability.note_attempt(order, made.is_ok());
+        made
+    }
+
+    async fn cut_and_mark(&self, unless_unchanged: bool) -> Result<Epoch, Error> {
+        let fail = |error| self.error(error);
+        for _ in 0..ATTEMPTS.0 {
+            let known = self.whole_map().await?;
+            let sets: Vec<SetId> = known.sets_from(0).collect();
+            // Also so that nobody is frozen while a set is down.
+            let standings = self.coordinator.standings(&sets).await.map_err(fail)?;
+            let is_current =
+                |standing: &Standing| standing.is_unchanged() && standing.complete == standings[0].complete;
+            if let Some(newest) =
+                standings[0].complete.as_ref().filter(|_| unless_unchanged && standings.iter().all(is_current))
+            {
+                return Ok(newest.clone());
+            }
+            if self.maker.had_no_cut.load(Ordering::Relaxed) {
+                // A leader without a majority answers too, unless it has to prove that it leads.
+                let proven = sets.iter().map(|set| self.coordinator.find_epochs(*set, Selection::Newest(1)));
+                try_join_all(proven).await.map_err(fail)?;
+            }
+            let mut reader = self.coordinator.begin(Options::default());
+            let is_cut = reader.take_cut(&sets).await;
+            self.maker.had_no_cut.store(is_cut != Ok(true), Ordering::Relaxed);
+            if is_cut.map_err(fail)? {
+                if reader.get(sets[0], &[table_key(MAP)]).await.map_err(fail)?[0].as_ref() != known.rows.get(&MAP) {
+                    self.refresh_catalog(sets[0]).await?;
+                    continue;
+                }
+                let marked = standings.iter().map(|standing| standing.marked).max().unwrap_or(0);
+                if let Some(epoch) = self.coordinator.make_epoch(&reader, &sets, marked).await.map_err(fail)? {
+                    return Ok(epoch);
+                }
+            }
+            tokio::time::sleep(ATTEMPTS.1.mul_f64(rand::random())).await;
+        }
+        Err(Error::new(SqlState::SYSTEM_ERROR, "the replica sets could not be brought to one moment")
+            .with_hint("Try again; `quorate-admin dbStatus` shows whether one of them is in trouble."))
+    }
+
+    /// What a loss has torn is no state to go back to.
+    async fn whole_map(&self) -> Result<Arc<Known>, Error> {
+        if !self.starting_point().await.map.closed.is_empty() {
+            self.refresh_anywhere().await?;
+        }
+        Some(self.known()).filter(|known| known.map.closed.is_empty()).ok_or_else(recovering)
+    }
+
+    /// The newest first. The set that has been there longest is asked, since it has taken part in the most.
+    pub(super) async fn find_epochs(&self, selection: Selection) -> Result<Vec<Epoch>, Error> {
+        if !self.works_at_level_2() {
+            return Ok(Vec::new());
+        }
+        let mut sets: Vec<SetId> = self.starting_point().await.sets_from(0).collect();
+        sets.sort_by_key(|set| id_of(*set));
+        let mut found = Ok(Vec::new());
+        for set in sets {
+            found = self.coordinator.find_epochs(set, selection).await;
+            if !matches!(found, Err(TxnError::Unavailable { .. })) {
+                break;
+            }
+        }
+        let mut found = found.map_err(|error| self.error(error))?;
+        found.retain(|epoch| !self.router.any_ended(&epoch.sets));
+        Ok(found)
+    }
+
+    /// The epochs that can be read, the oldest first, and how the sets stand that have answered.
+    async fn list_epochs(&self) -> Result<(Vec<Epoch>, Vec<(SetId, Option<Standing>)>), Error> {
+        let mut epochs = self.find_epochs(Selection::Newest(LISTED_MAX)).await?;
+        let known = self.known();
+        let standings = join_all(known.sets_from(0).filter(|_| self.works_at_level_2()).map(async |set| {
+            let answer = tokio::time::timeout(LOOK_MAX, self.coordinator.standings(&[set])).await;
+            (set, answer.ok().and_then(Result::ok).and_then(|mut standings| standings.pop()))
+        }));
+        let standings = standings.await;
+        epochs.retain(|epoch| {
+            let mut own = standings.iter().filter(|(set, _)| epoch.sets.contains(set));
+            own.all(|(_, standing)| standing.as_ref().is_none_or(|standing| standing.keeps(epoch)))
+        });
+        epochs.reverse();
+        Ok((epochs, standings))
+    }
+
+    /// For `quorate_epochs`.
+    pub(super) async fn epochs(&self) -> Result<Vec<storage::Epoch>, Error> {
+        let told = |epoch: &Epoch| storage::Epoch { number: epoch.number, time: time_of(epoch.time_ms) };
+        Ok(self.list_epochs().await?.0.iter().map(told).collect())
+    }
+
+    /// The catalog as it was at an epoch.
+    pub(super) async fn known_at(&self, epoch: &Epoch) -> Result<Arc<Known>, Error> {
+        let mut known = Err(self.error(TxnError::EpochGone));
+        for set in epoch.sets.iter().filter(|_| !self.router.any_ended(&epoch.sets)) {
+            known = self.read_catalog(&mut self.coordinator.begin_at(epoch), *set).await;
+            if !known.as_ref().is_err_and(|error| error.code == SqlState::SYSTEM_ERROR) {
+                break;
+            }
+        }
+        known
+    }
+
+    pub(super) async fn past(self: &Arc<Self>, moment: Moment) -> Result<Arc<dyn Past>, Error> {
+        self.require_level_2("AS OF SYSTEM TIME")?;
+        let selection = match moment {
+            Moment::Epoch(number) => Selection::Number(number),
+            Moment::Time(time) => Selection::Until(u64::try_from(time.saturating_sub(time_of(0)) / 1000).unwrap_or(0)),
+        };
+        let epoch = self.find_epochs(selection).await?.pop().ok_or_else(|| moment.is_not_kept())?;
+        let (_reader, known) = (self.coordinator.begin_at(&epoch), self.known_at(&epoch).await?);
+        Ok(Arc::new(AtEpoch { database: self.clone(), epoch, known, _reader }))
+    }
+}
+
+impl Database {
+    /// For `dbStatus -epochs`.
+    pub async fn epoch_status(&self) -> Result<pb::DbEpochsReply, Error> {
+        let (epochs, standings) = self.inner.list_epochs().await?;
+        let shown = |epoch: &Epoch| pb::Epoch { number: epoch.number, time_ms: epoch.time_ms.try_into().unwrap_or(0) };
+        let of_set = |(set, standing): (SetId, Option<Standing>)| pb::SetEpochs {
+            number: self.inner.router.number_of(set).unwrap_or(0),
+            message: if standing.is_some() { "" } else { "it does not answer" }.to_owned(),
+            marked: standing.as_ref().map_or(0, |standing| standing.marked),
+            complete: standing.and_then(|standing| standing.complete).map_or(0, |epoch| epoch.number),
+        };
+        let mut replica_sets: Vec<_> = standings.into_iter().map(of_set).collect();
+        replica_sets.sort_by_key(|set| set.number);
+        let (oldest, newest) = (epochs.first().map(shown), epochs.last().map(shown));
+        Ok(pb::DbEpochsReply { database: self.inner.name.clone(), oldest, newest, replica_sets })
+    }
+}
+
+/// A database as it was.
+struct AtEpoch {
+    database: Arc<Inner>,
+    epoch: Epoch,
+    known: Arc<Known>,
+    /// Keeps the garbage threshold from passing the epoch.
+    _reader: coordinator::Transaction,
+}
+
+impl std::fmt::Debug for AtEpoch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.epoch.fmt(f)
+    }
+}
+
+impl Past for AtEpoch {
+    fn catalog(&self) -> Arc<Catalog> {
+        self.known.catalog.clone()
+    }
+
+    fn begin(&self) -> Box<dyn storage::Transaction> {
+        Box::new(SessionTransaction::at_epoch(self.database.clone(), &self.epoch, self.known.clone()))
+    }
+}

@@ -1,0 +1,270 @@
+//! The active manager's work on backups and restores: a task for each job of the model that is open.
+//!
+//! Nothing here has to be the only one at work, or to end well: the next active manager goes on from what is in the location and in the database. What may
+//! pass by itself is tried again for ever, and shown meanwhile; anything else ends the job.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use quorate_backup::{
+    Chain, Epoch, Error, Keep, Kind, Manifest, Name, Origin, Overseer, Repository, Source as _, Taker,
+};
+use quorate_management::backup::{Change, Good, Job, Place, Progress, State, Work};
+use quorate_management::{Command, DatabaseNumber, Millis, Model, Target};
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::databases::KnownDatabases;
+use super::distributor::Meter;
+use crate::data::backup::{BackedUp, Restored};
+use crate::data::database::Database;
+use crate::management::group::{ManagementGroup, now_ms};
+use crate::management::seat::Seat;
+
+/// Between two looks at the model; and the first pause after a failure.
+const LOOK: Duration = Duration::from_millis(250);
+/// The longest pause after a failure.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Between the beginnings of two continuous backups, at least.
+const SHIP_EVERY: Duration = Duration::from_secs(1);
+/// Between two reports of those to the model, each of which all instances write to their disks.
+const REPORT_EVERY: Duration = Duration::from_secs(60);
+
+/// See the module's text.
+#[derive(Default)]
+pub(crate) struct Backups {
+    /// By run, and whether it is to be given up.
+    at_work: Mutex<BTreeMap<(u64, bool), Task>>,
+}
+
+type Task = (Arc<Errand>, AbortOnDropHandle<()>);
+
+/// The work for one job.
+struct Errand {
+    manager: Arc<ManagementGroup>,
+    database: Arc<Database>,
+    number: DatabaseNumber,
+    name: String,
+    origin: Origin,
+    job: Job,
+    progress: Mutex<Progress>,
+    meter: Mutex<Meter>,
+}
+
+/// The repository of a place.
+pub(super) async fn open(place: &Place) -> Result<Repository, Error> {
+    Repository::open(&place.location, &place.database, place.key_file.as_deref()).await
+}
+
+/// The name of a backup, as management has it.
+pub(super) fn name_of(backup: &str) -> Result<Name, Error> {
+    backup.parse().map_err(|()| Error::Missing(backup.to_owned()))
+}
+
+impl Backups {
+    /// How far a job is, if it is worked on here.
+    pub(crate) fn progress(&self, run: u64) -> Option<Progress> {
+        self.at_work.lock().get(&(run, false)).map(|(errand, _)| errand.progress.lock().clone())
+    }
+
+    /// Runs until it is dropped.
+    pub(crate) async fn run(self: Arc<Self>, seat: Arc<Seat>, databases: Arc<KnownDatabases>) {
+        // The tasks end with this, whoever else asks for their progress.
+        let this = scopeguard::guard(self, |this| this.at_work.lock().clear());
+        loop {
+            quorate_raft::beat(LOOK).await;
+            this.follow(seat.member().filter(|member| member.group().term().is_some()), &databases);
+        }
+    }
+
+    /// Has a task at work for each open job, and no others.
+    fn follow(&self, manager: Option<Arc<ManagementGroup>>, databases: &KnownDatabases) {
+        let mut at_work = self.at_work.lock();
+        let mut before = std::mem::take(&mut *at_work);
+        let Some(manager) = manager else { return };
+        let model = manager.last_known();
+        let grid = model.grid.as_ref().map(|grid| grid.uuid).unwrap_or_default();
+        for recorded in model.databases.values().filter(|recorded| recorded.target != Target::Destroyed) {
+            for job in recorded.backups.jobs.iter().filter(|job| job.is_open()) {
+                let gives_up = matches!(job.state, State::Cancelling | State::Forgetting);
+                let database = databases.find(&recorded.name).filter(|database| database.number() == recorded.number);
+                let Some(database) = database.filter(|_| gives_up || recorded.target >= Target::Loaded) else {
+                    continue;
+                };
+                let task = before.remove(&(job.run, gives_up)).unwrap_or_else(|| {
+                    let identity = format!("{grid}/{}/{}", recorded.number, recorded.created_ms);
+                    let so_far = before.get(&(job.run, false)).map(|(errand, _)| errand.progress.lock().clone());
+                    let errand = Arc::new(Errand {
+                        manager: manager.clone(),
+                        database,
+                        number: recorded.number,
+                        name: recorded.name.clone(),
+                        origin: Origin { identity, lineage: recorded.backups.lineage },
+                        job: job.clone(),
+                        progress: Mutex::new(so_far.unwrap_or_default()),
+                        meter: Mutex::default(),
+                    });
+                    let work = quorate_raft::vital("a backup panicked", errand.clone().run(gives_up));
+                    (errand, AbortOnDropHandle::new(tokio::spawn(work)))
+                });
+                at_work.insert((job.run, gives_up), task);
+            }
+        }
+    }
+}
+
+impl Errand {
+    async fn run(self: Arc<Self>, gives_up: bool) {
+        let result = if gives_up { Err(String::new()) } else { self.persist().await };
+        let (database, location) = (&self.name, &self.job.wish.place.location);
+        match &result {
+            Ok(good) => {
+                tracing::info!(database, ?location, work = self.job.wish.work.word(), good.epoch, "a job is done")
+            }
+            Err(why) if !gives_up => tracing::warn!(database, ?location, ?why, "a backup or restore has failed"),
+            Err(_) => {}
+        }
+        let last_good = self.progress.lock().last_good.clone();
+        if let Some(good) = last_good {
+            self.report(Change::Reached(good)).await;
+        }
+        if result.is_err()
+            && self.job.wish.work.writes()
+            && let Err(error) = self.source().hold(&[]).await
+        {
+            tracing::info!(database, %error, "the epoch of a backup is held until its time is over");
+        }
+        // Until the model has no such job open any more, which ends this task.
+        loop {
+            self.report(Change::Ended { run: self.job.run, result: result.clone() }).await;
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+
+    async fn report(&self, change: Change) {
+        let command = Command::Backup { name: self.name.clone(), change, at_ms: now_ms() };
+        if let Err(error) = self.manager.propose(command).await {
+            tracing::debug!(database = self.name, %error, "a backup is reported later");
+        }
+    }
+
+    async fn persist(&self) -> Result<Good, String> {
+        let mut pause = LOOK;
+        loop {
+            self.pace(0, 0).await;
+            let why = match self.attempt().await {
+                Err(error) if error.is_transient() => error.to_string(),
+                ended => return ended.map_err(|error| error.to_string()),
+            };
+            // It may be so for days.
+            if std::mem::replace(&mut self.progress.lock().waiting, why.clone()).is_empty() {
+                tracing::info!(database = self.name, ?why, "a backup or restore is tried again");
+                pause = LOOK;
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    async fn attempt(&self) -> Result<Good, Error> {
+        let (wish, source) = (&self.job.wish, self.source());
+        let repository = open(&wish.place).await?;
+        let kind = match &wish.work {
+            Work::Full => Kind::Full,
+            Work::Incremental => Kind::Incremental,
+            Work::Continuous => Kind::Continuous,
+            Work::Verify(backup) | Work::Restore(backup) => {
+                let chain = Chain::of(&repository, name_of(backup)?).await?;
+                match wish.work {
+                    Work::Verify(_) => chain.verify(self).await?,
+                    _ => chain.restore(&Restored::new(&self.database, chain.newest()), self).await?,
+                }
+                return Ok(self.good(chain.newest()));
+            }
+        };
+        let keep = (wish.keep.is_some() || wish.keep_seconds.is_some()).then(|| Keep {
+            chains: wish.keep.unwrap_or(1) as usize,
+            time: Duration::from_secs(wish.keep_seconds.unwrap_or(0)),
+        });
+        let mut taker = Taker::new(&repository, &source, self, (self.job.run, kind, keep));
+        let mut reported: Option<Instant> = None;
+        loop {
+            let (began, began_ms) = (Instant::now(), now_ms());
+            let mut good = self.good(taker.take().await?);
+            if kind != Kind::Continuous {
+                return Ok(good);
+            }
+            {
+                let mut progress = self.progress.lock();
+                if reported.is_some() && progress.last_good.as_ref().is_some_and(|last| last.epoch == good.epoch) {
+                    good.current_ms = began_ms;
+                }
+                *progress = Progress { last_good: Some(good.clone()), ..Progress::default() };
+            }
+            if reported.is_none_or(|at| at.elapsed() >= REPORT_EVERY) {
+                self.report(Change::Reached(good)).await;
+                reported = Some(Instant::now());
+            }
+            tokio::time::sleep_until(began + SHIP_EVERY).await;
+            self.pace(0, 0).await;
+        }
+    }
+
+    fn source(&self) -> BackedUp<'_> {
+        let wish = &self.job.wish;
+        let hold = xxhash_rust::xxh3::xxh3_64(wish.place.location.as_bytes());
+        BackedUp {
+            database: &self.database,
+            origin: self.origin.clone(),
+            hold,
+            is_continuous: wish.work == Work::Continuous,
+        }
+    }
+
+    fn good(&self, backup: &Manifest) -> Good {
+        let (Name { epoch, time_ms, is_full, .. }, run) = (backup.name(), self.job.run);
+        let current_ms = Millis::try_from(time_ms).unwrap_or(Millis::MAX);
+        Good { run, epoch, current_ms, is_full, rows: backup.records(), bytes: backup.bytes() }
+    }
+
+    /// Whether operators have paused the job, and the bytes a second that they allow it.
+    fn limits(&self, model: &Model) -> (bool, u64) {
+        let jobs = model.databases.get(&self.number).into_iter().flat_map(|database| &database.backups.jobs);
+        let job = jobs.into_iter().find(|job| job.run == self.job.run);
+        job.map_or((false, 0), |job| (job.state == State::Paused, job.wish.bandwidth))
+    }
+}
+
+#[async_trait]
+impl Overseer for Errand {
+    fn begin(&self, epoch: &Epoch, done: u64, rows: Option<u64>) {
+        let progress = &mut *self.progress.lock();
+        (progress.epoch, progress.rows_done, progress.rows) = (epoch.number, done, rows);
+    }
+
+    fn is_read(&self) -> bool {
+        let (model, own) = (self.manager.last_known(), &self.job.wish.place);
+        let jobs = model.databases.values().flat_map(|database| &database.backups.jobs);
+        let mut readers = jobs.filter(|job| job.is_open() && !job.wish.work.writes()).map(|job| &job.wish.place);
+        readers.any(|place| (&place.location, &place.database) == (&own.location, &own.database))
+    }
+
+    async fn pace(&self, rows: u64, bytes: u64) {
+        if rows > 0 {
+            let progress = &mut *self.progress.lock();
+            (progress.rows_done, progress.bytes_done) = (progress.rows_done + rows, progress.bytes_done + bytes);
+            progress.waiting.clear();
+        }
+        let (_, bandwidth) = self.limits(&self.manager.last_known());
+        let paid_until = self.meter.lock().charge(bytes, bandwidth);
+        if paid_until > Instant::now() {
+            tokio::time::sleep_until(paid_until).await;
+        }
+        while self.limits(&self.manager.last_known()).0 {
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! Who calls at the port for operators and peers, and whether they are let in.
+//!
+//! The first bytes of a connection say which it is, or the handshake of TLS does. Where that is required, nothing is served before a certificate or a
+//! password has been checked. Clients of SQL that come here are told where to go.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_gateway::{Gateway, Operator};
+use quorate_management::keys::Proof;
+use quorate_management::service::{self, Clearance};
+use quorate_proto::NEEDS_CERTIFICATE;
+use quorate_raft::peers::{HELLO_BYTES, PREFACE, Peers, is_partial_hello};
+use quorate_tls::{Accepted, Credentials, Kind, Protocol, Stream};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+/// Who is let in, and how.
+pub struct Door {
+    /// Serves other instances.
+    pub peers: Peers,
+    /// Checks passwords.
+    pub gateway: Arc<Gateway>,
+    /// Where clients of SQL are sent.
+    pub sql_address: String,
+    /// So many operators there may be, and as many connections that have not said what they are.
+    pub most: usize,
+    /// For those who come with TLS.
+    pub credentials: Option<Arc<Credentials>>,
+    /// Others are only told so.
+    pub requires_tls: bool,
+}
+
+/// A connection that is served.
+pub(super) struct Admitted {
+    pub stream: Stream,
+    /// Without one it is an instance's.
+    pub operator: Option<service::Caller>,
+    /// That of its certificate.
+    pub key: Option<String>,
+}
+
+fn operator(name: &str, kind: Kind, proof: Option<Proof>, from: SocketAddr) -> Option<service::Caller> {
+    let clearance = match kind {
+        Kind::Instance => Clearance::Instance,
+        Kind::Operator => Clearance::Operator,
+        Kind::Viewer => Clearance::Viewer,
+        Kind::Client => return None,
+    };
+    Some(service::Caller { name: format!("{name} at {}", from.ip()), clearance, proof })
+}
+
+impl Door {
+    pub(super) async fn admit(&self, stream: TcpStream, from: SocketAddr) -> io::Result<Option<Admitted>> {
+        let Some((caller, stream)) = identify(stream, &self.sql_address).await? else { return Ok(None) };
+        match (caller, &self.credentials) {
+            (Caller::Tls, None) => Ok(None),
+            (Caller::Tls, Some(credentials)) => {
+                stream.set_nodelay(true)?;
+                self.admit_encrypted(credentials.accept_member(stream).await?, credentials, from).await
+            }
+            (Caller::Peer, _) if self.requires_tls => {
+                let reason = "this instance takes only instances with TLS: see peer_tls in their configurations";
+                self.peers.refuse(stream.into(), from, reason).await.map(|()| None)
+            }
+            (Caller::Operator, _) if self.requires_tls => {
+                refuse_operator(stream.into(), NEEDS_CERTIFICATE).await.map(|()| None)
+            }
+            (Caller::Peer, _) => Ok(Some(Admitted { stream: stream.into(), operator: None, key: None })),
+            (Caller::Operator, _) => Ok(Some(Admitted {
+                stream: stream.into(),
+                operator: operator("somebody", Kind::Instance, None, from),
+                key: None,
+            })),
+        }
+    }
+
+    async fn admit_encrypted(
+        &self,
+        accepted: Accepted,
+        own: &Credentials,
+        from: SocketAddr,
+    ) -> io::Result<Option<Admitted>> {
+        if accepted.protocol == Some(Protocol::AdminByPassword) {
+            let Some((Operator { role, version, kind }, mut stream)) =
+                self.gateway.identify_operator(accepted, from).await?
+            else {
+                return Ok(None);
+            };
+            // Whoever has read the end of the exchange says so: else its reader might take what follows, too.
+            stream.read_u8().await?;
+            let operator = operator(&format!("role {role:?}"), kind, Some(Proof::Password(role, version)), from);
+            return Ok(Some(Admitted { stream, operator, key: None }));
+        }
+        let Accepted { stream, protocol: Some(protocol), caller: Some(subject), .. } = accepted else {
+            return Ok(None);
+        };
+        let (is_refused, key) = (own.refuses(&subject.key), Some(subject.key.clone()));
+        Ok(match (protocol, subject.kind) {
+            (Protocol::Peer, Some(Kind::Instance)) if is_refused => {
+                let reason = "the caller's key is revoked, or is that of an instance that was deleted or replaced: a new instance needs a new certificate";
+                self.peers.refuse(stream, from, reason).await.map(|()| None)?
+            }
+            (Protocol::Peer, Some(Kind::Instance)) => Some(Admitted { stream, operator: None, key }),
+            (Protocol::Admin, kind) => {
+                let name = format!("{subject} with key {}", subject.key);
+                let caller = kind
+                    .filter(|_| !is_refused)
+                    .and_then(|kind| operator(&name, kind, Some(Proof::Key(subject.key)), from));
+                if caller.is_none() {
+                    tracing::warn!(%from, caller = name, is_refused, "a certificate that gives no commands was shown");
+                    let why = if is_refused { "is revoked" } else { "is not that of an operator or a viewer" };
+                    return refuse_operator(stream, &format!("the certificate {why}")).await.map(|()| None);
+                }
+                Some(Admitted { stream, operator: caller, key })
+            }
+            _ => None,
+        })
+    }
+
+    /// Completes once a caller with this key is to be cut off.
+    pub(super) async fn until_refused(&self, key: Option<String>) {
+        match key.zip(self.credentials.as_ref()) {
+            Some((key, own)) => own.until_refused(&key).await,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// Who may call here.
+#[derive(Debug, PartialEq, Eq)]
+enum Caller {
+    Peer,
+    Operator,
+    /// Either, after a handshake.
+    Tls,
+}
+
+/// What a client of HTTP/2 sends first. Its server waits for all of it without a limit.
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// What a client of TLS sends first.
+const TLS_HANDSHAKE: u8 = 22;
+
+/// Finds out who calls. A client of SQL hears where to go, and there is nothing else to say to it, nor anything to others.
+async fn identify(stream: TcpStream, sql_address: &str) -> io::Result<Option<(Caller, TcpStream)>> {
+    let mut room = [0; HELLO_BYTES];
+    Ok(match peek(&stream, &mut room).await? {
+        first if first.starts_with(PREFACE) => Some((Caller::Peer, stream)),
+        first if first.starts_with(HTTP2_PREFACE) => Some((Caller::Operator, stream)),
+        [TLS_HANDSHAKE, ..] => Some((Caller::Tls, stream)),
+        // It begins with the length of its first message.
+        [0, ..] => {
+            point_to_sql(stream, sql_address).await?;
+            None
+        }
+        _ => None,
+    })
+}
+
+/// How long an operator who is refused may take to hear it.
+const REFUSED_WITHIN: Duration = Duration::from_secs(1);
+
+/// Tells an operator's tool in HTTP/2 why it is not served: an empty SETTINGS frame, which comes first on any connection, and a GOAWAY frame that names
+/// no request as taken, the reason ENHANCE_YOUR_CALM, and a text.
+pub(super) async fn refuse_operator(mut stream: Stream, text: &str) -> io::Result<()> {
+    let mut frames = vec![0, 0, 0, 4, 0, 0, 0, 0, 0];
+    frames.extend_from_slice(&(text.len() as u32 + 8).to_be_bytes()[1..]);
+    frames.extend_from_slice(&[7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 11]);
+    frames.extend_from_slice(text.as_bytes());
+    let told = async {
+        stream.write_all(&frames).await?;
+        stream.shutdown().await?;
+        // What it sends must be read, or the operating system takes back what it was told.
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
+    };
+    tokio::time::timeout(REFUSED_WITHIN, told).await?
+}
+
+/// Between two looks at a client that has begun to speak.
+const LOOK_AGAIN: Duration = Duration::from_millis(5);
+
+/// Looks at the first bytes without taking them, until whoever serves the connection would not have to wait for more.
+async fn peek<'a>(stream: &TcpStream, room: &'a mut [u8]) -> io::Result<&'a [u8]> {
+    loop {
+        let seen = stream.peek(room).await?;
+        if seen == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let is_partial_preface = seen < HTTP2_PREFACE.len() && HTTP2_PREFACE.starts_with(&room[..seen]);
+        if !is_partial_preface && !is_partial_hello(&room[..seen]) {
+            return Ok(&room[..seen]);
+        }
+        // What has come stays readable: only time brings more.
+        tokio::time::sleep(LOOK_AGAIN).await;
+    }
+}
+
+/// Requests for encryption, which come before the first message of a session.
+const SSL_REQUEST: u32 = 80_877_103;
+const GSS_REQUEST: u32 = 80_877_104;
+
+/// Tells a client of SQL which port is meant for it, in its own protocol.
+async fn point_to_sql(mut stream: TcpStream, sql_address: &str) -> Result<(), io::Error> {
+    loop {
+        let length = stream.read_u32().await?;
+        if !(8..=10_000).contains(&length) {
+            return Ok(());
+        }
+        let request = stream.read_u32().await?;
+        let mut rest = vec![0; length as usize - 8];
+        stream.read_exact(&mut rest).await?;
+        if !matches!(request, SSL_REQUEST | GSS_REQUEST) {
+            break;
+        }
+        stream.write_all(b"N").await?;
+    }
+    let fields = format!(
+        "SFATAL\0VFATAL\0C08P01\0Mthis is the port for quorate-admin and for other instances\0HSQL is served at {sql_address}.\0\0"
+    );
+    let mut answer = vec![b'E'];
+    answer.extend_from_slice(&(fields.len() as u32 + 4).to_be_bytes());
+    answer.extend_from_slice(fields.as_bytes());
+    stream.write_all(&answer).await?;
+    stream.shutdown().await
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use quorate_raft::peers::WIRE_VERSION;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// What is made of a connection that has sent this; `None` while more is waited for.
+    async fn taken_for(sent: &[u8]) -> Option<Option<Caller>> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let mut caller = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
+        caller.write_all(sent).await.expect("sent");
+        let (called, _) = listener.accept().await.expect("accepted");
+        called.readable().await.expect("it has come");
+        let identified = tokio::task::unconstrained(identify(called, "")).now_or_never()?;
+        Some(identified.expect("it is open").map(|(caller, _)| caller))
+    }
+
+    #[tokio::test]
+    async fn a_connection_counts_as_silent_until_its_opening_is_whole() {
+        let mut hello = [&PREFACE[..], &WIRE_VERSION.to_be_bytes()].concat();
+        hello.resize(HELLO_BYTES, 0);
+        let of_another_version = [&PREFACE[..], &[1, 9]].concat();
+        for (opening, caller) in
+            [(&hello[..], Caller::Peer), (&of_another_version, Caller::Peer), (HTTP2_PREFACE, Caller::Operator)]
+        {
+            for length in 1..opening.len() {
+                assert_eq!(taken_for(&opening[..length]).await, None, "{length} bytes of a {caller:?}");
+            }
+            assert_eq!(taken_for(opening).await, Some(Some(caller)));
+        }
+        assert_eq!(taken_for(b"G").await, Some(None));
+    }
+}

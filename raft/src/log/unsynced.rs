@@ -1,0 +1,62 @@
+//! The note that the logs of some groups are *relaxed*: their entries may be acknowledged before they are synced.
+//!
+//! It is a file beside the log, durable before the first such entry and until all are synced. Its first line names the boot of the machine, the others
+//! the groups. What a process has written outlives it, so only a note of another boot means that something may be *forgotten*.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::Path;
+
+use super::tail::about;
+use crate::types::GroupId;
+
+const NOTE: &str = "UNSYNCED";
+
+/// What tells this run of the machine from all others, if the system says.
+#[must_use]
+pub fn boot_id() -> Option<String> {
+    let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    Some(id.trim().to_owned()).filter(|id| !id.is_empty())
+}
+
+/// The groups that were relaxed when the machine last stopped, if that was since.
+pub(super) fn forgetful(directory: &Path, boot: Option<&str>) -> Result<Vec<GroupId>, io::Error> {
+    let path = directory.join(NOTE);
+    let note = match fs::read_to_string(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        read => read.map_err(|error| about(&path, &error))?,
+    };
+    let mut lines = note.lines();
+    if lines.next().is_some_and(|noted| Some(noted) == boot) {
+        return Ok(Vec::new());
+    }
+    let group = |line: &str| {
+        let (database, set) = line.split_once(' ')?;
+        Some(GroupId { database: database.parse().ok()?, set: set.parse().ok()? })
+    };
+    let groups = lines.map(group).collect::<Option<Vec<_>>>().filter(|groups| !groups.is_empty());
+    groups.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, format!("{}: damaged", path.display())))
+}
+
+/// Replaces the note, durably. Without groups there is none.
+pub(super) fn keep(directory: &Path, boot: &str, groups: &BTreeSet<GroupId>) -> Result<(), io::Error> {
+    let path = directory.join(NOTE);
+    let replace = || {
+        if groups.is_empty() {
+            match fs::remove_file(&path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+                removed => removed?,
+            }
+        } else {
+            let lines: String = groups.iter().map(|group| format!("{} {}\n", group.database, group.set)).collect();
+            let fresh = path.with_extension("new");
+            let mut file = File::create(&fresh)?;
+            file.write_all(format!("{boot}\n{lines}").as_bytes())?;
+            file.sync_all()?;
+            fs::rename(&fresh, &path)?;
+        }
+        File::open(directory)?.sync_all()
+    };
+    replace().map_err(|error| about(&path, &error))
+}

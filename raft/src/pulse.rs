@@ -1,0 +1,76 @@
+//! Regular work at common moments, so that an idle instance sleeps: waking a thread costs more than most of what is done then.
+//!
+//! Whatever waits by [`beat`] wakes together with all else that is due, and messages to one peer share a write. openraft's own timer cannot: it runs
+//! five times a heartbeat, for each group at other moments. So it is off while it has nothing to decide. A leader's heartbeats are sent from here,
+//! and a follower's timer runs again once one of them is missing, which is before an election can be due.
+
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
+use tokio::time::{Instant, Sleep};
+
+use crate::group::{Inner, RaftHandle};
+
+/// Sleeps until the next multiple of `period`, counted from one moment for the whole process.
+pub fn beat(period: Duration) -> Sleep {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let (origin, now) = (*ORIGIN, Instant::now());
+    let past = Duration::from_nanos_u128(now.duration_since(origin).as_nanos() % period.as_nanos());
+    tokio::time::sleep_until(now + period - past)
+}
+
+/// Sends the heartbeats of an element while it leads, and has openraft look at the time while it hears no leader.
+pub(crate) async fn keep(inner: Arc<Inner>, heartbeat: Duration) {
+    loop {
+        beat(heartbeat).await;
+        let leads = inner.raft.server_metrics().borrow_watched().state == ServerState::Leader;
+        inner.timer.look(&inner.raft, leads, heartbeat * 3 / 2);
+        if leads && inner.raft.trigger().heartbeat().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// The switch of openraft's timer, which is on at first.
+#[derive(Default)]
+pub(crate) struct Timer {
+    /// When a leader was last heard that this element follows.
+    heard: Mutex<Option<Instant>>,
+}
+
+impl Timer {
+    pub(crate) fn hear(&self, at: Instant) {
+        *self.heard.lock() = Some(at);
+    }
+
+    /// The leader has given up, so that an election may be due sooner than after silence.
+    pub(crate) fn start(&self, raft: &RaftHandle) {
+        let mut heard = self.heard.lock();
+        *heard = None;
+        raft.runtime_config().tick(true);
+    }
+
+    fn look(&self, raft: &RaftHandle, leads: bool, silence: Duration) {
+        let heard = self.heard.lock();
+        raft.runtime_config().tick(!leads && heard.is_none_or(|heard| heard.elapsed() > silence));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn those_who_begin_to_wait_at_different_times_wake_together() {
+        let (short, long) = (Duration::from_millis(50), Duration::from_millis(250));
+        beat(long).await;
+        let together = beat(long).deadline();
+        tokio::time::advance(Duration::from_millis(220)).await;
+        assert_eq!([beat(short).deadline(), beat(long).deadline()], [together; 2]);
+        beat(short).await;
+        assert_eq!(beat(long).deadline(), together + long, "no moment comes twice");
+    }
+}

@@ -1,0 +1,198 @@
+//! What sessions of any gateways do with each other: advisory locks, notifications, signals, and the settings that they leave to later ones.
+//!
+//! All that has to last is rows, written by ordinary transactions. Messages between gateways ([`crate::board`]) only wake those who wait, and tell
+//! whether a holder is still there; one that is lost costs time.
+
+mod advisory;
+mod defaults;
+mod notifications;
+mod waiting;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+
+pub use notifications::Notification;
+
+use crate::answer::Notice;
+use crate::board::{Answer, Member, Question, Signal, locked};
+use crate::cancel::{Timer, within};
+use crate::catalog::{Rights, denied};
+use crate::context::SessionCall;
+use crate::error::Error;
+use crate::storage::system_rows::{decode, encode};
+use crate::storage::{Database, Transaction, TransactionOptions, blocking};
+use crate::types::Type;
+use crate::value::{Array, Value};
+
+/// How long a commit waits for the gateways that it has news for.
+const NEWS_PATIENCE: Duration = Duration::from_millis(100);
+
+/// One session's part in it.
+pub(crate) struct Coordination {
+    database: Arc<dyn Database>,
+    pub timer: Arc<dyn Timer>,
+    pub member: Arc<Member>,
+    /// The session has used any of this. Most never do, and pay only for looking here.
+    is_used: AtomicBool,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    locks: advisory::Locks,
+    outbox: notifications::Outbox,
+    listener: Option<notifications::Listener>,
+    changes_defaults: bool,
+    warnings: Vec<Notice>,
+}
+
+/// What a savepoint brings back.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Mark {
+    locks: usize,
+    outbox: (usize, usize),
+}
+
+impl Coordination {
+    pub(crate) fn new(database: Arc<dyn Database>, timer: Arc<dyn Timer>, process_id: i32, user: &str) -> Coordination {
+        let member = database.gateways().board().enter(process_id, user);
+        Coordination { database, timer, member, is_used: AtomicBool::new(false), state: Mutex::default() }
+    }
+
+    pub(crate) fn is_used(&self) -> bool {
+        self.is_used.load(Ordering::Relaxed)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.is_used.store(true, Ordering::Relaxed);
+        locked(&self.state)
+    }
+
+    fn state_if_used(&self) -> Option<MutexGuard<'_, State>> {
+        self.is_used().then(|| self.state())
+    }
+
+    /// What a function does. The thread is held for one attempt, never for a wait.
+    pub(crate) fn call(&self, call: SessionCall<'_>, rights: &Rights) -> Result<Value, Error> {
+        // What PostgreSQL's functions without a result show.
+        let nothing = || Value::text("");
+        Ok(match call {
+            SessionCall::Lock { lock, for_transaction, waits } => {
+                let is_held = self.lock(lock, for_transaction, waits)?;
+                if waits { nothing() } else { Value::Bool(is_held) }
+            }
+            SessionCall::Unlock(lock) => Value::Bool(self.unlock(lock)),
+            SessionCall::UnlockAll => {
+                self.unlock_all();
+                nothing()
+            }
+            SessionCall::Notify(channel, payload) => self.notify(channel, payload).map(|()| nothing())?,
+            SessionCall::Signal(process_id, signal) => {
+                Value::Bool(blocking(&*self.database, self.signal(process_id, signal, rights))?)
+            }
+            SessionCall::Blockers(process_id) => {
+                let blockers = blocking(&*self.database, async { Ok(self.waiting().await.blockers_of(process_id)) })?;
+                Value::Array(Arc::new(Array::new(Type::Int32, blockers.into_iter().map(Value::Int32).collect())))
+            }
+        })
+    }
+
+    async fn signal(&self, process_id: i32, signal: Signal, rights: &Rights) -> Result<bool, Error> {
+        self.database.require("a signal to another session")?;
+        let ordinary = rights.inherited.iter().filter(|role| !rights.roles.all[*role].superuser);
+        let question =
+            Question::Signal(process_id, signal, (!rights.is_superuser).then(|| ordinary.cloned().collect()));
+        let mut answers = self.ask_all(&question);
+        let is_there = loop {
+            match answers.next().await {
+                None => break false,
+                Some(Some(Answer::Yes)) => break true,
+                Some(Some(Answer::Denied)) => {
+                    return Err(denied("must be a member of the role whose session is signalled"));
+                }
+                Some(_) => {}
+            }
+        };
+        if !is_there {
+            self.warn(format!("PID {process_id} is not a session of this database"));
+        }
+        Ok(is_there)
+    }
+
+    pub(crate) fn mark(&self) -> Mark {
+        let mark = |state: MutexGuard<'_, State>| Mark { locks: state.locks.mark(), outbox: state.outbox.mark() };
+        self.state_if_used().map(mark).unwrap_or_default()
+    }
+
+    /// Takes back what the transaction has asked for since.
+    pub(crate) fn restore(&self, mark: Mark) {
+        if let Some(mut state) = self.state_if_used() {
+            state.locks.restore(mark.locks);
+            state.outbox.restore(mark.outbox);
+        }
+    }
+
+    /// Takes back what the statement has done for the session as a whole, since it runs again.
+    pub(crate) fn undo_statement(&self) {
+        if let Some(mut state) = self.state_if_used() {
+            state.locks.undo_statement();
+            state.warnings.clear();
+        }
+    }
+
+    /// Commits a session's transaction with what it has asked for here.
+    pub(crate) async fn commit(&self, mut transaction: Box<dyn Transaction>) -> Result<(), Error> {
+        let outbox = std::mem::take(&mut self.state().outbox);
+        let changes_defaults = std::mem::take(&mut self.state().changes_defaults);
+        let listener = self.new_listener(&outbox).await?;
+        let has_written = transaction.has_written();
+        if has_written {
+            self.check_locks(&mut *transaction).await?;
+            self.send(&outbox, &mut *transaction).await?;
+        } else {
+            self.check_locks_now_and_then().await?;
+        }
+        transaction.commit().await?;
+        if !has_written {
+            // Its snapshot may be one that nothing can be written from.
+            self.send_alone(&outbox).await?;
+        }
+        self.committed(outbox, listener).await;
+        if changes_defaults {
+            self.tell_all(&Question::DefaultsChanged).await;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn warnings(&self) -> Vec<Notice> {
+        self.state_if_used().map(|mut state| std::mem::take(&mut state.warnings)).unwrap_or_default()
+    }
+
+    fn warn(&self, message: String) {
+        const WARNINGS_MAX: usize = 1000;
+        let warnings = &mut self.state().warnings;
+        if warnings.len() < WARNINGS_MAX {
+            warnings.push(Notice { severity: "WARNING", code: "01000", message: message.into(), hint: None });
+        }
+    }
+
+    fn begin(&self) -> Result<Box<dyn Transaction>, Error> {
+        self.database.begin(&TransactionOptions::default())
+    }
+
+    async fn ask(&self, gateway: u32, question: &Question) -> Option<Answer> {
+        decode(&self.database.gateways().ask(gateway, encode(question)).await?).ok()
+    }
+
+    fn ask_all<'a>(&'a self, question: &'a Question) -> FuturesUnordered<impl Future<Output = Option<Answer>> + 'a> {
+        self.database.gateways().numbers().into_iter().map(|gateway| self.ask(gateway, question)).collect()
+    }
+
+    async fn tell_all(&self, news: &Question) {
+        within(&*self.timer, NEWS_PATIENCE, self.ask_all(news).count()).await;
+    }
+}

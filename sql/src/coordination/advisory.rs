@@ -1,0 +1,275 @@
+//! Advisory locks. Each holder is a row, so a lock outlasts leaders.
+//!
+//! A session posts its claim on the board before it writes its row, and drops it after it has deleted the row. Who finds a row in its way asks that
+//! session's gateway, and deletes the row if there is no such claim, or if the gateway is gone. The latter is a guess, so a transaction that writes
+//! reads the rows of its session's locks: once one is taken away, nothing is committed under it.
+//!
+//! Functions only count. A lock that has to be waited for fails its statement, which the session repeats when it has the lock; locks whose count is
+//! zero are given up between statements. So a statement can be repeated without taking a lock twice.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::Coordination;
+use crate::board::{AdvisoryLock, Answer, Question, Termination, Token};
+use crate::cancel::within;
+use crate::error::{Error, SqlState};
+use crate::storage::system_rows::{LOCK_NAME_BYTES, SystemRow, decode, encode};
+use crate::storage::{Durability, ReadMode, Scan, StoredRow, Transaction, blocking, repeated};
+
+/// Advisory locks of one session.
+const LOCKS_MAX: usize = 10_000;
+/// Who waits looks so often for a deadlock, and for a holder that has gone.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// How long a session that only reads waits to hear that it still has its locks.
+const LOOK_PATIENCE: Duration = Duration::from_millis(300);
+
+/// How often a session has taken its locks.
+#[derive(Default)]
+pub(super) struct Locks {
+    of_session: BTreeMap<AdvisoryLock, u64>,
+    /// In the order in which they were first taken.
+    of_transaction: Vec<AdvisoryLock>,
+    /// What the running statement has found in `of_session` before it changed that.
+    before: BTreeMap<AdvisoryLock, u64>,
+    /// Claims that may have no use any more.
+    loose: BTreeSet<AdvisoryLock>,
+    /// When their rows were last looked at, in seconds of the wall clock.
+    checked_at: i64,
+}
+
+impl Locks {
+    fn count(&self, lock: AdvisoryLock) -> u64 {
+        self.of_session.get(&lock).copied().unwrap_or(0)
+    }
+
+    fn change(&mut self, lock: AdvisoryLock, count: u64) {
+        let before = self.count(lock);
+        self.before.entry(lock).or_insert(before);
+        self.set(lock, count);
+    }
+
+    fn set(&mut self, lock: AdvisoryLock, count: u64) {
+        if count > 0 {
+            self.of_session.insert(lock, count);
+        } else {
+            self.of_session.remove(&lock);
+            self.loose.insert(lock);
+        }
+    }
+
+    pub(super) fn mark(&self) -> usize {
+        self.of_transaction.len()
+    }
+
+    pub(super) fn restore(&mut self, mark: usize) {
+        self.loose.extend(self.of_transaction.drain(mark.min(self.of_transaction.len())..));
+    }
+
+    pub(super) fn undo_statement(&mut self) {
+        std::mem::take(&mut self.before).into_iter().for_each(|(lock, count)| self.set(lock, count));
+    }
+
+    fn take_unused(&mut self) -> Vec<AdvisoryLock> {
+        self.before.clear();
+        let mut loose = std::mem::take(&mut self.loose);
+        loose.retain(|lock| !self.of_session.contains_key(lock) && !self.of_transaction.contains(lock));
+        loose.into_iter().collect()
+    }
+}
+
+/// A session whose row is there.
+#[derive(Clone, Copy)]
+struct Holder {
+    gateway: u32,
+    token: Token,
+    lock: AdvisoryLock,
+}
+
+impl Holder {
+    fn of(row: &StoredRow, lock: AdvisoryLock) -> Result<Holder, Error> {
+        let (gateway, token, shared) = decode(&row.value)?;
+        Ok(Holder { gateway, token, lock: AdvisoryLock { shared, ..lock } })
+    }
+}
+
+fn name(lock: AdvisoryLock) -> [u8; LOCK_NAME_BYTES] {
+    let mut name = [u8::from(lock.is_pair); LOCK_NAME_BYTES];
+    name[1..].copy_from_slice(&lock.number.to_be_bytes());
+    name
+}
+
+/// Never written: those who change the holders of a lock take turns by locking it.
+fn head(lock: AdvisoryLock) -> SystemRow {
+    SystemRow::lock(&name(lock), &[])
+}
+
+impl Coordination {
+    fn own_row(&self, lock: AdvisoryLock) -> SystemRow {
+        SystemRow::lock(&name(lock), &[&self.member.token.to_be_bytes()[..], &[u8::from(lock.shared)]].concat())
+    }
+
+    /// Whether it is held now. 55P03 instead of `false` if it `waits`: then it is [`Coordination::wanted`].
+    pub(super) fn lock(&self, lock: AdvisoryLock, for_transaction: bool, waits: bool) -> Result<bool, Error> {
+        // From here on the session has something to give up.
+        drop(self.state());
+        let is_held = self.member.posted().claims.get(&lock) == Some(&true);
+        if !is_held && blocking(&*self.database, self.take(lock))?.is_some() {
+            if !waits {
+                return Ok(false);
+            }
+            self.member.posted().wanted = Some(lock);
+            return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, "could not obtain an advisory lock")
+                .with_hint("A statement cannot wait for one after it has begun to give out rows."));
+        }
+        let locks = &mut self.state().locks;
+        if !for_transaction {
+            locks.change(lock, locks.count(lock) + 1);
+        } else if !locks.of_transaction.contains(&lock) {
+            locks.of_transaction.push(lock);
+        }
+        Ok(true)
+    }
+
+    pub(super) fn unlock(&self, lock: AdvisoryLock) -> bool {
+        let left = self.state().locks.count(lock).checked_sub(1);
+        match left {
+            Some(left) => self.state().locks.change(lock, left),
+            None => {
+                let mode = if lock.shared { "ShareLock" } else { "ExclusiveLock" };
+                self.warn(format!("you don't own a lock of type {mode}"));
+            }
+        }
+        left.is_some()
+    }
+
+    /// Gives up those that were taken for the session.
+    pub(crate) fn unlock_all(&self) {
+        let Some(mut state) = self.state_if_used() else { return };
+        for lock in state.locks.of_session.keys().copied().collect::<Vec<_>>() {
+            state.locks.change(lock, 0);
+        }
+    }
+
+    /// The lock that the statement has failed for.
+    pub(crate) fn wanted(&self) -> Option<AdvisoryLock> {
+        self.is_used().then(|| self.member.posted().wanted).flatten()
+    }
+
+    /// Waits until it has a lock. 40P01 if those who hold it wait for this session.
+    pub(crate) async fn await_lock(&self, lock: AdvisoryLock) -> Result<(), Error> {
+        while let Some(holder) = self.take(lock).await? {
+            let question = Question::AwaitRelease(holder.token, holder.lock);
+            let released = async {
+                if self.ask(holder.gateway, &question).await.is_none() {
+                    std::future::pending::<()>().await;
+                }
+            };
+            if within(&*self.timer, LOOK_AGAIN, released).await.is_none()
+                && let Some(other) = self.waiting().await.deadlock_of(self.member.token)
+            {
+                return Err(Error::new(SqlState::DEADLOCK_DETECTED, "deadlock detected").with_detail(format!(
+                    "Process {} waits for an advisory lock of process {other}, which waits for it in turn.",
+                    self.member.process_id
+                )));
+            }
+        }
+        self.member.posted().wanted = None;
+        Ok(())
+    }
+
+    /// One attempt to take a lock; who is in the way if it fails.
+    async fn take(&self, lock: AdvisoryLock) -> Result<Option<Holder>, Error> {
+        self.database.require("an advisory lock")?;
+        if self.database.durability() == Durability::ReadOnly {
+            return Err(Durability::refusal("pg_advisory_lock()"));
+        }
+        if self.member.posted().claims.len() >= LOCKS_MAX {
+            let message = format!("a session may hold at most {LOCKS_MAX} advisory locks");
+            return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
+        }
+        let holder = repeated(|| self.write_row(lock)).await?;
+        match holder {
+            None => drop(self.member.posted().claims.insert(lock, true)),
+            Some(_) => self.member.drop_claim(lock),
+        }
+        Ok(holder)
+    }
+
+    async fn write_row(&self, lock: AdvisoryLock) -> Result<Option<Holder>, Error> {
+        let (mut transaction, head, gateways) = (self.begin()?, head(lock), self.database.gateways());
+        head.read::<()>(ReadMode::EXCLUSIVE, &mut *transaction).await?;
+        let mut pages = Scan::of_prefix(head.placement, head.key.to_vec()).pages();
+        while let Some(rows) = pages.next(&mut *transaction).await? {
+            for row in rows {
+                let holder = Holder::of(&row, lock)?;
+                if holder.token == self.member.token || !holder.lock.excludes(lock) {
+                    continue;
+                }
+                match self.ask(holder.gateway, &Question::Holds(holder.token, holder.lock)).await {
+                    Some(Answer::No) => {}
+                    None if gateways.is_gone(holder.gateway).await => {}
+                    _ => return Ok(Some(holder)),
+                }
+                transaction.put(head.placement, row.key, None, false).await?;
+            }
+        }
+        self.state().locks.loose.insert(lock);
+        self.member.posted().claims.insert(lock, false);
+        let value = encode(&(gateways.own(), self.member.token, lock.shared));
+        self.own_row(lock).write(Some(value), &mut *transaction).await?;
+        transaction.commit().await.map(|()| None)
+    }
+
+    /// Between statements: gives up the locks that have no use any more.
+    pub(crate) async fn release_unused(&self) {
+        self.member.posted().wanted = None;
+        let mut unused = self.state().locks.take_unused();
+        unused.retain(|lock| self.member.posted().claims.contains_key(lock));
+        if unused.is_empty() {
+            return;
+        }
+        let rows: Vec<SystemRow> = unused.iter().map(|lock| self.own_row(*lock)).collect();
+        let delete = || async {
+            let mut transaction = self.begin()?;
+            for row in &rows {
+                row.write(None, &mut *transaction).await?;
+            }
+            transaction.commit().await
+        };
+        // A row that stays is deleted by the next who wants the lock.
+        drop(repeated(delete).await);
+        unused.into_iter().for_each(|lock| self.member.drop_claim(lock));
+    }
+
+    /// Makes the commit of a transaction depend on the session's having its locks. If one was taken away, the session is ended.
+    pub(super) async fn check_locks(&self, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        self.check_rows(ReadMode::EXCLUSIVE, transaction).await
+    }
+
+    /// The same for sessions that only read, so that they learn of it too. Not being able to look is no error.
+    pub(super) async fn check_locks_now_and_then(&self) -> Result<(), Error> {
+        let now = self.timer.now().timestamp();
+        if std::mem::replace(&mut self.state().locks.checked_at, now) == now {
+            return Ok(());
+        }
+        let mut transaction = self.begin()?;
+        let checked = within(&*self.timer, LOOK_PATIENCE, self.check_rows(ReadMode::Snapshot, &mut *transaction));
+        let checked = checked.await.unwrap_or(Ok(()));
+        checked.or_else(|error| if error.code == SqlState::ADMIN_SHUTDOWN { Err(error) } else { Ok(()) })
+    }
+
+    async fn check_rows(&self, mode: ReadMode, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        let keys: Vec<_> = {
+            let posted = self.member.posted();
+            let rows = posted.claims.iter().filter(|(_, is_held)| **is_held).map(|(lock, _)| self.own_row(*lock));
+            rows.map(|row| (row.placement, row.key)).collect()
+        };
+        if keys.is_empty() || !transaction.get(&keys, mode).await?.contains(&None) {
+            return Ok(());
+        }
+        transaction.validate().await?;
+        self.member.end(Termination::LockLost);
+        Err(Error::new(SqlState::ADMIN_SHUTDOWN, "an advisory lock of this session was taken away"))
+    }
+}

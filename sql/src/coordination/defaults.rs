@@ -1,0 +1,75 @@
+//! The settings that sessions begin with: ALTER DATABASE and ALTER ROLE … SET. They are one row that every replica set has.
+//!
+//! A gateway keeps them for a few seconds, or until it is told of a change, so that a connection costs no read; and for as long as it cannot read them.
+
+use std::time::Duration;
+
+use super::Coordination;
+use crate::board::SessionDefault;
+use crate::cancel::within;
+use crate::error::{Error, SqlState};
+use crate::storage::system_rows::{SystemRow, encode};
+use crate::storage::{ReadMode, Transaction, repeated};
+
+const KEPT_SECONDS: i64 = 5;
+/// How long a new session waits for them.
+const PATIENCE: Duration = Duration::from_millis(1500);
+const BYTES_MAX: usize = 512 << 10;
+
+impl Coordination {
+    /// Those for a user, in the order in which they apply.
+    pub(crate) async fn defaults(&self, user: &str) -> Vec<(String, String)> {
+        let (board, now) = (self.database.gateways().board(), self.timer.now().timestamp());
+        let (read_at, changes) = {
+            let known = board.defaults();
+            (known.read_at, known.changes)
+        };
+        let is_old = read_at.is_none_or(|at| !(at..at + KEPT_SECONDS).contains(&now));
+        if is_old && self.database.require("a default").is_ok() {
+            let read = within(&*self.timer, PATIENCE, repeated(|| self.read_defaults())).await.and_then(Result::ok);
+            let mut known = board.defaults();
+            if known.changes == changes && (read.is_some() || read_at.is_some()) {
+                known.read_at = Some(now);
+            }
+            // What was read before a change must not replace what another session has read after it.
+            if let Some(read) = read.filter(|_| known.changes == changes || known.read_at.is_none()) {
+                known.all = read;
+            }
+        }
+        let known = board.defaults();
+        let of = |role| known.all.iter().filter(move |default| default.role.as_deref() == role);
+        let chosen = of(None).chain(of(Some(user))).map(|default| (default.name.clone(), default.value.clone()));
+        self.database.first_settings().into_iter().chain(chosen).collect()
+    }
+
+    async fn read_defaults(&self) -> Result<Vec<SessionDefault>, Error> {
+        let mut transaction = self.begin()?;
+        // Any set that answers has them.
+        transaction.allow_partial(true);
+        let all = SystemRow::defaults().read(ReadMode::Snapshot, &mut *transaction).await?;
+        transaction.commit().await.map(|()| all.unwrap_or_default())
+    }
+
+    /// Sets one for a role or for all, or takes it away; all of them without a `name`.
+    pub(crate) async fn change_default(
+        &self,
+        role: Option<&str>,
+        name: Option<&str>,
+        value: Option<String>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        self.database.require("a setting for later sessions")?;
+        let row = SystemRow::defaults();
+        let mut all: Vec<SessionDefault> = row.read(ReadMode::EXCLUSIVE, transaction).await?.unwrap_or_default();
+        all.retain(|known| known.role.as_deref() != role || name.is_some_and(|name| known.name != name));
+        let role = role.map(str::to_owned);
+        all.extend(name.zip(value).map(|(name, value)| SessionDefault { role, name: name.to_owned(), value }));
+        let value = encode(&all);
+        if value.len() > BYTES_MAX {
+            let message = format!("the settings for later sessions may take at most {} KiB", BYTES_MAX >> 10);
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("RESET some."));
+        }
+        self.state().changes_defaults = true;
+        row.write(Some(value), transaction).await
+    }
+}

@@ -1,0 +1,282 @@
+//! LISTEN and NOTIFY. Notifications are written by the transaction that sends them into a ring of rows, behind a counter that it locks; so they are
+//! there if and only if it is committed, in the order of commits.
+//!
+//! Each listener reads the ring from where it stands: when a sender says that there is something, and every second in case it could not. A listener
+//! that the ring has passed is told so, and never goes on with a gap.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+
+use super::Coordination;
+use crate::board::Question;
+use crate::error::{Error, SqlState};
+use crate::parse::MAX_NAME_BYTES;
+use crate::storage::system_rows::{SystemRow, decode, encode};
+use crate::storage::{ReadMode, Transaction, repeated};
+
+/// Batches in the ring.
+const RING: u64 = 16_384;
+/// A batch ends once it has so many bytes.
+const BATCH_BYTES: usize = 32 << 10;
+/// Batches that a listener reads at once.
+const BATCHES_AT_ONCE: u64 = 128;
+/// PostgreSQL's bound.
+const PAYLOAD_BYTES_MAX: usize = 7999;
+/// Bytes of the notifications of one transaction: a small part of the ring.
+const OUTBOX_BYTES_MAX: usize = 64 << 20;
+/// Channels that a sender names when it wakes listeners, and that one session listens on.
+const NAMED_MAX: usize = 100;
+const CHANNELS_MAX: usize = 100_000;
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+
+/// What NOTIFY has sent.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Notification {
+    /// The process id of its sender.
+    pub process_id: i32,
+    /// Its channel.
+    pub channel: String,
+    /// Its payload; empty if there is none.
+    pub payload: String,
+}
+
+impl Notification {
+    fn bytes(&self) -> usize {
+        size_of::<Notification>() + self.channel.len() + self.payload.len()
+    }
+}
+
+enum Subscription {
+    Listen(String),
+    /// `None` for all.
+    Unlisten(Option<String>),
+}
+
+/// What a transaction leaves for its commit.
+#[derive(Default)]
+pub(super) struct Outbox {
+    notifications: Vec<Notification>,
+    /// The same: each is sent once.
+    known: HashSet<Notification>,
+    bytes: usize,
+    subscriptions: Vec<Subscription>,
+}
+
+impl Outbox {
+    pub(super) fn mark(&self) -> (usize, usize) {
+        (self.notifications.len(), self.subscriptions.len())
+    }
+
+    pub(super) fn restore(&mut self, (notifications, subscriptions): (usize, usize)) {
+        for notification in self.notifications.drain(notifications.min(self.notifications.len())..) {
+            self.known.remove(&notification);
+            self.bytes -= notification.bytes();
+        }
+        self.subscriptions.truncate(subscriptions);
+    }
+}
+
+/// Where a session stands that listens.
+pub(super) struct Listener {
+    /// Batches that it has been through.
+    passed: u64,
+    next_look: BoxFuture<'static, ()>,
+}
+
+fn place_of(batch: u64) -> SystemRow {
+    SystemRow::notifications((batch % RING) as u16)
+}
+
+async fn batches_sent(mode: ReadMode, transaction: &mut dyn Transaction) -> Result<u64, Error> {
+    Ok(SystemRow::notifications_sent().read(mode, transaction).await?.unwrap_or(0))
+}
+
+impl Coordination {
+    /// NOTIFY. Errors: 22023, 54000.
+    pub(crate) fn notify(&self, channel: &str, payload: &str) -> Result<(), Error> {
+        self.database.require("NOTIFY")?;
+        let invalid = |message| Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        match (channel.len(), payload.len()) {
+            (0, _) => return invalid("channel name cannot be empty"),
+            (bytes, _) if bytes > MAX_NAME_BYTES => return invalid("channel name too long"),
+            (_, bytes) if bytes > PAYLOAD_BYTES_MAX => return invalid("payload string too long"),
+            _ => {}
+        }
+        let (process_id, channel, payload) = (self.member.process_id, channel.to_owned(), payload.to_owned());
+        let (notification, outbox) = (Notification { process_id, channel, payload }, &mut self.state().outbox);
+        if outbox.bytes > OUTBOX_BYTES_MAX {
+            let message = format!("a transaction may send at most {} MiB of notifications", OUTBOX_BYTES_MAX >> 20);
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Send them in several."));
+        }
+        if outbox.known.insert(notification.clone()) {
+            outbox.bytes += notification.bytes();
+            outbox.notifications.push(notification);
+        }
+        Ok(())
+    }
+
+    /// LISTEN. Errors: 53400.
+    pub(crate) fn listen(&self, channel: &str) -> Result<(), Error> {
+        self.database.require("LISTEN")?;
+        let subscriptions = &mut self.state().outbox.subscriptions;
+        if subscriptions.len() + self.member.posted().channels.len() >= CHANNELS_MAX {
+            let message = format!("a session may listen on at most {CHANNELS_MAX} channels");
+            return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
+        }
+        subscriptions.push(Subscription::Listen(channel.to_owned()));
+        Ok(())
+    }
+
+    /// UNLISTEN; `None` for all.
+    pub(crate) fn unlisten(&self, channel: Option<&str>) {
+        self.state().outbox.subscriptions.push(Subscription::Unlisten(channel.map(str::to_owned)));
+    }
+
+    /// Before the commit, if the session begins to listen with it.
+    pub(super) async fn new_listener(&self, outbox: &Outbox) -> Result<Option<Listener>, Error> {
+        let listens = outbox.subscriptions.iter().any(|change| matches!(change, Subscription::Listen(_)));
+        if !listens || self.is_listening() {
+            return Ok(None);
+        }
+        let passed = repeated(|| async {
+            let mut transaction = self.begin()?;
+            let sent = batches_sent(ReadMode::Snapshot, &mut *transaction).await?;
+            transaction.commit().await.map(|()| sent)
+        });
+        Ok(Some(Listener { passed: passed.await?, next_look: self.timer.sleep(LOOK_AGAIN) }))
+    }
+
+    pub(super) async fn send(&self, outbox: &Outbox, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        let mut left = &outbox.notifications[..];
+        if left.is_empty() {
+            return Ok(());
+        }
+        let mut sent = batches_sent(ReadMode::EXCLUSIVE, transaction).await?;
+        while !left.is_empty() {
+            let mut bytes = 0;
+            let fitting = left.iter().take_while(|notification| {
+                bytes += notification.bytes();
+                bytes <= BATCH_BYTES
+            });
+            let (batch, rest) = left.split_at(fitting.count());
+            place_of(sent).write(Some(encode(&(sent, batch))), transaction).await?;
+            (sent, left) = (sent + 1, rest);
+        }
+        SystemRow::notifications_sent().write(Some(encode(&sent)), transaction).await
+    }
+
+    pub(super) async fn send_alone(&self, outbox: &Outbox) -> Result<(), Error> {
+        if outbox.notifications.is_empty() {
+            return Ok(());
+        }
+        repeated(|| async {
+            let mut transaction = self.begin()?;
+            self.send(outbox, &mut *transaction).await?;
+            transaction.commit().await
+        })
+        .await
+    }
+
+    /// After the commit.
+    pub(super) async fn committed(&self, outbox: Outbox, listener: Option<Listener>) {
+        if !outbox.subscriptions.is_empty() {
+            let mut state = self.state();
+            let channels = &mut self.member.posted().channels;
+            for change in outbox.subscriptions {
+                match change {
+                    Subscription::Listen(channel) => drop(channels.insert(channel)),
+                    Subscription::Unlisten(Some(channel)) => drop(channels.remove(&channel)),
+                    Subscription::Unlisten(None) => channels.clear(),
+                }
+            }
+            state.listener = state.listener.take().or(listener).filter(|_| !channels.is_empty());
+        }
+        let channels: BTreeSet<String> = outbox.notifications.into_iter().map(|sent| sent.channel).collect();
+        if !channels.is_empty() {
+            self.tell_all(&Question::Notified((channels.len() <= NAMED_MAX).then_some(channels))).await;
+        }
+    }
+
+    pub(crate) fn is_listening(&self) -> bool {
+        self.state_if_used().is_some_and(|state| state.listener.is_some())
+    }
+
+    /// Whether a sender has said that there is something.
+    pub(crate) fn is_notified(&self) -> bool {
+        self.member.is_due.load(Ordering::SeqCst) && self.is_listening()
+    }
+
+    /// Completes when the ring should be read.
+    pub(crate) async fn due(&self) {
+        std::future::poll_fn(|context| {
+            // Register before looking, else a sender between the two would be missed.
+            self.member.waker.register(context.waker());
+            if let Some(listener) = &mut self.state().listener
+                && listener.next_look.as_mut().poll(context).is_ready()
+            {
+                listener.next_look = self.timer.sleep(LOOK_AGAIN);
+                self.member.is_due.store(true, Ordering::SeqCst);
+            }
+            if self.is_notified() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+
+    /// The next notifications for this session; none if they cannot be read now. May be dropped at any point. Errors: 54000 if some are lost.
+    pub(crate) async fn receive(&self) -> Result<Vec<Notification>, Error> {
+        /// Who is interrupted has to read again.
+        struct Again<'a>(Option<&'a Coordination>);
+        impl Drop for Again<'_> {
+            fn drop(&mut self) {
+                if let Some(coordination) = self.0 {
+                    coordination.member.is_due.store(true, Ordering::SeqCst);
+                }
+            }
+        }
+
+        let Some(passed) = self.state().listener.as_ref().map(|listener| listener.passed) else {
+            return Ok(Vec::new());
+        };
+        self.member.is_due.store(false, Ordering::SeqCst);
+        let mut again = Again(Some(self));
+        let read = self.read_ring(passed).await;
+        again.0 = None;
+        let Ok((sent, batches)) = read else { return Ok(Vec::new()) };
+        let is_whole = |(batch, number): (&Option<Batch>, u64)| batch.as_ref().is_some_and(|(is, _)| *is == number);
+        if sent < passed || !batches.iter().zip(passed..).all(is_whole) {
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "notifications for this session were lost")
+                .with_detail(format!(
+                    "Those of the last {RING} transactions are kept, as long as their replica set is."
+                ))
+                .with_hint("Connect and LISTEN again. Notifications are delivered only between transactions."));
+        }
+        let passed = passed + batches.len() as u64;
+        again.0 = (passed < sent).then_some(self);
+        if let Some(listener) = &mut self.state().listener {
+            listener.passed = passed;
+        }
+        let channels = &self.member.posted().channels;
+        let all = batches.into_iter().flatten().flat_map(|(_, notifications)| notifications);
+        Ok(all.filter(|notification| channels.contains(&notification.channel)).collect())
+    }
+
+    /// How many batches were sent, and what is in the places of those after `passed`.
+    async fn read_ring(&self, passed: u64) -> Result<(u64, Vec<Option<Batch>>), Error> {
+        let mut transaction = self.begin()?;
+        let sent = batches_sent(ReadMode::Snapshot, &mut *transaction).await?;
+        let keys: Vec<_> =
+            (passed..sent.min(passed + BATCHES_AT_ONCE)).map(place_of).map(|row| (row.placement, row.key)).collect();
+        let rows = transaction.get(&keys, ReadMode::Snapshot).await?;
+        transaction.commit().await?;
+        let batches = rows.into_iter().map(|row| row.map(|row| decode(&row)).transpose());
+        Ok((sent, batches.collect::<Result<_, _>>()?))
+    }
+}
+
+/// Its number, and what is in it.
+type Batch = (u64, Vec<Notification>);

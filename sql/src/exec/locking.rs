@@ -1,0 +1,134 @@
+//! Locks that are no part of reading one table: on rows that a query has found, and on whole tables.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+
+use super::source::{Found, fetch};
+use super::{Run, SelectStream};
+use crate::catalog::Table;
+use crate::error::{Error, SqlState};
+use crate::key;
+use crate::parse::{LockTables, TableLock};
+use crate::plan::access::Access;
+use crate::plan::binder::find_table;
+use crate::plan::locking::LockedRows;
+use crate::storage::system_rows::SystemRow;
+use crate::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock, Transaction};
+use crate::value::{Row, Value};
+
+/// Locks whole rows that a query has seen, and says of each whether it is still there.
+///
+/// What a query has made of a row cannot be made again of a newer one, so then it is 40001, and the statement is repeated with the locks that it
+/// has. With SKIP LOCKED such a row is passed over, as it would have been a moment before.
+pub(super) async fn lock_seen(
+    access: &Access,
+    lock: RowLock,
+    seen: &[&[Value]],
+    run: &Run,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<bool>, Error> {
+    let table = &access.table;
+    let keys = seen.iter().map(|row| table.key_of(row)).collect::<Result<Vec<_>, _>>()?;
+    let mut wanted =
+        keys.iter().map(|key| Ok((Placement::of_key(table, key)?, key.clone()))).collect::<Result<Vec<_>, Error>>()?;
+    wanted.sort_unstable_by(|a, b| a.1.cmp(&b.1));
+    wanted.dedup();
+    let locked = fetch(access, &wanted, ReadMode::Lock(lock), transaction).await?;
+    let newest: HashMap<Bytes, Row> = locked.into_iter().map(|Found { key, row, .. }| (key, row)).collect();
+    // At the other levels the transaction has seen to it that they are the same.
+    let may_differ = run.context.settings.isolation() == Isolation::ReadCommitted;
+    // To SQL 1.0 equals 1.00, and a day 24 hours.
+    let is_same = |row: &[Value], seen: &[Value]| row == seen && format!("{row:?}") == format!("{seen:?}");
+    let is_there = |(key, seen): (&Bytes, &&[Value])| match newest.get(key) {
+        Some(row) if !may_differ || is_same(row, seen) => Ok(true),
+        Some(_) if lock.if_locked != IfLocked::Skip => {
+            Err(Error::retry("could not serialize access due to concurrent update"))
+        }
+        _ => Ok(false),
+    };
+    keys.iter().zip(seen).map(is_there).collect()
+}
+
+/// The place in [`LockedRows`].
+pub(super) struct RowLocker {
+    stream: SelectStream,
+    /// Found and not locked yet.
+    waiting: std::vec::IntoIter<Row>,
+}
+
+impl RowLocker {
+    pub(super) fn new(plan: &LockedRows, run: &Run) -> Result<RowLocker, Error> {
+        Ok(RowLocker { stream: SelectStream::new(&plan.rows, run)?, waiting: Vec::new().into_iter() })
+    }
+
+    /// The next rows, no more than are `wanted` and perhaps none; `None` at the end.
+    pub(super) async fn next(
+        &mut self,
+        wanted: usize,
+        plan: &LockedRows,
+        run: &Run,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Option<Vec<Row>>, Error> {
+        if self.waiting.len() == 0 {
+            let Some(rows) = Box::pin(self.stream.next(&plan.rows, run, transaction)).await? else { return Ok(None) };
+            self.waiting = rows.into_iter();
+        }
+        let mut rows: Vec<Row> = self.waiting.by_ref().take(wanted).collect();
+        for table in &plan.tables {
+            let seen: Vec<&[Value]> =
+                rows.iter().map(|row| &row[table.place..][..table.access.columns.len()]).collect();
+            let mut is_there = lock_seen(&table.access, table.lock, &seen, run, transaction).await?.into_iter();
+            rows.retain(|_| is_there.next() == Some(true));
+        }
+        Ok(Some(rows))
+    }
+}
+
+/// LOCK TABLE. Errors: 55P03.
+pub(crate) async fn lock_tables(
+    statement: &LockTables,
+    run: &Run,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    for name in &statement.tables {
+        let table = find_table(&run.context.catalog, name)?;
+        lock_table(table, statement.mode, statement.waits, transaction).await.map_err(|mut error| {
+            if error.code == SqlState::LOCK_NOT_AVAILABLE && !statement.waits {
+                error.message = format!("could not obtain lock on relation \"{}\"", table.name);
+            }
+            error
+        })?;
+    }
+    Ok(())
+}
+
+/// PostgreSQL's table of conflicts comes of three gates, each a key that is shared or not, and of the table's rows as a range: the strong modes share
+/// that, and ROW EXCLUSIVE locks a key of its own in it, as any writer does.
+async fn lock_table(
+    table: &Table,
+    mode: TableLock,
+    waits: bool,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let (gates, shared) = match mode {
+        TableLock::AccessShare => (0..1, true),
+        TableLock::RowShare => (1..2, true),
+        TableLock::Share => (2..3, true),
+        TableLock::RowExclusive => (0..0, false),
+        TableLock::ShareUpdateExclusive | TableLock::ShareRowExclusive => (2..3, false),
+        TableLock::Exclusive => (1..3, false),
+        TableLock::AccessExclusive => (0..3, false),
+    };
+    let (rows, mut keys) = (key::storage_prefix(table.storage_id), Vec::new());
+    keys.extend(gates.map(|gate| SystemRow::gate(table.id, gate)).map(|row| (row.placement, row.key)));
+    if mode == TableLock::RowExclusive {
+        keys.push((Placement::Slot(0), [&rows[..], &rand::random::<u128>().to_be_bytes()].concat().into()));
+    }
+    let if_locked = if waits { IfLocked::Wait } else { IfLocked::Fail };
+    transaction.get(&keys, ReadMode::Lock(RowLock { shared, if_locked })).await?;
+    if mode >= TableLock::Share {
+        transaction.lock_range(Placement::AllSlots, key::prefix_range(Bytes::copy_from_slice(&rows)), waits).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,142 @@
+//! `has_table_privilege` and its kin. Each may have a role as its first argument; roles and objects are given by name or by OID.
+
+use std::sync::Arc;
+
+use super::catalog::oid;
+use crate::catalog::{Acl, Catalog, PUBLIC, Rights, oids};
+use crate::context::EvalContext;
+use crate::error::{Error, SqlState};
+use crate::format::undefined_relation;
+use crate::parse::privileges::{ObjectKind, Privileges};
+use crate::value::Value;
+
+type Context<'a> = &'a dyn EvalContext;
+
+/// The answer for the role that is asked about, by the other arguments, of which there are `N`.
+fn ask<const N: usize>(
+    context: Context<'_>,
+    arguments: &[Value],
+    answer: impl FnOnce(&Rights, &Catalog, &[Value; N]) -> Result<Option<bool>, Error>,
+) -> Result<Value, Error> {
+    let (role, rest) = arguments.split_last_chunk().ok_or_else(|| Error::internal("arguments were counted wrong"))?;
+    let mut rights = context.rights()?;
+    if let [role] = role {
+        rights = Arc::new(rights.of(name_of_role(&rights, role))?);
+    }
+    let answer = context.catalog().map_or(Ok(Some(true)), |catalog| answer(&rights, catalog, rest))?;
+    Ok(if rights.is_superuser { Value::Bool(true) } else { answer.into() })
+}
+
+fn name_of_role<'a>(rights: &'a Rights, role: &'a Value) -> &'a str {
+    role.as_str().or_else(|| rights.name_of(oid(role))).unwrap_or("public")
+}
+
+/// Whether it has any of a list of privileges.
+fn has(
+    rights: &Rights,
+    acl: &Acl,
+    kind: ObjectKind,
+    list: &Value,
+    counts: impl Fn(usize) -> bool,
+) -> Result<Option<bool>, Error> {
+    let mut has_any = false;
+    for word in list.as_str().unwrap_or_default().split(',').map(|word| word.trim().to_uppercase()) {
+        let to_grant = word.strip_suffix(" WITH GRANT OPTION");
+        let privilege = Privileges::named(to_grant.unwrap_or(&word)).filter(|named| kind.privileges().has_any(*named));
+        let unknown =
+            || Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized privilege type: \"{word}\""));
+        let privilege = privilege.ok_or_else(unknown)?;
+        has_any |= if to_grant.is_some() { rights.owns(acl) } else { rights.has(acl, privilege, &counts) };
+    }
+    Ok(Some(has_any))
+}
+
+fn relation_oid(context: Context<'_>, relation: &Value) -> Result<u32, Error> {
+    relation
+        .as_str()
+        .map_or(Ok(oid(relation)), |name| context.relation_oid(name).ok_or_else(|| undefined_relation(name)))
+}
+
+/// On a relation: NULL if there is none of its OID. Everybody may read those of the system.
+fn on_relation(
+    (context, rights, catalog): (Context<'_>, &Rights, &Catalog),
+    (kind, relation): (ObjectKind, &Value),
+    list: &Value,
+    counts: impl Fn(usize) -> bool,
+) -> Result<Option<bool>, Error> {
+    let id = relation_oid(context, relation)?;
+    match catalog.acl_of(id) {
+        Some(acl) => has(rights, acl, kind, list, counts),
+        None if context.relation_name(id).is_some() => {
+            has(rights, &Acl::for_all(Privileges::SELECT), kind, list, counts)
+        }
+        None => Ok(None),
+    }
+}
+
+pub(super) fn on_table(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
+    ask(context, a, |rights, catalog, [table, list]| {
+        on_relation((context, rights, catalog), (ObjectKind::Table, table), list, |_| false)
+    })
+}
+
+pub(super) fn on_sequence(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
+    ask(context, a, |rights, catalog, [name, list]| {
+        on_relation((context, rights, catalog), (ObjectKind::Sequence, name), list, |_| false)
+    })
+}
+
+pub(super) fn on_any_column(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
+    ask(context, a, |rights, catalog, [table, list]| {
+        on_relation((context, rights, catalog), (ObjectKind::Column, table), list, |_| true)
+    })
+}
+
+pub(super) fn on_column(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
+    ask(context, a, |rights, catalog, [relation, column, list]| {
+        let id = match (catalog.table_by_id(relation_oid(context, relation)?), column.as_str()) {
+            (Some(table), Some(name)) => Some(table.columns[table.find_column(name)?].id),
+            (Some(table), None) => table.columns.get((oid(column) as usize).wrapping_sub(1)).map(|column| column.id),
+            (None, _) => None,
+        };
+        on_relation((context, rights, catalog), (ObjectKind::Column, relation), list, |granted| Some(granted) == id)
+    })
+}
+
+pub(super) fn on_schema(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
+    ask(context, a, |rights, catalog, [schema, list]| {
+        if let Some(name) = schema.as_str().filter(|name| ![PUBLIC, "pg_catalog", "information_schema"].contains(name))
+        {
+            return Err(Error::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist")));
+        }
+        let (is_public, of_system) =
+            (schema.as_str() == Some(PUBLIC) || oid(schema) == oids::PUBLIC, Acl::for_all(Privileges::USAGE));
+        has(rights, if is_public { &catalog.acl().schema } else { &of_system }, ObjectKind::Schema, list, |_| false)
+    })
+}
+
+/// NULL for another database, whose privileges lie there.
+pub(super) fn on_database(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
+    ask(context, a, |rights, catalog, [database, list]| {
+        let is_own =
+            database.as_str().map_or(oid(database) == context.database_oid(), |name| name == context.database());
+        if is_own { has(rights, &catalog.acl().database, ObjectKind::Database, list, |_| false) } else { Ok(None) }
+    })
+}
+
+/// `pg_has_role([user,] role, 'MEMBER' | 'USAGE')`
+pub(super) fn of_role(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
+    ask(context, a, |rights, _, [role, list]| {
+        let (role, list) = (name_of_role(rights, role), list.as_str().unwrap_or_default().to_uppercase());
+        let above = rights.roles.above(&rights.user, false);
+        let holds = |word: &str| match word.trim() {
+            "MEMBER" => above.contains(role),
+            "USAGE" => rights.inherited.contains(role),
+            word => {
+                word.ends_with(" OPTION")
+                    && above.iter().any(|own| rights.roles.all[own].member_of.get(role) == Some(&true))
+            }
+        };
+        Ok(Some(list.split(',').any(holds)))
+    })
+}

@@ -1,0 +1,119 @@
+//! `AS OF SYSTEM TIME moment`, which the library does not know: its tokens are taken out before the rest is read.
+//!
+//! In a query it follows FROM, and holds for all tables that are named in that SELECT, its subqueries and its WITH; not for those beyond a UNION.
+
+use std::ops::Range;
+
+use sqlparser::ast;
+use sqlparser::keywords::Keyword;
+use sqlparser::parser::Parser;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
+
+use super::dialect::QuorateDialect;
+use super::{MAX_NESTING, Positions, at, first_word, grammar_error, is_word};
+use crate::error::{Error, SqlState};
+
+const WORDS: [&str; 4] = ["AS", "OF", "SYSTEM", "TIME"];
+/// The most in one statement.
+const CLAUSES_MAX: usize = 32;
+
+const SET_OPERATORS: [&str; 3] = ["UNION", "INTERSECT", "EXCEPT"];
+/// What may come behind FROM within a SELECT.
+const LATER_CLAUSES: [&str; 9] = ["WHERE", "GROUP", "HAVING", "WINDOW", "ORDER", "LIMIT", "OFFSET", "FETCH", "FOR"];
+
+/// One clause.
+#[derive(Clone, Debug)]
+pub struct AsOf {
+    /// An epoch's number, a time or an interval.
+    pub moment: ast::Expr,
+    /// The characters of the text in which tables are those of the past.
+    pub scope: Range<u32>,
+}
+
+fn is_any(token: &TokenWithSpan, words: &[&str]) -> bool {
+    words.iter().any(|word| is_word(token, word))
+}
+
+/// Takes the clauses out of a statement's tokens.
+pub(super) fn take(tokens: &mut Vec<TokenWithSpan>, positions: &Positions) -> Result<Vec<AsOf>, Error> {
+    let mut clauses: Vec<AsOf> = Vec::new();
+    let begins = |here: &[TokenWithSpan]| here.iter().zip(WORDS).all(|(token, word)| is_word(token, word));
+    while let Some(start) = tokens.windows(WORDS.len()).position(begins) {
+        let refuse = |error: Error| Err(at(error, tokens.get(start), positions));
+        if clauses.len() == CLAUSES_MAX {
+            let message = format!("a statement may have AS OF SYSTEM TIME at most {CLAUSES_MAX} times");
+            return refuse(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let (moment, length) = moment(&tokens[start + WORDS.len()..], positions)?;
+        let mut end = start + WORDS.len() + length;
+        let scope = if controls_transaction(tokens) {
+            end += usize::from(tokens.get(end).is_some_and(|next| next.token == Token::Comma));
+            Some(0..u32::MAX)
+        } else {
+            scope(tokens, start..end, positions)
+        };
+        let Some(scope) = scope else {
+            return refuse(Error::syntax("AS OF SYSTEM TIME is not allowed here").with_hint(
+                "It follows the whole FROM clause of a SELECT, or BEGIN. For one table alone: (SELECT * FROM t AS OF SYSTEM TIME …) AS old.",
+            ));
+        };
+        if clauses.iter().any(|other| other.scope == scope) {
+            return refuse(Error::syntax("multiple AS OF SYSTEM TIME clauses not allowed"));
+        }
+        clauses.push(AsOf { moment, scope });
+        tokens.drain(start..end);
+    }
+    Ok(clauses)
+}
+
+fn controls_transaction(tokens: &[TokenWithSpan]) -> bool {
+    match first_word(tokens) {
+        Keyword::BEGIN | Keyword::START => true,
+        Keyword::SET => is_word(&tokens[1], "TRANSACTION"),
+        _ => false,
+    }
+}
+
+/// The expression at the beginning of some tokens, and how many of them it takes.
+fn moment(tokens: &[TokenWithSpan], positions: &Positions) -> Result<(ast::Expr, usize), Error> {
+    let dialect = QuorateDialect::new(tokens.len());
+    let mut parser =
+        Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens.to_vec());
+    let moment = parser.parse_expr().map_err(|error| grammar_error(&error, tokens, positions))?;
+    Ok((moment, parser.index().min(tokens.len())))
+}
+
+/// The places, outside all inner parentheses, of the tokens that are met in this order until the level ends.
+fn on_level(tokens: &[TokenWithSpan], places: impl Iterator<Item = usize>, opens: &Token) -> Vec<usize> {
+    let mut depth = 0;
+    let mut met = Vec::new();
+    for place in places {
+        match &tokens[place].token {
+            token if token == opens => depth += 1,
+            Token::LParen | Token::RParen if depth > 0 => depth -= 1,
+            Token::LParen | Token::RParen => return [met, vec![place]].concat(),
+            _ if depth == 0 => met.push(place),
+            _ => {}
+        }
+    }
+    met
+}
+
+/// The SELECT whose FROM a clause ends; `None` if it stands elsewhere.
+fn scope(tokens: &[TokenWithSpan], clause: Range<usize>, positions: &Positions) -> Option<Range<u32>> {
+    let is_border = |place: &usize| {
+        let token = &tokens[*place];
+        matches!(token.token, Token::LParen | Token::RParen)
+            || is_any(token, &SET_OPERATORS)
+            || is_word(token, "RETURNING")
+            || (is_word(token, "ON") && tokens.get(place + 1).is_some_and(|next| is_word(next, "CONFLICT")))
+    };
+    let before = on_level(tokens, (0..clause.start).rev(), &Token::RParen);
+    let has = |word| before.iter().take_while(|place| !is_border(place)).any(|place| is_word(&tokens[*place], word));
+    let behind = on_level(tokens, clause.end..tokens.len(), &Token::LParen);
+    let (first, last) = (before.iter().copied().find(is_border), behind.iter().copied().find(is_border));
+    let ends_from = tokens.get(clause.end).is_none_or(|next| last == Some(clause.end) || is_any(next, &LATER_CLAUSES));
+    let position = |place: usize| positions.at(tokens[place].span.start);
+    (has("SELECT") && has("FROM") && ends_from)
+        .then(|| first.and_then(position).unwrap_or(0)..last.and_then(position).unwrap_or(u32::MAX))
+}

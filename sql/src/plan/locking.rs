@@ -1,0 +1,154 @@
+//! FOR UPDATE and FOR SHARE: which relations of a query are locked, and how.
+//!
+//! A query over one table locks as it reads. Any other gives the whole rows of the tables to be locked behind its own columns, in its order, and
+//! they are locked above it, below LIMIT.
+
+use std::sync::Arc;
+
+use sqlparser::ast;
+
+use super::access::Access;
+use super::binder::Binder;
+use super::expression::Expr;
+use super::joins::{FromTree, rows};
+use super::output::Output;
+use super::relational::Node;
+use super::select::{SelectPlan, Source};
+use crate::answer::Column;
+use crate::error::{Error, SqlState};
+use crate::parse::fold;
+use crate::parse::privileges::Privileges;
+use crate::storage::{IfLocked, RowLock};
+
+/// The rows of a query, once the stored rows that they were made of are locked.
+#[derive(Clone, Debug)]
+pub struct LockedRows {
+    /// The query.
+    pub rows: SelectPlan,
+    /// What is locked for each of its rows.
+    pub tables: Vec<LockedTable>,
+}
+
+/// A table whose whole rows stand in those of a query.
+#[derive(Clone, Debug)]
+pub struct LockedTable {
+    /// Reads them by their keys.
+    pub access: Access,
+    /// How they are locked.
+    pub lock: RowLock,
+    /// The place of their first column.
+    pub place: usize,
+}
+
+fn refused(message: String) -> Error {
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+}
+
+impl Binder<'_> {
+    /// The relations that a query locks, by their places in FROM. `condensed`: its rows do not stand for stored ones.
+    pub(super) fn locks(
+        &mut self,
+        query: &ast::Query,
+        sources: &[Source],
+        tree: Option<&FromTree>,
+        condensed: bool,
+    ) -> Result<Vec<(usize, RowLock)>, Error> {
+        let mut locks: Vec<(usize, RowLock)> = Vec::new();
+        for clause in &query.locks {
+            let shared = clause.lock_type == ast::LockType::Share;
+            let words = if shared { "FOR SHARE" } else { "FOR UPDATE" };
+            if condensed {
+                return Err(refused(format!("{words} is not allowed with GROUP BY, aggregate functions or DISTINCT")));
+            }
+            if !self.level.windows.is_empty() {
+                return Err(refused(format!("{words} is not allowed with window functions")));
+            }
+            let if_locked = match clause.nonblock {
+                None => IfLocked::Wait,
+                Some(ast::NonBlock::SkipLocked) => IfLocked::Skip,
+                Some(ast::NonBlock::Nowait) => IfLocked::Fail,
+            };
+            for relation in self.relations_of(clause, words)? {
+                match &sources[relation] {
+                    Source::Table(access) => self.need_columns(&access.table, Privileges::UPDATE, &[]),
+                    Source::Virtual(..) => return Err(refused(format!("{words} cannot be applied to a system table"))),
+                    _ if self.level.derived.contains(&relation) => {
+                        let hint = "Put it into the subquery, or name the tables to lock with OF.";
+                        return Err(Error::unsupported(format_args!("{words} of a subquery"), hint));
+                    }
+                    _ if clause.of.is_some() => {
+                        return Err(refused(format!("{words} cannot be applied to a function or a WITH query")));
+                    }
+                    _ => continue,
+                }
+                if tree.is_some_and(|tree| tree.may_leave_null(relation)) {
+                    return Err(refused(format!("{words} cannot be applied to the nullable side of an outer join")));
+                }
+                match locks.iter_mut().find(|(known, _)| *known == relation) {
+                    Some((_, lock)) => {
+                        (lock.shared, lock.if_locked) = (lock.shared && shared, lock.if_locked.max(if_locked))
+                    }
+                    None => locks.push((relation, RowLock { shared, if_locked })),
+                }
+            }
+        }
+        self.locking += locks.len();
+        Ok(locks)
+    }
+
+    /// The parser has made one name of those behind OF.
+    fn relations_of(&self, clause: &ast::LockClause, words: &str) -> Result<Vec<usize>, Error> {
+        let Some(names) = &clause.of else { return Ok((0..self.level.relations.len()).collect()) };
+        let named = |ident: &ast::Ident| {
+            let name = fold(ident);
+            self.level.relations.iter().position(|relation| relation.alias == name).ok_or_else(|| {
+                let message = format!("relation \"{name}\" in {words} clause not found in FROM clause");
+                self.locate_at(Error::new(SqlState::UNDEFINED_TABLE, message), self.place_of(ident))
+            })
+        };
+        names.0.iter().filter_map(|part| part.as_ident()).map(named).collect()
+    }
+
+    /// Adds the rows of the tables to be locked to a query's output.
+    pub(super) fn rows_to_lock(
+        &mut self,
+        locks: &[(usize, RowLock)],
+        sources: &[Source],
+        output: &mut Output,
+    ) -> Result<Vec<LockedTable>, Error> {
+        let mut tables = Vec::new();
+        for (relation, lock) in locks {
+            let Source::Table(read) = &sources[*relation] else { return Err(Error::internal("no table is locked")) };
+            if read.past.is_some() {
+                return Err(Error::unsupported("FOR UPDATE with AS OF SYSTEM TIME", "Rows of the past cannot change."));
+            }
+            if read.table.primary_key.is_none() {
+                let hint = "Give the table a primary key, or lock its rows by a condition on its own columns.";
+                return Err(Error::unsupported("locking rows without a primary key by the help of other rows", hint));
+            }
+            tables.push(LockedTable {
+                access: Access::whole_rows(read.table.clone()),
+                lock: *lock,
+                place: output.exprs.len(),
+            });
+            for (position, column) in read.table.columns.iter().enumerate() {
+                output.exprs.push(Expr::Column(self.level.hidden_place(*relation, position, None)));
+                output.types.push(column.ty.clone());
+            }
+        }
+        Ok(tables)
+    }
+}
+
+impl SelectPlan {
+    /// The first `columns` of a tree's rows, once `tables` are locked.
+    pub(super) fn locked(node: Node, tables: Vec<LockedTable>, columns: Vec<Column>) -> Result<SelectPlan, Error> {
+        if node.refers_outside() {
+            let hint = "Lock in the outer query, with OF.";
+            return Err(Error::unsupported("FOR UPDATE in a subquery that refers to the query around it", hint));
+        }
+        let all: Arc<[Column]> = node.types().into_iter().map(|ty| Column::plain("?column?", ty)).collect();
+        let source = Source::Locked(Box::new(LockedRows { rows: SelectPlan::of_node(node, all), tables }));
+        Ok(rows(source, Vec::new(), columns))
+    }
+}

@@ -1,0 +1,131 @@
+//! A session among others: the settings that it begins with, its notifications, its advisory locks, and its end from outside.
+
+use super::Session;
+use super::api::TransactionStatus;
+use super::transaction::Block;
+use crate::board::Termination;
+use crate::catalog::denied;
+use crate::context::EvalContext as _;
+use crate::coordination::Notification;
+use crate::error::{Error, SqlState};
+use crate::exec::StatementContext;
+use crate::parse::{Role, SetDefault, SetValue};
+use crate::settings::{Settings, unknown_setting};
+use crate::storage::{Transaction, current_catalog};
+
+impl Session {
+    /// Before its first statement: takes over the settings of its database and its user. Those of the startup message come after them.
+    ///
+    /// # Errors
+    /// As [`Session::new`]; 42501 if its user may not connect.
+    pub async fn start(&mut self) -> Result<(), Error> {
+        let is_superuser = self.admit().await?;
+        let mut settings = self.remembered.coordination.defaults(&self.identity.user).await;
+        // One that it cannot be any more must not keep it out.
+        settings.retain(|(name, value)| name != "role" || self.identity.rights(&*self.database, Some(value)).is_ok());
+        if !settings.is_empty() || !is_superuser {
+            settings.extend_from_slice(&self.environment.startup_parameters);
+            self.settings = Settings::of_user(&self.identity.user, is_superuser, &settings)?;
+        }
+        self.rights().map(drop)
+    }
+
+    /// Says how the session is ended from outside; once.
+    pub fn on_termination(&self, terminate: impl Fn(Termination) + Send + Sync + 'static) {
+        let is_first = self.remembered.coordination.member.terminate.set(Box::new(terminate)).is_ok();
+        assert!(is_first, "a session has one host");
+    }
+
+    /// Whether it takes notifications now: it listens, and is in no transaction.
+    pub fn is_listening(&self) -> bool {
+        self.remembered.coordination.is_listening() && self.block == Block::None && self.open.is_none()
+    }
+
+    /// Whether [`Session::notifications`] should be asked before its client is told that it is ready.
+    pub fn is_notified(&self) -> bool {
+        self.is_listening() && self.remembered.coordination.is_notified()
+    }
+
+    /// While it [is listening](Session::is_listening): waits until there may be notifications, and gives them. May be dropped at any point.
+    ///
+    /// # Errors
+    /// 54000 if some are lost: the session has to end.
+    pub async fn notifications(&mut self) -> Result<Vec<Notification>, Error> {
+        let coordination = &self.remembered.coordination;
+        coordination.due().await;
+        coordination.receive().await
+    }
+
+    /// Gives up the advisory locks that the last statement, or the end of its transaction, has left without a use.
+    pub(super) async fn release_locks(&mut self) {
+        if self.remembered.coordination.is_used() {
+            Box::pin(self.remembered.coordination.release_unused()).await;
+        }
+    }
+
+    /// For what is kept until the commit: the transaction is open from now on, and cannot be begun anew unseen.
+    pub(super) fn enlist(&mut self) -> Result<(), Error> {
+        self.open()?;
+        if let Some(open) = &mut self.open {
+            open.is_enlisted = true;
+        }
+        Ok(())
+    }
+
+    pub(super) fn unlisten(&mut self, channel: Option<&str>) -> Result<(), Error> {
+        if self.remembered.coordination.is_used() {
+            self.enlist()?;
+            self.remembered.coordination.unlisten(channel);
+        }
+        Ok(())
+    }
+
+    /// 25P01 outside a block, 25006 in one that reads the past.
+    pub(super) fn admit_table_lock(&self) -> Result<(), Error> {
+        if self.status() == TransactionStatus::Idle && !self.several {
+            let message = "LOCK TABLE can only be used in transaction blocks";
+            return Err(Error::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+        }
+        if self.past.is_some() { Err(Error::read_only("LOCK TABLE")) } else { Ok(()) }
+    }
+}
+
+/// ALTER DATABASE and ALTER ROLE. Errors: 42501, 3D000, 0A000 for another database, and those of SET.
+pub(super) async fn set_default(
+    statement: &SetDefault,
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    statement.database.iter().try_for_each(|name| context.require_own_database(name))?;
+    let role = match &statement.role {
+        Role::All => None,
+        Role::Current => Some(context.user()),
+        Role::Named(name) => Some(&**name),
+    };
+    let rights = context.rights()?;
+    if let Some(role) = role.filter(|_| statement.value != Some(SetValue::Default)) {
+        rights.of(role)?;
+    }
+    match role {
+        Some(role) if role == rights.user || rights.manages(role) => {}
+        Some(role) => return Err(denied(format!("permission denied to alter role \"{role}\""))),
+        None if rights.is_superuser => {}
+        None => {
+            let catalog = current_catalog(transaction).await?;
+            rights.require_owner(&catalog.acl().database, "database", &context.identity.database)?;
+        }
+    }
+    // It would choose the role of all, or keep them out.
+    if role.is_none() && statement.name.as_deref() == Some("role") && !rights.is_superuser {
+        return Err(denied("must be superuser to set the role of all sessions"));
+    }
+    let (name, settings) = (statement.name.as_deref(), &context.settings);
+    let value = match (name, &statement.value) {
+        (Some(name), Some(SetValue::Values(parts))) => Some(settings.as_default(name, parts)?),
+        (Some(name), None) => {
+            Some(settings.as_default(name, &[settings.get(name).ok_or_else(|| unknown_setting(name))?])?)
+        }
+        _ => None,
+    };
+    context.remembered.coordination.change_default(role, name, value, transaction).await
+}

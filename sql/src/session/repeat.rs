@@ -1,0 +1,82 @@
+//! Statements that are repeated within their transaction: all at READ COMMITTED, and those that may wait for an advisory lock.
+//!
+//! Such a statement runs behind a savepoint of its own, and its rows are held back. When it has lost a race that leaves the transaction whole, its
+//! writes are taken back and it runs again, at a new moment and with the locks that it has.
+
+use super::prepared::Compiled;
+use super::statement::{Attempted, HELD_BACK_BYTES_MAX, Outcome, Surroundings, backoff, finish, perform, plan, valid};
+use super::transaction::Open;
+use crate::board::AdvisoryLock;
+use crate::cancel::within;
+use crate::coordination::Coordination;
+use crate::error::{Error, SqlState};
+use crate::exec::Run;
+use crate::storage::Isolation;
+use crate::value::Value;
+
+/// How often it is repeated before its 40001 is reported. Each time it has more of the rows that it wants.
+const ATTEMPTS_MAX: u32 = 20;
+
+/// Runs a statement that was planned as `run`.
+pub(super) async fn repeatably(
+    mut run: Box<Run>,
+    compiled: &Compiled,
+    parameters: &[Value],
+    surroundings: &Surroundings,
+    open: &mut Open,
+    hold: usize,
+) -> Result<Attempted, Error> {
+    let (remembered, hold) = (&surroundings.remembered, hold.max(HELD_BACK_BYTES_MAX));
+    let (coordination, savepoint) = (&remembered.coordination, surroundings.savepoint);
+    let marks = (remembered.deferred().mark(), coordination.mark());
+    let mut again = surroundings.clone();
+    let mut attempt = 1;
+    open.transaction.savepoint(savepoint);
+    loop {
+        let mut notices = Vec::new();
+        let performed = async {
+            let outcome = perform(&mut run, &again, &mut *open.transaction, hold, &mut notices).await?;
+            let goes_on = matches!(outcome, Outcome::Rows(_, Some(_)) | Outcome::CopyOut(_));
+            let view = if goes_on { open.transaction.detach_view().await? } else { None };
+            finish(&outcome, &again, &mut *open.transaction, &mut notices).await?;
+            Ok((outcome, view))
+        };
+        let error = match performed.await {
+            Ok((outcome, view)) => {
+                open.transaction.release(savepoint);
+                return Ok(Attempted { run, outcome, notices, view });
+            }
+            Err(error) => error,
+        };
+        let wanted = coordination.wanted();
+        let error = if wanted.is_some() { error } else { valid(error, &mut *open.transaction).await };
+        let has_lost = error.is_retryable() && again.settings.isolation() == Isolation::ReadCommitted;
+        // Until an upgrade is finalised the transaction is serializable, whatever it is called.
+        let has_lost = has_lost && again.database.require("READ COMMITTED").is_ok();
+        let may_repeat = wanted.is_some() || (has_lost && attempt < ATTEMPTS_MAX);
+        if !may_repeat || open.transaction.rollback_to(savepoint).await.is_err() {
+            return Err(error);
+        }
+        remembered.deferred().restore(&marks.0);
+        coordination.restore(marks.1);
+        coordination.undo_statement();
+        if let Some(lock) = wanted {
+            await_lock(coordination, lock, &again).await?;
+        } else {
+            (attempt, again.repeated) = (attempt + 1, true);
+            if let Some(pause) = backoff(attempt) {
+                coordination.timer.sleep(pause).await;
+            }
+        }
+        open.transaction.restart_statement().await?;
+        run = plan(compiled, parameters, &again, open).await?;
+    }
+}
+
+async fn await_lock(coordination: &Coordination, lock: AdvisoryLock, surroundings: &Surroundings) -> Result<(), Error> {
+    let waiting = coordination.await_lock(lock);
+    let Some(limit) = surroundings.settings.lock_timeout() else { return waiting.await };
+    within(&*coordination.timer, limit, waiting)
+        .await
+        .unwrap_or_else(|| Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout")))
+}

@@ -1,0 +1,236 @@
+//! A session's role: what it may connect to and run, and the statements that change the grid's roles.
+//!
+//! Those are no part of any transaction: roles lie in the grid's management, not in a database.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::Session;
+use super::statement::Surroundings;
+use crate::answer::{CommandTag, Notice};
+use crate::catalog::{Catalog, GridRole, Rights, Roles, RolesChange, denied, no_role};
+use crate::error::{Error, SqlState};
+use crate::format::{FormatSettings, parse_timestamptz};
+use crate::parse::RoleStatement;
+use crate::parse::privileges::{ObjectKind, Privileges};
+use crate::parse::roles::{RoleChange, RoleOptions};
+use crate::plan::Plan;
+use crate::storage::{Database, TransactionOptions, current_catalog, repeated};
+
+async fn present_catalog(database: &dyn Database) -> Result<Arc<Catalog>, Error> {
+    repeated(|| async {
+        let mut transaction = database.begin(&TransactionOptions { read_only: true, ..Default::default() })?;
+        let catalog = current_catalog(&mut *transaction).await?;
+        transaction.commit().await.map(|()| catalog)
+    })
+    .await
+}
+
+/// 42501 unless a plan that was made with `catalog` may run. `reads_past`: then it is the privileges of now that count.
+pub(super) async fn authorize(
+    plan: &Plan,
+    rights: &Rights,
+    catalog: &Catalog,
+    reads_past: bool,
+    surroundings: &Surroundings,
+) -> Result<(), Error> {
+    let present = if reads_past { Some(present_catalog(&*surroundings.database).await?) } else { None };
+    plan.needs.iter().try_for_each(|need| need.check(rights, present.as_deref().unwrap_or(catalog)))
+}
+
+impl Session {
+    /// Before [`Session::start`]: its client has proved to be the role with this OID.
+    pub fn authenticated_as(&mut self, oid: u32) {
+        let is_first = self.identity.proved.set(oid).is_ok();
+        assert!(is_first, "a session is authenticated once");
+    }
+
+    pub(super) fn rights(&self) -> Result<Arc<Rights>, Error> {
+        self.identity.rights(&*self.database, self.settings.view().role())
+    }
+
+    /// 42501 unless its user may connect to the database. Whether that is a superuser.
+    pub(super) async fn admit(&mut self) -> Result<bool, Error> {
+        let rights = self.identity.rights(&*self.database, None)?;
+        if !rights.is_superuser {
+            let (catalog, name) = (present_catalog(&*self.database).await?, &self.identity.database);
+            rights.require(&catalog.acl().database, Privileges::CONNECT, ObjectKind::Database, name)?;
+        }
+        Ok(rights.is_superuser)
+    }
+
+    /// Takes the values out of a violated constraint's error, if they are of a table that the user may not read.
+    pub fn conceal(&self, error: &mut Error) {
+        let Some(name) = error.table.as_ref().filter(|_| error.code.class() == "23") else { return };
+        let catalog = self.database.cached_catalog();
+        // One that is not known yet is of the user's own transaction.
+        let table = catalog.table(name);
+        let keys = table
+            .iter()
+            .flat_map(|table| &table.foreign_keys)
+            .filter(|key| error.constraint.as_ref() == Some(&key.name));
+        let mut shown = keys.filter_map(|key| catalog.table_by_id(key.parent)).chain(table);
+        let may_read = |rights: Arc<Rights>| shown.all(|table| rights.has(&table.acl, Privileges::SELECT, |_| false));
+        if !self.identity.last_rights().is_some_and(may_read) {
+            error.detail = None;
+        }
+    }
+
+    /// CREATE, ALTER and DROP ROLE, GRANT and REVOKE of roles.
+    pub(super) async fn change_roles(
+        &mut self,
+        RoleStatement { tag, change }: &RoleStatement,
+    ) -> Result<CommandTag, Error> {
+        self.refuse_in_block(tag)?;
+        if self.settings.read_only() {
+            return Err(Error::read_only(tag));
+        }
+        self.database.require("a role")?;
+        let catalog = match change {
+            RoleChange::Drop { .. } => Some(self.current_catalog().await?),
+            _ => None,
+        };
+        let (identity, database, settings) = (&self.identity, &*self.database, self.settings.view());
+        let notices = repeated(|| async {
+            let rights = identity.rights(database, settings.role())?;
+            let mut editor = RoleEditor { rights: &rights, roles: (*rights.roles).clone(), notices: Vec::new() };
+            editor.apply(change, catalog.as_deref(), settings.format())?;
+            let (old, new) = (&rights.roles.all, &editor.roles.all);
+            let changed = old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name));
+            let roles: BTreeMap<_, _> = changed.map(|name| (name.clone(), new.get(name).cloned())).collect();
+            if !roles.is_empty() {
+                database
+                    .change_roles(RolesChange { version: rights.roles.version, roles, by: identity.user.clone() })
+                    .await?;
+            }
+            Ok(editor.notices)
+        });
+        let notices = notices.await?.into_iter();
+        self.notices.extend(notices.map(|text| Notice {
+            severity: "NOTICE",
+            code: "00000",
+            message: text.into(),
+            hint: None,
+        }));
+        Ok(CommandTag::plain(tag))
+    }
+}
+
+/// Edits a copy of the roles with the rights that the user had before.
+struct RoleEditor<'a> {
+    rights: &'a Rights,
+    roles: Roles,
+    notices: Vec<String>,
+}
+
+impl RoleEditor<'_> {
+    fn apply(&mut self, change: &RoleChange, catalog: Option<&Catalog>, format: &FormatSettings) -> Result<(), Error> {
+        let rights = self.rights;
+        match change {
+            RoleChange::Create(name, options) => {
+                if !rights.creates_roles() {
+                    return Err(denied("permission denied to create role"));
+                }
+                if self.roles.all.contains_key(name) {
+                    return Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("role \"{name}\" already exists")));
+                }
+                self.put(name, GridRole { inherits: true, ..GridRole::default() }, options, format)?;
+                options.in_roles.iter().try_for_each(|role| self.set_member(role, name, Some(false)))?;
+                options
+                    .members
+                    .iter()
+                    .try_for_each(|(member, admin)| self.set_member(name, rights.name(member), Some(*admin)))
+            }
+            RoleChange::Alter(role, options) => {
+                let name = rights.existing(role)?;
+                let only_password = options.valid_until.is_none()
+                    && [options.superuser, options.creates_roles, options.login, options.inherits] == [None; 4];
+                if !(rights.manages(&name) || (only_password && name == rights.user)) {
+                    return Err(denied(format!("permission denied to alter role \"{name}\"")));
+                }
+                self.put(&name, self.roles.all[&name].clone(), options, format)
+            }
+            RoleChange::Drop { names, if_exists } => {
+                names.iter().try_for_each(|name| self.drop(name, *if_exists, catalog))
+            }
+            RoleChange::Membership { gives, roles, members, admin } => {
+                for (role, member) in
+                    roles.iter().flat_map(|role| members.iter().map(move |member| (role, rights.name(member))))
+                {
+                    let had = self.roles.find(member)?.member_of.get(role).copied();
+                    let new =
+                        if *gives { Some(*admin || had == Some(true)) } else { had.filter(|_| *admin).map(|_| false) };
+                    self.set_member(role, member, new)?;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    fn put(
+        &mut self,
+        name: &str,
+        mut role: GridRole,
+        options: &RoleOptions,
+        format: &FormatSettings,
+    ) -> Result<(), Error> {
+        if options.superuser == Some(true) && !self.rights.is_superuser {
+            return Err(denied("must be superuser to make superusers"));
+        }
+        role.superuser = options.superuser.unwrap_or(role.superuser);
+        role.creates_roles = options.creates_roles.unwrap_or(role.creates_roles);
+        role.login = options.login.unwrap_or(role.login);
+        role.inherits = options.inherits.unwrap_or(role.inherits);
+        role.verifier = options.verifier.clone().unwrap_or(role.verifier);
+        if let Some(text) = &options.valid_until {
+            role.valid_until = Some(parse_timestamptz(text, format)?);
+        }
+        self.roles.all.insert(name.to_owned(), role);
+        Ok(())
+    }
+
+    /// `admin`: `None` for no member.
+    fn set_member(&mut self, role: &str, member: &str, admin: Option<bool>) -> Result<(), Error> {
+        let (is_superuser, known) = (self.roles.find(role)?.superuser, &self.rights.roles);
+        let has_option = || {
+            known.above(&self.rights.user, false).iter().any(|own| known.all[own].member_of.get(role) == Some(&true))
+        };
+        if !(self.rights.is_superuser || (!is_superuser && (self.rights.manages(role) || has_option()))) {
+            return Err(denied(format!("must have admin option on role \"{role}\"")));
+        }
+        if admin.is_some() && self.roles.above(role, false).contains(member) {
+            let message = format!("role \"{role}\" is a member of role \"{member}\"");
+            return Err(Error::new(SqlState::INVALID_GRANT_OPERATION, message));
+        }
+        let member_of = &mut self.roles.all.get_mut(member).ok_or_else(|| no_role(member))?.member_of;
+        match admin {
+            Some(admin) => member_of.insert(role.to_owned(), admin),
+            None => member_of.remove(role),
+        };
+        Ok(())
+    }
+
+    fn drop(&mut self, name: &str, if_exists: bool, catalog: Option<&Catalog>) -> Result<(), Error> {
+        if !self.rights.manages(name) {
+            return Err(denied("permission denied to drop role"));
+        }
+        if if_exists && !self.roles.all.contains_key(name) {
+            self.notices.push(format!("role \"{name}\" does not exist, skipping"));
+            return Ok(());
+        }
+        self.roles.find(name)?;
+        if [&self.rights.user, &self.rights.session_user].iter().any(|own| *own == name) {
+            return Err(Error::new(SqlState::OBJECT_IN_USE, "current user cannot be dropped"));
+        }
+        if catalog.is_some_and(|catalog| catalog.acls().any(|acl| acl.names(name))) {
+            let message = format!("role \"{name}\" cannot be dropped because some objects depend on it");
+            return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
+                .with_hint("Use REASSIGN OWNED and DROP OWNED first, in every database."));
+        }
+        self.roles.all.remove(name);
+        for role in self.roles.all.values_mut() {
+            role.member_of.remove(name);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,23 @@
+//! The gateways of a database as their sessions reach each other. Nothing that is promised rests on an answer's arriving.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+
+use crate::board::Board;
+
+/// One gateway and its ways to the others. Gateways are known by numbers that outlast their processes.
+#[async_trait]
+pub trait Gateways: Send + Sync {
+    /// The sessions of this one.
+    fn board(&self) -> &Board;
+    /// The number of this one.
+    fn own(&self) -> u32;
+    /// Those of all, this one included.
+    fn numbers(&self) -> Vec<u32>;
+    /// What [`Board::answer`] says at a gateway; `None` if that does not come within seconds.
+    async fn ask(&self, gateway: u32, question: Bytes) -> Option<Bytes>;
+    /// Whether the database has not heard from a gateway for so long that what its sessions hold may be taken away.
+    async fn is_gone(&self, gateway: u32) -> bool;
+    /// The ids of the transactions that wait for locks on rows, each with one that it waits for.
+    async fn waits(&self) -> Vec<(u64, u64)>;
+}

@@ -1,0 +1,70 @@
+//! The past of a database: its epochs, and what it was at one of them.
+
+use std::sync::Arc;
+
+use super::Transaction;
+use crate::catalog::Catalog;
+use crate::error::{Error, SqlState};
+
+/// A moment at which all replica sets agree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Epoch {
+    /// From 1; a later one has a higher number.
+    pub number: u64,
+    /// When it was made, as a `timestamptz`.
+    pub time: i64,
+}
+
+/// What becomes of a commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Durability {
+    /// It stays once it is acknowledged.
+    Synced,
+    /// It stays once an epoch has it; until then the database may go back to an earlier one.
+    Relaxed,
+    /// It is refused, since the database may have to go back.
+    ReadOnly,
+}
+
+impl Durability {
+    /// 25006 for what cannot be done in [`Durability::ReadOnly`].
+    #[must_use]
+    pub fn refusal(what: &str) -> Error {
+        Error::new(
+            SqlState::READ_ONLY_SQL_TRANSACTION,
+            format!("cannot execute {what} while the database is read-only"),
+        )
+        .with_detail("Its durability is 0, and no epoch can be made without all replica sets.")
+        .with_hint("Roll back. quorate-admin dbStatus says what an operator can do.")
+    }
+}
+
+/// What AS OF SYSTEM TIME asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Moment {
+    /// The epoch with this number.
+    Epoch(u64),
+    /// The last epoch at or before this `timestamptz`.
+    Time(i64),
+}
+
+impl Moment {
+    /// 72000: no epoch that can be read is the one meant.
+    #[must_use]
+    pub fn is_not_kept(self) -> Error {
+        let message = match self {
+            Moment::Epoch(number) => format!("epoch {number} does not exist, or is no longer kept"),
+            Moment::Time(_) => "no epoch at or before that time is kept".to_owned(),
+        };
+        Error::new(SqlState::SNAPSHOT_TOO_OLD, message)
+            .with_hint("quorate_epochs lists those that can be read. An earlier state has to come from a backup.")
+    }
+}
+
+/// A database as it was at an epoch, which stays readable as long as this is kept.
+pub trait Past: Send + Sync + std::fmt::Debug {
+    /// Its tables.
+    fn catalog(&self) -> Arc<Catalog>;
+    /// A transaction that reads it, and loses to no writer. It must not be written to.
+    fn begin(&self) -> Box<dyn Transaction>;
+}

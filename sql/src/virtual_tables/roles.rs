@@ -1,0 +1,137 @@
+//! Roles, their members, and privileges. No table shows a verifier.
+
+use super::{Definition, Sources, system_table};
+use crate::catalog::{GridRole, PUBLIC, oids};
+use crate::parse::privileges::ObjectKind;
+use crate::value::Value;
+
+pub(super) const TABLES: &[&Definition] =
+    &[&ROLES, &AUTHID, &USER, &SHADOW, &MEMBERS, &DEFAULT_ACL, &TABLE_PRIVILEGES, &TABLE_GRANTS];
+
+fn roles<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a str, GridRole)> {
+    let rights = sources.rights;
+    let login = rights.first_superuser() == rights.session_user;
+    let first = GridRole {
+        oid: oids::USER,
+        superuser: true,
+        creates_roles: true,
+        login,
+        inherits: true,
+        ..GridRole::default()
+    };
+    let others = rights.roles.all.iter().map(|(name, role)| (name.as_str(), role.clone()));
+    [(rights.first_superuser(), first)].into_iter().chain(others)
+}
+
+system_table! {
+    ROLES = "pg_catalog"."pg_roles"(12000), |sources| roles(sources), |(name, role)| {
+        "rolname" "name" = name;
+        "rolsuper" "bool" = role.superuser;
+        "rolinherit" "bool" = role.inherits;
+        "rolcreaterole" "bool" = role.creates_roles;
+        "rolcreatedb" "bool" = role.oid == oids::USER;
+        "rolcanlogin" "bool" = role.login;
+        "rolreplication" "bool" = role.oid == oids::USER;
+        "rolconnlimit" "int4" = -1;
+        "rolpassword" "text" = "********";
+        "rolvaliduntil" "timestamptz" = role.valid_until.map(Value::TimestampTz);
+        "rolbypassrls" "bool" = role.oid == oids::USER;
+        "rolconfig" "text[]" = Value::Null;
+        "oid" "oid" = Value::Oid(role.oid);
+    }
+}
+
+system_table! {
+    AUTHID = "pg_catalog"."pg_authid"(1260), |sources| roles(sources), |(name, role)| {
+        "oid" "oid" = Value::Oid(role.oid);
+        "rolname" "name" = name;
+        "rolsuper" "bool" = role.superuser;
+        "rolinherit" "bool" = role.inherits;
+        "rolcreaterole" "bool" = role.creates_roles;
+        "rolcreatedb" "bool" = role.oid == oids::USER;
+        "rolcanlogin" "bool" = role.login;
+        "rolreplication" "bool" = role.oid == oids::USER;
+        "rolbypassrls" "bool" = role.oid == oids::USER;
+        "rolconnlimit" "int4" = -1;
+        "rolpassword" "text" = Value::Null;
+        "rolvaliduntil" "timestamptz" = role.valid_until.map(Value::TimestampTz);
+    }
+}
+
+/// `pg_user` and `pg_shadow`.
+macro_rules! users {
+    ($name:ident = $table:literal($oid:literal), $password:expr) => {
+        system_table! {
+            $name = "pg_catalog".$table($oid), |sources| roles(sources).filter(|(_, role)| role.login), |(name, role)| {
+                "usename" "name" = name;
+                "usesysid" "oid" = Value::Oid(role.oid);
+                "usecreatedb" "bool" = role.oid == oids::USER;
+                "usesuper" "bool" = role.superuser;
+                "userepl" "bool" = role.oid == oids::USER;
+                "usebypassrls" "bool" = role.oid == oids::USER;
+                "passwd" "text" = $password;
+                "valuntil" "timestamptz" = role.valid_until.map(Value::TimestampTz);
+                "useconfig" "text[]" = Value::Null;
+            }
+        }
+    };
+}
+
+users!(USER = "pg_user"(12014), "********");
+users!(SHADOW = "pg_shadow"(12005), Value::Null);
+
+system_table! {
+    MEMBERS = "pg_catalog"."pg_auth_members"(1261),
+    |sources| sources.rights.roles.all.values().flat_map(|member| member.member_of.iter().map(move |of| (member, of))),
+    |(member, (role, admin))| {
+        "roleid" "oid" = Value::Oid(sources.rights.shown(Some(role)).0);
+        "member" "oid" = Value::Oid(member.oid);
+        "grantor" "oid" = Value::Oid(oids::USER);
+        "admin_option" "bool" = *admin;
+    }
+}
+
+system_table! {
+    DEFAULT_ACL = "pg_catalog"."pg_default_acl"(826), |sources| (1..).zip(&sources.catalog.acl().defaults), |(oid, (kind, acl))| {
+        "oid" "oid" = Value::Oid(oid);
+        "defaclrole" "oid" = Value::Oid(sources.owner(Some(acl)).0);
+        "defaclnamespace" "oid" = Value::Oid(0);
+        "defaclobjtype" "char" = if *kind == ObjectKind::Table { "r" } else { "S" };
+        "defaclacl" "text[]" = sources.acl_items(Some(acl), Ok(*kind));
+    }
+}
+
+/// Table, owner, grantee and privilege, of what was granted on whole tables.
+fn granted<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'a str, &'a str, &'a str, &'static str)> {
+    sources.catalog.tables().flat_map(|table| {
+        let owner = sources.owner(Some(&table.acl)).1;
+        let others =
+            table.acl.grants.iter().filter(move |known| known.column.is_none() && known.to.as_deref() != Some(owner));
+        let others = others.map(|known| (known.to.as_deref().unwrap_or("PUBLIC"), known.privileges));
+        let all = [(owner, ObjectKind::Table.privileges())].into_iter().chain(others);
+        all.flat_map(move |(to, privileges)| {
+            privileges.names().map(move |(word, _)| (table.name.as_str(), owner, to, word))
+        })
+    })
+}
+
+/// `table_privileges` and `role_table_grants`.
+macro_rules! grants {
+    ($name:ident = $table:literal($oid:literal)) => {
+        system_table! {
+            $name = "information_schema".$table($oid), |sources| granted(sources), |(table, owner, to, privilege)| {
+                "grantor" "name" = owner;
+                "grantee" "name" = to;
+                "table_catalog" "name" = sources.database;
+                "table_schema" "name" = PUBLIC;
+                "table_name" "name" = table;
+                "privilege_type" "varchar" = privilege;
+                "is_grantable" "varchar" = super::information_schema::yes(to == owner);
+                "with_hierarchy" "varchar" = super::information_schema::yes(privilege == "SELECT");
+            }
+        }
+    };
+}
+
+grants!(TABLE_PRIVILEGES = "table_privileges"(13130));
+grants!(TABLE_GRANTS = "role_table_grants"(13131));

@@ -1,0 +1,205 @@
+//! A server on this machine that speaks as much of S3 as backups need, and can be told to do it badly. It checks no signature.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use url::Url;
+
+const BUCKET: &str = "bucket";
+/// Objects in one answer to a listing; few, so that there are several.
+const LISTED_MAX: usize = 3;
+/// How long the clients of [`S3::location`] wait for an answer.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How a request is served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Service {
+    /// As it should be.
+    Good,
+    /// 503, and nothing is done.
+    Failing,
+    /// 403, and nothing is done.
+    Denying,
+    /// It is done, and never answered.
+    Slow,
+    /// It is done, and the connection ends in the middle of the answer.
+    CutOff,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    objects: BTreeMap<String, Bytes>,
+    /// Taken in turn, round and round.
+    services: Vec<Service>,
+    served: Vec<Service>,
+}
+
+/// See the module's text. It ends when it is dropped.
+#[derive(Debug)]
+pub struct S3 {
+    port: u16,
+    state: Arc<Mutex<State>>,
+    _server: JoinSet<()>,
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().expect("nobody panics with the lock")
+}
+
+impl S3 {
+    /// With one empty bucket.
+    ///
+    /// # Panics
+    /// When no port is to be had.
+    pub async fn start() -> S3 {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("some port is free");
+        let port = listener.local_addr().expect("it is bound").port();
+        let (state, mut server) = (Arc::<Mutex<State>>::default(), JoinSet::new());
+        let shared = state.clone();
+        server.spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((stream, _)) = listener.accept().await {
+                connections.spawn(serve(stream, shared.clone()));
+                while connections.try_join_next().is_some() {}
+            }
+        });
+        S3 { port, state, _server: server }
+    }
+
+    /// As `dbBackup -to` takes it. Without signatures no credentials are looked for anywhere.
+    #[must_use]
+    pub fn location(&self) -> String {
+        let (port, timeout) = (self.port, TIMEOUT.as_secs());
+        format!("s3://{BUCKET}/backups?endpoint=http://127.0.0.1:{port}&skip_signature=true&timeout={timeout}s")
+    }
+
+    /// Requests are served in these ways in turn from now on.
+    pub fn serve(&self, services: &[Service]) {
+        lock(&self.state).services = services.to_vec();
+    }
+
+    /// Whether some request was served in this way.
+    #[must_use]
+    pub fn has_served(&self, service: Service) -> bool {
+        lock(&self.state).served.contains(&service)
+    }
+
+    /// All objects, by key.
+    #[must_use]
+    pub fn objects(&self) -> BTreeMap<String, Bytes> {
+        lock(&self.state).objects.clone()
+    }
+
+    /// Writes an object behind the clients' backs.
+    pub fn put(&self, key: &str, content: Bytes) {
+        lock(&self.state).objects.insert(key.to_owned(), content);
+    }
+}
+
+/// One request a connection.
+async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) -> anyhow::Result<()> {
+    let (method, url, body, from) = request(&mut stream).await?;
+    let (service, (mut status, mut body)) = {
+        let mut state = lock(&state);
+        let turn = state.served.len().checked_rem(state.services.len());
+        let service = turn.map_or(Service::Good, |turn| state.services[turn]);
+        state.served.push(service);
+        let answer = match service {
+            Service::Failing => error(503, "SlowDown"),
+            Service::Denying => error(403, "AccessDenied"),
+            _ => answer(&mut state.objects, &method, &url, body),
+        };
+        (service, answer)
+    };
+    // What was cut off is asked for again.
+    let range = from.filter(|from| status == 200 && *from < body.len()).map(|from| {
+        let range = format!("Content-Range: bytes {from}-{}/{}\r\n", body.len() - 1, body.len());
+        (status, body) = (206, body.slice(from..));
+        range
+    });
+    let head = format!(
+        "HTTP/1.1 {status} -\r\nConnection: close\r\nETag: \"1\"\r\nLast-Modified: Thu, 01 Jan 2026 00:00:00 GMT\r\n{}Content-Length: {}\r\n\r\n",
+        range.unwrap_or_default(),
+        body.len()
+    );
+    let whole = [head.as_bytes(), &body].concat();
+    match service {
+        Service::Slow => drop(stream.read(&mut [0]).await),
+        Service::CutOff => stream.write_all(&whole[..whole.len() - body.len().div_ceil(2).max(1)]).await?,
+        _ => stream.write_all(&whole).await?,
+    }
+    Ok(())
+}
+
+/// Method, address, body, and the first byte that is wanted.
+async fn request(stream: &mut TcpStream) -> anyhow::Result<(String, Url, Bytes, Option<usize>)> {
+    let mut read = Vec::new();
+    loop {
+        ensure!(stream.read_buf(&mut read).await? > 0, "the client has left");
+        let mut headers = [httparse::EMPTY_HEADER; 32];
+        let mut request = httparse::Request::new(&mut headers);
+        let httparse::Status::Complete(head) = request.parse(&read)? else { continue };
+        let header = |name| {
+            let found = request.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name))?;
+            str::from_utf8(found.value).ok()
+        };
+        let length: usize = header("content-length").unwrap_or("0").parse()?;
+        let from = header("range").and_then(|range| range.strip_prefix("bytes=")?.split_once('-')?.0.parse().ok());
+        if read.len() >= head + length {
+            let url = Url::parse("http://s3")?.join(request.path.context("no path")?)?;
+            return Ok((request.method.context("no method")?.to_owned(), url, read[head..].to_vec().into(), from));
+        }
+        read.reserve(head + length - read.len());
+    }
+}
+
+fn error(status: u16, code: &str) -> (u16, Bytes) {
+    (status, format!("<Error><Code>{code}</Code></Error>").into())
+}
+
+fn answer(objects: &mut BTreeMap<String, Bytes>, method: &str, url: &Url, body: Bytes) -> (u16, Bytes) {
+    let Some(key) = url.path()[1..].strip_prefix(BUCKET) else { return error(404, "NoSuchBucket") };
+    let option = |name| url.query_pairs().find(|(other, _)| other == name).unwrap_or_default().1.into_owned();
+    match (method, key.trim_start_matches('/')) {
+        ("GET", "") => (200, list(objects, &option("prefix"), &option("continuation-token")).into()),
+        ("GET", key) => objects.get(key).map_or_else(|| error(404, "NoSuchKey"), |object| (200, object.clone())),
+        ("PUT", key) => {
+            objects.insert(key.to_owned(), body);
+            (200, Bytes::new())
+        }
+        ("DELETE", key) => {
+            objects.remove(key);
+            (204, Bytes::new())
+        }
+        ("POST", "") => {
+            let (asked, mut deleted) = (String::from_utf8_lossy(&body), String::new());
+            for (key, _) in asked.split("<Key>").skip(1).filter_map(|rest| rest.split_once("</Key>")) {
+                objects.remove(key);
+                let _ = write!(deleted, "<Deleted><Key>{key}</Key></Deleted>");
+            }
+            (200, format!("<DeleteResult>{deleted}</DeleteResult>").into())
+        }
+        _ => error(501, "NotImplemented"),
+    }
+}
+
+fn list(objects: &BTreeMap<String, Bytes>, prefix: &str, from: &str) -> String {
+    let mut fitting = objects.iter().filter(|(key, _)| key.starts_with(prefix) && key.as_str() >= from);
+    let mut listed = String::new();
+    for (key, object) in fitting.by_ref().take(LISTED_MAX) {
+        let (size, time) = (object.len(), "2026-01-01T00:00:00Z");
+        let _ = write!(
+            listed,
+            "<Contents><Key>{key}</Key><Size>{size}</Size><LastModified>{time}</LastModified></Contents>"
+        );
+    }
+    listed.extend(fitting.next().map(|(key, _)| format!("<NextContinuationToken>{key}</NextContinuationToken>")));
+    format!("<ListBucketResult>{listed}</ListBucketResult>")
+}

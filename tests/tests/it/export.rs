@@ -1,0 +1,80 @@
+//! Tables go to files for other tools and come back as they were; a file that is wrong changes nothing.
+
+use quorate_tests::grid::Grid;
+
+use crate::distribution::refused;
+
+const TABLES: &str = r#"
+    CREATE TABLE "z/../parent" (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, "na""me" text);
+    CREATE TABLE child (parent int REFERENCES "z/../parent", twice int GENERATED ALWAYS AS (parent * 2) STORED);
+    CREATE TABLE every (a bool, b int2, c int4, d int8, e float4, f float8, g numeric(38, 2), h numeric, i char(3), j text, k bytea, l date, m time,
+        n timestamp, o timestamptz, p interval, q uuid, r int[], s numeric(3, -1))"#;
+
+const ROWS: &str = r#"
+    INSERT INTO "z/../parent" ("na""me") SELECT 'row ' || i FROM generate_series(1, 3000) AS g(i);
+    INSERT INTO child SELECT generate_series(1, 3000);
+    INSERT INTO every DEFAULT VALUES;
+    INSERT INTO every VALUES
+        (true, -32768, -1, 9223372036854775807, 'NaN', '-Infinity', -999999999999999999999999999999999999.99, 'NaN', 'a', E'"\\N\t\r\n,ä', '\x00ff',
+            '4713-01-01 BC', '24:00', '0001-12-31 23:59:59.999999 BC', '2026-12-24 14:03+05:30', '-1 mon 2 days 3 s', gen_random_uuid(), '{1,NULL}', 1230),
+        (false, 1, 2, 3, 1.1, 1e-300, 0.05, 1.500, '', '', '', 'infinity', '00:00', '-infinity', 'infinity', '0', NULL, '{}', 0),
+        (NULL, 2, 0, 0, '-0', 0.1, 0, 1e30, NULL, E'\\.', NULL, '5874897-12-31', '12:00:00.5', '99999-01-01', '1969-12-31 23:59:59.5Z', NULL, NULL, NULL, NULL)"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_type_comes_back_from_both_formats_and_a_wrong_file_adds_no_row() {
+    let (grid, folder) = (Grid::start().await, tempfile::tempdir().unwrap());
+    let (mut session, folder) = (grid.session(1), folder.path());
+    let contents = async || {
+        let (mut session, mut rows) = (grid.session(2), Vec::new());
+        for table in ["\"z/../parent\" ORDER BY 1", "child ORDER BY 1", "every ORDER BY 2"] {
+            rows.extend(session.rows(&format!("SELECT * FROM {table}")).await.unwrap());
+        }
+        rows
+    };
+    session.batch(&format!("{TABLES}; {ROWS}")).await.unwrap();
+    let (before, epoch) = (contents().await, session.number("CALL epoch_create()").await.unwrap());
+    for format in ["csv", "parquet"] {
+        let directory = folder.join(format).display().to_string();
+        session.batch(&format!("DROP TABLE child, \"z/../parent\", every; {TABLES}")).await.unwrap();
+        let export = format!("dbExport demo -to {directory} -format {format} -epoch {epoch}");
+        assert!(grid.admin().must(&export).await.contains("3000"));
+        refused(&grid, &export, "is there already").await;
+        assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 3);
+        grid.admin().must(&format!("dbImport demo -from {directory}")).await;
+        assert_eq!(contents().await, before, "{format}");
+        refused(&grid, &format!("dbImport demo -from {directory}"), "23505").await;
+        assert_eq!(contents().await, before, "{format}");
+        assert_eq!(session.number(r#"INSERT INTO "z/../parent" DEFAULT VALUES RETURNING id"#).await.unwrap(), 3001);
+    }
+
+    let import = |name: &str, content: &[u8]| {
+        std::fs::write(folder.join(name), content).unwrap();
+        format!("dbImport demo -from {} -table every", folder.join(name).display())
+    };
+    let whole = std::fs::read(folder.join("parquet/every.parquet")).unwrap();
+    refused(&grid, &import("cut.parquet", &whole[..whole.len() / 2]), "cut.parquet").await;
+    refused(&grid, &import("wrong.csv", b"c,j\n7,a\nseven,b\n"), "line 3").await;
+    refused(&grid, &import("european.csv", b"c;j\n7;a\n"), "not separated by commas").await;
+    refused(&grid, &import("unknown.csv", b"\"c) FROM x --\"\n7\n"), "42703").await;
+    grid.admin().must(&import("sheet.csv", b"\xef\xbb\xbfJ,C\r\n\"a,b\",7\r\n")).await;
+    assert_eq!(session.value("SELECT j FROM every WHERE c = 7").await.unwrap(), "a,b");
+    grid.admin().must(&import("mac.csv", b"j\r\\.\r\"x\ry\"\rz")).await;
+    assert_eq!(
+        session.number(r"SELECT count(*) FROM every WHERE b IS NULL AND j IN ('\.', E'x\ry', 'z')").await.unwrap(),
+        3
+    );
+
+    // Numbers that another gateway holds are given up.
+    session.batch("CREATE TABLE counted (id serial PRIMARY KEY, n int)").await.unwrap();
+    let mut other = grid.session(3);
+    let last = other
+        .number(
+            "WITH n AS (SELECT nextval('counted_id_seq') AS id FROM generate_series(1, 3000)) SELECT max(id) FROM n",
+        )
+        .await
+        .unwrap();
+    std::fs::write(folder.join("counted.csv"), format!("id,n\n{},0\n\n", last + 1)).unwrap();
+    grid.admin().must(&format!("dbImport demo -from {}", folder.join("counted.csv").display())).await;
+    other.batch("INSERT INTO counted DEFAULT VALUES").await.unwrap();
+    grid.finish().await;
+}

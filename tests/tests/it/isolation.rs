@@ -1,0 +1,149 @@
+//! Sessions that take turns, by the scripts in `tests/isolation`, at each level, on a grid and on PostgreSQL.
+//!
+//! `# title` begins a scenario with the table `t` holding (1, 10) and (2, 20). `1: SQL` is a step of session 1, which has a gateway of its own and
+//! the level in turn as its default. Behind `⇒` stands what came of it at READ COMMITTED, REPEATABLE READ and SERIALIZABLE, or at all three; below,
+//! what PostgreSQL says if that differs. `UPDATE_GOLDENFILES=1` writes both.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_tests::grid::Grid;
+use quorate_tests::postgres::Postgres;
+use quorate_tests::sql::{Gateways, Session};
+use tokio::sync::Mutex;
+use tokio::task::JoinHandle;
+use tokio_postgres::SimpleQueryMessage;
+
+const LEVELS: [&str; 3] = ["read committed", "repeatable read", "serializable"];
+const SESSIONS: usize = 3;
+const STEP_MAX: Duration = Duration::from_secs(30);
+const ARROW: &str = " ⇒ ";
+const ELSEWHERE: &str = "   PostgreSQL";
+const SETUP: &str =
+    "DROP TABLE IF EXISTS u, t; CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 10), (2, 20)";
+
+struct Player {
+    session: Arc<Mutex<Session>>,
+    process_id: i64,
+    /// The step that has not ended, by its place.
+    running: Option<(usize, JoinHandle<String>)>,
+}
+
+/// Rows, else how many were changed, else the SQLSTATE.
+async fn outcome(session: Arc<Mutex<Session>>, sql: String) -> String {
+    let messages = match session.lock().await.client().await.unwrap().simple_query(&sql).await {
+        Ok(messages) => messages,
+        Err(error) => return error.code().unwrap_or_else(|| panic!("{sql}: {error:?}")).code().to_owned(),
+    };
+    let (mut rows, mut shown) = (Vec::new(), "ok".to_owned());
+    for message in messages {
+        match message {
+            SimpleQueryMessage::RowDescription(_) => "none".clone_into(&mut shown),
+            SimpleQueryMessage::Row(row) => {
+                rows.push((0..row.len()).map(|at| row.get(at).unwrap_or("∅")).collect::<Vec<_>>().join("="));
+            }
+            SimpleQueryMessage::CommandComplete(count)
+                if ["UPDATE", "DELETE", "INSERT"].iter().any(|word| sql.starts_with(word)) =>
+            {
+                shown = format!("{count} changed");
+            }
+            _ => {}
+        }
+    }
+    if rows.concat().is_empty() { if rows.is_empty() { shown } else { "ok".to_owned() } } else { rows.join(" ") }
+}
+
+async fn play(gateways: &Gateways, level: &str, steps: &[(usize, &str)]) -> Vec<String> {
+    let mut referee = gateways.session(0);
+    referee.batch(SETUP).await.unwrap();
+    let mut players = Vec::new();
+    for number in 0..SESSIONS {
+        let mut session = gateways.session(number);
+        session.batch(&format!("SET default_transaction_isolation = '{level}'")).await.unwrap();
+        let process_id = session.number("SELECT pg_backend_pid()").await.unwrap();
+        players.push(Player { session: Arc::new(Mutex::new(session)), process_id, running: None });
+    }
+    let mut outcomes = vec![String::new(); steps.len()];
+    for (at, (number, sql)) in steps.iter().enumerate() {
+        let player = &mut players[number - 1];
+        assert!(player.running.is_none(), "{level}: session {number} still waits before {sql}");
+        player.running = Some((at, tokio::spawn(outcome(player.session.clone(), (*sql).to_owned()))));
+        // The one that has moved first: it may set the others free.
+        for turn in std::iter::once(number - 1).chain(0..SESSIONS) {
+            let (player, began) = (&mut players[turn], Instant::now());
+            while let Some((step, running)) = &mut player.running {
+                if let Ok(ended) = tokio::time::timeout(Duration::from_millis(5), running).await {
+                    outcomes[*step] += &ended.unwrap();
+                    player.running = None;
+                } else if referee.value(&format!("SELECT pg_blocking_pids({})", player.process_id)).await.unwrap()
+                    != "{}"
+                {
+                    "waits, ".clone_into(&mut outcomes[*step]);
+                    break;
+                }
+                assert!(began.elapsed() < STEP_MAX, "{level}: {sql} neither ends nor waits");
+            }
+        }
+    }
+    for player in players {
+        assert!(player.running.is_none(), "{level}: a session waits at the end of {steps:?}");
+        player.session.lock().await.batch("ROLLBACK; SELECT pg_advisory_unlock_all()").await.unwrap();
+    }
+    outcomes
+}
+
+/// For each step what came of it at the three levels.
+async fn at_all_levels(gateways: &Gateways, steps: &[(usize, &str)]) -> Vec<String> {
+    let mut all = Vec::new();
+    for level in LEVELS {
+        all.push(play(gateways, level, steps).await);
+    }
+    let joined = |at: usize| match all.iter().all(|outcomes| outcomes[at] == all[0][at]) {
+        true => all[0][at].clone(),
+        false => all.iter().map(|outcomes| &outcomes[at][..]).collect::<Vec<_>>().join(" | "),
+    };
+    (0..steps.len()).map(joined).collect()
+}
+
+async fn check(name: &str) {
+    let path = format!("{}/isolation/{name}", env!("CARGO_MANIFEST_DIR"));
+    let script = std::fs::read_to_string(&path).unwrap();
+    let (grid, postgres) = tokio::join!(Grid::start(), Postgres::start());
+    let mut written = Vec::new();
+    for scenario in script.trim_end().split("\n\n") {
+        let mut lines: Vec<String> = scenario.lines().filter(|line| line.starts_with('#')).map(str::to_owned).collect();
+        let steps =
+            scenario.lines().filter(|line| line.starts_with(|first: char| first.is_ascii_digit())).map(|line| {
+                let (number, sql) = line.split(ARROW).next().unwrap().split_once(": ").unwrap();
+                (number.parse().unwrap(), sql)
+            });
+        let (steps, gateways): (Vec<(usize, &str)>, _) = (steps.collect(), [grid.gateways(), postgres.gateways()]);
+        let (own, theirs) = tokio::join!(at_all_levels(&gateways[0], &steps), at_all_levels(&gateways[1], &steps));
+        for (((number, sql), own), theirs) in steps.iter().zip(own).zip(theirs) {
+            lines.push(format!("{number}: {sql}{ARROW}{own}"));
+            lines.extend((own != theirs).then(|| format!("{ELSEWHERE}{ARROW}{theirs}")));
+        }
+        let is_updated = std::env::var_os("UPDATE_GOLDENFILES").is_some();
+        assert!(is_updated || lines.join("\n") == scenario, "expected:\n{scenario}\n\ngot:\n{}", lines.join("\n"));
+        written.push(lines.join("\n"));
+    }
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+        std::fs::write(&path, written.join("\n\n") + "\n").unwrap();
+    }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn anomalies_end_as_on_postgresql_or_stricter() {
+    check("anomalies").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_that_change_meanwhile_end_as_on_postgresql_or_stricter() {
+    check("changes").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn locks_end_as_on_postgresql_or_stricter() {
+    check("locks").await;
+}

@@ -1,0 +1,64 @@
+//! What supervisors and Prometheus are told.
+
+use anyhow::{Context as _, ensure};
+use quorate_tests::grid::{Grid, SETTLE};
+use quorate_tests::wait::eventually;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+/// Status and body.
+async fn get(address: &str, path: &str) -> anyhow::Result<(u16, String)> {
+    let (mut stream, mut answer) = (TcpStream::connect(address).await?, String::new());
+    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).await?;
+    stream.read_to_string(&mut answer).await?;
+    let (head, body) = answer.split_once("\r\n\r\n").context("no head")?;
+    Ok((head[9..12].parse()?, body.to_owned()))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_instance_says_whether_it_is_ready_and_what_it_has_done() {
+    let mut grid = Grid::start().await;
+    let address = format!("127.0.0.1:{}", grid.port());
+    grid.reconfigure(1, "http_listen", &address).await;
+    let until = async |path, status| {
+        eventually(&format!("{path} is {status}"), SETTLE, async || {
+            let answer = get(&address, path).await?;
+            ensure!(answer.0 == status, "{answer:?}");
+            Ok(answer.1)
+        })
+        .await
+    };
+    let mut silent = Vec::new();
+    for _ in 0..100 {
+        silent.push(TcpStream::connect(&address).await.unwrap());
+    }
+    until("/ready", 200).await;
+    until("/", 404).await;
+
+    grid.session(1).refused("SELECT 1 / 0").await;
+    let metrics = until("/metrics", 200).await;
+    let value =
+        |name: &str| metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<f64>().ok());
+    assert_eq!(value("quorate_errors_total{sqlstate=\"22012\"}"), Some(1.0), "{metrics}");
+    assert_eq!(
+        value("quorate_request_duration_seconds_bucket{le=\"+Inf\"}"),
+        value("quorate_request_duration_seconds_count")
+    );
+    for name in
+        ["quorate_request_duration_seconds_count", "process_resident_memory_bytes", "quorate_disk_available_bytes"]
+    {
+        assert!(value(name) >= Some(1.0), "{name}: {metrics}");
+    }
+    assert_eq!(metrics.matches("quorate_element_applied_index{database=\"demo\",").count(), 3);
+    for named in include_str!("../../../docs/operations.md")
+        .split('`')
+        .filter(|word| word.starts_with("quorate_") && !word.contains(' '))
+    {
+        assert!(metrics.contains(&format!("# TYPE {named} ")), "the manual names {named}");
+    }
+
+    (2..=3).for_each(|number| grid.kill(number));
+    assert!(until("/ready", 503).await.contains("of database demo"));
+    until("/live", 200).await;
+    grid.finish().await;
+}

@@ -1,0 +1,355 @@
+//! A directory with a certificate, its key and the trusted authorities, and the handshakes that are made with them.
+//!
+//! The files are looked at again when they are needed and a second has passed, so they can be replaced under a running process. What does not fit
+//! together, as in the middle of that, is not taken: the last good state stays. Connections that stand are not checked again,
+//! but whoever serves them can wait for their key to be refused.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use rustls::client::danger::ServerCertVerifier as _;
+use rustls::client::{Resumption, WantsClientCert};
+use rustls::crypto::ring::default_provider;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::NoServerSessionStorage;
+use rustls::server::danger::ClientCertVerifier as _;
+use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore, ServerConfig};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use crate::files::{self, AUTHORITIES, CERTIFICATE, KEY};
+use crate::subject::end_point;
+use crate::verifiers::{Callers, Servers};
+use crate::{Error, Kind, Stream, Subject};
+
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+
+/// What is spoken in a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// That between instances.
+    Peer,
+    /// gRPC, with operators.
+    Admin,
+    /// The same, after the beginning of a session of SQL.
+    AdminByPassword,
+    /// PostgreSQL's.
+    Sql,
+}
+
+impl Protocol {
+    const ALL: [Protocol; 4] = [Protocol::Peer, Protocol::Admin, Protocol::AdminByPassword, Protocol::Sql];
+
+    /// Its name in a handshake.
+    pub(crate) fn name(self) -> Vec<u8> {
+        match self {
+            Protocol::Peer => b"quorate-peer".to_vec(),
+            Protocol::Admin => b"h2".to_vec(),
+            Protocol::AdminByPassword => b"quorate-password".to_vec(),
+            Protocol::Sql => b"postgresql".to_vec(),
+        }
+    }
+}
+
+/// A connection whose handshake is done.
+#[derive(Debug)]
+pub struct Accepted {
+    /// The connection.
+    pub stream: Stream,
+    /// What its caller wants to speak, if it has said so.
+    pub protocol: Option<Protocol>,
+    /// Who calls, if it has shown a certificate.
+    pub caller: Option<Subject>,
+    /// The channel binding `tls-server-end-point`, if the certificate has one.
+    pub end_point: Option<Vec<u8>>,
+}
+
+#[derive(PartialEq)]
+struct Files {
+    authorities: Vec<CertificateDer<'static>>,
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+}
+
+impl Files {
+    fn read(directory: &Path) -> Result<Files, Error> {
+        Ok(Files {
+            authorities: files::certificates(&directory.join(AUTHORITIES))?,
+            chain: files::certificates(&directory.join(CERTIFICATE))?,
+            key: files::key(&directory.join(KEY))?,
+        })
+    }
+
+    fn server(&self, roots: &Arc<RootCertStore>, protocols: &[Protocol]) -> Result<TlsAcceptor, rustls::Error> {
+        let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_client_cert_verifier(Arc::new(Callers::new(roots.clone())?))
+            .with_single_cert(self.chain.clone(), self.key.clone_key())?;
+        config.alpn_protocols = protocols.iter().map(|protocol| protocol.name()).collect();
+        // A resumed session would pass by the check of its certificate.
+        (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+        Ok(Arc::new(config).into())
+    }
+
+    fn client(&self, roots: &Arc<RootCertStore>) -> Result<ClientConfig, rustls::Error> {
+        calling_instances(roots.clone())?.with_client_auth_cert(self.chain.clone(), self.key.clone_key())
+    }
+}
+
+fn calling_instances(roots: Arc<RootCertStore>) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
+    let builder =
+        ClientConfig::builder_with_provider(Arc::new(default_provider())).with_safe_default_protocol_versions()?;
+    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(Servers::Instances(roots))))
+}
+
+async fn connect(mut config: ClientConfig, socket: TcpStream, protocol: Protocol) -> io::Result<TlsStream<TcpStream>> {
+    (config.alpn_protocols, config.resumption) = (vec![protocol.name()], Resumption::disabled());
+    let name = ServerName::from(socket.peer_addr()?.ip());
+    TlsConnector::from(Arc::new(config)).connect(name, socket).await
+}
+
+/// The trusted authorities alone, for a caller without a certificate.
+#[derive(Clone, Debug)]
+pub struct Trust(Arc<ClientConfig>);
+
+impl Trust {
+    /// Reads `ca.crt` of a directory.
+    pub fn open(directory: &Path) -> Result<Trust, Error> {
+        let path = directory.join(AUTHORITIES);
+        let roots = Arc::new(files::roots(&path, files::certificates(&path)?)?);
+        Ok(Trust(Arc::new(calling_instances(roots).map_err(Error::about(path))?.with_no_client_auth())))
+    }
+
+    /// The handshake with an instance.
+    pub async fn connect(&self, socket: TcpStream, protocol: Protocol) -> io::Result<Stream> {
+        connect((*self.0).clone(), socket, protocol).await.map(Stream::tls)
+    }
+}
+
+struct Loaded {
+    files: Files,
+    subject: Subject,
+    /// When the certificate ends, or the last of the authorities.
+    ends: i64,
+    end_point: Option<Vec<u8>>,
+    for_members: TlsAcceptor,
+    for_sql: TlsAcceptor,
+    client: ClientConfig,
+}
+
+fn explain(error: &rustls::Error) -> String {
+    use CertificateError::{BadSignature, Other, UnknownIssuer, UnsupportedSignatureAlgorithmContext};
+
+    match error {
+        rustls::Error::InconsistentKeys(_) => format!("it does not go with {KEY}"),
+        rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature) => {
+            format!("no authority of {AUTHORITIES} has signed it")
+        }
+        rustls::Error::InvalidCertificate(UnsupportedSignatureAlgorithmContext { .. }) => {
+            "it has to be signed by RSA, Ed25519, or P-256 or P-384 with SHA-256 or SHA-384".to_owned()
+        }
+        rustls::Error::InvalidCertificate(Other(why)) => {
+            format!("it has to be an X.509 v3 certificate, and no authority's: {why}")
+        }
+        other => other.to_string(),
+    }
+}
+
+impl Loaded {
+    fn new(directory: &Path, files: Files) -> Result<Loaded, Error> {
+        let path = directory.join(CERTIFICATE);
+        let roots = Arc::new(files::roots(&directory.join(AUTHORITIES), files.authorities.clone())?);
+        let subject = Subject::of(&files.chain[0]).filter(|subject| subject.kind.is_some() && !subject.name.is_empty());
+        let nameless = "its subject needs a CN, and one OU of instance, operator, viewer and client";
+        let subject = subject.ok_or(nameless).map_err(Error::about(&path))?;
+        let unfit = |error| Error::about(&path)(explain(&error));
+        let callers = Callers::new(roots.clone()).map_err(unfit)?;
+        callers.verify_client_cert(&files.chain[0], &files.chain[1..], UnixTime::now()).map_err(unfit)?;
+        if subject.kind == Some(Kind::Instance) {
+            let (servers, any_name) = (Servers::Instances(roots.clone()), ServerName::from(Ipv4Addr::LOCALHOST));
+            servers
+                .verify_server_cert(&files.chain[0], &files.chain[1..], &any_name, &[], UnixTime::now())
+                .map_err(unfit)?;
+        }
+        let authorities = files.authorities.iter().filter_map(|authority| Some(Subject::of(authority)?.ends));
+        Ok(Loaded {
+            ends: authorities.max().map_or(subject.ends, |last| last.min(subject.ends)),
+            subject,
+            end_point: end_point(&files.chain[0]),
+            for_members: files
+                .server(&roots, &[Protocol::Peer, Protocol::Admin, Protocol::AdminByPassword])
+                .map_err(unfit)?,
+            for_sql: files.server(&roots, &[Protocol::Sql]).map_err(unfit)?,
+            client: files.client(&roots).map_err(unfit)?,
+            files,
+        })
+    }
+}
+
+struct State {
+    loaded: Arc<Loaded>,
+    looked: Instant,
+    /// What was wrong with the files then.
+    complaint: Option<String>,
+}
+
+/// See the module's text.
+pub struct Credentials {
+    directory: PathBuf,
+    /// Stays what it was at first.
+    kind: Option<Kind>,
+    state: Mutex<State>,
+    /// Fingerprints of keys.
+    refused: watch::Sender<BTreeSet<String>>,
+}
+
+impl std::fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Credentials").field("directory", &self.directory).finish_non_exhaustive()
+    }
+}
+
+impl Credentials {
+    /// Reads `ca.crt`, `tls.crt` and `tls.key` of a directory.
+    ///
+    /// # Errors
+    /// If one is missing, or they do not belong together.
+    pub fn open(directory: &Path) -> Result<Arc<Credentials>, Error> {
+        let loaded = Arc::new(Loaded::new(directory, Files::read(directory)?)?);
+        let (kind, state) = (loaded.subject.kind, State { loaded, looked: Instant::now(), complaint: None });
+        Ok(Arc::new(Credentials {
+            directory: directory.to_owned(),
+            kind,
+            state: Mutex::new(state),
+            refused: watch::Sender::default(),
+        }))
+    }
+
+    /// Whether a directory has a certificate of its own.
+    pub fn are_in(directory: &Path) -> bool {
+        !matches!(directory.join(CERTIFICATE).try_exists(), Ok(false))
+    }
+
+    /// Says which keys count no more, by their fingerprints.
+    pub fn refuse(&self, keys: BTreeSet<String>) {
+        self.refused.send_if_modified(|known| std::mem::replace(known, keys) != *known);
+    }
+
+    /// Whether a key is among them. Whoever accepts a caller has to ask.
+    pub fn refuses(&self, key: &str) -> bool {
+        self.refused.borrow().contains(key)
+    }
+
+    /// Completes once it is.
+    pub async fn until_refused(&self, key: &str) {
+        // The sender is here.
+        drop(self.refused.subscribe().wait_for(|keys| keys.contains(key)).await);
+    }
+
+    fn current(&self) -> Arc<Loaded> {
+        let mut state = self.state.lock();
+        if state.looked.elapsed() >= LOOK_AGAIN {
+            let complaint = self.reload(&mut state).err().map(|error| error.to_string());
+            if let Some(why) = complaint.as_ref().filter(|_| complaint != state.complaint) {
+                tracing::warn!(why, "the certificates from before stay in use");
+            }
+            (state.looked, state.complaint) = (Instant::now(), complaint);
+        }
+        state.loaded.clone()
+    }
+
+    fn reload(&self, state: &mut State) -> Result<(), Error> {
+        let files = Files::read(&self.directory)?;
+        if files != state.loaded.files {
+            let loaded = Loaded::new(&self.directory, files)?;
+            if self.refuses(&loaded.subject.key) {
+                return Err(Error::about(self.directory.join(CERTIFICATE))("its key is revoked"));
+            }
+            if loaded.subject.kind != self.kind {
+                return Err(Error::about(self.directory.join(CERTIFICATE))(format!(
+                    "it is that of {}",
+                    loaded.subject
+                )));
+            }
+            tracing::info!(subject = %loaded.subject, authorities = loaded.files.authorities.len(), "new certificates are in use");
+            state.loaded = Arc::new(loaded);
+        }
+        Ok(())
+    }
+
+    /// Whom they stand for.
+    pub fn subject(&self) -> Subject {
+        self.current().subject.clone()
+    }
+
+    /// What its operator should know: files that are not taken, and how far a change of the authority has come.
+    pub fn notes(&self) -> Vec<String> {
+        let loaded = self.current();
+        let refused = self
+            .state
+            .lock()
+            .complaint
+            .as_ref()
+            .map(|why| format!("goes on with earlier certificates, and would not work after a restart: {why}"));
+        let (count, issuer) = (loaded.files.authorities.len(), &loaded.subject.issuer);
+        let is_newest = Subject::of(&loaded.files.authorities[0]).is_some_and(|first| first.name == *issuer);
+        let state = if is_newest { "is of the first of them" } else { "is not of the first of them yet" };
+        refused
+            .into_iter()
+            .chain((count > 1).then(|| format!("trusts {count} authorities; its certificate {state}")))
+            .collect()
+    }
+
+    /// When those who go by dates stop taking them, in seconds since 1970.
+    pub fn ends(&self) -> i64 {
+        self.current().ends
+    }
+
+    /// The handshake at the port for instances and operators. A caller need not show a certificate.
+    pub async fn accept_member(&self, socket: TcpStream) -> io::Result<Accepted> {
+        let loaded = self.current();
+        accept(&loaded.for_members, &loaded, socket).await
+    }
+
+    /// The handshake with a client of SQL, which may show one.
+    pub async fn accept_client(&self, socket: TcpStream) -> io::Result<Accepted> {
+        let loaded = self.current();
+        accept(&loaded.for_sql, &loaded, socket).await
+    }
+
+    /// The handshake with an instance. That it refuses this certificate may show only at the first read.
+    pub async fn connect(&self, socket: TcpStream, protocol: Protocol) -> io::Result<Stream> {
+        let config = self.current().client.clone();
+        let stream = connect(config, socket, protocol).await?;
+        match stream.get_ref().1.peer_certificates().and_then(|chain| Subject::of(chain.first()?)) {
+            Some(called) if !self.refuses(&called.key) => Ok(Stream::tls(stream)),
+            _ => Err(io::Error::new(io::ErrorKind::PermissionDenied, "the key of the instance there is revoked")),
+        }
+    }
+
+    /// Connects to an instance, `HOST:PORT`, for gRPC.
+    pub async fn dial(self: Arc<Self>, address: String) -> io::Result<Stream> {
+        let socket = TcpStream::connect(address).await?;
+        socket.set_nodelay(true)?;
+        self.connect(socket, Protocol::Admin).await
+    }
+}
+
+async fn accept(acceptor: &TlsAcceptor, loaded: &Loaded, socket: TcpStream) -> io::Result<Accepted> {
+    let stream = acceptor.accept(socket).await?;
+    let (_, handshake) = stream.get_ref();
+    let named = |protocol: &Protocol| handshake.alpn_protocol() == Some(&protocol.name()[..]);
+    Ok(Accepted {
+        protocol: Protocol::ALL.into_iter().find(named),
+        caller: handshake.peer_certificates().and_then(|chain| Subject::of(chain.first()?)),
+        end_point: loaded.end_point.clone(),
+        stream: Stream::tls(stream),
+    })
+}

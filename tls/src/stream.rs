@@ -1,0 +1,96 @@
+//! A connection with or without TLS. Whoever writes to one flushes it: TLS may keep what the socket has not taken yet.
+
+use std::io;
+use std::os::fd::AsFd as _;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsStream;
+
+/// The state of TLS for a caller that reads and writes the socket itself.
+pub type Encryption = rustls::Connection;
+
+/// A connection.
+#[derive(Debug)]
+pub enum Stream {
+    /// Not encrypted.
+    Plain(TcpStream),
+    /// After its handshake.
+    Tls(Box<TlsStream<TcpStream>>),
+}
+
+impl From<TcpStream> for Stream {
+    fn from(stream: TcpStream) -> Stream {
+        Stream::Plain(stream)
+    }
+}
+
+impl Stream {
+    pub(crate) fn tls(stream: impl Into<TlsStream<TcpStream>>) -> Stream {
+        Stream::Tls(Box::new(stream.into()))
+    }
+
+    /// Its socket.
+    pub fn socket(&mut self) -> &mut TcpStream {
+        match self {
+            Stream::Plain(socket) => socket,
+            Stream::Tls(stream) => stream.get_mut().0,
+        }
+    }
+
+    /// Has the caller's runtime drive the socket from now on.
+    pub fn move_here(&mut self) -> io::Result<()> {
+        let socket = self.socket();
+        *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+        Ok(())
+    }
+
+    /// Its socket, and its encryption with whatever that has read and not given out.
+    pub fn into_parts(self) -> (TcpStream, Option<Box<Encryption>>) {
+        let (socket, encryption) = match self {
+            Stream::Plain(socket) => return (socket, None),
+            Stream::Tls(stream) => match *stream {
+                TlsStream::Client(stream) => {
+                    let (socket, encryption) = stream.into_inner();
+                    (socket, encryption.into())
+                }
+                TlsStream::Server(stream) => {
+                    let (socket, encryption) = stream.into_inner();
+                    (socket, encryption.into())
+                }
+            },
+        };
+        (socket, Some(Box::new(encryption)))
+    }
+}
+
+macro_rules! either {
+    ($stream:expr, $method:ident($($argument:expr),*)) => {
+        match $stream.get_mut() {
+            Stream::Plain(stream) => Pin::new(stream).$method($($argument),*),
+            Stream::Tls(stream) => Pin::new(stream).$method($($argument),*),
+        }
+    };
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        either!(self, poll_read(context, buffer))
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        either!(self, poll_write(context, bytes))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        either!(self, poll_flush(context))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        either!(self, poll_shutdown(context))
+    }
+}

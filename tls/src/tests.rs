@@ -1,0 +1,122 @@
+//! Who gets through a handshake.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::authority::{self, Request, for_days};
+use crate::{Credentials, Kind, Protocol};
+
+const YEAR: Duration = Duration::from_secs(365 * 86_400);
+
+fn authority(folder: &Path, name: &str) -> PathBuf {
+    authority::create(&folder.join(name)).unwrap();
+    folder.join(name)
+}
+
+fn issue(authority: &Path, kind: Kind, name: &str, validity: (SystemTime, SystemTime)) -> PathBuf {
+    let directory = authority.with_file_name(name);
+    authority::issue(authority, &Request { kind, name, addresses: &[], validity }, &directory).unwrap();
+    directory
+}
+
+fn open(authority: &Path, kind: Kind, name: &str) -> Arc<Credentials> {
+    Credentials::open(&issue(authority, kind, name, for_days(1))).unwrap()
+}
+
+/// Whom the server takes the caller for, if they take each other.
+async fn meet(server: &Credentials, caller: &Credentials) -> Option<String> {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let (called, _) = listener.accept().await.unwrap();
+    let (accepted, _stream) = tokio::join!(server.accept_member(called), caller.connect(socket, Protocol::Peer));
+    Some(accepted.ok()?.caller?.to_string())
+}
+
+#[tokio::test]
+async fn only_those_of_one_authority_meet_and_only_instances_serve() {
+    let folder = tempfile::tempdir().unwrap();
+    let (own, other) = (authority(folder.path(), "own"), authority(folder.path(), "other"));
+    let (alpha, ann) = (open(&own, Kind::Instance, "alpha"), open(&own, Kind::Viewer, "ann"));
+    assert_eq!(meet(&alpha, &ann).await.as_deref(), Some("viewer \"ann\""));
+    assert_eq!(meet(&ann, &alpha).await, None);
+    // It trusts both, so it is the server that refuses.
+    let stranger = issue(&other, Kind::Instance, "stranger", for_days(1));
+    let both = [&own, &other].map(|authority| std::fs::read(authority.join("ca.crt")).unwrap()).concat();
+    std::fs::write(stranger.join("ca.crt"), both).unwrap();
+    let stranger = Credentials::open(&stranger).unwrap();
+    assert_eq!((meet(&alpha, &stranger).await, meet(&stranger, &alpha).await), (None, None));
+}
+
+#[tokio::test]
+async fn dates_count_for_everybody_but_instances() {
+    let (folder, now) = (tempfile::tempdir().unwrap(), SystemTime::now());
+    let own = authority(folder.path(), "own");
+    for validity in [(now - 11 * YEAR, now - 10 * YEAR), (now + 10 * YEAR, now + 11 * YEAR)] {
+        let instance = Credentials::open(&issue(&own, Kind::Instance, "alpha", validity)).unwrap();
+        assert!(meet(&instance, &instance).await.is_some());
+        let refused = Credentials::open(&issue(&own, Kind::Operator, "ann", validity)).unwrap_err().to_string();
+        assert!(refused.contains("expired") || refused.contains("not valid yet"), "{refused}");
+    }
+}
+
+#[tokio::test]
+async fn an_authority_is_replaced_under_a_running_server() {
+    let folder = tempfile::tempdir().unwrap();
+    let own = authority(folder.path(), "own");
+    let (alpha, old) = (open(&own, Kind::Instance, "alpha"), open(&own, Kind::Operator, "old"));
+    authority::renew(&own).unwrap();
+    let new = open(&own, Kind::Operator, "new");
+    let until = async |caller: &Credentials, is_taken| {
+        let began = Instant::now();
+        while meet(&alpha, caller).await.is_some() != is_taken {
+            assert!(began.elapsed() < Duration::from_secs(30));
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let pass_on = || std::fs::copy(own.join("ca.crt"), folder.path().join("alpha/ca.crt")).unwrap();
+    pass_on();
+    until(&new, true).await;
+    assert!(meet(&alpha, &old).await.is_some());
+    authority::retire(&own).unwrap();
+    issue(&own, Kind::Instance, "alpha", for_days(1));
+    until(&old, false).await;
+    assert!(meet(&alpha, &new).await.is_some());
+}
+
+#[tokio::test]
+async fn an_instance_that_was_left_out_of_a_change_of_the_authority_says_so() {
+    let folder = tempfile::tempdir().unwrap();
+    let own = authority(folder.path(), "own");
+    let alpha = open(&own, Kind::Instance, "alpha");
+    for (step, note) in [
+        (authority::renew as fn(&Path) -> _, "is not of the first of them yet"),
+        (authority::retire, "would not work after a restart"),
+    ] {
+        step(&own).unwrap();
+        std::fs::copy(own.join("ca.crt"), folder.path().join("alpha/ca.crt")).unwrap();
+        let began = Instant::now();
+        while !alpha.notes().concat().contains(note) {
+            assert!(began.elapsed() < Duration::from_secs(30), "{:?}", alpha.notes());
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+}
+
+#[test]
+fn files_that_are_unfit_are_named_with_what_is_wrong() {
+    let folder = tempfile::tempdir().unwrap();
+    let own = authority(folder.path(), "own");
+    assert!(authority::create(&own).unwrap_err().why.contains("already"));
+    let [alpha, beta] = ["alpha", "beta"].map(|name| issue(&own, Kind::Instance, name, for_days(1)));
+    let why = || Credentials::open(&alpha).unwrap_err().to_string();
+    std::fs::copy(beta.join("tls.key"), alpha.join("tls.key")).unwrap();
+    assert!(why().contains("does not go with tls.key"), "{}", why());
+    std::fs::write(alpha.join("tls.key"), "-----BEGIN secret").unwrap();
+    assert!(why().contains("no private key") && !why().contains("secret"), "{}", why());
+    std::fs::set_permissions(alpha.join("tls.key"), std::fs::Permissions::from_mode(0o644)).unwrap();
+    assert!(why().contains("chmod"), "{}", why());
+}

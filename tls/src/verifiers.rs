@@ -1,0 +1,126 @@
+//! Which certificates are taken.
+//!
+//! That of an instance counts whatever its dates and addresses say: no clock may stop a grid, and instances move. All others count as usual.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+
+use crate::{Kind, Subject};
+
+fn algorithms() -> WebPkiSupportedAlgorithms {
+    ring::default_provider().signature_verification_algorithms
+}
+
+/// A time at which the certificate of an instance was valid, with all above it; `None` for that of anybody else.
+fn time_of_instance(own: &CertificateDer<'_>, above: &[CertificateDer<'_>]) -> Option<UnixTime> {
+    let instance = Subject::of(own).filter(|subject| subject.kind == Some(Kind::Instance))?;
+    let begins = above.iter().filter_map(|certificate| Subject::of(certificate)).map(|subject| subject.begins);
+    Some(UnixTime::since_unix_epoch(Duration::from_secs(begins.fold(instance.begins, i64::max).try_into().ok()?)))
+}
+
+/// Possession of the key is checked alike by all.
+macro_rules! signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls12_signature(message, certificate, signature, &algorithms())
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls13_signature(message, certificate, signature, &algorithms())
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            algorithms().supported_schemes()
+        }
+    };
+}
+
+/// Whom a caller takes for a server, where the name is not looked at.
+#[derive(Debug)]
+pub(crate) enum Servers {
+    /// An instance under one of these authorities.
+    Instances(Arc<RootCertStore>),
+    /// Anybody under one of these.
+    Signed(Arc<RootCertStore>),
+    /// Anybody, as `sslmode=require` has it.
+    Any,
+}
+
+impl ServerCertVerifier for Servers {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        above: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let (roots, time) = match self {
+            Servers::Instances(roots) => (roots, time_of_instance(own, above).ok_or(CertificateError::InvalidPurpose)?),
+            Servers::Signed(roots) => (roots, now),
+            Servers::Any => return Ok(ServerCertVerified::assertion()),
+        };
+        verify_server_cert_signed_by_trust_anchor(
+            &ParsedCertificate::try_from(own)?,
+            roots,
+            above,
+            time,
+            algorithms().all,
+        )?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    signatures!();
+}
+
+/// Whom a server takes for a caller, if that shows a certificate.
+#[derive(Debug)]
+pub(crate) struct Callers {
+    usual: Arc<dyn ClientCertVerifier>,
+}
+
+impl Callers {
+    pub(crate) fn new(roots: Arc<RootCertStore>) -> Result<Callers, Error> {
+        let usual = WebPkiClientVerifier::builder_with_provider(roots, Arc::new(ring::default_provider())).build();
+        Ok(Callers { usual: usual.map_err(|error| Error::General(error.to_string()))? })
+    }
+}
+
+impl ClientCertVerifier for Callers {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.usual.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        above: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.usual.verify_client_cert(own, above, time_of_instance(own, above).unwrap_or(now))
+    }
+
+    signatures!();
+}

@@ -1,0 +1,80 @@
+//! Finding deadlocks over all replica sets (rule 13).
+//!
+//! A transaction that has waited for a while asks all leaders who waits for whom, and gives up if it is the youngest of a circle. A circle stays
+//! until one of it gives up, so it is found although the answers are not of one moment; one that is found and has just ended costs a repetition.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use super::error::{RetryCause, TxnError};
+use super::shared::Shared;
+use crate::protocol::{Operation, Reply, TxnId, Waiting};
+
+/// The pauses between two looks double up to this, unless `deadlock_timeout` is longer.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// How long one look waits for a set.
+const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
+
+impl Shared {
+    pub(crate) async fn waits(&self) -> Vec<Waiting> {
+        let links = self.links().into_iter().filter(|link| !self.has_ended(link.set));
+        let answers = links.map(|link| async move {
+            let response =
+                tokio::time::timeout(ANSWER_PATIENCE, self.call(&link, Operation::Waits)).await.ok()?.ok()?;
+            if let Ok(Reply::Waits(waits)) = response.result { Some(waits) } else { None }
+        });
+        join_all(answers).await.into_iter().flatten().flatten().collect()
+    }
+
+    /// Completes when a transaction that waits has to give up: in a deadlock, or with `leaves_doubt` behind one whose outcome does not come.
+    pub(crate) async fn watch_waiting(&self, txn: TxnId, leaves_doubt: bool) -> TxnError {
+        let mut pause = self.config.deadlock_timeout;
+        loop {
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX).max(self.config.deadlock_timeout).max(Duration::from_millis(1));
+            let waits = Box::pin(self.waits()).await;
+            let circle = closing(&waits, txn).filter(|_| !self.config.breaks.deadlocks);
+            let doubt = || waits.iter().find(|wait| leaves_doubt && wait.txn == txn && wait.in_doubt);
+            let found = circle.map(|wait| (RetryCause::Deadlock, wait)).or_else(|| Some((RetryCause::Lock, doubt()?)));
+            if let Some((cause, wait)) = found {
+                return TxnError::Retry { cause, key: wait.key.clone(), with: Some(wait.holder) };
+            }
+        }
+    }
+}
+
+/// The wait of `txn` that leads back to it through older transactions only.
+fn closing(waits: &[Waiting], txn: TxnId) -> Option<&Waiting> {
+    let rank = waits.iter().filter(|wait| wait.txn == txn).map(|wait| (wait.age, txn)).max()?;
+    let mut waiters: BTreeMap<TxnId, Vec<TxnId>> = BTreeMap::new();
+    for wait in waits.iter().filter(|wait| (wait.age, wait.txn) < rank) {
+        waiters.entry(wait.holder).or_default().push(wait.txn);
+    }
+    let (mut behind, mut next) = (BTreeSet::new(), vec![txn]);
+    while let Some(holder) = next.pop() {
+        next.extend(waiters.remove(&holder).into_iter().flatten().filter(|waiter| behind.insert(*waiter)));
+    }
+    waits.iter().find(|wait| wait.txn == txn && behind.contains(&wait.holder))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Ages are the ids.
+    fn victims(edges: &[(u64, u64)]) -> Vec<u64> {
+        let wait =
+            |&(txn, holder)| Waiting { txn: TxnId(txn), age: txn, holder: TxnId(holder), key: None, in_doubt: false };
+        let waits: Vec<Waiting> = edges.iter().map(wait).collect();
+        (0..10).filter(|txn| closing(&waits, TxnId(*txn)).is_some()).collect()
+    }
+
+    #[test]
+    fn only_the_youngest_of_a_circle_gives_up() {
+        assert_eq!(victims(&[(3, 2), (2, 1)]), [0; 0]);
+        assert_eq!(victims(&[(1, 5), (5, 3), (3, 1), (9, 5)]), [5]);
+        assert_eq!(victims(&[(1, 2), (2, 1), (1, 4), (4, 1)]), [2, 4]);
+    }
+}

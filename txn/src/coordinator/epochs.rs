@@ -1,0 +1,115 @@
+//! The gateway's part of epochs (rule 20 in `docs/transactions.md`): making them, finding them, holding them and comparing them.
+//!
+//! An epoch is a cut that every set has *marked* in its log: so a majority of each has synced all that lies below it, and keeps it readable. Then it is
+//! *complete*, which the sets are told. Any gateway may make one at any time, and may die half way: a mark that is never completed is only a gap.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+
+use super::shared::unexpected;
+use super::{Coordinator, Transaction, TxnError};
+use crate::clock::Timestamp;
+use crate::protocol::{
+    ChangePage, Epoch, EpochOperation, EpochReply, Hold, Operation, Reply, Selection, SetId, Standing,
+};
+
+/// Numbers that are tried for one cut.
+const NUMBERS_MAX: usize = 3;
+
+impl Coordinator {
+    async fn ask_of_epochs(&self, set: SetId, operation: EpochOperation) -> Result<EpochReply, TxnError> {
+        match self
+            .shared
+            .ask(&self.shared.link(set), None, Operation::Epochs(Box::new(operation)))
+            .await
+            .map_err(TxnError::at_epoch)?
+        {
+            Reply::Epochs(reply) => Ok(*reply),
+            other => Err(unexpected("Epochs", &other)),
+        }
+    }
+
+    /// Asks all sets at once. Whether all have accepted, and how they stand.
+    async fn ask_all(&self, sets: &[SetId], operation: &EpochOperation) -> Result<(bool, Vec<Standing>), TxnError> {
+        let answers =
+            try_join_all(sets.iter().map(async |set| match self.ask_of_epochs(*set, operation.clone()).await? {
+                EpochReply::Standing { accepted, standing } => Ok((accepted, standing)),
+                other => Err(unexpected("Standing", &Reply::Epochs(Box::new(other)))),
+            }));
+        let (accepted, standings): (Vec<bool>, _) = answers.await?.into_iter().unzip();
+        Ok((!accepted.contains(&false), standings))
+    }
+
+    /// What these sets know of epochs, in their order; perhaps outdated.
+    pub async fn standings(&self, sets: &[SetId]) -> Result<Vec<Standing>, TxnError> {
+        Ok(self.ask_all(sets, &EpochOperation::Look).await?.1)
+    }
+
+    /// Makes an epoch of the cut that `reader` has taken through `sets`, which are all that the database had then. `marked` is the highest number that is
+    /// known to be taken. `None` if an epoch with a later cut has come first.
+    pub async fn make_epoch(
+        &self,
+        reader: &Transaction,
+        sets: &[SetId],
+        mut marked: u64,
+    ) -> Result<Option<Epoch>, TxnError> {
+        let at = reader.cut_at().ok_or_else(|| TxnError::Fatal("an epoch is made of a cut".into()))?;
+        let time_ms = self.shared.clock.time().physical_ms();
+        for _ in 0..NUMBERS_MAX {
+            let epoch = Epoch { number: marked + 1, at, time_ms, sets: sets.to_vec() };
+            let marking = if self.shared.config.breaks.mark { &sets[..1] } else { sets };
+            let (accepted, standings) = self.ask_all(marking, &EpochOperation::Mark(epoch.clone())).await?;
+            if accepted {
+                self.ask_all(sets, &EpochOperation::Complete(epoch.clone())).await?;
+                return Ok(Some(epoch));
+            }
+            if standings.iter().any(|standing| standing.pinned.last().is_some_and(|last| *last >= at)) {
+                break;
+            }
+            marked = standings.iter().map(|standing| standing.marked).fold(marked + 1, u64::max);
+        }
+        Ok(None)
+    }
+
+    /// Complete epochs that a set can be read at, the newest first. It knows all that were given out while it was one of their sets.
+    pub async fn find_epochs(&self, set: SetId, selection: Selection) -> Result<Vec<Epoch>, TxnError> {
+        match self.ask_of_epochs(set, EpochOperation::Find(selection)).await? {
+            EpochReply::Found(epochs) => Ok(epochs),
+            other => Err(unexpected("Found", &Reply::Epochs(Box::new(other)))),
+        }
+    }
+
+    /// Keeps epochs readable in `sets` for at least `time`, in the place of those held under this name so far. `followed`: their changes will be asked for
+    /// all the time. `false` if some set has let go of one already.
+    pub async fn hold_epochs(
+        &self,
+        sets: &[SetId],
+        name: u64,
+        epochs: Vec<Timestamp>,
+        (time, followed): (Duration, bool),
+    ) -> Result<bool, TxnError> {
+        let until = epochs.iter().copied().fold(self.shared.clock.now(), Timestamp::max).plus(time);
+        Ok(self.ask_all(sets, &EpochOperation::Hold(name, Hold { epochs, until, followed })).await?.0)
+    }
+
+    /// A piece of what differs in a set between the epochs `since` and `at`, from the beginning of a range; without `since` all its rows.
+    pub async fn changes(
+        &self,
+        set: SetId,
+        since: Option<Timestamp>,
+        at: Timestamp,
+        (start, end): (Bytes, Bytes),
+    ) -> Result<ChangePage, TxnError> {
+        match self.ask_of_epochs(set, EpochOperation::Changes { since, at, start, end }).await? {
+            EpochReply::Changes(page) => Ok(page),
+            other => Err(unexpected("Changes", &Reply::Epochs(Box::new(other)))),
+        }
+    }
+
+    /// What this gateway commits from now on gets timestamps above this one.
+    pub fn come_after(&self, at: Timestamp) {
+        self.shared.clock.merge(at);
+    }
+}

@@ -1,0 +1,241 @@
+//! Locks: asking for them, waiting, and moving the snapshot up to what was read under them.
+//!
+//! Locks die with their leader, so all that is locked is noted as read: it is validated whenever the snapshot moves, and at the commit.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use super::read::value_of;
+use super::{Transaction, View};
+use crate::clock::Timestamp;
+use crate::coordinator::error::{RetryCause, TxnError};
+use crate::coordinator::link::News;
+use crate::coordinator::shared::unexpected;
+use crate::protocol::{LockMode, LockRequest, LockedRow, LogIndex, Operation, Patience, ReadOp, Reply, SetId, Span};
+
+/// Further keys are locked exclusively: a leader goes through all shared locks for every lock that it grants.
+const KEYS_SHARED_MAX: usize = 1024;
+/// How long the end of a transaction waits to hear that its locks are gone.
+const UNLOCK_PATIENCE: Duration = Duration::from_millis(250);
+
+/// How keys are locked.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Locking<'a> {
+    /// How they are held.
+    pub mode: LockMode,
+    /// Keys that others hold are passed over.
+    pub skip: bool,
+    /// A row that is newer than this view ends the transaction ([`RetryCause::Newer`]).
+    pub seen_in: Option<&'a View>,
+}
+
+/// What came of locking one key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Locked {
+    /// Its newest value, own writes included.
+    Value(Option<Bytes>),
+    /// Another transaction holds it.
+    Skipped,
+}
+
+/// How long a lock is waited for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LockLimit {
+    /// For [`Config::lock_timeout`](crate::coordinator::Config::lock_timeout); then the transaction has to be repeated.
+    Usual,
+    /// For so long; then [`TxnError::Busy`].
+    Given(Duration),
+    /// Until it comes, or a deadlock is found.
+    Unbounded,
+}
+
+impl Transaction {
+    /// For the locks that are asked for from now on.
+    pub fn set_lock_limit(&mut self, limit: LockLimit) {
+        self.lock_limit = limit;
+    }
+
+    /// Locks keys of one set at its leader and reads their newest values, own writes included; one answer a key. The snapshot
+    /// moves up to them if everything read so far is unchanged.
+    pub async fn lock_get(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, TxnError> {
+        let value = |locked| match locked {
+            Locked::Value(value) => Ok(value),
+            Locked::Skipped => Err(TxnError::Fatal("a key was passed over unasked".into())),
+        };
+        self.lock(set, keys, Locking::default()).await?.into_iter().map(value).collect()
+    }
+
+    /// [`Transaction::lock_get`] in any way.
+    pub async fn lock(&mut self, set: SetId, keys: &[Bytes], mut how: Locking<'_>) -> Result<Vec<Locked>, TxnError> {
+        if how.mode == LockMode::Shared {
+            self.keys_shared += keys.len();
+            if self.keys_shared > KEYS_SHARED_MAX {
+                how.mode = LockMode::Exclusive;
+            }
+        }
+        let mut values = Vec::with_capacity(keys.len());
+        while values.len() < keys.len() {
+            self.lock_first(set, &keys[values.len()..], how, &mut values).await?;
+        }
+        Ok(values)
+    }
+
+    /// Locks at least one key: as many as one answer holds.
+    async fn lock_first(
+        &mut self,
+        set: SetId,
+        keys: &[Bytes],
+        how: Locking<'_>,
+        values: &mut Vec<Locked>,
+    ) -> Result<(), TxnError> {
+        self.writable()?;
+        let at = self.part(set);
+        let (safe, index, mut rows) = self.ask_for_keys(at, keys, how).await?;
+        self.validated = false;
+        self.unproven = true;
+        let locked = || keys.iter().zip(&rows).filter_map(|(key, row)| Some((key, row.as_ref()?)));
+        if let Some(view) = how.seen_in
+            && let Some((key, row)) = locked().find(|(key, row)| view.is_before(row) && !self.writes(set, key))
+        {
+            return Err(TxnError::Retry { cause: RetryCause::Newer, key: Some(key.clone()), with: row.by });
+        }
+        let changed = locked().map(|(_, row)| row.changed).max().unwrap_or(Timestamp::ZERO);
+        if self.snapshot.is_none() {
+            self.set_snapshot(safe);
+            self.origin = Some(set);
+            self.parts[at].index = Some(index);
+        }
+        if self.snapshot.is_some_and(|snapshot| changed > snapshot) {
+            Box::pin(self.raise(safe.max(changed))).await?;
+        }
+        let reads: Vec<ReadOp> = locked().map(|(key, _)| ReadOp::Get { key: key.clone() }).collect();
+        // Commit validates from the snapshot on. A leader that knows less than all there is up to it (its clock is behind, and
+        // it may be deposed) has not told what the rows are at the snapshot.
+        let behind = self.snapshot.is_some_and(|snapshot| safe < snapshot);
+        if behind || self.staged(at, &reads) {
+            self.parts[at].index = None;
+            for (row, read) in rows.iter_mut().flatten().zip(Box::pin(self.read(at, &reads)).await?) {
+                row.value = value_of(read)?;
+            }
+        }
+        let part = &mut self.parts[at];
+        for (key, row) in keys.iter().zip(rows) {
+            let Some(row) = row else {
+                values.push(Locked::Skipped);
+                continue;
+            };
+            if !self.shared.config.breaks.locked {
+                part.spans.point(key.clone());
+            }
+            values.push(Locked::Value(part.writes.get(key).cloned().unwrap_or(row.value)));
+        }
+        Ok(())
+    }
+
+    /// A safe snapshot, its index, and the rows of the first keys.
+    async fn ask_for_keys(
+        &mut self,
+        at: usize,
+        keys: &[Bytes],
+        Locking { mode, skip, seen_in }: Locking<'_>,
+    ) -> Result<(Timestamp, LogIndex, Vec<Option<LockedRow>>), TxnError> {
+        let (queues, snapshot) = (self.options.queues, self.snapshot);
+        if !queues && (mode != LockMode::Exclusive || skip || seen_in.is_some()) {
+            return Err(TxnError::Fatal("a transaction that does not queue locks in one way only".into()));
+        }
+        let request = |patience| match queues {
+            true => {
+                Operation::LockRows(Box::new(LockRequest { patience, keys: keys.to_vec(), mode, skip, at: snapshot }))
+            }
+            false => Operation::Lock { patience, keys: keys.to_vec() },
+        };
+        let fits = |rows: usize| (1..=keys.len()).contains(&rows);
+        match self.wait_for_lock(at, request).await? {
+            Reply::LockedRows { snapshot, index, rows } if fits(rows.len()) => Ok((snapshot, index, rows)),
+            Reply::Locked { snapshot, index, rows } if fits(rows.len()) => {
+                let rows = rows.into_iter().map(|row| {
+                    Some(LockedRow { value: row.value, changed: row.changed, committed: row.changed, by: None })
+                });
+                Ok((snapshot, index, rows.collect()))
+            }
+            other => Err(unexpected("Locked", &other)),
+        }
+    }
+
+    /// Locks all keys of `[start, end)` against writers, and moves the snapshot up to now.
+    pub async fn lock_range(&mut self, set: SetId, start: Bytes, end: Bytes) -> Result<(), TxnError> {
+        self.writable()?;
+        let at = self.part(set);
+        self.share(at, vec![Span::range(start.clone(), end.clone())]).await?;
+        self.parts[at].spans.range(start, end);
+        self.validated = false;
+        Ok(())
+    }
+
+    /// Locks what is about to be read against writers and moves the snapshot up to now: what was read before is locked too, so
+    /// it is unchanged.
+    pub(super) async fn lock_shared(&mut self, at: usize, reads: &[ReadOp]) -> Result<(), TxnError> {
+        let span = |read: &ReadOp| match read {
+            ReadOp::Get { key } => Span::key(key.clone()),
+            ReadOp::Scan { start, end, .. } => Span::range(start.clone(), end.clone()),
+        };
+        self.share(at, reads.iter().map(span).collect()).await
+    }
+
+    async fn share(&mut self, at: usize, spans: Vec<Span>) -> Result<(), TxnError> {
+        match self.wait_for_lock(at, |patience| Operation::LockShared { patience, spans: spans.clone() }).await? {
+            Reply::Done => self.catch_up(self.parts[at].link.set).await,
+            other => Err(unexpected("Done", &other)),
+        }
+    }
+
+    /// Sends a request for locks, and again as long as the limit lasts.
+    async fn wait_for_lock(&mut self, at: usize, request: impl Fn(Patience) -> Operation) -> Result<Reply, TxnError> {
+        let (txn, usual, began) = (self.id(), self.shared.config.lock_timeout, Instant::now());
+        let mut patience = self.patience(usual);
+        // Before the message leaves: also a lost one may have locked.
+        self.hold(at);
+        // Its locks shall not keep others waiting for as long as a set is down.
+        let leaves_doubt = patience.holds_locks && self.lock_limit == LockLimit::Usual;
+        patience.holds_locks &= !self.options.queues;
+        loop {
+            if let LockLimit::Given(limit) = self.lock_limit {
+                let left = limit.saturating_sub(began.elapsed()).min(usual);
+                patience.limit_ms = u32::try_from(left.as_micros().div_ceil(1000)).unwrap_or(u32::MAX);
+            }
+            let answer = tokio::select! {
+                biased;
+                answer = self.shared.ask(&self.parts[at].link, Some(txn), request(patience)) => answer,
+                error = self.shared.watch_waiting(txn, leaves_doubt), if self.options.queues => return Err(error),
+            };
+            match (answer, self.lock_limit) {
+                (Err(TxnError::Retry { cause: RetryCause::Lock, key, with }), LockLimit::Given(limit))
+                    if began.elapsed() >= limit =>
+                {
+                    return Err(TxnError::Busy { key, with });
+                }
+                (Err(TxnError::Retry { cause: RetryCause::Lock, .. }), LockLimit::Given(_) | LockLimit::Unbounded)
+                    if self.options.queues => {}
+                (answer, _) => return answer,
+            }
+        }
+    }
+
+    /// Rolls back, and waits a moment until the locks are gone: who is told of the end next must not find them.
+    pub async fn end(mut self) {
+        self.give_up_locks().await;
+    }
+
+    pub(super) async fn give_up_locks(&mut self) {
+        let Some(id) = self.id.as_ref().filter(|_| self.options.queues && !self.committing) else { return };
+        let held = self.parts.iter_mut().filter_map(|part| part.hold.take().map(|_| &part.link));
+        let told = held.map(|link| (link.tell_watched(News::Unlock, id), link.down.load(Ordering::Relaxed)));
+        let heard: Vec<_> = told.filter_map(|(heard, is_down)| (!is_down).then_some(heard)).collect();
+        // A set that does not answer is told in the background.
+        let _ = Box::pin(tokio::time::timeout(UNLOCK_PATIENCE, join_all(heard))).await;
+    }
+}

@@ -1,0 +1,74 @@
+//! Views: what the client of a transaction reads at an isolation level below serializable (rule 22).
+//!
+//! A view is a reader of its own, with the transaction's writes laid over what it reads. It shows one moment of the database as a transaction that
+//! only reads does: by a leader's proof, at a cut, or once it is validated. The commit knows nothing of it, so it holds nobody up, and its failure
+//! leaves the transaction whole.
+
+use bytes::Bytes;
+
+use super::{Options, Page, ScanRange, Transaction};
+use crate::coordinator::error::TxnError;
+use crate::protocol::{LockedRow, SetId};
+
+/// One moment of the database, which lies between its first read and the end of [`View::validate`].
+#[derive(Debug)]
+pub struct View(Box<Transaction>);
+
+impl View {
+    /// As [`Transaction::take_cut`].
+    pub async fn take_cut(&mut self, sets: &[SetId]) -> Result<bool, TxnError> {
+        self.0.take_cut(sets).await
+    }
+
+    /// As [`Transaction::validate`]: to be called before what was read is given out.
+    pub async fn validate(&mut self) -> Result<(), TxnError> {
+        if self.0.shared.config.breaks.view { Ok(()) } else { self.0.validate().await }
+    }
+
+    /// Whether it has read, or taken a cut.
+    pub fn has_begun(&self) -> bool {
+        self.0.snapshot.is_some()
+    }
+
+    /// Whether it sees another version of the row than this one, or may.
+    pub(super) fn is_before(&self, row: &LockedRow) -> bool {
+        let visible_from = if self.0.cut.is_some() { row.committed } else { row.changed };
+        self.0.snapshot.is_some_and(|snapshot| snapshot < visible_from) && !self.0.shared.config.breaks.newer
+    }
+}
+
+impl Transaction {
+    /// A new view. Costs nothing until it is read.
+    pub fn view(&mut self) -> View {
+        let options = Options { age_of: Some(self.age()), ..Options::default() };
+        View(Box::new(Transaction::new(self.shared.clone(), options)))
+    }
+
+    /// [`Transaction::get`] in one of its views.
+    pub async fn get_in(
+        &mut self,
+        view: &mut View,
+        set: SetId,
+        keys: &[Bytes],
+    ) -> Result<Vec<Option<Bytes>>, TxnError> {
+        self.usable()?;
+        self.get_by(Some(view), set, keys).await
+    }
+
+    /// [`Transaction::scan`] in one of its views.
+    pub async fn scan_in(&mut self, view: &mut View, set: SetId, range: &ScanRange) -> Result<Page, TxnError> {
+        self.scan_by(Some(view), set, range).await
+    }
+
+    /// Who reads for the part at `at`, and where that one keeps the same set.
+    pub(super) fn reader<'a>(&'a mut self, view: Option<&'a mut View>, at: usize) -> (&'a mut Transaction, usize) {
+        let Some(View(reader)) = view else { return (self, at) };
+        let part = &self.parts[at];
+        let its = reader.part(part.link.set);
+        if part.staged_keys.is_some() {
+            reader.id.clone_from(&self.id);
+            reader.parts[its].staged_keys.clone_from(&part.staged_keys);
+        }
+        (reader, its)
+    }
+}

@@ -1,0 +1,196 @@
+//! Requests for locks at the leader: they are taken one by one, then whoever is about to write the keys is waited for, and then they are read.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::ReplicaSet;
+use super::locks::{Acquired, Fate, OUTCOME_PATIENCE};
+use super::read::{Safe, leader};
+use super::state::{State, Wait, Woken};
+use crate::clock::Timestamp;
+use crate::protocol::{
+    ANSWER_BYTES, Failure, LockMode, LockRequest, LockedRow, NewestRow, Patience, Refusal, Reply, Span, TxnId,
+};
+
+impl ReplicaSet {
+    /// See [`crate::protocol::Operation::Lock`].
+    pub(super) async fn lock_keys(&self, patience: Patience, keys: Vec<Bytes>) -> Result<Reply, Failure> {
+        let request = LockRequest { patience, keys, mode: LockMode::Exclusive, skip: false, at: None };
+        let (safe, rows) = self.lock_and_read(&request, true).await?;
+        let rows = rows.into_iter().flatten().map(|row| NewestRow { value: row.value, changed: row.changed });
+        Ok(Reply::Locked { snapshot: safe.snapshot, index: safe.index, rows: rows.collect() })
+    }
+
+    /// See [`crate::protocol::Operation::LockRows`].
+    pub(super) async fn lock_rows(&self, request: &LockRequest) -> Result<Reply, Failure> {
+        let (safe, rows) = self.lock_and_read(request, false).await?;
+        Ok(Reply::LockedRows { snapshot: safe.snapshot, index: safe.index, rows })
+    }
+
+    /// `gives_way`: with its first key the transaction becomes one that holds locks, and gives way to older ones.
+    async fn lock_and_read(
+        &self,
+        request: &LockRequest,
+        gives_way: bool,
+    ) -> Result<(Safe, Vec<Option<LockedRow>>), Failure> {
+        let (patience, since) = (&request.patience, self.now());
+        let txn = owner(patience)?;
+        let mut locked = request.keys.clone();
+        locked.sort_unstable();
+        locked.dedup();
+        if request.skip {
+            locked = Box::pin(self.take_free(txn, request, locked)).await?;
+        } else if request.mode != LockMode::Unlocked {
+            self.take_in_turn(txn, request, &locked, gives_way).await?;
+        }
+        let spans: Vec<Span> = locked.iter().cloned().map(Span::key).collect();
+        self.wait_for_writers(txn, &spans, &Patience { limit_ms: self.left_of(patience, since), ..*patience }).await?;
+        // From here on the locks keep everybody else's commits away from these keys.
+        let mut safe = self.safe_snapshot(None).await?;
+        if request.at.is_some_and(|at| at > safe.snapshot) {
+            safe = self.safe_snapshot(request.at).await?;
+        }
+        let has_staged = self.state.lock().staged.contains_key(&txn);
+        let mut rows = Vec::with_capacity(request.keys.len());
+        let mut bytes = 0;
+        for key in &request.keys {
+            if bytes >= ANSWER_BYTES {
+                break;
+            }
+            let is_locked = !request.skip || locked.binary_search(key).is_ok();
+            let row = is_locked.then(|| self.locked_row(has_staged.then_some(txn), key)).transpose()?;
+            bytes += row.as_ref().and_then(|row| row.value.as_ref()).map_or(0, Bytes::len);
+            rows.push(row);
+        }
+        // A large transaction whose rows are being installed: its end is waited for, since a snapshot below it would find them changed.
+        // Keys that are not locked may have changed since they were read: their asker sees that the snapshot is behind, and reads again.
+        let newest = rows.iter().flatten().map(|row| row.changed).max().unwrap_or(Timestamp::ZERO);
+        if newest > safe.snapshot && request.mode != LockMode::Unlocked {
+            safe = self.safe_snapshot(Some(newest)).await?;
+        }
+        Ok((safe, rows))
+    }
+
+    async fn take_in_turn(
+        &self,
+        txn: TxnId,
+        request: &LockRequest,
+        keys: &[Bytes],
+        gives_way: bool,
+    ) -> Result<(), Failure> {
+        let (patience, since) = (&request.patience, self.now());
+        // Whoever has locked a key as well as staged it is waited for in the key's queue.
+        let unlocked: Vec<Span> = {
+            let mut state = self.leading_state()?;
+            let locks = &leader(&mut state).locks;
+            keys.iter().filter(|key| locks.forbids(key, txn).is_none()).cloned().map(Span::key).collect()
+        };
+        self.wait_for_stagers(txn, &unlocked, patience).await?;
+        let mut waiting = *patience;
+        for key in keys {
+            waiting.limit_ms = self.left_of(patience, since);
+            let acquired = {
+                let mut state = self.leading_state()?;
+                check_may_lock(&mut state, txn)?;
+                leader(&mut state).locks.lock_key(self.now(), txn, &waiting, key, request.mode == LockMode::Shared)
+            };
+            self.acquired(acquired, key).await?;
+            waiting.holds_locks |= gives_way;
+        }
+        Ok(())
+    }
+
+    /// Locks those of the keys that nobody else holds, and gives them. A holder that is prepared may have been acknowledged, so it is waited for.
+    async fn take_free(&self, txn: TxnId, request: &LockRequest, keys: Vec<Bytes>) -> Result<Vec<Bytes>, Failure> {
+        let until = self.now() + OUTCOME_PATIENCE;
+        let mut taken = Vec::with_capacity(keys.len());
+        for key in keys {
+            loop {
+                let stager = self.staged_by_others(txn, &[Span::key(key.clone())])?.map(|staged| staged.txn);
+                let prepared = {
+                    let mut state = self.leading_state()?;
+                    check_may_lock(&mut state, txn)?;
+                    let locks = &mut leader(&mut state).locks;
+                    let Some(holder) = stager.or_else(|| locks.in_the_way(txn, &key, request.mode == LockMode::Shared))
+                    else {
+                        locks.lock_key(self.now(), txn, &request.patience, &key, request.mode == LockMode::Shared);
+                        taken.push(key);
+                        break;
+                    };
+                    Some(holder).filter(|holder| state.prepared.contains_key(holder) && self.now() < until)
+                };
+                match prepared {
+                    Some(holder) if self.wait(Wait::Ended(holder), until).await? == Woken::Ready => {}
+                    _ => break,
+                }
+            }
+        }
+        Ok(taken)
+    }
+
+    /// The newest version of a key, or what `stager` has staged there.
+    fn locked_row(&self, stager: Option<TxnId>, key: &Bytes) -> Result<LockedRow, Failure> {
+        let row = self.store.newest(key).map_err(|error| self.fatal(error))?;
+        if stager.is_some()
+            && let Some((by, value)) = self.store.staged(key).map_err(|error| self.fatal(error))?
+            && Some(by) == stager
+        {
+            return Ok(LockedRow { value, committed: Timestamp::ZERO, ..row });
+        }
+        Ok(row)
+    }
+
+    /// See [`crate::protocol::Operation::LockShared`].
+    pub(super) async fn lock_spans(&self, patience: &Patience, spans: &[Span]) -> Result<Reply, Failure> {
+        let (txn, since) = (owner(patience)?, self.now());
+        let mut sorted: Vec<&Span> = spans.iter().collect();
+        sorted.sort_unstable();
+        sorted.dedup();
+        self.wait_for_stagers(txn, spans, patience).await?;
+        let mut waiting = *patience;
+        for span in sorted {
+            waiting.limit_ms = self.left_of(patience, since);
+            let acquired = {
+                let mut state = self.leading_state()?;
+                check_may_lock(&mut state, txn)?;
+                leader(&mut state).locks.lock_shared(self.now(), txn, &waiting, span)
+            };
+            self.acquired(acquired, &span.start).await?;
+            waiting.holds_locks = true;
+        }
+        self.wait_for_writers(txn, spans, &Patience { limit_ms: self.left_of(patience, since), ..*patience }).await?;
+        Ok(Reply::Done)
+    }
+
+    /// What is left of a request's patience, in milliseconds: it is one for all that it waits for, since its gateway waits no longer.
+    fn left_of(&self, patience: &Patience, since: Duration) -> u32 {
+        let waited = u32::try_from(self.now().saturating_sub(since).as_millis()).unwrap_or(u32::MAX);
+        patience.limit_ms.saturating_sub(waited)
+    }
+
+    async fn acquired(&self, acquired: Acquired, key: &Bytes) -> Result<(), Failure> {
+        let fate: Fate = match acquired {
+            Acquired::Now => Ok(()),
+            // Closed: the leader's memory is gone, or the transaction has ended meanwhile.
+            Acquired::Later(receiver) => receiver.await.map_err(|_| Failure::NotLeader { hint: None })?,
+        };
+        fate.map_err(|holder| Failure::Refused(Refusal::LockTimeout { key: key.clone(), holder }))
+    }
+}
+
+fn owner(patience: &Patience) -> Result<TxnId, Failure> {
+    patience.txn.ok_or_else(|| Failure::Refused(Refusal::Limit("a lock needs a transaction id".to_owned())))
+}
+
+/// A transaction that has ended here gets no more locks: the message that ended it may have overtaken this one.
+fn check_may_lock(state: &mut State, txn: TxnId) -> Result<(), Failure> {
+    if let Some(refusal) = state.is_late(txn) {
+        return Err(Failure::Refused(refusal));
+    }
+    let prepared = state.prepared.contains_key(&txn);
+    if prepared || leader(state).seen.contains(txn) {
+        return Err(Failure::Refused(Refusal::Aborted));
+    }
+    Ok(())
+}

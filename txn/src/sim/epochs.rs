@@ -1,0 +1,184 @@
+//! Who makes epochs in a simulated world and reads them later, and the oracle of rule 20: whenever and however an epoch is read, it has the commits at
+//! or below its timestamp, which are all that were acknowledged before it was asked for; and the last two, and those that are held, can be read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::history::{Key, Record, Told, Value};
+use super::workload::place;
+use super::world::{KEYS_A_SET, World, writer_of};
+use crate::clock::Timestamp;
+use crate::coordinator::{Coordinator, Options, TxnError};
+use crate::protocol::{Epoch, Selection, SetId};
+
+/// What was made and seen.
+#[derive(Debug, Default)]
+pub(crate) struct Chronicle {
+    /// With the events at which each was asked for, and given.
+    made: Vec<(Epoch, u64, u64)>,
+    held: Vec<Epoch>,
+    rows: Vec<(Timestamp, Key, Value)>,
+    /// For a key and two epochs, the value at the later one if it was said to differ.
+    changes: Vec<(Option<Timestamp>, Timestamp, Key, Option<Value>)>,
+}
+
+fn sets_of(world: &World) -> Vec<SetId> {
+    world.sets.iter().map(|set| set.set).collect()
+}
+
+/// Makes a few epochs, holds some, and looks at earlier ones. What fails is left.
+pub(crate) async fn keeper(world: Arc<World>, gateway: usize) {
+    let (rng, coordinator) = (&world.rng, world.coordinator_of(gateway));
+    for _ in 0..rng.within(2, 4) {
+        tokio::time::sleep(rng.ms(0, 40)).await;
+        let cutting = async {
+            tokio::time::sleep(rng.ms(0, 40)).await;
+            cut_power(&world);
+        };
+        let (Ok(Some(epoch)), ()) = tokio::join!(biased; make(&world, &coordinator), cutting) else { continue };
+        cut_power(&world);
+        if rng.chance(25) {
+            let terms = (Duration::from_secs(24 * 3600), rng.chance(70));
+            if coordinator.hold_epochs(&epoch.sets, epoch.number, vec![epoch.at], terms).await == Ok(true) {
+                world.chronicle.lock().held.push(epoch.clone());
+            }
+        }
+        let (earlier, is_held) = {
+            let chronicle = world.chronicle.lock();
+            let earlier = rng.pick(&chronicle.made).0.clone();
+            (earlier.clone(), chronicle.held.contains(&earlier))
+        };
+        let since = (earlier.at < epoch.at).then_some(earlier.at);
+        let _ = compare(&world, &coordinator, since, &epoch).await;
+        if read(&world, &coordinator, &earlier).await == Err(TxnError::EpochGone) && is_held {
+            world.complain(format!("{earlier:?} is held, and gone"));
+        }
+    }
+}
+
+/// Notes what would be left; the world goes on.
+fn cut_power(world: &World) {
+    let (gone_back, mut chronicle) = (super::power_cuts::go_back(world), world.chronicle.lock());
+    let given = chronicle.made.iter().map(|(epoch, ..)| epoch.number).max();
+    if gone_back.as_ref().map(|(epoch, _)| epoch.number) < given {
+        world.complain(format!("a power cut loses epoch {given:?}"));
+    }
+    if let Some((epoch, rows)) = gone_back {
+        chronicle.rows.extend(rows.into_iter().map(|(key, value)| (epoch.at, key, value)));
+    }
+}
+
+async fn make(world: &World, coordinator: &Coordinator) -> Result<Option<Epoch>, TxnError> {
+    let (sets, asked) = (sets_of(world), world.event());
+    let marked = coordinator.standings(&sets).await?.iter().map(|standing| standing.marked).max().unwrap_or(0);
+    let mut reader = coordinator.begin(Options::default());
+    if !reader.take_cut(&sets).await? {
+        return Ok(None);
+    }
+    let made = coordinator.make_epoch(&reader, &sets, marked).await?;
+    super::trace(|| format!("made: {made:?}"));
+    world.chronicle.lock().made.extend(made.clone().map(|epoch| (epoch, asked, world.event())));
+    Ok(made)
+}
+
+async fn read(world: &World, coordinator: &Coordinator, epoch: &Epoch) -> Result<(), TxnError> {
+    let mut reader = coordinator.begin_at(epoch);
+    for key in world.keys() {
+        let (set, bytes) = place(key);
+        let value = writer_of(reader.get(set, &[bytes]).await?[0].as_ref());
+        world.chronicle.lock().rows.push((epoch.at, key, value));
+    }
+    Ok(())
+}
+
+async fn compare(
+    world: &World,
+    coordinator: &Coordinator,
+    since: Option<Timestamp>,
+    epoch: &Epoch,
+) -> Result<(), TxnError> {
+    for keys in world.keys().chunks(KEYS_A_SET) {
+        let (set, first) = place(keys[0]);
+        let (mut start, end, mut changes) = (Some(first), Bytes::from(vec![b'k', set as u8]), Vec::new());
+        while let Some(from) = start {
+            let page = coordinator.changes(set, since, epoch.at, (from, end.clone())).await?;
+            changes.extend(page.changes);
+            start = page.resume;
+        }
+        for key in keys {
+            let change = changes.iter().find(|change| change.key == place(*key).1);
+            let said = change.map(|change| writer_of((!change.deleted).then_some(&change.value)));
+            world.chronicle.lock().changes.push((since, epoch.at, *key, said));
+        }
+    }
+    Ok(())
+}
+
+/// In a world that is healed: lets all garbage be collected, and then reads what must have been kept.
+pub(crate) async fn read_what_is_kept(world: &World) -> Result<(), String> {
+    let coordinator = world.coordinator_of(0);
+    let mut kept = BTreeMap::new();
+    tokio::time::sleep(Duration::from_millis(*world.rng.pick(&[200, 2000]))).await;
+    for set in &world.sets {
+        (0..set.replicas()).for_each(|seat| set.flush(seat));
+        let found = persist(async || coordinator.find_epochs(set.set, Selection::Newest(2)).await).await?;
+        kept.extend(found.into_iter().map(|epoch| (epoch.number, epoch)));
+    }
+    let (mut kept, made) = (Vec::from_iter(kept.into_values().rev().take(2)), world.chronicle.lock().made.clone());
+    if made.iter().any(|(epoch, ..)| kept.first().is_none_or(|newest| newest.number < epoch.number)) {
+        return Err("an epoch that was given out is not found".into());
+    }
+    kept.extend(world.chronicle.lock().held.iter().cloned());
+    for epoch in &kept {
+        let since = Some(world.rng.pick(&kept).at).filter(|since| *since < epoch.at);
+        persist(async || read(world, &coordinator, epoch).await).await?;
+        persist(async || compare(world, &coordinator, since, epoch).await).await?;
+    }
+    Ok(())
+}
+
+async fn persist<T>(attempt: impl AsyncFn() -> Result<T, TxnError>) -> Result<T, String> {
+    loop {
+        match attempt().await {
+            Ok(result) => return Ok(result),
+            Err(TxnError::EpochGone) => return Err("an epoch that must be kept is gone".into()),
+            Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
+        }
+    }
+}
+
+impl Chronicle {
+    /// `committed`: the timestamp of each transaction that the logs have.
+    pub(crate) fn verdict(&self, history: &[Record], committed: &BTreeMap<u32, BTreeSet<u64>>) -> Result<(), String> {
+        let stamp = |record: &Record| committed.get(&record.txn).and_then(BTreeSet::first).copied();
+        let value_at = |at: Timestamp, key: Key| {
+            let writes = history.iter().filter_map(|record| Some((stamp(record)?, *record.writes.get(&key)?)));
+            writes.filter(|(stamp, _)| *stamp <= at.0).max().and_then(|(_, value)| value)
+        };
+        for (epoch, asked, given) in &self.made {
+            let mut others = self.made.iter().map(|(other, ..)| other);
+            if let Some(other) = others.find(|other| other.number.cmp(&epoch.number) != other.at.cmp(&epoch.at)) {
+                return Err(format!("{epoch:?} and {other:?} disagree about their order"));
+            }
+            for (record, stamp) in history.iter().filter_map(|record| Some((record, stamp(record)?))) {
+                let is_before = record.told == Told::Committed && record.respond < *asked;
+                if (is_before && stamp > epoch.at.0) || (record.invoke > *given && stamp <= epoch.at.0) {
+                    return Err(format!("transaction {} lies on the wrong side of {epoch:?}", record.txn));
+                }
+            }
+        }
+        if let Some(row) = self.rows.iter().find(|(at, key, value)| *value != value_at(*at, *key)) {
+            return Err(format!("an epoch has another row than was committed: {row:?}"));
+        }
+        for (since, at, key, said) in &self.changes {
+            let (before, after) = (since.and_then(|since| value_at(since, *key)), value_at(*at, *key));
+            if *said != (before != after).then_some(after) {
+                return Err(format!("{key} went from {before:?} to {after:?} until {at:?}, but {said:?} was said"));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,97 @@
+//! The rows in which two cuts differ, a page at a time. Both must be epochs that are readable.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::kv::{Family, KeyRange};
+use super::record::VersionHead;
+use super::versions::{ReadAt, RowAt};
+use super::{Store, StoreError};
+use crate::apply::next_key;
+use crate::clock::Timestamp;
+use crate::protocol::{Change, ChangePage};
+
+/// A page ends with so many bytes in it.
+const PAGE_BYTES: usize = 1 << 20;
+/// And when so much work was done for it, lest a thread be held: one for a row that is passed over.
+const PAGE_WORK: usize = 1 << 16;
+/// The work of a row whose older versions are looked up.
+const LOOK_UP: usize = 32;
+
+/// A page while it is being filled.
+pub(crate) struct Comparison<'a> {
+    store: &'a Store,
+    since: Option<Timestamp>,
+    at: Timestamp,
+    page: ChangePage,
+    bytes: usize,
+    work: usize,
+}
+
+impl<'a> Comparison<'a> {
+    /// Of the cut `at` with the one before it, or with nothing.
+    pub(crate) fn new(store: &'a Store, since: Option<Timestamp>, at: Timestamp) -> Self {
+        Comparison { store, since, at, page: ChangePage::default(), bytes: 0, work: 0 }
+    }
+
+    /// Goes through all rows of `[start, end)`; `rest` is where to go on after that.
+    pub(crate) fn scan(mut self, start: &[u8], end: &[u8], rest: Option<Bytes>) -> Result<ChangePage, StoreError> {
+        let store = self.store;
+        let range = KeyRange { start: Some(start), end: Some(end), reverse: false };
+        store.kv.scan(Family::Rows, range, &mut |key, version| {
+            let (head, value) = VersionHead::split(version).ok_or_else(|| store.malformed(Family::Rows))?;
+            match self.since {
+                Some(since) if head.commit <= since => {}
+                None if head.commit <= self.at && head.deleted => {}
+                None if head.commit <= self.at => self.push(key, Bytes::copy_from_slice(value), false),
+                _ => self.look_up(key)?,
+            }
+            Ok(self.went_past(key))
+        })?;
+        Ok(self.finish(rest))
+    }
+
+    /// Goes through these rows, which are in order; `rest` is where to go on after that.
+    pub(crate) fn pick(mut self, keys: &[Bytes], rest: Option<Bytes>) -> Result<ChangePage, StoreError> {
+        for key in keys {
+            self.look_up(key)?;
+            if self.went_past(key).is_break() {
+                break;
+            }
+        }
+        Ok(self.finish(rest))
+    }
+
+    fn look_up(&mut self, key: &[u8]) -> Result<(), StoreError> {
+        self.work += LOOK_UP;
+        let value_at = |snapshot| match self.store.row_at(ReadAt { snapshot, own: None, cut: true }, key)? {
+            RowAt::Value(value) => Ok(Some(value)),
+            RowAt::Absent | RowAt::Uncertain(_) => Ok(None),
+        };
+        match (self.since.map_or(Ok(None), value_at)?, value_at(self.at)?) {
+            (before, Some(after)) if before.as_ref() != Some(&after) => self.push(key, after, false),
+            (Some(before), None) => self.push(key, before, true),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn push(&mut self, key: &[u8], value: Bytes, deleted: bool) {
+        self.bytes += key.len() + value.len();
+        self.page.changes.push(Change { key: Bytes::copy_from_slice(key), value, deleted });
+    }
+
+    fn went_past(&mut self, key: &[u8]) -> ControlFlow<()> {
+        self.work += 1;
+        if self.bytes < PAGE_BYTES && self.work < PAGE_WORK {
+            return ControlFlow::Continue(());
+        }
+        self.page.resume = Some(next_key(key));
+        ControlFlow::Break(())
+    }
+
+    fn finish(self, rest: Option<Bytes>) -> ChangePage {
+        ChangePage { changes: self.page.changes, resume: self.page.resume.or(rest) }
+    }
+}

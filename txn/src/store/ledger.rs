@@ -1,0 +1,223 @@
+//! The epochs of a replica set as its log has them, and which of them are *pinned*: readable although the garbage threshold has passed them (rule 20).
+//!
+//! Pinned are the last two complete epochs, whatever was marked after the earlier of them, the newest complete one at or below the threshold (it is what
+//! the database was for a while above it), and what holds name. Only what is readable becomes pinned, so a version that a pin needs was never dropped.
+//!
+//! Complete epochs above the threshold are entries of `meta`, by timestamp; all else is one record, the [`Ledger`].
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use serde::{Deserialize, Serialize};
+
+use super::kv::{Batch, Family, KeyRange};
+use super::{Store, StoreError, prefixed};
+use crate::clock::Timestamp;
+use crate::protocol::{Epoch, Hold};
+
+const KEY_LEDGER: &[u8] = b"ledger";
+const PREFIX_EPOCH: u8 = b'E';
+
+/// Complete epochs that are always kept.
+const LAST: usize = 2;
+
+/// See the module's text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ledger {
+    /// Ascending: the last complete ones, and all that were marked after the first of those.
+    recent: Vec<Marked>,
+    /// The newest complete one at or below the garbage threshold.
+    floor: Option<Epoch>,
+    holds: BTreeMap<u64, Hold>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Marked {
+    epoch: Epoch,
+    complete: bool,
+}
+
+/// A complete epoch above the garbage threshold.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Listed {
+    pub(crate) epoch: Epoch,
+    /// [`Replicated::superseded`](super::Replicated::superseded) when it was completed.
+    pub(crate) superseded: u64,
+}
+
+impl Ledger {
+    /// The highest number that was marked; 0 if none was.
+    pub(crate) fn marked(&self) -> u64 {
+        self.recent.last().map_or(0, |marked| marked.epoch.number)
+    }
+
+    /// The last two complete epochs, and all that were marked after the earlier of them; ascending.
+    pub(crate) fn recent(&self) -> impl Iterator<Item = &Epoch> {
+        self.recent.iter().map(|marked| &marked.epoch)
+    }
+
+    /// The complete epochs that are pinned as such, ascending.
+    pub(crate) fn complete(&self) -> impl DoubleEndedIterator<Item = &Epoch> {
+        let recent = self.recent.iter().filter(|marked| marked.complete).map(|marked| &marked.epoch);
+        self.floor.iter().filter(|floor| self.recent.iter().all(|marked| marked.epoch.at > floor.at)).chain(recent)
+    }
+
+    /// Ascending.
+    pub(crate) fn pinned(&self) -> Vec<Timestamp> {
+        let epochs = self.recent.iter().map(|marked| &marked.epoch).chain(&self.floor).map(|epoch| epoch.at);
+        let mut pinned: Vec<_> = epochs.chain(self.holds.values().flat_map(|hold| &hold.epochs).copied()).collect();
+        pinned.sort_unstable();
+        pinned.dedup();
+        pinned
+    }
+
+    /// Whether a cut can be read, with this garbage threshold.
+    pub(crate) fn keeps(&self, at: Timestamp, garbage: Timestamp) -> bool {
+        at >= garbage || self.pinned().contains(&at)
+    }
+
+    /// The oldest epoch whose successors are asked for all the time.
+    pub(crate) fn followed_from(&self) -> Option<Timestamp> {
+        self.holds.values().filter(|hold| hold.followed).flat_map(|hold| &hold.epochs).min().copied()
+    }
+
+    /// Whether it is marked now. Numbers and timestamps rise together, so that no two epochs that are complete disagree about either.
+    pub(crate) fn mark(&mut self, epoch: Epoch, garbage: Timestamp) -> bool {
+        if self.recent.iter().any(|marked| marked.epoch == epoch) {
+            return true;
+        }
+        let follows = |last: &Marked| epoch.number > last.epoch.number && epoch.at > last.epoch.at;
+        let accepted = epoch.at >= garbage && self.recent.last().is_none_or(follows);
+        if accepted {
+            self.recent.push(Marked { epoch, complete: false });
+        }
+        accepted
+    }
+
+    /// Notes that an epoch is complete. The news may come late, when others have taken its place.
+    pub(crate) fn note_complete(&mut self, epoch: &Epoch, garbage: Timestamp) {
+        if epoch.at <= garbage && self.keeps(epoch.at, garbage) {
+            self.raise_floor(epoch.clone());
+        }
+        self.recent.iter_mut().for_each(|marked| marked.complete |= marked.epoch == *epoch);
+        let complete = self.recent.iter().enumerate().filter(|(_, marked)| marked.complete);
+        if let Some((first, _)) = complete.rev().nth(LAST - 1) {
+            self.recent.drain(..first);
+        }
+    }
+
+    /// Whether it is in place now.
+    pub(crate) fn hold(&mut self, name: u64, hold: Hold, garbage: Timestamp) -> bool {
+        let accepted = hold.epochs.iter().all(|at| self.keeps(*at, garbage));
+        if hold.epochs.is_empty() {
+            self.holds.remove(&name);
+        } else if accepted {
+            self.holds.insert(name, hold);
+        }
+        accepted
+    }
+
+    /// The threshold rises; `passed` is the newest complete epoch that was above it and is no more.
+    pub(crate) fn collect(&mut self, garbage: Timestamp, passed: Option<Epoch>) {
+        passed.into_iter().for_each(|epoch| self.raise_floor(epoch));
+        self.holds.retain(|_, hold| hold.until >= garbage);
+    }
+
+    fn raise_floor(&mut self, epoch: Epoch) {
+        if self.floor.as_ref().is_none_or(|floor| floor.at < epoch.at) {
+            self.floor = Some(epoch);
+        }
+    }
+}
+
+fn epoch_key(at: Timestamp) -> Vec<u8> {
+    prefixed(PREFIX_EPOCH, &at.0.to_be_bytes())
+}
+
+fn encode(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_stdvec(value).expect("it has no unserialisable parts")
+}
+
+impl Store {
+    pub(crate) fn ledger(&self) -> Result<Ledger, StoreError> {
+        let stored = self.get(Family::Meta, KEY_LEDGER)?.map(|value| postcard::from_bytes(&value));
+        Ok(stored.transpose().map_err(|_| self.malformed(Family::Meta))?.unwrap_or_default())
+    }
+
+    /// Goes through the listed epochs up to a timestamp, until `visit` has had enough.
+    pub(crate) fn listed(
+        &self,
+        up_to: Timestamp,
+        newest_first: bool,
+        mut visit: impl FnMut(Listed) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        let end = crate::apply::next_key(&epoch_key(up_to));
+        let range = KeyRange { start: Some(&[PREFIX_EPOCH]), end: Some(&end), reverse: newest_first };
+        self.kv.scan(Family::Meta, range, &mut |_, value| {
+            Ok(visit(postcard::from_bytes(value).map_err(|_| self.malformed(Family::Meta))?))
+        })
+    }
+}
+
+impl Batch {
+    pub(crate) fn put_ledger(&mut self, ledger: &Ledger) {
+        self.put(Family::Meta, KEY_LEDGER, encode(ledger));
+    }
+
+    pub(crate) fn put_listed(&mut self, listed: &Listed) {
+        self.put(Family::Meta, epoch_key(listed.epoch.at), encode(listed));
+    }
+
+    pub(crate) fn delete_listed(&mut self, up_to: Timestamp) {
+        self.delete_range(Family::Meta, [PREFIX_EPOCH], crate::apply::next_key(&epoch_key(up_to)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn epoch(number: u64) -> Epoch {
+        Epoch { number, at: Timestamp(number * 10), time_ms: number, sets: vec![1] }
+    }
+
+    fn pinned(ledger: &Ledger) -> Vec<u64> {
+        ledger.pinned().iter().map(|at| at.0 / 10).collect()
+    }
+
+    #[test]
+    fn what_may_be_one_of_the_last_two_elsewhere_stays_pinned() {
+        let mut ledger = Ledger::default();
+        assert!((1..=5).all(|number| ledger.mark(epoch(number), Timestamp::ZERO)));
+        for (complete, left) in [(2, &[1, 2, 3, 4, 5][..]), (5, &[2, 3, 4, 5]), (1, &[2, 3, 4, 5]), (4, &[4, 5])] {
+            ledger.note_complete(&epoch(complete), Timestamp::ZERO);
+            assert_eq!(pinned(&ledger), left, "after {complete}");
+        }
+    }
+
+    #[test]
+    fn a_mark_comes_after_all_others_and_is_readable() {
+        let mut ledger = Ledger::default();
+        assert!(ledger.mark(epoch(2), Timestamp::ZERO) && ledger.mark(epoch(2), Timestamp(99)));
+        assert!(!ledger.mark(Epoch { number: 2, ..epoch(3) }, Timestamp::ZERO));
+        assert!(!ledger.mark(Epoch { number: 3, ..epoch(2) }, Timestamp::ZERO));
+        assert!(!ledger.mark(epoch(3), Timestamp(31)));
+        assert_eq!(ledger.marked(), 2);
+    }
+
+    #[test]
+    fn a_hold_takes_only_what_is_readable_and_ends_by_itself() {
+        let mut ledger = Ledger::default();
+        let hold = |epochs: &[u64]| Hold {
+            epochs: epochs.iter().map(|number| epoch(*number).at).collect(),
+            until: Timestamp(100),
+            followed: false,
+        };
+        assert!(ledger.hold(7, hold(&[2]), Timestamp(15)) && ledger.hold(7, hold(&[2, 6]), Timestamp(50)));
+        assert!(!ledger.hold(7, hold(&[3, 6]), Timestamp(50)));
+        ledger.collect(Timestamp(100), Some(epoch(9)));
+        assert_eq!(pinned(&ledger), [2, 6, 9]);
+        ledger.collect(Timestamp(101), None);
+        assert_eq!(pinned(&ledger), [9]);
+    }
+}
