@@ -35,6 +35,7 @@ mod links;
 mod losses;
 mod management;
 mod memory;
+mod package;
 mod partial;
 mod pgbench;
 mod probes;
