@@ -22,6 +22,7 @@ mod durability;
 mod epochs;
 mod eras;
 mod export;
+mod generated;
 mod growth;
 mod host;
 mod in_doubt;
