@@ -151,6 +151,11 @@ impl SessionTransaction {
         self.altered.as_ref().unwrap_or(&self.known.catalog).clone()
     }
 
+    /// Below serializable the transaction may have come to a catalog that has given out more ids than it has itself.
+    fn free_storage_id(&self) -> u32 {
+        self.next_storage_id.unwrap_or(0).max(self.known.version.next_storage_id)
+    }
+
     fn fail(&self) -> impl Fn(TxnError) -> Error {
         |error| {
             // Clients of serializable transactions know one reason to try again.
@@ -412,10 +417,7 @@ impl Transaction for SessionTransaction {
                 }
             }
         }
-        let version = VersionRow {
-            version: self.known.version.version + 1,
-            next_storage_id: self.next_storage_id.unwrap_or(self.known.version.next_storage_id),
-        };
+        let version = VersionRow { version: self.known.version.version + 1, next_storage_id: self.free_storage_id() };
         for set in sets {
             for id in new.changed_since(&old) {
                 let row = new.description(id).map(|description| self.database.encode(&description)).transpose()?;
@@ -431,7 +433,7 @@ impl Transaction for SessionTransaction {
     }
 
     async fn new_storage_id(&mut self) -> Result<u32, Error> {
-        let id = self.next_storage_id.unwrap_or(self.known.version.next_storage_id);
+        let id = self.free_storage_id();
         self.next_storage_id = Some(id + 1);
         Ok(id)
     }

@@ -345,3 +345,24 @@ async fn a_queue_hands_out_each_job_once_under_load_and_kills() {
     assert!(stored.len() <= 2 * 8 * 2, "only answers that were under way are lost: {stored:?}");
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_whose_ddl_has_failed_takes_no_storage_that_others_have_got_since() {
+    let grid = with_rows(Options::default()).await;
+    let (mut block, mut other) = (grid.session(1), grid.session(1));
+    block.batch("BEGIN; SAVEPOINT before").await.unwrap();
+    assert_eq!(block.refused("CREATE TABLE wrong (a int, a int)").await, "42701");
+    block.batch("ROLLBACK TO before").await.unwrap();
+    for table in ["a", "b", "c"] {
+        other
+            .batch(&format!("CREATE TABLE {table} (n int PRIMARY KEY); INSERT INTO {table} VALUES (1)"))
+            .await
+            .unwrap();
+    }
+    block.batch("CREATE TABLE own (n int PRIMARY KEY); COMMIT").await.unwrap();
+    other.batch("CREATE TABLE later (n int PRIMARY KEY)").await.unwrap();
+    for (table, rows) in [("a", 1), ("b", 1), ("c", 1), ("own", 0), ("later", 0)] {
+        assert_eq!(other.number(&format!("SELECT count(*) FROM {table}")).await.unwrap(), rows, "{table}");
+    }
+    grid.finish().await;
+}
