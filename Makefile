@@ -8,6 +8,7 @@
 #   make compare  pgbench and TPC-H against this program and another one, in turn           (ARGS="--baseline PROGRAM …")
 #   make bench-indexes  changes of the schema and the build of an index under pgbench       (ARGS="--scale 10 …")
 #   make bench-epochs   durability 0 beside 1, and a GiB backed up and restored             (ARGS="--mib 100 …")
+#   make bench-neighbours  what others notice of a million rows in one transaction          (ARGS="--rows 100000 …")
 #   make bench-instructions  instructions of one statement on the hot paths, by callgrind   (ARGS="--baseline PROGRAM")
 #   make torture  every fault of docs/testing.md for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
 #   make soak     a million generated statements, for bugs and panics
@@ -107,6 +108,11 @@ bench-indexes: build
 bench-epochs: build
 	@scripts/install-prerequisites bench
 	@exec bench/epochs --quorate "$(BIN)/quorate" $(ARGS)
+
+.PHONY: bench-neighbours
+bench-neighbours: build
+	@scripts/install-prerequisites bench
+	@exec bench/neighbours --quorate "$(BIN)/quorate" $(ARGS)
 
 .PHONY: bench-instructions
 bench-instructions: build
