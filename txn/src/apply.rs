@@ -1,16 +1,16 @@
 //! Apply: what each command of the log does to an element's store. The same on every replica and at every replay.
 //!
 //! Nothing here looks at a clock, draws a random number or depends on the order of a hash map. A call collects its changes in one
-//! batch, which carries the new position in the log. Large transactions cut the batch: what came before is written with the
-//! position of the last whole command, then their staged writes are installed in chunks, each moving from `staged` to `rows`
-//! atomically, so that a crash in between leaves a store that a replay completes.
+//! batch, which carries the new position in the log. Commands that have to find in the store what came before them cut the batch:
+//! that is written with the position of the last whole command.
 //!
 //! Any error is [`Fatal`]: the replica can no longer be trusted, and its process must end.
 
 mod going_back;
+mod staged;
 
 use std::collections;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 
@@ -19,16 +19,10 @@ use crate::codec::Malformed;
 use crate::command::{Applied, Command, Logged, Upkeep};
 use crate::element::Breaks;
 use crate::protocol::{Epoch, LogIndex, Outcome, Span, Succession, Term, TxnId, any_ended};
-use crate::store::kv::{Batch, Family, KeyRange, Put};
+use crate::store::kv::{Batch, Family, Put};
 use crate::store::ledger::Listed;
 use crate::store::record::{self, Decided, LoggedWrite, PrepareRecord, StagedRecord, VersionHead};
 use crate::store::{LEVEL_OF_LOSSES, Replicated, STORE_VERSION, Store, StoreError};
-
-/// A chunk of staged writes that is installed at once, in bytes of keys and values.
-const CHUNK_BYTES: usize = 1 << 20;
-
-/// A chunk's number of writes.
-const CHUNK_WRITES: usize = 8192;
 
 type HashMap<K, V> = collections::HashMap<K, V, foldhash::fast::RandomState>;
 
@@ -80,7 +74,7 @@ pub(crate) enum Effect {
         record: PrepareRecord,
         staged: Option<StagedRecord>,
     },
-    /// A transaction ended. When it was committed, `at` is its outcome's timestamp; `span` holds installed staged writes.
+    /// A transaction ended. When it was committed, `at` is its outcome's timestamp; `span` holds its staged writes.
     /// The keys are slices of an entry or a record.
     Ended {
         txn: TxnId,
@@ -95,6 +89,10 @@ pub(crate) enum Effect {
     Thresholds,
     /// The ledger of epochs has changed.
     Ledger,
+    /// A chunk of the backlog with so many writes was worked off.
+    Installed(usize),
+    /// The rows of these ranges are gone.
+    Discarded(Vec<Range<Bytes>>),
     /// Rows are to be hashed as they are now.
     Checkpoint {
         nonce: u64,
@@ -184,6 +182,7 @@ impl<'a> Applier<'a> {
         let mut batch = std::mem::take(&mut self.batch);
         batch.put_position(self.replicated);
         self.store.write(batch)?;
+        self.store.set_backlog(&self.replicated.backlog);
         self.rows.clear();
         self.outcomes.clear();
         self.prepared.clear();
@@ -214,7 +213,10 @@ impl<'a> Applier<'a> {
             Command::Settle { txn, view, outcome } => self.resolve(txn, outcome, Some(view), at, publish)?,
             Command::Refuse { txn } => self.refuse(txn, at, publish)?,
             Command::Upkeep(upkeep) => self.upkeep(&upkeep, at, publish)?,
+            Command::Install { txn, writes } => self.install_chunk(txn, writes.max(1) as usize, publish)?,
             Command::Checkpoint { nonce } => {
+                // Only what is installed is hashed.
+                self.shorten_backlog(0, publish)?;
                 self.cut(publish)?;
                 publish(self.replicated, vec![Effect::Checkpoint { nonce }]);
                 Applied::Done
@@ -231,6 +233,7 @@ impl<'a> Applier<'a> {
                 let accepted = self.replicated.ledger.hold(name, hold, self.replicated.garbage);
                 self.keep_ledger(accepted)
             }
+            Command::Discard { since, ranges } => self.discard(since, ranges, publish)?,
         };
         // Only now: a batch cut in between carries the timestamp of the last whole command, as it carries its position.
         self.replicated.logged = self.replicated.logged.max(at);
@@ -295,37 +298,6 @@ impl<'a> Applier<'a> {
         Ok(Applied::Prepared(at))
     }
 
-    fn stage(&mut self, txn: TxnId, batch: u32, writes: Vec<LoggedWrite>) -> Result<Applied, Fatal> {
-        if let Some(settled) = self.settled(txn)? {
-            return Ok(settled);
-        }
-        let batches = self.replicated.staged.get(&txn).map_or(0, |staged| staged.batches);
-        if batch < batches {
-            return Ok(Applied::Done);
-        }
-        if batch > batches || writes.is_empty() {
-            return Ok(Applied::Ignored);
-        }
-        let first = writes.iter().map(|write| &write.key).min().expect("there is at least one write").clone();
-        let last = writes.iter().map(|write| &write.key).max().expect("there is at least one write").clone();
-        let (first, last) = (Bytes::copy_from_slice(&first), Bytes::copy_from_slice(&last));
-        for write in writes {
-            self.batch.put(Family::Staged, write.key, record::encode_staged(txn, write.value.as_deref()));
-        }
-        let staged = match self.replicated.staged.get(&txn) {
-            None => StagedRecord { batches: 1, first, last },
-            Some(old) => StagedRecord {
-                batches: old.batches + 1,
-                first: first.min(old.first.clone()),
-                last: last.max(old.last.clone()),
-            },
-        };
-        self.batch.put_staged_record(txn, &staged);
-        self.replicated.staged.insert(txn, staged);
-        self.effects.push(Effect::Staged);
-        Ok(Applied::Done)
-    }
-
     fn is_orphan(&self, record: &PrepareRecord) -> bool {
         any_ended(&self.replicated.successions, &record.participants) && !self.breaks.seal
     }
@@ -374,9 +346,7 @@ impl<'a> Applier<'a> {
                 }
                 resolved = at.max(commit);
                 let head = VersionHead { prepare: record.at, commit, outcome: resolved, txn, deleted: false };
-                // These first: a staged write of the same key then finds the key written, and is passed over.
-                keys = self.install_all(record.writes, head)?;
-                span = self.install_staged(txn, head, publish)?;
+                (keys, span) = self.commit_writes(record.writes, head, publish)?;
                 if !self.breaks.outcome_clock {
                     self.replicated.logged = self.replicated.logged.max(resolved);
                 }
@@ -507,6 +477,21 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
+    fn discard(&mut self, since: Timestamp, ranges: Vec<Range<Bytes>>, publish: Publish<'_>) -> Result<Applied, Fatal> {
+        if self.replicated.ledger.readable_from(self.replicated.garbage) < since && !self.breaks.discard {
+            return Ok(Applied::Declined);
+        }
+        // Readers must know that they are too late before the rows are gone.
+        self.cut(publish)?;
+        for family in [Family::Rows, Family::Staged] {
+            ranges.iter().for_each(|range| self.batch.delete_range(family, &range.start, &range.end));
+        }
+        self.effects.push(Effect::Discarded(ranges));
+        // And later commands must not find them.
+        self.cut(publish)?;
+        Ok(Applied::Done)
+    }
+
     fn is_abandoned(&self, txn: TxnId) -> bool {
         let over = self.replicated.is_forgotten(txn) || self.replicated.has_ended(txn.gateway());
         over && !self.replicated.prepared.contains_key(&txn)
@@ -516,6 +501,7 @@ impl<'a> Applier<'a> {
     fn install_all(&mut self, writes: Vec<LoggedWrite>, head: VersionHead) -> Result<Vec<Bytes>, Fatal> {
         self.rows.reserve(writes.len());
         for LoggedWrite { key, value } in &writes {
+            self.install_uninstalled(key)?;
             self.install(key, value.as_deref(), VersionHead { deleted: value.is_none(), ..head })?;
         }
         Ok(writes.into_iter().map(|write| write.key).collect())
@@ -554,115 +540,19 @@ impl<'a> Applier<'a> {
                 |out| record::put_history_value(out, head.commit, &self.old),
             );
         }
+        self.put_version(key, value, head);
+        Ok(())
+    }
+
+    /// Writes a version over the one before it.
+    fn put_version(&mut self, key: &Bytes, value: Option<&[u8]>, head: VersionHead) {
         let put = self.batch.put_with(Family::Rows, |out| out.extend_from_slice(key), |out| head.encode_to(value, out));
         self.rows.insert(key.clone(), put);
-        Ok(())
-    }
-
-    /// Installs all staged writes of a transaction, in chunks. Returns the span they lie in.
-    fn install_staged(&mut self, txn: TxnId, head: VersionHead, publish: Publish<'_>) -> Result<Option<Span>, Fatal> {
-        let Some(staged) = self.replicated.staged.get(&txn).cloned() else { return Ok(None) };
-        self.cut(publish)?;
-        let end = next_key(&staged.last);
-        let mut from = staged.first.clone();
-        loop {
-            let chunk = self.staged_chunk(txn, &from, &end)?;
-            self.install_all(chunk.writes, head)?;
-            let next = chunk.next.unwrap_or_else(|| end.clone());
-            self.delete_staged(txn, &from, &next)?;
-            // Without a position: the command is not done, and a replay finds the rest of its staged writes.
-            let batch = std::mem::take(&mut self.batch);
-            self.store.write(batch)?;
-            self.rows.clear();
-            crate::failpoint::hit("element.while_installing");
-            if next == end {
-                break;
-            }
-            from = next;
-        }
-        self.forget_staged(txn);
-        Ok(Some(Span::range(staged.first, end)))
-    }
-
-    /// Drops all staged writes of a transaction.
-    fn drop_staged(&mut self, txn: TxnId, publish: Publish<'_>) -> Result<(), Fatal> {
-        let Some(staged) = self.replicated.staged.get(&txn).cloned() else { return Ok(()) };
-        self.cut(publish)?;
-        let end = next_key(&staged.last);
-        let mut from = staged.first;
-        while self.replicated.staged.len() > 1 {
-            let chunk = self.staged_chunk(txn, &from, &end)?;
-            let next = chunk.next.unwrap_or_else(|| end.clone());
-            self.delete_staged(txn, &from, &next)?;
-            let batch = std::mem::take(&mut self.batch);
-            self.store.write(batch)?;
-            from = next;
-            if from == end {
-                break;
-            }
-        }
-        if from < end {
-            self.batch.delete_range(Family::Staged, from, end);
-        }
-        self.forget_staged(txn);
-        Ok(())
-    }
-
-    fn forget_staged(&mut self, txn: TxnId) {
-        self.replicated.staged.remove(&txn);
-        self.batch.delete_staged_record(txn);
-        self.effects.push(Effect::Staged);
-    }
-
-    /// Deletes the transaction's staged writes of `[from, to)`: as one range if no others can lie in it.
-    fn delete_staged(&mut self, txn: TxnId, from: &Bytes, to: &Bytes) -> Result<(), Fatal> {
-        if self.replicated.staged.len() == 1 {
-            self.batch.delete_range(Family::Staged, from, to);
-            return Ok(());
-        }
-        let range = KeyRange { start: Some(from), end: Some(to), reverse: false };
-        let batch = &mut self.batch;
-        self.store.kv().scan(Family::Staged, range, &mut |key, entry| {
-            let (owner, _) = record::decode_staged(entry).map_err(|_| self.store.malformed(Family::Staged))?;
-            if owner == txn {
-                batch.delete(Family::Staged, key);
-            }
-            Ok(ControlFlow::Continue(()))
-        })?;
-        Ok(())
-    }
-
-    /// Some of the transaction's staged writes of `[from, end)`, in key order.
-    fn staged_chunk(&self, txn: TxnId, from: &Bytes, end: &Bytes) -> Result<Chunk, Fatal> {
-        let mut chunk = Chunk { writes: Vec::new(), next: None };
-        let mut bytes = 0;
-        let range = KeyRange { start: Some(from), end: Some(end), reverse: false };
-        self.store.kv().scan(Family::Staged, range, &mut |key, entry| {
-            let (owner, value) = record::decode_staged(entry).map_err(|_| self.store.malformed(Family::Staged))?;
-            if owner != txn {
-                return Ok(ControlFlow::Continue(()));
-            }
-            if bytes >= CHUNK_BYTES || chunk.writes.len() >= CHUNK_WRITES {
-                chunk.next = Some(Bytes::copy_from_slice(key));
-                return Ok(ControlFlow::Break(()));
-            }
-            bytes += key.len() + value.map_or(0, <[u8]>::len);
-            let (key, value) = (Bytes::copy_from_slice(key), value.map(Bytes::copy_from_slice));
-            chunk.writes.push(LoggedWrite { key, value });
-            Ok(ControlFlow::Continue(()))
-        })?;
-        Ok(chunk)
     }
 
     fn invariant(&self, what: String) -> Fatal {
         Fatal::Invariant { index: self.index, what }
     }
-}
-
-struct Chunk {
-    writes: Vec<LoggedWrite>,
-    /// The first write beyond the chunk.
-    next: Option<Bytes>,
 }
 
 /// The first key after a key.

@@ -3,6 +3,8 @@
 //! Every command carries the term it was validated in, since apply ignores it in any other (rule 9 in
 //! `docs/transactions.md`), and a timestamp; timestamps of applied commands rise along the log.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -53,6 +55,10 @@ pub(crate) enum Command {
     Complete(Epoch),
     /// These epochs are held under this name from now on.
     Hold(u64, Hold),
+    /// Works off so many staged writes that the transaction has in the backlog, at most.
+    Install { txn: TxnId, writes: u32 },
+    /// The rows of these ranges go, unless anything before `since` can still be read.
+    Discard { since: Timestamp, ranges: Vec<Range<Bytes>> },
 }
 
 /// Thresholds to raise; each stays when it is already higher.
@@ -127,6 +133,11 @@ impl Logged {
             Command::Mark(epoch) => put_serialised(&mut out, 35, epoch),
             Command::Complete(epoch) => put_serialised(&mut out, 36, epoch),
             Command::Hold(name, hold) => put_serialised(&mut out, 37, &(name, hold)),
+            Command::Discard { since, ranges } => put_serialised(&mut out, 38, &(since, ranges)),
+            Command::Install { txn, writes } => {
+                put_kind(&mut out, 39, *txn);
+                codec::put_varint(&mut out, u64::from(*writes));
+            }
         }
         out.into()
     }
@@ -171,6 +182,8 @@ impl Logged {
             35 => Command::Mark(serialised(&mut reader)?),
             36 => Command::Complete(serialised(&mut reader)?),
             37 => serialised(&mut reader).map(|(name, hold)| Command::Hold(name, hold))?,
+            38 => serialised(&mut reader).map(|(since, ranges)| Command::Discard { since, ranges })?,
+            39 => Command::Install { txn: txn(&mut reader)?, writes: reader.u32()? },
             _ => return Err(Malformed),
         };
         if reader.is_empty() { Ok(Logged { term, at, command }) } else { Err(Malformed) }
@@ -212,7 +225,7 @@ pub(crate) enum Applied {
     Prepared(Timestamp),
     /// The transaction lies below its gateway's watermark.
     Forgotten,
-    /// A mark or a hold has not taken effect.
+    /// A mark, a hold or a discard has not taken effect.
     Declined,
 }
 
@@ -281,12 +294,14 @@ mod tests {
             Command::Upkeep(upkeep),
             Command::Checkpoint { nonce: 9 },
             Command::Raise { level: 2 },
+            Command::Install { txn: TxnId(1), writes: 300 },
             Command::Succeed(vec![Succession { set: 1, successor: None }, Succession { set: 2, successor: Some(300) }]),
             Command::Settle { txn: TxnId(1), view: 2, outcome: Outcome::Committed(Timestamp(3)) },
             Command::Release { up_to: Timestamp(4) },
             Command::Mark(epoch.clone()),
             Command::Complete(epoch.clone()),
             Command::Hold(7, Hold { epochs: vec![epoch.at], until: Timestamp(9), followed: true }),
+            Command::Discard { since: epoch.at, ranges: vec![Bytes::from_static(b"a")..Bytes::from_static(b"b")] },
         ] {
             let logged = Logged { term: 3, at: Timestamp(5), command };
             assert_eq!(Logged::decode(logged.encode()), Ok(logged.clone()));

@@ -19,7 +19,7 @@ pub mod traits;
 
 pub use apply::{AppliedEntry, Fatal};
 pub use command::is_relaxable;
-pub use element::{Breaks, ElementStatus, Options, ReplicaSet, Retention, RowsHash};
+pub use element::{Breaks, ElementStatus, Options, Reclaiming, ReplicaSet, Retention, RowsHash};
 pub use store::kv::MemoryDisk;
 pub use store::rocks::StoreMemory;
 pub use store::{STORE_VERSION, StoreError, StoreLocation};

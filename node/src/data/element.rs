@@ -349,9 +349,10 @@ impl StateMachine for Element {
             .collect();
         let replica = self.replica();
         let apply = || replica.apply(&entries, raft_state).map_err(|fatal| self.failed(&fatal));
-        // The outcome of a large transaction installs its rows, which takes seconds: heartbeats must not wait behind it.
+        // A short command may install many rows of a large transaction: heartbeats must not wait behind it.
         // Nor must they wait for a copy that is being made.
-        let long = replica.status().staged > 0 || replica.is_held_up();
+        let status = replica.status();
+        let long = status.staged + status.backlog > 0 || replica.is_held_up();
         let bytes = entries.iter().flat_map(|entry| &entry.commands).map(Bytes::len).sum();
         let replies = self.strain.run(bytes, long, apply)?;
         if let Some(last) = entries.last() {

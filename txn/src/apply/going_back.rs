@@ -7,7 +7,8 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::{Applier, CHUNK_WRITES, Fatal, Publish, next_key};
+use super::staged::CHUNK_WRITES;
+use super::{Applier, Fatal, Publish, next_key};
 use crate::clock::Timestamp;
 use crate::protocol::{Outcome, TxnId};
 use crate::store::kv::{Family, KeyRange};
@@ -28,6 +29,7 @@ impl Applier<'_> {
             self.replicated.prepared.remove(&txn);
             self.end(txn, (Outcome::Aborted, Decided::Alone), at, Vec::new(), None);
         }
+        self.shorten_backlog(0, publish)?;
         self.replicated.logged = at;
         let is_newer = |version: &[u8]| VersionHead::decode(version).map(|head| head.commit > epoch);
         self.rewrite(Family::Rows, is_newer, publish, |this, key| {

@@ -125,6 +125,11 @@ impl ReplicaSet {
             // Executed in an earlier term: its own writes must not be held against it.
             return answer(applied);
         }
+        if prepare.as_ref().is_some_and(|prepare| prepare.staged > 0)
+            && let Some(leader) = self.state.lock().leader.as_mut().filter(|leader| leader.term == term)
+        {
+            leader.closing.insert(txn);
+        }
         let claim = Claim { txn: Some(txn), snapshot, reads: &reads, writes: &writes, purpose: Purpose::Committing };
         let stamp = |state: &mut State| {
             if let Some(refusal) = state.is_late(txn) {
@@ -281,6 +286,7 @@ impl Working<'_> {
         let now = self.set.now();
         let mut state = self.set.state.lock();
         let Some(leader) = state.leader.as_mut().filter(|leader| leader.term == self.term) else { return };
+        leader.closing.remove(&self.txn);
         for other in leader.taken.remove(&self.txn).unwrap_or_default() {
             // The sender of the duplicate may have gone.
             let _ = other.send(result.clone());

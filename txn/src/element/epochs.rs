@@ -2,6 +2,7 @@
 //! threshold below those that are within the retention.
 
 use std::ops::ControlFlow;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,7 +33,7 @@ pub struct Retention {
 }
 
 impl State {
-    fn standing(&self) -> Standing {
+    pub(super) fn standing(&self) -> Standing {
         Standing {
             marked: self.ledger.marked(),
             complete: self.ledger.complete().next_back().cloned(),
@@ -153,6 +154,7 @@ impl ReplicaSet {
     /// How far the garbage threshold may rise: to just below the oldest epoch within the retention, which pins the one before it.
     pub(super) fn retained_from(&self, state: &State) -> Timestamp {
         let Retention { time, bytes } = self.options.retention;
+        let time = if self.is_short_of_room.load(Ordering::Relaxed) { Duration::ZERO } else { time };
         let (now_ms, mut passed) = (self.clock.time().physical_ms(), 0);
         let mut bound = Timestamp(u64::MAX);
         let listed = self.store.listed(bound, false, |listed| {

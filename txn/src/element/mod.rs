@@ -11,6 +11,7 @@
 mod claims;
 mod commit;
 mod cut;
+mod discard;
 mod doubt;
 mod epochs;
 mod going_back;
@@ -45,11 +46,14 @@ pub use crate::apply::{AppliedEntry, Fatal};
 use crate::apply::{Applier, Effect};
 use crate::clock::{Clock, Timestamp};
 use crate::failpoint::breaks;
-use crate::protocol::{Failure, LogIndex, Operation, Reply, Request, Response, Sender, SetId, Term, TxnId, Voucher};
+use crate::protocol::{
+    Failure, LogIndex, Operation, Refusal, Reply, Request, Response, Sender, SetId, Term, TxnId, Voucher,
+};
 use crate::store::kv::Family;
 use crate::store::record::VersionHead;
 use crate::store::{Opened, Replicated, Store, StoreError, StoreLocation};
 use crate::traits::{NoPrograms, Programs, ReplicaLog, Sets};
+pub use discard::Reclaiming;
 pub use epochs::Retention;
 pub use going_back::Marked;
 pub use loss::Remains;
@@ -84,6 +88,8 @@ pub struct Options {
     pub watermark_interval: Duration,
     /// Commits that are kept in memory for validation, by key.
     pub recent_commits_max: usize,
+    /// The most staged writes that are installed with one tick; with 0 only those that are in somebody's way.
+    pub install_writes: u32,
     /// Understands the programs of scans.
     pub programs: Arc<dyn Programs>,
     /// Called when this element can no longer be trusted: the process must end.
@@ -106,6 +112,7 @@ impl Default for Options {
             garbage_interval: Duration::from_secs(5),
             watermark_interval: Duration::from_secs(1),
             recent_commits_max: 32_768,
+            install_writes: 8192,
             programs: Arc::new(NoPrograms),
             on_fatal: Arc::new(|fatal| tracing::error!(%fatal, "an element can no longer be trusted")),
             breaks: Breaks {
@@ -168,6 +175,10 @@ pub struct Breaks {
     pub pins: bool,
     /// Mark an epoch without waiting for the transactions that may lie in it (rule 20).
     pub undecided: bool,
+    /// Discard rows that an earlier moment, which can still be read, has (rule 23).
+    pub discard: bool,
+    /// Write to a key without installing the version that it has in the backlog (rule 24).
+    pub backlog: bool,
 }
 
 impl Breaks {
@@ -202,6 +213,8 @@ pub struct ElementStatus {
     pub unreachable: Vec<SetId>,
     /// Transactions with staged writes.
     pub staged: usize,
+    /// Transactions that have ended, and whose staged writes are still being installed or dropped.
+    pub backlog: usize,
     /// Transactions with locks.
     pub locking: usize,
     /// Reads below are refused.
@@ -227,6 +240,12 @@ pub struct ReplicaSet {
     violations: AtomicU64,
     /// The feature level at which the log should be applied.
     wanted_level: AtomicU32,
+    /// How many staged writes apply has lately installed in the time that it is given for that.
+    install_pace: AtomicU32,
+    /// See [`ReplicaSet::set_short_of_room`].
+    is_short_of_room: AtomicBool,
+    /// Held during [`ReplicaSet::reclaim`], whose step under way is waited for at the close.
+    reclaiming: Mutex<()>,
     /// Its files may go away: what is still read from them says nothing.
     closed: Arc<AtomicBool>,
 }
@@ -261,6 +280,9 @@ impl ReplicaSet {
             raft_state: Mutex::new(RaftState { written: raft_state.clone(), flushed: raft_state }),
             violations: AtomicU64::new(0),
             wanted_level: AtomicU32::new(0),
+            install_pace: AtomicU32::new(0),
+            is_short_of_room: AtomicBool::new(false),
+            reclaiming: Mutex::new(()),
             closed: Arc::default(),
         }))
     }
@@ -298,14 +320,20 @@ impl ReplicaSet {
         let mut replicated = self.replicated.lock();
         let now = self.now();
         let applier = Applier::new(&self.store, &mut replicated, &self.options.breaks);
+        let mut batch_began = now;
         let mut publish = |replicated: &Replicated, effects: Vec<Effect>| {
             for effect in &effects {
-                if let Effect::Checkpoint { nonce } = effect {
-                    self.hash_rows(*nonce, replicated.applied);
+                match effect {
+                    Effect::Checkpoint { nonce } => self.hash_rows(*nonce, replicated.applied),
+                    Effect::Installed(writes) => self.note_pace(*writes, self.now().saturating_sub(batch_began)),
+                    _ => {}
                 }
             }
             self.state.lock().publish(replicated, effects, now);
             self.clock.merge(replicated.logged);
+            if !replicated.backlog.is_empty() {
+                batch_began = self.now();
+            }
         };
         let replies = applier.run(entries, raft_state.clone(), &mut publish)?;
         self.raft_state.lock().written = Some(raft_state);
@@ -367,6 +395,7 @@ impl ReplicaSet {
     pub fn close(&self) -> Result<(), StoreError> {
         self.closed.store(true, Ordering::Release);
         self.state.lock().close();
+        drop(self.reclaiming.lock());
         self.flush().map(drop)
     }
 
@@ -410,6 +439,7 @@ impl ReplicaSet {
             prepared_for: state.prepared.values().map(|p| now.saturating_sub(p.since)).max().unwrap_or_default(),
             unreachable,
             staged: state.staged.len(),
+            backlog: self.store.backlog().map_or(0, |backlog| backlog.len()),
             locking: leader.map_or(0, |leader| leader.locks.owners().count()),
             garbage_threshold: state.garbage,
             level: state.level,
@@ -515,6 +545,10 @@ impl ReplicaSet {
     }
 
     async fn mark_checkpoint(&self, nonce: u64) -> Result<Reply, Failure> {
+        if self.is_short_of_room.load(Ordering::Relaxed) && self.store.backlog().is_some() {
+            let why = "the rows of a large transaction have to be installed first, and a disk has no room for that";
+            return Err(Failure::Refused(Refusal::Limit(why.to_owned())));
+        }
         let proposal = {
             let mut leader = self.leading()?;
             let at = leader.assign(&self.clock, Timestamp::ZERO);

@@ -53,6 +53,8 @@ pub(crate) struct State {
     pub(crate) recent: Recent,
     /// When rows were last written.
     pub(crate) written: Timestamp,
+    /// Rows that were discarded, and still take room.
+    pub(crate) discarded: Vec<std::ops::Range<Bytes>>,
     // What only this element knows.
     /// While a hold is followed.
     pub(crate) journal: Option<Journal>,
@@ -85,6 +87,8 @@ pub(crate) struct Leader {
     pub(crate) flight_staged: Claims,
     /// Proposed prepares with staged writes, which are no claims: they are looked up in the store like those of applied ones.
     pub(crate) staged_flight: BTreeMap<TxnId, Timestamp>,
+    /// Transactions with staged writes whose prepare is being validated. Nobody new commits on the ground of their keys.
+    pub(crate) closing: BTreeSet<TxnId>,
     pub(crate) locks: LockTable,
     pub(crate) freezes: Freezes,
     /// Commits, prepares and stages that are being worked on, with those who have sent the same again.
@@ -107,6 +111,8 @@ pub(crate) struct Leader {
     /// The oldest proposal in flight, and since when it is that.
     oldest: Option<(Timestamp, Duration)>,
     pub(crate) watermarks_logged: Duration,
+    /// The timestamp under which a chunk of the backlog was last proposed.
+    pub(crate) install_proposal: Timestamp,
     /// When another feature level was last proposed.
     pub(crate) raised: Option<Duration>,
     /// When another view was.
@@ -184,6 +190,7 @@ impl State {
             intents: Claims::default(),
             recent: Recent::new(replicated.logged, options.recent_commits_max),
             written: replicated.logged,
+            discarded: Vec::new(),
             leader: None,
             waiters: Vec::new(),
             closed: false,
@@ -239,7 +246,8 @@ impl State {
                     self.successions.clone_from(&replicated.successions);
                     self.released = replicated.released;
                 }
-                Effect::Checkpoint { .. } => {}
+                Effect::Discarded(ranges) => self.discarded.extend(ranges),
+                Effect::Installed(_) | Effect::Checkpoint { .. } => {}
             }
         }
         self.wake();
@@ -295,6 +303,7 @@ impl State {
             flight_claims: Claims::default(),
             flight_staged: Claims::default(),
             staged_flight: BTreeMap::new(),
+            closing: BTreeSet::new(),
             locks: LockTable::default(),
             freezes: Freezes::default(),
             taken: BTreeMap::new(),
@@ -309,6 +318,7 @@ impl State {
             past: VecDeque::new(),
             oldest: None,
             watermarks_logged: now,
+            install_proposal: Timestamp::ZERO,
             raised: None,
             succeeded: None,
             resolving: BTreeMap::new(),
@@ -416,7 +426,9 @@ impl State {
     pub(crate) fn staged_prepares(&self, proposed: bool) -> BTreeSet<TxnId> {
         let applied = self.prepared.iter().filter(|(_, prepared)| prepared.staged.is_some()).map(|(txn, _)| *txn);
         let leader = self.leader.as_ref().filter(|_| proposed);
-        applied.chain(leader.into_iter().flat_map(|leader| leader.staged_flight.keys().copied())).collect()
+        applied
+            .chain(leader.into_iter().flat_map(|leader| leader.staged_flight.keys().chain(&leader.closing).copied()))
+            .collect()
     }
 
     /// The participants of a prepared transaction.

@@ -1,6 +1,7 @@
-//! Validation for whoever has locked a system key, and so holds others back ([`crate::protocol::is_system_key`]).
+//! Validation for whoever holds others back: who has locked a system key ([`crate::protocol::is_system_key`]), and a large transaction at its prepare,
+//! which would else lose all its work to any short one that has just read one of its rows.
 //!
-//! Those others read that key in one of their sets only. They are refused there, but prepare in the rest, and are in the holder's way until their
+//! Those others read such a key in one of their sets only. They are refused there, but prepare in the rest, and are in the holder's way until their
 //! abort has come: *stragglers*. The holder would lose against transactions that never commit, so it alone waits for their outcomes, and is then
 //! validated anew: nothing that is promised rests on the waiting. It is refused after [`OUTCOME_PATIENCE`], or earlier if its other participants
 //! take it for a transaction in doubt.
@@ -42,10 +43,14 @@ impl ReplicaSet {
         }
     }
 
-    /// Whether only the first has locked a system key: two that have would wait for each other.
+    /// Whether the first holds others back, and ranks higher: two of one rank would wait for each other.
     fn outranks(&self, txn: TxnId, other: TxnId) -> Result<bool, Failure> {
-        let leader = self.leading()?;
-        Ok(leader.locks.holds_system_key(txn) && !leader.locks.holds_system_key(other))
+        let state = self.leading_state()?;
+        let leader = state.leader.as_ref().expect("checked by leading_state");
+        Ok(match (leader.locks.holds_system_key(txn), leader.locks.holds_system_key(other)) {
+            (false, false) => leader.closing.contains(&txn) && !state.staged.contains_key(&other),
+            (holds, other_holds) => holds && !other_holds,
+        })
     }
 
     /// Waits until `other` is neither in flight nor prepared.

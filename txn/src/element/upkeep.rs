@@ -1,5 +1,5 @@
 //! Background duties, driven by a timer: ends waits that last too long, drops what silent gateways hold, keeps the horizon ahead,
-//! raises thresholds and the feature level through the log, and has transactions in doubt resolved.
+//! raises thresholds and the feature level through the log, works off the backlog, and has transactions in doubt resolved.
 //!
 //! A set on which nothing happens writes nothing to its log.
 
@@ -20,6 +20,13 @@ const DEMAND_LASTS: Duration = Duration::from_secs(10);
 /// Gateways that were silent for so long no longer hold back garbage collection, and are forgotten.
 const GATEWAY_FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
+/// For about so long a chunk of the backlog keeps apply from others: once for each transaction in it, [`HURRY_MAX`] times at most.
+const INSTALL_TIME: Duration = Duration::from_millis(5);
+const HURRY_MAX: usize = 4;
+
+/// However slow the machine is, a chunk has so many writes.
+const INSTALL_WRITES_LEAST: u32 = 128;
+
 impl ReplicaSet {
     /// Does what is due. To be called every 50 ms or so from within a tokio runtime; never blocks for long.
     pub fn tick(self: &Arc<Self>) {
@@ -35,6 +42,7 @@ impl ReplicaSet {
                 self.drop_silent(&mut state, log, now);
                 self.propose_upkeep(&mut state, log, now);
                 self.propose_level(&mut state, log, now);
+                self.propose_install(&mut state, log);
                 // Until the log knows of a loss, the answers of the others may be taken for more than they say.
                 if self.propose_view(&mut state, log, now) { Vec::new() } else { self.in_doubt(&state, now) }
             }
@@ -88,7 +96,8 @@ impl ReplicaSet {
         let due = state.leader.as_ref().is_some_and(|leader| {
             now >= leader.collected + self.options.garbage_interval && now >= leader.since + self.options.garbage_age
         });
-        let retained_from = (due && garbage < written).then(|| self.retained_from(state));
+        let frees_any = due && garbage < written.max(state.ledger.unpins_at(self.clock.now()));
+        let retained_from = frees_any.then(|| self.retained_from(state));
         let State { leader: Some(leader), finished_below, started, .. } = state else { return };
         if leader.horizon_proposed > horizon && !leader.flight.contains_key(&leader.horizon_proposal) {
             // It was lost, and somebody may wait for it.
@@ -154,6 +163,29 @@ impl ReplicaSet {
         let at = leader.assign(&self.clock, Timestamp::ZERO);
         // As above: what is lost is due again.
         drop(leader.propose(log, at, Command::Raise { level }, None));
+    }
+
+    /// One chunk at a time, so that nobody waits behind more; a larger one when the backlog grows.
+    fn propose_install(&self, state: &mut State, log: &Arc<dyn ReplicaLog>) {
+        let (Some(leader), Some(backlog)) = (&mut state.leader, self.store.backlog()) else { return };
+        let pace = self.install_pace.load(Ordering::Relaxed).max(INSTALL_WRITES_LEAST);
+        let writes = pace.saturating_mul(backlog.len().min(HURRY_MAX) as u32).min(self.options.install_writes);
+        // Without room for the older versions of its rows, a transaction waits until nobody can ask for them.
+        let is_short = self.is_short_of_room.load(Ordering::Relaxed);
+        let next =
+            backlog.iter().find(|(_, left)| !is_short || left.has_no_past(state.ledger.readable_from(state.garbage)));
+        if let Some((&txn, _)) = next.filter(|_| writes > 0 && !leader.flight.contains_key(&leader.install_proposal)) {
+            let at = leader.assign(&self.clock, Timestamp::ZERO);
+            leader.install_proposal = at;
+            // As above: what is lost is due again.
+            drop(leader.propose(log, at, Command::Install { txn, writes }, None));
+        }
+    }
+
+    /// Notes how long a chunk has taken, with whatever else kept the processor busy.
+    pub(super) fn note_pace(&self, writes: usize, took: Duration) {
+        let pace = INSTALL_TIME.as_micros() * writes as u128 / took.as_micros().max(1);
+        self.install_pace.store(u32::try_from(pace).unwrap_or(u32::MAX), Ordering::Relaxed);
     }
 
     /// Prepared transactions whose outcome should have come.

@@ -103,7 +103,7 @@ impl ReplicaSet {
                     return Err(Ok(conflict(write.key.clone(), by)));
                 }
             }
-            if !facts.staged_prepares.is_empty() {
+            if facts.staged_prepares.iter().any(|txn| Some(*txn) != claim.txn) {
                 let others = |txn: TxnId| Some(txn) != claim.txn && facts.staged_prepares.contains(&txn);
                 for span in claim.reads {
                     if let Some((key, by)) = self.store.staged_in(span, &others).map_err(failed)? {

@@ -101,6 +101,12 @@ pub struct Standing {
 }
 
 impl Standing {
+    /// The oldest moment that can be read.
+    #[must_use]
+    pub fn readable_from(&self) -> Timestamp {
+        self.pinned.iter().copied().fold(self.garbage, Timestamp::min)
+    }
+
     /// Whether the set can be read at an epoch.
     #[must_use]
     pub fn keeps(&self, epoch: &Epoch) -> bool {

@@ -61,6 +61,12 @@ fn canaries() -> Vec<Canary> {
         canary("22: a newer row is not changed", 1, &[Levels], coordinator(|b| b.newer = true)),
         canary("22: what is locked is validated", 1, &[Levels, Deposed], coordinator(|b| b.locked = true)),
         canary("22: also before the snapshot moves", 1, &[Levels, Deposed], coordinator(|b| b.raise = true)),
+        canary(
+            "24: what is committed is installed before it is written over",
+            1,
+            &[Staged],
+            element(|b| b.backlog = true),
+        ),
         canary("13: deadlocks are found", 1, &[Levels], coordinator(|b| b.deadlocks = true)),
         canary("reads are validated", 1, &[], element(|b| b.read_validation = true)),
         canary("reads are locked while prepared", 57, &[Slow], element(|b| b.read_locks = true)),

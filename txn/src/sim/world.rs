@@ -243,6 +243,7 @@ impl World {
         }
         options.freeze_max = Duration::from_millis(*rng.pick(&[5, 150, 3000]));
         options.recent_commits_max = *rng.pick(&[1, 4, 65_536]);
+        options.install_writes = (seed % 3) as u32;
         let mut seats = Vec::new();
         for (number, set) in sets.iter().enumerate() {
             let ahead = if straddle && number == 0 && rng.chance(70) { 100_000 } else { 0 };
@@ -475,7 +476,8 @@ impl World {
                     set.catch_up(seat, rng.within(1, 4));
                 }
                 // An upgrade is finalised while everything goes on; who was started anew hears of it again.
-                if healed || self.sets[0].in_flight() > 2 || !self.spares.is_empty() {
+                let wants_backlog = self.has(Feature::Staged) && self.options.install_writes < 2;
+                if healed || self.sets[0].in_flight() > 2 || !self.spares.is_empty() || wants_backlog {
                     set.element(seat).raise_level(STORE_VERSION);
                 }
                 set.element(seat).tick();

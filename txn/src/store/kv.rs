@@ -137,6 +137,18 @@ pub(crate) struct KeyRange<'a> {
     pub(crate) reverse: bool,
 }
 
+impl<'a> KeyRange<'a> {
+    /// What a scan of it meets before it comes to a border, and what afterwards.
+    pub(crate) fn split(self, border: &'a [u8]) -> (Self, Self) {
+        let (low, high) = (KeyRange { end: Some(border), ..self }, KeyRange { start: Some(border), ..self });
+        if self.reverse { (high, low) } else { (low, high) }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.start.zip(self.end).is_some_and(|(start, end)| start >= end)
+    }
+}
+
 /// What a scan calls for every entry.
 pub(crate) type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, StoreError>;
 
@@ -148,6 +160,15 @@ pub(crate) type Completion = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
 /// Fills a new store.
 pub(crate) type Fill<'a> = &'a dyn Fn(&dyn Kv) -> Result<(), StoreError>;
+
+/// What is to be compacted for the sake of room.
+pub(crate) struct Reclaim<'a> {
+    pub(crate) family: Family,
+    /// Only these keys, start inclusive, end exclusive, of which nothing will be left.
+    pub(crate) dead: Option<(&'a [u8], &'a [u8])>,
+    /// Asked before each step, with the most bytes that it writes.
+    pub(crate) may_write: &'a dyn Fn(u64) -> bool,
+}
 
 /// See the module's text.
 pub(crate) trait Kv: Send + Sync {
@@ -166,6 +187,16 @@ pub(crate) trait Kv: Send + Sync {
 
     /// Drops what the durable thresholds allow; RocksDB does so by itself whenever it compacts.
     fn compact(&self) -> Result<(), StoreError>;
+
+    /// As [`Kv::compact`] for what is flushed, in steps that need little room.
+    fn reclaim(&self, _what: Reclaim<'_>) -> Result<(), StoreError> {
+        self.compact()
+    }
+
+    /// What the files of a family take, garbage included.
+    fn bytes_on_disk(&self, _family: Family) -> u64 {
+        0
+    }
 
     /// Copies the store to a directory that does not exist yet, as one consistent state that includes all written before the call.
     fn checkpoint(&self, target: &Path) -> Result<(), StoreError>;

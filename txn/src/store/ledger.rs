@@ -76,9 +76,20 @@ impl Ledger {
         at >= garbage || self.pinned().contains(&at)
     }
 
+    /// The oldest moment that can be read, with this garbage threshold.
+    pub(crate) fn readable_from(&self, garbage: Timestamp) -> Timestamp {
+        self.pinned().into_iter().fold(garbage, Timestamp::min)
+    }
+
     /// The oldest epoch whose successors are asked for all the time.
     pub(crate) fn followed_from(&self) -> Option<Timestamp> {
         self.holds.values().filter(|hold| hold.followed).flat_map(|hold| &hold.epochs).min().copied()
+    }
+
+    /// How far the garbage threshold has to rise for all pins to end that could `now`: to the last epoch, which takes the place of the floor, and past holds that are over.
+    pub(crate) fn unpins_at(&self, now: Timestamp) -> Timestamp {
+        let over = self.holds.values().filter(|hold| hold.until < now).map(|hold| hold.until.next());
+        over.chain(self.complete().next_back().map(|epoch| epoch.at)).max().unwrap_or(Timestamp::ZERO)
     }
 
     /// Whether it is marked now. Numbers and timestamps rise together, so that no two epochs that are complete disagree about either.

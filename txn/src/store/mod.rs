@@ -4,8 +4,10 @@
 //! store is always some prefix of the log. The log is replayed from the last flushed position after a restart; commands
 //! at or below the position that the store itself carries are skipped (see [`Replicated::applied`]).
 //!
-//! [`record`] describes what is written, [`versions`] how rows are read, [`thresholds`] what compaction drops, [`ledger`] which epochs there are.
+//! [`record`] describes what is written, [`versions`] how rows are read, [`thresholds`] what compaction drops, [`ledger`] which epochs there are,
+//! [`backlog`] what is committed and not installed.
 
+pub(crate) mod backlog;
 pub(crate) mod changes;
 pub(crate) mod kv;
 pub(crate) mod ledger;
@@ -26,6 +28,7 @@ use bytes::Bytes;
 use crate::clock::Timestamp;
 use crate::codec::{self, Malformed, Reader};
 use crate::protocol::{GatewayId, LogIndex, Outcome, Succession, TxnId};
+use backlog::{Backlog, PREFIX_BACKLOG, SharedBacklog};
 use kv::{Batch, Family, Fill, KeyRange, Kv, MemoryDisk, MemoryKv};
 use ledger::Ledger;
 use record::{Decided, PrepareRecord, StagedRecord};
@@ -49,6 +52,9 @@ pub(crate) const LEVEL_OF_LOSSES: u32 = 2;
 
 /// The feature level from which there are epochs.
 pub(crate) const LEVEL_OF_EPOCHS: u32 = 2;
+
+/// The feature level from which staged writes are installed after their outcome.
+pub(crate) const LEVEL_OF_BACKLOG: u32 = 2;
 
 const KEY_FORMAT: &[u8] = b"format";
 const KEY_RAFT_STATE: &[u8] = b"raft_state";
@@ -141,6 +147,8 @@ pub(crate) struct Replicated {
     pub(crate) started: BTreeMap<u32, u32>,
     /// Transactions that stage writes here, prepared ones included.
     pub(crate) staged: BTreeMap<TxnId, StagedRecord>,
+    /// Those that have ended since, and left some.
+    pub(crate) backlog: Backlog,
     /// Prepare timestamps of prepared transactions.
     pub(crate) prepared: BTreeMap<TxnId, Timestamp>,
     /// The sets that have ended.
@@ -186,6 +194,7 @@ pub(crate) struct Store {
     path: PathBuf,
     durable: Arc<DurableThresholds>,
     system_rows: SystemRows,
+    backlog: SharedBacklog,
 }
 
 /// A store as opened.
@@ -214,10 +223,11 @@ impl Store {
                 (Arc::new(kv), PathBuf::from("(memory)"))
             }
         };
-        let store = Store { kv, path, durable, system_rows: SystemRows::default() };
+        let store = Store { kv, path, durable, system_rows: SystemRows::default(), backlog: SharedBacklog::default() };
         let level = store.read_format()?;
         let (replicated, prepared) = store.load(level)?;
         store.durable.set(replicated.thresholds());
+        store.set_backlog(&replicated.backlog);
         let raft_state = store.get(Family::Meta, KEY_RAFT_STATE)?;
         Ok(Opened { store, replicated, prepared, raft_state })
     }
@@ -278,6 +288,10 @@ impl Store {
                     let staged = StagedRecord::decode(Bytes::copy_from_slice(value)).map_err(|_| damaged())?;
                     replicated.staged.insert(txn, staged);
                 }
+                Some((&PREFIX_BACKLOG, rest)) => {
+                    let txn = record::decode_txn(rest).ok_or_else(damaged)?;
+                    replicated.backlog.insert(txn, postcard::from_bytes(value).map_err(|_| damaged())?);
+                }
                 _ => {}
             }
             Ok(ControlFlow::Continue(()))
@@ -314,6 +328,12 @@ impl Store {
 
     /// Hands the newest version of a row to a closure. Whether there is one.
     fn version(&self, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError> {
+        if let Some(backlog) = self.backlog()
+            && let Some(version) = self.uninstalled(&backlog, key)?
+        {
+            found(&version);
+            return Ok(true);
+        }
         self.system_rows.get(&*self.kv, key, found)
     }
 

@@ -21,6 +21,7 @@
 //! | meta | `F`, gateway | its low watermark |
 //! | meta | `S`, instance | its highest incarnation heard of |
 //! | meta | `T`, transaction | batches staged, lowest and highest key |
+//! | meta | `B`, transaction | it has ended: where its staged writes are left, and its timestamps if it is committed |
 //!
 //! History is ordered by *prepare* timestamp, newest first: the version that matters at a snapshot S is always the newest with a
 //! prepare at or below S, which is either committed at or below S or uncertain.
@@ -79,9 +80,8 @@ impl VersionHead {
         Some((head, &version[length..]))
     }
 
-    #[cfg(test)]
     pub(crate) fn encode(&self, value: Option<&[u8]>) -> Vec<u8> {
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(33 + value.map_or(0, <[u8]>::len));
         self.encode_to(value, &mut out);
         out
     }

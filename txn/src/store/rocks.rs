@@ -4,6 +4,8 @@
 //! A new store is made under another name and renamed into place, so a directory either holds a whole store or none. Every error of
 //! RocksDB names the file it is about; none is repaired here: the element is rebuilt from its peers.
 
+mod reclaim;
+
 use std::ffi::{CStr, CString};
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -22,23 +24,27 @@ use rocksdb::{
 };
 
 use super::StoreError;
-use super::kv::{Batch, Change, Completion, EntryVisitor, Family, Fill, KeyRange, Kv, Visitor};
+use super::kv::{Batch, Change, Completion, EntryVisitor, Family, Fill, KeyRange, Kv, Reclaim, Visitor};
 use super::record;
 use super::thresholds::{DurableThresholds, Thresholds};
 
 /// Size of the pieces of indexes and filters, in bytes.
 const METADATA_BLOCK: usize = 4 << 10;
 
+/// The least and the usual size of a file that a compaction makes.
+const FILE_BYTES: (u64, u64) = (4 << 20, 64 << 20);
+
 /// Buckets of a write buffer of older versions: about one for two versions when it is full.
 const HISTORY_BUCKETS: usize = 32 << 10;
 
-/// Memory that all element stores of a process share, and how many files each may keep open.
+/// Memory that all element stores of a process share, how many files each may keep open, and how large those are.
 #[derive(Clone)]
 pub struct StoreMemory {
     cache: Cache,
     write_buffers: WriteBufferManager,
     write_buffer_bytes: usize,
     open_files: i32,
+    file_bytes: u64,
 }
 
 impl StoreMemory {
@@ -57,6 +63,7 @@ impl StoreMemory {
             write_buffers: WriteBufferManager::new_write_buffer_manager(write_buffer_bytes * elements.max(1), false),
             write_buffer_bytes,
             open_files: 256,
+            file_bytes: FILE_BYTES.1,
         }
     }
 
@@ -64,6 +71,12 @@ impl StoreMemory {
     #[must_use]
     pub fn with_open_files(self, most: usize) -> Self {
         StoreMemory { open_files: i32::try_from(most).unwrap_or(i32::MAX), ..self }
+    }
+
+    /// The same, with files so small that a compaction, which writes a dozen of them before it removes any, mostly does with so many bytes.
+    #[must_use]
+    pub fn with_room_to_compact(self, bytes: u64) -> Self {
+        StoreMemory { file_bytes: (bytes / 16).clamp(FILE_BYTES.0, FILE_BYTES.1), ..self }
     }
 
     /// Changes the number of elements that the shared write buffers are meant for.
@@ -233,6 +246,8 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
     options.set_write_buffer_size(memory.write_buffer_bytes / 2);
     options.set_arena_block_size(128 << 10);
     options.set_max_write_buffer_number(3);
+    options.set_target_file_size_base(memory.file_bytes);
+    options.set_max_bytes_for_level_base(4 * memory.file_bytes);
     if matches!(family, Family::Rows | Family::Outcomes | Family::Prepared) {
         // Most look-ups in these are for keys that are not there: inserts, and transactions never heard of.
         options.set_memtable_prefix_bloom_ratio(0.1);
@@ -366,6 +381,15 @@ impl Kv for RocksKv {
             self.db.compact_range_cf_opt(self.family(family), None::<&[u8]>, None::<&[u8]>, &options);
         }
         Ok(())
+    }
+
+    fn reclaim(&self, what: Reclaim<'_>) -> Result<(), StoreError> {
+        self.compact_in_steps(what)
+    }
+
+    fn bytes_on_disk(&self, family: Family) -> u64 {
+        let bytes = self.db.property_int_value_cf(self.family(family), rocksdb::properties::LIVE_SST_FILES_SIZE);
+        bytes.ok().flatten().unwrap_or(0)
     }
 
     fn checkpoint(&self, target: &Path) -> Result<(), StoreError> {

@@ -69,7 +69,8 @@ impl SystemRows {
     pub(super) fn around<T>(&self, batch: Batch, write: impl FnOnce(Batch) -> T) -> T {
         let mut kept = None;
         for (change, _, key, _) in batch.changes().filter(|(_, family, ..)| *family == Family::Rows) {
-            assert!(!matches!(change, Change::DeleteRange), "rows are written key by key");
+            let is_range = matches!(change, Change::DeleteRange);
+            assert!(!is_range || (key >= &[0; 3][..] && !is_system_key(key)), "the system's rows go key by key");
             if is_system_key(key) {
                 kept.get_or_insert_with(|| self.0.write()).versions.remove(key);
             }

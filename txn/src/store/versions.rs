@@ -4,7 +4,7 @@
 //! (rule 3 in `docs/transactions.md`). At a cut the commit alone decides (rule 17). `rows` holds every key that has a version anybody may still read, so a scan walks `rows` alone
 //! and looks into `history` only for keys whose newest version is too new. Both are read without a common picture: a version
 //! moves from `rows` to `history` in the batch that writes its successor, so whoever finds the successor first
-//! finds the version after it.
+//! finds the version after it. What the [backlog](super::backlog) has is laid over `rows`.
 
 use std::ops::ControlFlow;
 
@@ -102,8 +102,18 @@ impl Store {
         {
             return Ok(value.map_or(RowAt::Absent, RowAt::Value));
         }
+        if let Some(backlog) = self.backlog()
+            && let Some(version) = self.uninstalled(&backlog, key)?
+            && let Some(row) = see(at, &version).and_then(|sight| sight.row())
+        {
+            return Ok(row);
+        }
+        self.installed_row_at(at, key)
+    }
+
+    fn installed_row_at(&self, at: ReadAt, key: &[u8]) -> Result<RowAt, StoreError> {
         let mut sight = None;
-        self.version(key, &mut |version| sight = Some(see(at, version).map(|sight| sight.row())))?;
+        self.system_rows.get(&*self.kv, key, &mut |version| sight = Some(see(at, version).map(|sight| sight.row())))?;
         match sight {
             None => Ok(RowAt::Absent),
             Some(sight) => match sight.ok_or_else(|| self.malformed(Family::Rows))? {
@@ -160,7 +170,10 @@ impl Store {
         let mut uncertain = None;
         if start < end {
             let range = KeyRange { start: Some(start), end: Some(end), reverse: page.reverse };
-            self.kv.scan(Family::Rows, range, &mut |key, version| {
+            let backlog = self.backlog();
+            // The version before one that is not installed has not moved to history yet.
+            let older = if backlog.is_some() { Self::installed_row_at } else { Self::older_row_at };
+            self.scan_newest(backlog.as_deref(), range, &mut |key, version| {
                 while let Some((own_key, value)) = own_rows.next_if(|(k, _)| page.before(k, key)) {
                     if page.push(&own_key, value.as_deref()).is_break() {
                         return Ok(ControlFlow::Break(()));
@@ -179,7 +192,7 @@ impl Store {
                         uncertain = Some(outcome);
                         Ok(ControlFlow::Break(()))
                     }
-                    Sight::TooNew => match self.older_row_at(at, key)? {
+                    Sight::TooNew => match older(self, at, key)? {
                         RowAt::Absent => Ok(ControlFlow::Continue(())),
                         RowAt::Value(value) => Ok(page.push(key, Some(&value))),
                         RowAt::Uncertain(outcome) => {
@@ -256,7 +269,7 @@ impl Store {
         let mut found = None;
         if span.start < *end {
             let range = KeyRange { start: Some(&span.start), end: Some(end), reverse: false };
-            self.kv.scan(Family::Rows, range, &mut |key, version| {
+            self.scan_newest(self.backlog().as_deref(), range, &mut |key, version| {
                 let head = VersionHead::decode(version).ok_or_else(|| self.malformed(Family::Rows))?;
                 if head.changed() > snapshot {
                     found = Some((Bytes::copy_from_slice(key), head.txn));
@@ -268,13 +281,14 @@ impl Store {
         Ok(found)
     }
 
-    /// The staged write of a key.
+    /// The staged write of a key, unless its transaction has ended.
     pub(crate) fn staged(&self, key: &[u8]) -> Result<Option<(TxnId, Option<Bytes>)>, StoreError> {
-        let mut found = None;
+        let (backlog, mut found) = (self.backlog(), None);
         self.kv.get(Family::Staged, key, &mut |entry| {
             found = Some(record::decode_staged(entry).map(|(txn, value)| (txn, value.map(Bytes::copy_from_slice))));
         })?;
-        found.transpose().map_err(|_| self.malformed(Family::Staged))
+        let found = found.transpose().map_err(|_| self.malformed(Family::Staged))?;
+        Ok(found.filter(|(txn, _)| backlog.is_none_or(|backlog| !backlog.contains_key(txn))))
     }
 
     /// A key of the span that is staged by a transaction to which the test applies.

@@ -104,7 +104,7 @@ async fn next_tick(state: &State, order: &ElementOrder) {
 fn rests(element: &Element) -> bool {
     !element.activity.look() && {
         let status = element.replica().status();
-        status.prepared + status.staged + status.locking == 0
+        status.prepared + status.staged + status.backlog + status.locking == 0
     }
 }
 

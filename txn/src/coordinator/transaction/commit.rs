@@ -21,6 +21,10 @@ use crate::coordinator::{Breaks, RetryCause};
 use crate::failpoint;
 use crate::protocol::{COMMIT_BYTES_MAX, Operation, Outcome, SetId, Write};
 
+/// With more than so much buffered for one set, a transaction stages its writes; all of them, but for a small rest.
+const UNSTAGED_MAX: usize = COMMIT_BYTES_MAX / 2;
+const UNSTAGED_REST: usize = 128 << 10;
+
 /// The promise that what became of a transaction will be found out; kept by the background if it is dropped.
 struct Promise<'a> {
     shared: &'a Shared,
@@ -67,9 +71,10 @@ impl Transaction {
             self.give_up_locks().await;
             return Ok(None);
         }
-        // Nothing is taken back any more, so all of it can be staged. One message carries a bounded amount.
+        // Nothing is taken back any more, so all of it can be staged. What is not, is validated and installed while others wait.
         self.parts.iter_mut().for_each(|part| part.writes.settle());
-        self.stage(COMMIT_BYTES_MAX / 2).await?;
+        let is_large = self.parts.iter().any(|part| part.staged > 0 || part.writes.settled() > UNSTAGED_MAX);
+        self.stage(if is_large { UNSTAGED_REST } else { UNSTAGED_MAX }).await?;
         let id = Arc::clone(self.unfinished());
         // Sets where a lock was asked for and nothing read or written.
         self.unlock(|part| !part.involved());

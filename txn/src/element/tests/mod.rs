@@ -1,6 +1,8 @@
 //! Elements over a log that the test drives: entries stay in flight until they are applied, leaders change, elements crash.
 
 mod apply;
+mod backlog;
+mod discard;
 mod doubt;
 mod locks;
 mod programs;

@@ -179,10 +179,30 @@ async fn staged_keys_are_exclusive_and_late_readers_are_found_at_the_prepare() {
     assert!(is_conflict(&set.ask(stage(1, 5, 0, writes(&[("k", Some("other"))]))).await));
     // Somebody reads the key and prepares: it comes before the staged transaction, which must not be stamped below it.
     set.ask(prepare(1, 6, snapshot, &["k"], &[("y", Some("v"))])).await.unwrap();
-    assert!(is_conflict(&set.ask(close(1, 3, 1)).await));
+    let closing = set.send(close(1, 3, 1));
+    set.settle().await;
+    set.advance(1000);
+    set.settle().await;
+    assert!(is_conflict(&closing.await.unwrap().result), "it waits for the reader's outcome, but not for ever");
     set.settle().await;
     assert_eq!(set.element.status().staged, 0, "a refused transaction leaves nothing");
     assert!(set.ask(commit(1, 7, Timestamp::ZERO, &[], &[("x", Some("other"))])).await.is_ok());
+}
+
+#[tokio::test]
+async fn a_large_transaction_waits_for_those_who_have_read_its_rows_and_lets_in_no_more() {
+    let set = TestSet::new();
+    set.put(1, "k", "old").await;
+    let (snapshot, _) = set.snapshot().await;
+    set.ask(stage(1, 3, 0, writes(&[("k", Some("new")), ("m", Some("new"))]))).await.unwrap();
+    let reader = prepared(set.ask(prepare(1, 4, snapshot, &["k"], &[("y", Some("v"))])).await);
+    let closing = set.send(close(1, 3, 1));
+    set.settle().await;
+    assert!(!closing.is_finished());
+    assert!(is_conflict(&set.ask(prepare(1, 5, snapshot, &["k"], &[("z", Some("v"))])).await));
+    assert!(set.ask(commit(1, 6, snapshot, &["l"], &[("z", Some("v"))])).await.is_ok(), "it has read another row");
+    set.ask(commit_at(4, reader)).await.unwrap();
+    assert!(prepared(closing.await.unwrap().result) > reader);
 }
 
 #[tokio::test]

@@ -1,0 +1,208 @@
+//! Staged writes in apply: they come in batches, and when their transaction ends they become its part of the backlog, which later commands work off in
+//! chunks (rule 24).
+//!
+//! At feature level 1 there is no backlog: the outcome itself installs or drops them, chunk by chunk and without a position, so that a crash in between leaves a store
+//! that a replay completes.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::{Applier, Effect, Fatal, Publish, next_key};
+use crate::command::Applied;
+use crate::protocol::{Span, TxnId};
+use crate::store::LEVEL_OF_BACKLOG;
+use crate::store::backlog::Leftover;
+use crate::store::kv::{Family, KeyRange};
+use crate::store::record::{self, LoggedWrite, StagedRecord, VersionHead};
+
+/// A chunk ends with so many bytes of keys and values.
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// The writes of a chunk where everything is done at once.
+pub(super) const CHUNK_WRITES: usize = 8192;
+
+/// Every read goes through the list, so with so many transactions in the backlog one has to leave before another comes.
+const BACKLOG_MAX: usize = 32;
+
+impl Applier<'_> {
+    pub(super) fn stage(&mut self, txn: TxnId, batch: u32, writes: Vec<LoggedWrite>) -> Result<Applied, Fatal> {
+        if let Some(settled) = self.settled(txn)? {
+            return Ok(settled);
+        }
+        let batches = self.replicated.staged.get(&txn).map_or(0, |staged| staged.batches);
+        if batch < batches {
+            return Ok(Applied::Done);
+        }
+        if batch > batches || writes.is_empty() {
+            return Ok(Applied::Ignored);
+        }
+        let first = writes.iter().map(|write| &write.key).min().expect("there is at least one write").clone();
+        let last = writes.iter().map(|write| &write.key).max().expect("there is at least one write").clone();
+        let (first, last) = (Bytes::copy_from_slice(&first), Bytes::copy_from_slice(&last));
+        for write in writes {
+            self.install_uninstalled(&write.key)?;
+            self.batch.put(Family::Staged, write.key, record::encode_staged(txn, write.value.as_deref()));
+        }
+        let staged = match self.replicated.staged.get(&txn) {
+            None => StagedRecord { batches: 1, first, last },
+            Some(old) => StagedRecord {
+                batches: old.batches + 1,
+                first: first.min(old.first.clone()),
+                last: last.max(old.last.clone()),
+            },
+        };
+        self.batch.put_staged_record(txn, &staged);
+        self.replicated.staged.insert(txn, staged);
+        self.effects.push(Effect::Staged);
+        Ok(Applied::Done)
+    }
+
+    /// Makes all writes of a committed transaction visible: its last `writes`, whose keys it gives, and those that it has staged, whose span.
+    pub(super) fn commit_writes(
+        &mut self,
+        writes: Vec<LoggedWrite>,
+        head: VersionHead,
+        publish: Publish<'_>,
+    ) -> Result<(Vec<Bytes>, Option<Span>), Fatal> {
+        let Some(mut left) = self.take_staged(head.txn, publish)? else {
+            return Ok((self.install_all(writes, head)?, None));
+        };
+        left.committed = Some([head.prepare, head.commit, head.outcome]);
+        let span = Span::range(left.start.clone(), left.end.clone());
+        let keys = self.install_all(writes, head)?;
+        for key in keys.iter().filter(|key| span.contains(key)) {
+            // Written again since it was staged.
+            if self.store.staged(key)?.is_some_and(|(owner, _)| owner == head.txn) {
+                self.batch.delete(Family::Staged, key);
+            }
+        }
+        self.leave(head.txn, left)?;
+        Ok((keys, Some(span)))
+    }
+
+    /// Drops all staged writes of a transaction.
+    pub(super) fn drop_staged(&mut self, txn: TxnId, publish: Publish<'_>) -> Result<(), Fatal> {
+        let Some(left) = self.take_staged(txn, publish)? else { return Ok(()) };
+        if self.has_others_within(txn, &left.start, &left.end) {
+            return self.leave(txn, left);
+        }
+        self.batch.delete_range(Family::Staged, left.start, left.end);
+        self.forget_staged(txn);
+        Ok(())
+    }
+
+    /// What a transaction that ends has staged, if anything: all of it is in the store then, and the backlog has room for it.
+    fn take_staged(&mut self, txn: TxnId, publish: Publish<'_>) -> Result<Option<Leftover>, Fatal> {
+        let Some(StagedRecord { first, last, .. }) = self.replicated.staged.get(&txn).cloned() else {
+            return Ok(None);
+        };
+        self.shorten_backlog(BACKLOG_MAX - 1, publish)?;
+        self.cut(publish)?;
+        Ok(Some(Leftover { start: first, end: next_key(&last), committed: None }))
+    }
+
+    /// Leaves a transaction's staged writes to the backlog; where there is none, works them off.
+    fn leave(&mut self, txn: TxnId, mut left: Leftover) -> Result<(), Fatal> {
+        if self.replicated.level >= LEVEL_OF_BACKLOG {
+            self.batch.put_leftover(txn, Some(&left));
+            self.replicated.backlog.insert(txn, left);
+        } else {
+            while left.start < left.end {
+                // Without a position: the command is not done, and a replay finds the rest of its staged writes.
+                self.store.write(std::mem::take(&mut self.batch))?;
+                self.rows.clear();
+                self.work_off(txn, &mut left, CHUNK_WRITES)?;
+            }
+        }
+        self.forget_staged(txn);
+        Ok(())
+    }
+
+    fn forget_staged(&mut self, txn: TxnId) {
+        self.replicated.staged.remove(&txn);
+        self.batch.delete_staged_record(txn);
+        self.effects.push(Effect::Staged);
+    }
+
+    /// Works off a chunk of what a transaction has in the backlog, if it has anything.
+    pub(super) fn install_chunk(&mut self, txn: TxnId, writes: usize, publish: Publish<'_>) -> Result<Applied, Fatal> {
+        let Some(mut left) = self.replicated.backlog.get(&txn).cloned() else { return Ok(Applied::Done) };
+        self.cut(publish)?;
+        self.work_off(txn, &mut left, writes)?;
+        let left = (left.start < left.end).then_some(left);
+        self.batch.put_leftover(txn, left.as_ref());
+        match left {
+            Some(left) => self.replicated.backlog.insert(txn, left),
+            None => self.replicated.backlog.remove(&txn),
+        };
+        Ok(Applied::Done)
+    }
+
+    /// Works until no more than so many transactions are in the backlog, however long it takes. The last of it is left in the batch.
+    pub(super) fn shorten_backlog(&mut self, most: usize, publish: Publish<'_>) -> Result<(), Fatal> {
+        while let Some(txn) = self.replicated.backlog.keys().nth_back(most) {
+            self.install_chunk(*txn, CHUNK_WRITES, publish)?;
+        }
+        Ok(())
+    }
+
+    /// To be called before anything is written to a key.
+    pub(super) fn install_uninstalled(&mut self, key: &Bytes) -> Result<(), Fatal> {
+        // The store does not show what this batch has done.
+        if self.replicated.backlog.is_empty() || self.rows.contains_key(key) || self.breaks.backlog {
+            return Ok(());
+        }
+        let Some(version) = self.store.uninstalled(&self.replicated.backlog, key)? else { return Ok(()) };
+        let (head, value) = VersionHead::split(&version).expect("it was encoded just now");
+        self.batch.delete(Family::Staged, key);
+        self.install(key, (!head.deleted).then_some(value), head)
+    }
+
+    /// Installs or drops what a transaction has among the first `most` staged writes of what is left of it, and moves the start of that.
+    fn work_off(&mut self, txn: TxnId, left: &mut Leftover, most: usize) -> Result<(), Fatal> {
+        let (mut writes, mut next, mut met, mut bytes) = (Vec::new(), left.end.clone(), 0, 0);
+        let range = KeyRange { start: Some(&left.start), end: Some(&left.end), reverse: false };
+        self.store.kv().scan(Family::Staged, range, &mut |key, entry| {
+            if bytes >= CHUNK_BYTES || met >= most {
+                next = Bytes::copy_from_slice(key);
+                return Ok(ControlFlow::Break(()));
+            }
+            (met, bytes) = (met + 1, bytes + key.len() + entry.len());
+            let (owner, value) = record::decode_staged(entry).map_err(|_| self.store.malformed(Family::Staged))?;
+            if owner == txn {
+                writes.push(LoggedWrite { key: Bytes::copy_from_slice(key), value: value.map(Bytes::copy_from_slice) });
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        if self.has_others_within(txn, &left.start, &next) {
+            writes.iter().for_each(|write| self.batch.delete(Family::Staged, &write.key));
+        } else {
+            self.batch.delete_range(Family::Staged, &left.start, &next);
+        }
+        self.rows.reserve(writes.len());
+        // Readers know the thresholds: the batch was cut after they last rose.
+        let is_blind = left.has_no_past(self.replicated.ledger.readable_from(self.replicated.garbage));
+        for LoggedWrite { key, value } in &writes {
+            match left.head(txn, value.is_none()) {
+                Some(head) if is_blind => self.put_version(key, value.as_deref(), head),
+                Some(head) => self.install(key, value.as_deref(), head)?,
+                None => {}
+            }
+        }
+        left.start = next;
+        self.effects.push(Effect::Installed(met));
+        if left.committed.is_some() {
+            crate::failpoint::hit("element.while_installing");
+        }
+        Ok(())
+    }
+
+    /// Whether staged writes of other transactions may lie in `[start, end)`.
+    fn has_others_within(&self, txn: TxnId, start: &[u8], end: &[u8]) -> bool {
+        let mut open = self.replicated.staged.iter().filter(|(other, _)| **other != txn);
+        let mut ended = self.replicated.backlog.iter().filter(|(other, _)| **other != txn);
+        open.any(|(_, staged)| staged.first < end && start <= staged.last)
+            || ended.any(|(_, left)| left.overlaps(start, end))
+    }
+}

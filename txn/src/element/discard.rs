@@ -1,0 +1,117 @@
+//! Giving room back: rows that nobody will ask for again are discarded by one command, whatever their number, and the store is compacted (rule 23).
+//!
+//! Which rows those are, only the caller knows. What is made sure of here is that no moment can be read any more at which they were still in use.
+
+use std::cell::Cell;
+use std::ops::{ControlFlow, Range};
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::ReplicaSet;
+use crate::clock::Timestamp;
+use crate::command::{Applied, Command};
+use crate::protocol::{Failure, Standing};
+use crate::store::kv::{Family, KeyRange, Reclaim};
+use crate::store::record;
+use crate::store::{LEVEL_OF_EPOCHS, StoreError};
+
+/// What a compaction on request is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reclaiming {
+    /// The rows that were discarded since the last one.
+    Discarded,
+    /// Those, and all garbage: it writes the whole store anew.
+    Everything,
+}
+
+impl ReplicaSet {
+    /// What this element keeps of the past, as far as it has applied.
+    pub fn standing(&self) -> Standing {
+        self.state.lock().standing()
+    }
+
+    /// The newest value that this element has of a key, and when it was committed. Nothing is proved.
+    pub fn newest(&self, key: &[u8]) -> Result<Option<(Timestamp, Bytes)>, StoreError> {
+        self.store.newest(key).map(|row| Some(row.committed).zip(row.value))
+    }
+
+    /// The first key from `start` on of which this element has any version.
+    pub fn first_key(&self, start: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        let mut first = None;
+        let range = KeyRange { start: Some(start), ..KeyRange::default() };
+        self.store.scan_newest(self.store.backlog().as_deref(), range, &mut |key, _| {
+            first = Some(Bytes::copy_from_slice(key));
+            Ok(ControlFlow::Break(()))
+        })?;
+        Ok(first)
+    }
+
+    /// Removes the rows of some ranges, which have no key of the system's and which nobody reads at `since` or later. False, with nothing removed, as
+    /// long as anything earlier can be read. May be repeated after any failure.
+    pub async fn discard(&self, since: Timestamp, ranges: Vec<Range<Bytes>>) -> Result<bool, Failure> {
+        let proposal = {
+            let mut state = self.leading_state()?;
+            let is_ready = state.level >= LEVEL_OF_EPOCHS;
+            let leader = state.leader.as_mut().filter(|_| is_ready).ok_or(Failure::Unknown)?;
+            let at = leader.assign(&self.clock, Timestamp::ZERO);
+            leader.propose(self.log()?, at, Command::Discard { since, ranges }, None)
+        };
+        Ok(self.applied_reply(proposal).await? == Applied::Done)
+    }
+
+    /// About how many bytes of disk staged writes will take once more when they are installed, before their first place is given back.
+    pub fn room_owed(&self) -> u64 {
+        let has_staged = self.store.backlog().is_some() || !self.state.lock().staged.is_empty();
+        if has_staged { self.store.kv().bytes_on_disk(Family::Staged) } else { 0 }
+    }
+
+    /// Whether rows were discarded whose room has not been reclaimed. A restart forgets them: they go when the store compacts by itself.
+    pub fn has_discarded(&self) -> bool {
+        !self.state.lock().discarded.is_empty()
+    }
+
+    /// Compacts the store in steps. `has_room` is asked before each whether so many bytes may be written; one that may not is left out, and still
+    /// to be done. Says whether none was. Blocks for long, but not beyond the step during which the element is closed.
+    /// Errors of the store go to [`Options::on_fatal`](super::Options::on_fatal).
+    pub fn reclaim(&self, what: Reclaiming, has_room: &dyn Fn(u64) -> bool) -> bool {
+        let _reclaiming = self.reclaiming.lock();
+        let discarded = std::mem::take(&mut self.state.lock().discarded);
+        let is_whole = Cell::new(true);
+        let may_write = &|bytes| {
+            let may = !self.closed.load(Ordering::Acquire) && has_room(bytes);
+            is_whole.set(is_whole.get() && may);
+            may
+        };
+        let compact = |family, dead| self.store.kv().reclaim(Reclaim { family, dead, may_write });
+        let older = |key: &[u8]| record::history_key(key, Timestamp(u64::MAX));
+        let replicated = self.replicated.lock().clone();
+        // Compaction follows only what is durable.
+        let mut done = self.store.flush(&replicated);
+        for range in &discarded {
+            for family in [Family::Rows, Family::Staged] {
+                done = done.and_then(|()| compact(family, Some((&range.start, &range.end))));
+            }
+            // Each was superseded before `since`, which makes it garbage.
+            let (start, end) = (older(&range.start), older(&range.end));
+            let dead = Some((&*start, &*end));
+            done = done.and_then(|()| self.store.kv().reclaim(Reclaim { family: Family::History, dead, may_write }));
+        }
+        if !is_whole.get() {
+            self.state.lock().discarded.extend_from_slice(&discarded);
+        }
+        if what == Reclaiming::Everything {
+            done = done.and_then(|()| Family::ALL.into_iter().try_for_each(|family| compact(family, None)));
+        }
+        if let Err(error) = done {
+            self.fatal(error);
+        }
+        is_whole.get()
+    }
+
+    /// While this is set, the element as leader keeps no more of the past than it has to: the last epochs, those that are held, and open snapshots. And of
+    /// the backlog it works off only what leaves no older versions.
+    pub fn set_short_of_room(&self, is_short: bool) {
+        self.is_short_of_room.store(is_short, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,174 @@
+//! Staged writes of transactions that have ended, until they are installed or dropped; and the newest versions of rows as they are with these (rule 24).
+//!
+//! A staged write of a transaction that is committed *is* the newest version of its key, and what `rows` has is the one before. Nothing else is written to the key
+//! before it is installed. Installing moves it to `rows` in one batch, so whoever looks into `staged` first and then into `rows` misses nothing.
+//!
+//! A transaction is in the [`Backlog`] before anybody is told of its outcome, and until after its last write has left `staged`. So the backlog is taken first:
+//! an entry whose transaction it lacks was not committed then.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+use serde::{Deserialize, Serialize};
+
+use super::kv::{Batch, Family, KeyRange, Visitor};
+use super::page::after;
+use super::record::{self, VersionHead};
+use super::{Store, StoreError, prefixed};
+use crate::clock::Timestamp;
+use crate::protocol::TxnId;
+
+pub(super) const PREFIX_BACKLOG: u8 = b'B';
+
+/// A scan reads so many staged writes ahead at first, since most want few rows, and twice as many each time up to the most.
+const AHEAD: (usize, usize) = (16, 2048);
+const AHEAD_BYTES: usize = 1 << 20;
+
+/// What is left of one transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Leftover {
+    /// Its staged writes lie from this key on.
+    pub(crate) start: Bytes,
+    /// And before this one.
+    pub(crate) end: Bytes,
+    /// When it was prepared, committed, and its outcome applied; `None` if it is aborted.
+    pub(crate) committed: Option<[Timestamp; 3]>,
+}
+
+impl Leftover {
+    pub(crate) fn overlaps(&self, start: &[u8], end: &[u8]) -> bool {
+        self.start < end && start < self.end
+    }
+
+    /// Whether nobody can read the versions that it supersedes, if nothing before `readable_from` can be read.
+    pub(crate) fn has_no_past(&self, readable_from: Timestamp) -> bool {
+        self.committed.is_none_or(|[_, commit, _]| commit <= readable_from)
+    }
+
+    /// The head of the version that a staged write of it is.
+    pub(crate) fn head(&self, txn: TxnId, deleted: bool) -> Option<VersionHead> {
+        self.committed.map(|[prepare, commit, outcome]| VersionHead { prepare, commit, outcome, txn, deleted })
+    }
+}
+
+/// The transactions that have left something.
+pub(crate) type Backlog = BTreeMap<TxnId, Leftover>;
+
+/// The backlog as readers find it. Nearly always it is empty, and costs them one load.
+#[derive(Default)]
+pub(super) struct SharedBacklog {
+    any: AtomicBool,
+    backlog: RwLock<Arc<Backlog>>,
+}
+
+/// Versions that a scan has read ahead.
+struct Ahead {
+    versions: Vec<(Bytes, Vec<u8>)>,
+    /// Where it goes on, unless these are all.
+    resume: Option<Bytes>,
+}
+
+impl Store {
+    /// `None` if it is empty.
+    pub(crate) fn backlog(&self) -> Option<Arc<Backlog>> {
+        self.backlog.any.load(Ordering::Acquire).then(|| self.backlog.backlog.read().clone())
+    }
+
+    /// To be called when the batch is written that has changed it.
+    pub(crate) fn set_backlog(&self, backlog: &Backlog) {
+        if !backlog.is_empty() || self.backlog.any.load(Ordering::Acquire) {
+            *self.backlog.backlog.write() = Arc::new(backlog.clone());
+            self.backlog.any.store(!backlog.is_empty(), Ordering::Release);
+        }
+    }
+
+    /// The version of a key that is committed and not installed, encoded.
+    pub(crate) fn uninstalled(&self, backlog: &Backlog, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        let mut version = Ok(None);
+        if backlog.values().any(|left| left.committed.is_some() && left.start <= key && key < left.end) {
+            self.kv.get(Family::Staged, key, &mut |entry| version = self.version_of(backlog, entry))?;
+        }
+        version
+    }
+
+    fn version_of(&self, backlog: &Backlog, entry: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        let (txn, value) = record::decode_staged(entry).map_err(|_| self.malformed(Family::Staged))?;
+        Ok(backlog.get(&txn).and_then(|left| left.head(txn, value.is_none())).map(|head| head.encode(value)))
+    }
+
+    /// Visits the newest version of each key of a range, installed or not. One that comes meanwhile may or may not be seen.
+    pub(crate) fn scan_newest(
+        &self,
+        backlog: Option<&Backlog>,
+        range: KeyRange<'_>,
+        visit: Visitor<'_>,
+    ) -> Result<(), StoreError> {
+        let Some(backlog) = backlog else { return self.kv.scan(Family::Rows, range, visit) };
+        let (reverse, mut most, mut from) = (range.reverse, AHEAD.0, None::<Bytes>);
+        loop {
+            let rest = from.as_deref().map_or(range, |from| range.split(from).1);
+            let Ahead { versions, resume } = self.read_ahead(backlog, rest, most)?;
+            let (mut ahead, mut flow) = (versions.iter().peekable(), ControlFlow::Continue(()));
+            let piece = resume.as_deref().map_or(rest, |resume| rest.split(resume).0);
+            self.kv.scan(Family::Rows, piece, &mut |key, installed| {
+                let is_due = |other: &[u8]| if reverse { other >= key } else { other <= key };
+                while let Some((other, version)) = ahead.next_if(|(other, _)| is_due(other)) {
+                    flow = visit(other, version)?;
+                    if flow.is_break() || other == key {
+                        return Ok(flow);
+                    }
+                }
+                flow = visit(key, installed)?;
+                Ok(flow)
+            })?;
+            while let (ControlFlow::Continue(()), Some((key, version))) = (flow, ahead.next()) {
+                flow = visit(key, version)?;
+            }
+            if flow.is_break() || resume.is_none_or(|resume| range.split(from.insert(resume)).1.is_empty()) {
+                return Ok(());
+            }
+            most = AHEAD.1.min(most * 2);
+        }
+    }
+
+    /// The uninstalled versions among the first staged writes of a range.
+    fn read_ahead(&self, backlog: &Backlog, range: KeyRange<'_>, most: usize) -> Result<Ahead, StoreError> {
+        let mut ahead = Ahead { versions: Vec::new(), resume: None };
+        let clipped = backlog.values().filter(|left| left.committed.is_some()).filter_map(|left| {
+            let start = range.start.map_or(&*left.start, |start| start.max(&left.start));
+            let end = range.end.map_or(&*left.end, |end| end.min(&left.end));
+            (start < end).then_some((start, end))
+        });
+        let Some((start, end)) = clipped.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1))) else { return Ok(ahead) };
+        let (mut met, mut bytes) = (0, 0);
+        self.kv.scan(Family::Staged, KeyRange { start: Some(start), end: Some(end), ..range }, &mut |key, entry| {
+            ahead
+                .versions
+                .extend(self.version_of(backlog, entry)?.map(|version| (Bytes::copy_from_slice(key), version)));
+            (met, bytes) = (met + 1, bytes + entry.len());
+            if met < most && bytes < AHEAD_BYTES {
+                return Ok(ControlFlow::Continue(()));
+            }
+            ahead.resume = Some(after(key, range.reverse));
+            Ok(ControlFlow::Break(()))
+        })?;
+        Ok(ahead)
+    }
+}
+
+impl Batch {
+    /// `None`: nothing is left of it.
+    pub(crate) fn put_leftover(&mut self, txn: TxnId, leftover: Option<&Leftover>) {
+        let key = prefixed(PREFIX_BACKLOG, &record::txn_key(txn));
+        match leftover {
+            Some(left) => {
+                self.put(Family::Meta, key, postcard::to_stdvec(left).expect("it has no unserialisable parts"))
+            }
+            None => self.delete(Family::Meta, key),
+        }
+    }
+}

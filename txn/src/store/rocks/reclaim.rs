@@ -1,0 +1,113 @@
+//! Compaction on request, for room on the disk: RocksDB by itself compacts only what is written to.
+//!
+//! A compaction removes its inputs when its outputs are whole, so it needs room before it gives any. It therefore goes through a range about one file at a
+//! time, and asks before each step.
+
+use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, Range};
+
+use super::RocksKv;
+use crate::apply::next_key;
+use crate::store::StoreError;
+use crate::store::kv::{Family, Reclaim};
+
+/// For fewer dead bytes no file is written anew: they go with the next compaction that comes by.
+const DEAD_LEAST: u64 = 256 << 10;
+
+struct File {
+    level: i32,
+    first: Vec<u8>,
+    last: Vec<u8>,
+    bytes: u64,
+}
+
+impl File {
+    fn overlaps(&self, first: &[u8], last: &[u8]) -> bool {
+        &*self.first <= last && first <= &*self.last
+    }
+}
+
+/// The most that a compaction of `first..=last` writes at once: the files that it draws in from level to level, but for those that are all `dead`.
+fn room_needed<'a>(files: &'a [File], (first, last): (&'a [u8], &'a [u8]), dead: Option<(&[u8], &[u8])>) -> u64 {
+    // Files of level 0 take along all that they overlap in the next level that has any.
+    let base = files.iter().map(|file| file.level).filter(|level| *level > 0).min().unwrap_or(0);
+    let newest = files.iter().filter(|file| file.level == 0 && file.overlaps(first, last));
+    let wide = newest.fold((first, last), |(first, last), file| (first.min(&file.first), last.max(&file.last)));
+    let is_drawn_in =
+        |file: &File| if file.level <= base { file.overlaps(wide.0, wide.1) } else { file.overlaps(first, last) };
+    let is_dead = |file: &File| dead.is_some_and(|(start, end)| start <= &*file.first && &*file.last <= end);
+    files.iter().filter(|file| is_drawn_in(file) && !is_dead(file)).map(|file| file.bytes).sum()
+}
+
+impl RocksKv {
+    fn files(&self, family: Family) -> Result<Vec<File>, StoreError> {
+        let all = self.db.live_files().map_err(|error| self.damaged(&error))?;
+        let file = |LiveFile { level, start_key, end_key, size, .. }| {
+            Some(File { level, first: start_key?, last: end_key?, bytes: size as u64 })
+        };
+        Ok(all.into_iter().filter(|file| file.column_family_name == family.name()).filter_map(file).collect())
+    }
+
+    /// See [`Kv::reclaim`](crate::store::kv::Kv::reclaim).
+    pub(super) fn compact_in_steps(&self, Reclaim { family, dead, may_write }: Reclaim<'_>) -> Result<(), StoreError> {
+        let bytes_in =
+            |(start, end)| self.db.get_approximate_sizes_cf(self.family(family), &[Range::new(start, end)])[0];
+        if dead.is_some_and(|dead| bytes_in(dead) < DEAD_LEAST) {
+            return Ok(());
+        }
+        let mut options = CompactOptions::default();
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        let mut first = dead.map_or_else(Vec::new, |(start, _)| start.to_vec());
+        while dead.is_none_or(|(_, end)| &*first < end) {
+            let files = self.files(family)?;
+            let ahead =
+                files.iter().filter(|file| file.last >= first && dead.is_none_or(|(_, end)| &*file.first < end));
+            let Some(lowest) = ahead.min_by_key(|file| (-file.level, &file.last)) else { break };
+            let last = dead.map_or(&*lowest.last, |(_, end)| end.min(&lowest.last));
+            if may_write(room_needed(&files, (&first, last), dead)) {
+                self.db.compact_range_cf_opt(self.family(family), Some(&first), Some(last), &options);
+            }
+            first = next_key(last).into();
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::store::StoreMemory;
+    use crate::store::kv::{Batch, Kv};
+
+    #[test]
+    fn dead_rows_give_their_room_back_unless_there_is_none_to_do_it_in() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, family) = (folder.path().join("store"), Family::Rows);
+        let kv = RocksKv::open(&path, &StoreMemory::default(), &Arc::default(), Some(&|_| Ok(()))).unwrap();
+        let mut batch = Batch::default();
+        for (table, rows) in [(1, 1000), (2, 50_000), (3, 1000)] {
+            for row in 0..rows {
+                let noise = xxhash_rust::xxh3::xxh3_128(&u32::to_be_bytes(row)).to_be_bytes();
+                batch.put(family, [&[table][..], &noise].concat(), noise);
+            }
+        }
+        kv.write(batch).unwrap();
+        kv.compact().unwrap();
+        let mut batch = Batch::default();
+        batch.delete_range(family, [2], [3]);
+        kv.write(batch).unwrap();
+        kv.flush().unwrap();
+        let bytes = || kv.files(family).unwrap().iter().map(|file| file.bytes).sum::<u64>();
+        let (before, dead) = (bytes(), Some((&[2][..], &[3][..])));
+
+        kv.reclaim(Reclaim { family, dead, may_write: &|_| false }).unwrap();
+        assert_eq!(bytes(), before);
+        kv.reclaim(Reclaim { family, dead, may_write: &|bytes| bytes <= before }).unwrap();
+        assert!(bytes() < before / 10, "{} of {before} bytes are left", bytes());
+        for table in [1, 3] {
+            let key = [&[table][..], &xxhash_rust::xxh3::xxh3_128(&[0; 4]).to_be_bytes()].concat();
+            assert!(kv.get(family, &key, &mut |_| {}).unwrap());
+        }
+    }
+}
