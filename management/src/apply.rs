@@ -45,6 +45,7 @@ impl Model {
             Command::InstanceDown { instance, incarnation, message, .. } => {
                 self.instance_down(*instance, *incarnation, message, at)
             }
+            Command::InstanceRoom { instance, is_short, .. } => self.instance_room(*instance, *is_short, at),
             Command::CreateDatabase { name, replica_sets, isolation, .. } => {
                 if isolation.is_some() {
                     require("An isolation level for a database", ERAS_LEVEL, self.level)?;
@@ -189,6 +190,7 @@ impl Model {
                 up: false,
                 since_ms: at,
                 message: "not started yet".to_owned(),
+                is_short_of_room: false,
             },
         );
         self.changed(at, format!("instance {name} joined as number {number}"));

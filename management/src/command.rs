@@ -67,6 +67,15 @@ pub enum Command {
         /// Proposer's time.
         at_ms: Millis,
     },
+    /// The disk of an instance is down to its reserve, or no longer.
+    InstanceRoom {
+        /// Which.
+        instance: InstanceNumber,
+        /// Whether it is.
+        is_short: bool,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
     /// Defines a database; its elements are created and loaded.
     CreateDatabase {
         /// Name.
@@ -290,6 +299,7 @@ impl Command {
             | Self::RegisterInstance { at_ms, .. }
             | Self::InstanceUp { at_ms, .. }
             | Self::InstanceDown { at_ms, .. }
+            | Self::InstanceRoom { at_ms, .. }
             | Self::CreateDatabase { at_ms, .. }
             | Self::CreateElements { at_ms, .. }
             | Self::LoadDatabase { at_ms, .. }

@@ -137,6 +137,9 @@ pub struct SetDirectory {
     pub members: Vec<MemberPlace>,
     /// Which of them should lead.
     pub preferred_leader: ElementNumber,
+    /// The instance of one of them whose disk is down to its reserve, by name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub short_of_room: Option<String>,
 }
 
 /// Where a member of a replica set lives.
@@ -206,6 +209,9 @@ pub struct ElementOrder {
     /// It is not to run, but to wait for seed and say what it has.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_halted: bool,
+    /// The disk of some member of its set is down to its reserve.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_short_of_room: bool,
 }
 
 /// What a data instance should have.
@@ -259,6 +265,7 @@ pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<ElementOrder> {
                 is_relaxed: !element.witness
                     && model.set_of(element).is_some_and(|set| model.is_relaxed(database, set)),
                 is_halted: !element.witness && database.durability.phase == Phase::GoingBack,
+                is_short_of_room: set.is_some_and(|set| short_of_room(model, set).is_some()),
                 seed: element.seed.map(|seed| (seed, element.set - (1 << ID_BITS))),
             }
         })
@@ -319,6 +326,7 @@ pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirecto
                     number,
                     members: all_places(model, set),
                     preferred_leader: set.preferred_leader,
+                    short_of_room: short_of_room(model, set).map(Instance::full_name),
                 })
                 .collect(),
             map: database.map.clone(),
@@ -341,6 +349,12 @@ fn all_places(model: &Model, set: &ReplicaSet) -> Vec<MemberPlace> {
     let mut all = places(model, &set.members);
     all.extend(set.moving.iter().flat_map(|moving| &moving.to));
     all
+}
+
+/// An instance that has to take what is written to a set, and has no room for it.
+pub(crate) fn short_of_room<'a>(model: &'a Model, set: &ReplicaSet) -> Option<&'a Instance> {
+    let mut instances = all_places(model, set).into_iter().filter_map(|place| model.instances.get(&place.instance));
+    instances.find(|instance| instance.is_short_of_room)
 }
 
 fn places(model: &Model, members: &[ElementNumber]) -> Vec<MemberPlace> {

@@ -21,6 +21,9 @@ pub struct InstanceReport {
     pub start: Option<u64>,
     /// Every element it knows of, with what is the case now.
     pub elements: Vec<ElementReport>,
+    /// Its disk is down to the reserve.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_short_of_room: bool,
 }
 
 impl Model {
@@ -38,6 +41,10 @@ impl Model {
                 start,
                 at_ms: now,
             });
+        }
+        let is_short = report.is_short_of_room;
+        if self.level >= 2 && report.incarnation >= instance.incarnation && is_short != instance.is_short_of_room {
+            commands.push(Command::InstanceRoom { instance: report.instance, is_short, at_ms: now });
         }
         let elements: Vec<ElementReport> =
             report.elements.iter().filter(|element| self.is_news(element)).cloned().collect();
@@ -157,10 +164,28 @@ impl Model {
         let reply = self.changed(at, format!("instance {name} is down: {message}"));
         let instance = self.instances.get_mut(&number).expect("it was found above");
         instance.up = false;
+        // Nothing is written there any more, so the others may go on.
+        instance.is_short_of_room = false;
         instance.since_ms = at;
         message.clone_into(&mut instance.message);
         self.take_down(number, at, message);
         Ok(reply)
+    }
+
+    pub(crate) fn instance_room(
+        &mut self,
+        number: InstanceNumber,
+        is_short: bool,
+        at: Millis,
+    ) -> Result<Reply, Refused> {
+        let instance = self.instances.get_mut(&number).ok_or(Refused::NoInstanceNumber(number))?;
+        if !instance.up || instance.is_short_of_room == is_short {
+            return Ok(Reply::Already { sequence: self.sequence });
+        }
+        instance.is_short_of_room = is_short;
+        let how = if is_short { "is nearly full" } else { "has room again" };
+        let text = format!("the disk of instance {} {how}", instance.full_name());
+        Ok(self.changed(at, text))
     }
 
     fn take_down(&mut self, instance: InstanceNumber, at: Millis, message: &str) {

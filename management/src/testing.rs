@@ -35,6 +35,7 @@ pub fn instance(number: InstanceNumber, group: u32) -> Instance {
         up: true,
         since_ms: THEN,
         message: String::new(),
+        is_short_of_room: false,
     }
 }
 

@@ -147,7 +147,13 @@ mod tests {
         let started = |level| {
             let mut model = testing::a1_open();
             model.level = level;
-            let report = crate::InstanceReport { instance: 2, incarnation: 2, start: Some(7), elements: vec![] };
+            let report = crate::InstanceReport {
+                instance: 2,
+                incarnation: 2,
+                start: Some(7),
+                elements: vec![],
+                is_short_of_room: false,
+            };
             model.news(&report, THEN).remove(0)
         };
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("JSON is UTF-8");

@@ -141,6 +141,10 @@ pub struct Config {
     pub history_retention: Duration,
     /// Bytes of older versions that each of them keeps for that.
     pub history_size: u64,
+    /// Bytes of the disk that clients cannot take; without it, that depends on its size.
+    pub disk_reserve: Option<u64>,
+    /// Bytes that all queries together may put on disk.
+    pub spill_limit: u64,
 }
 
 /// A configuration that cannot be used.
@@ -430,6 +434,8 @@ pub struct Draft {
     epoch_interval: Duration,
     history_retention: Duration,
     history_size: u64,
+    disk_reserve: Option<u64>,
+    spill_limit: u64,
 }
 
 impl Draft {
@@ -496,6 +502,8 @@ impl Draft {
             epoch_interval: self.epoch_interval,
             history_retention: self.history_retention,
             history_size: self.history_size,
+            disk_reserve: self.disk_reserve,
+            spill_limit: self.spill_limit,
         }
     }
 }

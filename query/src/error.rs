@@ -1,5 +1,7 @@
 //! Errors on their way through the engine: ours travel inside its own and come out as they were.
 
+use std::io::ErrorKind;
+
 use datafusion::common::DataFusionError;
 use quorate_sql::error::{Error, SqlState};
 
@@ -10,6 +12,11 @@ pub fn to_engine(error: Error) -> DataFusionError {
 
 /// The engine's, or ours that it carried.
 pub fn from_engine(error: DataFusionError) -> Error {
+    if is_out_of_disk(&error) {
+        return Error::new(SqlState::DISK_FULL, "no room on disk for what the query sorts or groups")
+            .with_detail("All queries of an instance together may take spill_limit, and nothing near disk_reserve.")
+            .with_hint("Select fewer rows or columns, raise spill_limit, or make room in the data directory.");
+    }
     match error {
         DataFusionError::External(inner) => match inner.downcast::<Error>() {
             Ok(own) => *own,
@@ -45,6 +52,14 @@ pub fn from_engine(error: DataFusionError) -> Error {
         }
         other => Error::internal(other.to_string()),
     }
+}
+
+/// The engine has no kind of error for its own limit, only words.
+fn is_out_of_disk(error: &DataFusionError) -> bool {
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
+    causes
+        .filter_map(|cause| cause.downcast_ref::<std::io::Error>())
+        .any(|cause| cause.kind() == ErrorKind::StorageFull || cause.to_string().contains("max_temp_directory_size"))
 }
 
 fn exhausted(detail: &str) -> Error {

@@ -7,7 +7,7 @@
 //! What DataFusion believes of joins too readily is taken back ([`joins`]), and long ones let others run ([`pace`]).
 //!
 //! All queries of an instance share one bound of memory. What sorts and groups beyond it goes to disk; a join that does not fit is begun anew as one that sorts.
-//! What cannot be put on disk fails with 53200.
+//! What cannot be put on disk fails with 53200, and what the disk has no room for with 53100.
 
 mod aggregate;
 mod column;
@@ -122,6 +122,17 @@ impl Engine {
         // One partition: a query shares its instance with many others, and its leaves come through one channel anyway. The engine considers joins
         // by sorting only where there are several.
         Ok(Engine { states: States { quick: state(1, true), frugal: state(2, false) } })
+    }
+
+    /// Bytes that all queries have on disk.
+    pub fn spilled(&self) -> u64 {
+        self.states.quick.runtime_env().disk_manager.used_disk_space()
+    }
+
+    /// The most bytes that they may have there from now on. The query that writes beyond it fails with 53100.
+    pub fn limit_spill(&self, bytes: u64) {
+        let limited = self.states.quick.runtime_env().disk_manager.set_max_temp_directory_size(bytes);
+        limited.expect("it is refused only where nothing is spilled");
     }
 }
 

@@ -307,13 +307,18 @@ impl Grid {
         self.ports.take()
     }
 
-    /// Stops an instance, and starts it with one key of its configuration set so.
-    pub async fn reconfigure(&mut self, number: usize, key: &str, value: &str) {
+    /// Sets one key of an instance's configuration, for its next start.
+    pub fn configure(&mut self, number: usize, key: &str, value: &str) {
         let file = self.instance(number).data().with_file_name("quorate.toml");
         let mut keys: toml::Table =
             std::fs::read_to_string(&file).expect("it was written").parse().expect("it is TOML");
         keys.insert(key.to_owned(), value.into());
         std::fs::write(&file, keys.to_string()).expect("the temporary directory can be written");
+    }
+
+    /// Stops an instance, and starts it with one key of its configuration set so.
+    pub async fn reconfigure(&mut self, number: usize, key: &str, value: &str) {
+        self.configure(number, key, value);
         self.kill(number);
         self.restart(number);
         self.settled().await;

@@ -92,6 +92,21 @@ impl Instance {
         self.complete(shell)
     }
 
+    /// The same with a copy of the data directory in a file system of so many MiB, which lives as long as the process. `None` where none can be mounted.
+    pub fn command_in_file_system(&self, mib: u32) -> Option<Command> {
+        let shell = |then: &str| {
+            let mut shell = Command::new("unshare");
+            let script = format!("cd \"$DATA\" && mount -t tmpfs -o size={mib}m tmpfs \"$DATA\" && {then}");
+            shell.args(["--map-root-user", "--mount", "sh", "-c", &script]).env("DATA", self.data());
+            shell
+        };
+        shell("true").status().ok().filter(ExitStatus::success)?;
+        // The shell is still in the directory that the mount has hidden.
+        let mut shell = shell("cp -a . \"$DATA\" && exec \"$0\" \"$@\"");
+        shell.arg(&self.program);
+        Some(self.complete(shell))
+    }
+
     fn complete(&self, mut command: Command) -> Command {
         let log =
             File::options().create(true).append(true).open(self.log()).expect("the temporary directory can be written");

@@ -26,7 +26,28 @@ fn told(instance: InstanceNumber, incarnation: u64, elements: &[(ElementNumber, 
             failed_at: None,
         })
         .collect();
-    InstanceReport { instance, incarnation, start: None, elements }
+    InstanceReport { instance, incarnation, start: None, elements, is_short_of_room: false }
+}
+
+#[test]
+fn sets_are_short_of_room_while_an_instance_of_theirs_is_up_and_says_so() {
+    let mut model = a1_open();
+    let short = InstanceReport { is_short_of_room: true, ..told(2, 1, &[]) };
+    let named = |model: &Model| crate::orders::directory(model, 1)[0].sets[0].short_of_room.clone();
+    model.level = 1;
+    assert_eq!(model.news(&short, THEN), [], "released programs would not understand it");
+    model.level = 2;
+    for goes_down in [false, true] {
+        for command in model.news(&short, THEN) {
+            accept(&mut model, command);
+        }
+        assert_eq!((named(&model), model.news(&short, THEN)), (Some(model.instances[&2].full_name()), vec![]));
+        assert!(crate::orders::reconcile(&model, 1).iter().all(|order| order.is_short_of_room));
+        for command in if goes_down { vec![down(2, 1)] } else { model.news(&told(2, 1, &[]), THEN) } {
+            accept(&mut model, command);
+        }
+        assert_eq!(named(&model), None);
+    }
 }
 
 #[test]

@@ -14,6 +14,7 @@ use crate::durability::Phase;
 use crate::era::ERAS_LEVEL;
 use crate::lifecycle::{Status, Target};
 use crate::model::{Instance, Model};
+use crate::orders::short_of_room;
 use crate::repair::LOST_FILES;
 
 pub(super) struct Verdict {
@@ -161,6 +162,10 @@ impl View<'_> {
                 format!("the disk of instance {instance} hangs: its elements take no changes"),
             ));
         }
+        if let Some(instance) = self.full_disks().first() {
+            let text = format!("the disk of instance {instance} is nearly full: its replica sets take only deletions");
+            return Some(("DatabaseImpeded", text));
+        }
         if sets.iter().any(|set| set.leader == 0) {
             let without = numbers(&mut sets.iter().filter(|set| set.leader == 0));
             return Some(("DatabaseImpeded", format!("no leader is known of replica set {without}")));
@@ -240,6 +245,11 @@ impl View<'_> {
         hosting.filter_map(|number| self.model.instances.get(number)).map(Instance::full_name)
     }
 
+    /// Instances for whose sake sets of the database refuse to grow.
+    fn full_disks(&self) -> BTreeSet<String> {
+        self.database.sets.iter().filter_map(|set| short_of_room(self.model, set)).map(Instance::full_name).collect()
+    }
+
     /// Whether an element goes no further until somebody acts.
     fn waits(&self, seen: &Seen) -> bool {
         seen.status == Status::Down || seen.status.is_failed() || self.needs_instance(seen.status, seen.element)
@@ -260,6 +270,11 @@ impl View<'_> {
             .hanging_disks(seen)
             .map(|instance| format!("repair the disk of instance {instance}, or end its process"))
             .collect();
+        steps.extend(self.full_disks().iter().map(|instance| {
+            format!(
+                "make room on the disk of instance {instance}: enlarge it, remove other files, or drop or delete rows"
+            )
+        }));
         for seen in seen {
             let number = seen.element.number;
             let instance =

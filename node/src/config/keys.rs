@@ -351,4 +351,20 @@ pub const KEYS: &[Key] = &[
         help: "Older versions of rows that an element keeps for that; beyond it, the oldest epochs go early",
         set: |draft, value| value.bytes().map(|bytes| draft.history_size = bytes),
     },
+    Key {
+        name: "disk_reserve",
+        flag: "disk-reserve",
+        value: "BYTES",
+        default: None,
+        help: "Free space below which clients can only delete. Without it 1GiB, or a quarter of a smaller file system",
+        set: |draft, value| value.bytes().map(|bytes| draft.disk_reserve = Some(bytes)),
+    },
+    Key {
+        name: "spill_limit",
+        flag: "spill-limit",
+        value: "BYTES",
+        default: Some("100GiB"),
+        help: "What all queries together may put on disk to sort and group it",
+        set: |draft, value| value.bytes().map(|bytes| draft.spill_limit = bytes),
+    },
 ];

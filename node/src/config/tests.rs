@@ -78,6 +78,8 @@ fn every_key_can_be_given() {
         epoch_interval = '0s'
         history_retention = '24h'
         history_size = '8GiB'
+        disk_reserve = '10GiB'
+        spill_limit = '2GiB'
         host = 'localhost'
     ";
     let table: toml::Table = text.parse().expect("TOML");

@@ -23,6 +23,7 @@ use quorate_txn::protocol::{Change, Epoch, Selection, SetId};
 
 use super::catalog::{Known, MAP, VersionRow, range_of, restored_key, table_key};
 use super::database::{Database, Inner};
+use super::errors::require_room;
 
 /// How long an epoch is held for a backup that nobody goes on with, or for the next incremental one.
 const HOLD: Duration = Duration::from_secs(3 * 24 * 3600);
@@ -250,6 +251,7 @@ impl Destination for Restored<'_> {
         if records.iter().any(|(_, record)| record.slot.is_some_and(|slot| usize::from(slot) >= slots)) {
             return Err(Error::Damaged("the slot of a row".to_owned()));
         }
+        self.inner.first_map.complete().try_for_each(|set| require_room(set, &self.inner.router)).map_err(failed)?;
         let written = try_join_all(self.inner.first_map.complete().map(|set| self.write_to(set, &records, end))).await;
         written.map(drop).map_err(|error| self.inner.backup_error(error))
     }

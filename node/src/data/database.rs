@@ -16,7 +16,7 @@ use quorate_sql::error::{Error, SqlState};
 use quorate_sql::exec::IndexReport;
 use quorate_sql::storage;
 use quorate_txn::clock::Clock;
-use quorate_txn::coordinator::{Config, Coordinator, Options, TxnError};
+use quorate_txn::coordinator::{Config, Coordinator, Options, Transaction, TxnError};
 use quorate_txn::distribution::Map;
 use quorate_txn::protocol::{GatewayId, SetId, TxnId};
 use tokio::sync::Semaphore;
@@ -29,7 +29,7 @@ use super::held_tables::HeldTables;
 use super::roles::KnownRoles;
 use super::router::Router;
 use super::transaction::SessionTransaction;
-use super::{epochs, indexes};
+use super::{dropped, epochs, indexes};
 
 /// Most table rows fetched at once when the catalog is read.
 const TABLES_PAGE: u32 = 1000;
@@ -42,7 +42,7 @@ const LEVEL_2: FeatureLevel = 2;
 pub struct Database {
     pub(super) inner: Arc<Inner>,
     access: Access,
-    /// Make epochs, and go on with builds of indexes that stand still.
+    /// Make epochs, go on with builds of indexes that stand still, and remove what was dropped.
     tasks: Vec<AbortOnDropHandle<()>>,
 }
 
@@ -147,7 +147,8 @@ impl Database {
         let inner = Arc::new(inner);
         let building = tokio::spawn(indexes::keep_building(inner.clone()));
         let making = tokio::spawn(epochs::keep_making(inner.clone(), epoch_interval));
-        Self { inner, access: Access::Open, tasks: [building, making].map(AbortOnDropHandle::new).into() }
+        let discarding = tokio::spawn(dropped::keep_discarding(inner.clone(), !epoch_interval.is_zero()));
+        Self { inner, access: Access::Open, tasks: [building, making, discarding].map(AbortOnDropHandle::new).into() }
     }
 
     /// For a session of the instance itself.
@@ -262,18 +263,33 @@ impl Inner {
     }
 
     /// Reads the catalog at a set and remembers it if it is newer than what is known.
-    pub(super) async fn read_catalog(
-        &self,
-        txn: &mut quorate_txn::coordinator::Transaction,
-        set: SetId,
-    ) -> Result<Arc<Known>, Error> {
+    pub(super) async fn read_catalog(&self, txn: &mut Transaction, set: SetId) -> Result<Arc<Known>, Error> {
         let before = self.known();
-        let fail = |error: TxnError| self.error(error);
-        let row = txn.get(set, &[VersionRow::key()]).await.map_err(fail)?.pop().flatten();
-        let version = VersionRow::decode(row)?;
+        let version = self.read_version(txn, set).await?;
         if version == before.version {
             return Ok(before);
         }
+        let known = Arc::new(self.read_tables(txn, set, version).await?);
+        let mut cached = self.known.write();
+        if known.version.version > cached.version.version {
+            self.held.retain(|table| known.catalog.table_by_id(*table).is_some());
+            *cached = known.clone();
+        }
+        Ok(known)
+    }
+
+    pub(super) async fn read_version(&self, txn: &mut Transaction, set: SetId) -> Result<VersionRow, Error> {
+        let rows = txn.get(set, &[VersionRow::key()]).await;
+        VersionRow::decode(rows.map_err(|error| self.error(error))?.pop().flatten())
+    }
+
+    /// The catalog whose `version` the transaction has read.
+    pub(super) async fn read_tables(
+        &self,
+        txn: &mut Transaction,
+        set: SetId,
+        version: VersionRow,
+    ) -> Result<Known, Error> {
         let (mut start, end) = table_range();
         let mut rows = Vec::new();
         loop {
@@ -285,20 +301,14 @@ impl Inner {
                 bytes_max: 1 << 20,
                 program: None,
             };
-            let page = txn.scan(set, &range).await.map_err(fail)?;
+            let page = txn.scan(set, &range).await.map_err(|error| self.error(error))?;
             rows.extend(page.rows);
             match page.resume {
                 Some(resume) => start = resume,
                 None => break,
             }
         }
-        let known = Arc::new(Known::new(version, rows, &self.first_map)?);
-        let mut cached = self.known.write();
-        if known.version.version > cached.version.version {
-            self.held.retain(|table| known.catalog.table_by_id(*table).is_some());
-            *cached = known.clone();
-        }
-        Ok(known)
+        Known::new(version, rows, &self.first_map)
     }
 
     /// Reads the catalog afresh, in a transaction of its own, after a statement met another one than it was planned with.

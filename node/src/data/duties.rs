@@ -1,5 +1,5 @@
 //! What a running element does regularly: its transactions' timers, changes of its replica set's membership, handing leadership to the preferred
-//! leader, flushing, and letting go of old log entries.
+//! leader, flushing, letting go of old log entries, and compacting.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -13,11 +13,13 @@ use quorate_txn::protocol::{GatewayId, GatewayStatus, Operation, Request, Sender
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::compaction::Compaction;
 use super::element::Element;
 use super::elements::Surroundings;
 use super::membership::Membership;
 use super::retention::Retention;
 use super::witness::Holdings;
+use crate::instance::disk::Room;
 
 /// How often what lasts is complained of.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
@@ -34,6 +36,10 @@ const STAGED_PATIENCE: Duration = Duration::from_secs(300);
 /// How often a store is flushed, so that a restart replays little and old log entries can go. More often if log is kept for less.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The same while the disk runs out. Log is then kept for members that are behind only up to this share of the reserve.
+const TIGHT_FLUSH_INTERVAL: Duration = Duration::from_secs(2);
+const TIGHT_RETENTION_SHARE: u64 = 8;
+
 /// What a running element does regularly.
 #[derive(Default)]
 pub(super) struct Duties {
@@ -48,6 +54,7 @@ pub(super) struct Duties {
     leadership_at: Option<Instant>,
     flushed_at: Option<Instant>,
     flushing: Option<AbortOnDropHandle<()>>,
+    pub(super) compaction: Compaction,
     warned_at: Option<Instant>,
     /// Only a witness has them.
     holdings: Option<Holdings>,
@@ -93,10 +100,12 @@ impl Duties {
             self.witness(&group, surroundings).await;
         } else {
             element.replica().raise_level(order.level);
+            element.replica().set_short_of_room(order.is_short_of_room || surroundings.disk.room() == Room::Short);
             element.replica().tick();
             self.steer(element, &group, order, confirmed, surroundings).await;
         }
         self.flush(group, order, surroundings);
+        self.compaction.look(element, &surroundings.disk).await;
     }
 
     /// The copies that this element, if it is a witness, cannot bring up to date.
@@ -153,12 +162,17 @@ impl Duties {
 
     fn flush(&mut self, group: Group, order: &ElementOrder, surroundings: &Surroundings) {
         let flushing = self.flushing.as_ref().is_some_and(|flushing| !flushing.is_finished());
-        if !flushing && due(&mut self.flushed_at, FLUSH_INTERVAL.min(surroundings.log_retention_time)) {
+        let (interval, bytes) = match surroundings.disk.room() {
+            Room::Ample => (FLUSH_INTERVAL, u64::MAX),
+            Room::Tight | Room::Short => (TIGHT_FLUSH_INTERVAL, surroundings.disk.reserve() / TIGHT_RETENTION_SHARE),
+        };
+        if !flushing && due(&mut self.flushed_at, interval.min(surroundings.log_retention_time)) {
             let (element, directory) = (order.element, surroundings.directory.element(order.element));
             let retention = self.retention.get_or_insert_with(|| Retention::recall(&directory));
             let holdings = self.holdings.clone();
             let time = if group.is_witness() { Duration::MAX } else { surroundings.log_retention_time };
-            let limits = (surroundings.log_retention, time);
+            // A witness may be the only one that has what a copy lacks.
+            let limits = (surroundings.log_retention.min(if group.is_witness() { u64::MAX } else { bytes }), time);
             let keep = retention.entries(
                 SystemTime::now(),
                 group.last_index(),

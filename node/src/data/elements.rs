@@ -30,6 +30,7 @@ use tokio_util::task::TaskTracker;
 use super::element::{self, Element, Patience};
 use super::revival;
 use crate::instance::directory::{DataDirectory, bytes_of};
+use crate::instance::disk::Disk;
 
 /// Gives an element the way to its database's other sets.
 pub type SetsOf = Box<dyn Fn(u32) -> Arc<dyn Sets> + Send + Sync>;
@@ -38,6 +39,8 @@ pub type SetsOf = Box<dyn Fn(u32) -> Arc<dyn Sets> + Send + Sync>;
 pub struct Surroundings {
     /// Where stores live.
     pub directory: Arc<DataDirectory>,
+    /// How much room they have.
+    pub disk: Arc<Disk>,
     /// Groups run here.
     pub raft: RaftHost,
     /// The runtime of consensus, on which groups are started.
@@ -129,6 +132,11 @@ impl Elements {
     /// The element of a set that runs here, unless it is a witness.
     pub fn serving(&self, database: u32, set: SetId) -> Option<Arc<Element>> {
         self.serving.read().get(&(database, set)).cloned()
+    }
+
+    /// The file system that they are in.
+    pub fn disk(&self) -> &Arc<Disk> {
+        &self.surroundings.disk
     }
 
     /// Rises whenever a status changes.

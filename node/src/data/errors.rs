@@ -3,6 +3,7 @@
 use quorate_sql::catalog::Catalog;
 use quorate_sql::error::{Error, SqlState};
 use quorate_txn::coordinator::{RetryCause, TxnError};
+use quorate_txn::protocol::SetId;
 
 use super::catalog::table_of_key;
 use super::router::Router;
@@ -64,6 +65,16 @@ pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Err
 pub fn not_free(key: &[u8], catalog: &Catalog) -> Error {
     let table = catalog.table_of_key(key).map_or("", |table| &table.name);
     Error::new(SqlState::LOCK_NOT_AVAILABLE, format!("could not obtain lock on row in relation \"{table}\""))
+}
+
+/// 53100 if a set has no room for more rows.
+pub fn require_room(set: SetId, router: &Router) -> Result<(), Error> {
+    let Some(whose) = router.short_of_room(set) else { return Ok(()) };
+    Err(Error::new(SqlState::DISK_FULL, format!("could not write a row: the disk of {whose} is nearly full"))
+        .with_detail(
+            "What is left is disk_reserve, which keeps the instance running. Reads, DELETE, TRUNCATE and DROP go on.",
+        )
+        .with_hint("Make room there, or remove rows; `quorate-admin dbStatus` shows when it is over."))
 }
 
 /// The transaction went by a map that holds no longer.

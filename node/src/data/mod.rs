@@ -3,8 +3,10 @@
 mod activity;
 pub mod backup;
 pub mod catalog;
+mod compaction;
 pub mod database;
 mod distribution;
+mod dropped;
 mod durability;
 mod duties;
 pub mod element;

@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use super::element::Element;
 use super::elements::Elements;
+use crate::instance::disk::{Disk, Room};
 
 /// Requests to leaders.
 pub const SERVICE: u8 = FIRST_FREE_SERVICE;
@@ -51,6 +52,9 @@ pub struct Router {
     sets: RwLock<HashMap<SetId, Members>>,
     successions: RwLock<Vec<Succession>>,
     recovering: AtomicBool,
+    disk: Arc<Disk>,
+    /// Management knows of a set that is short of room.
+    any_short: AtomicBool,
     /// Instances that were deleted from the grid.
     departed: RwLock<Vec<InstanceId>>,
 }
@@ -62,6 +66,8 @@ struct Members {
     preferred: Option<InstanceId>,
     /// Who answered last as leader.
     leader: Option<InstanceId>,
+    /// One of the instances whose disk is nearly full, by name.
+    short_of_room: Option<String>,
 }
 
 impl Router {
@@ -76,6 +82,8 @@ impl Router {
             sets: RwLock::default(),
             successions: RwLock::default(),
             recovering: AtomicBool::new(false),
+            disk: elements.disk().clone(),
+            any_short: AtomicBool::new(false),
             departed: RwLock::default(),
         }
     }
@@ -91,8 +99,24 @@ impl Router {
             let instances: Vec<_> = set.members.iter().map(|member| member.instance).collect();
             let preferred = set.members.iter().find(|m| m.element == set.preferred_leader).map(|m| m.instance);
             let leader = sets.get(&set.id).and_then(|known| known.leader).filter(|leader| instances.contains(leader));
-            sets.insert(set.id, Members { number, instances, preferred, leader });
+            sets.insert(
+                set.id,
+                Members { number, instances, preferred, leader, short_of_room: set.short_of_room.clone() },
+            );
         }
+        self.any_short.store(sets.values().any(|members| members.short_of_room.is_some()), Ordering::Relaxed);
+    }
+
+    /// Whose disk keeps a set from growing, for people. Of this instance's own it knows also without management.
+    pub fn short_of_room(&self, set: SetId) -> Option<String> {
+        let is_own_short = self.disk.room() == Room::Short;
+        if !is_own_short && !self.any_short.load(Ordering::Relaxed) {
+            return None;
+        }
+        let sets = self.sets.read();
+        let members = sets.get(&set)?;
+        let own = || (is_own_short && members.instances.contains(&self.own)).then(|| "this instance".to_owned());
+        members.short_of_room.as_ref().map(|name| format!("instance {name}")).or_else(own)
     }
 
     /// The number by which operators know a set, or the one that was founded in its place.
@@ -127,7 +151,12 @@ impl Router {
 
     /// Whether this instance's own element leads the set, as far as it knows.
     pub fn leads(&self, set: SetId) -> bool {
-        self.element(set).is_some_and(|element| element.group().is_some_and(|group| group.term().is_some()))
+        self.led(set).is_some()
+    }
+
+    /// That element, if it does.
+    pub fn led(&self, set: SetId) -> Option<Arc<Element>> {
+        self.element(set).filter(|element| element.group().is_some_and(|group| group.term().is_some()))
     }
 
     fn element(&self, set: SetId) -> Option<Arc<Element>> {

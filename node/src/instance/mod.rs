@@ -11,6 +11,7 @@ pub mod databases;
 mod description;
 mod descriptors;
 pub mod directory;
+pub mod disk;
 mod distributor;
 mod door;
 mod drain;
@@ -61,6 +62,7 @@ use crate::management::survey;
 use databases::KnownDatabases;
 use descriptors::Descriptors;
 use directory::{DataDirectory, Identity, Membership};
+use disk::Disk;
 use distributor::Distributor;
 use port::OperatorPort;
 
@@ -156,6 +158,7 @@ async fn run_in(
         .context("start the runtime of consensus")?;
     let instance = Instance {
         spec: description::spec(&config, &identity),
+        disk: Arc::new(Disk::new(config.data.clone(), config.disk_reserve, config.spill_limit)),
         config,
         credentials,
         directory,
@@ -201,6 +204,7 @@ struct Instance {
     config: Config,
     credentials: Option<Arc<Credentials>>,
     directory: Arc<DataDirectory>,
+    disk: Arc<Disk>,
     descriptors: Descriptors,
     consensus: tokio::runtime::Handle,
     peers: Peers,
@@ -247,8 +251,10 @@ impl Instance {
             memory: usize::try_from(self.config.memory_limit / QUERY_SHARE).context("memory_limit")?,
             spill: Some(self.directory.spill()),
         };
-        let engine = quorate_query::Engine::new(&queries).context("prepare for queries")?;
-        let gateway = Arc::new(Gateway::new(gateway_config, self.databases.clone(), Arc::new(engine)));
+        let engine = Arc::new(quorate_query::Engine::new(&queries).context("prepare for queries")?);
+        self.disk.look(&engine);
+        self.tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(self.disk.clone().watch(engine.clone())));
+        let gateway = Arc::new(Gateway::new(gateway_config, self.databases.clone(), engine));
         self.databases.serve(&gateway);
         let sql_listener = tokio::net::TcpListener::from_std(listeners.sql).context("listen for SQL")?;
         let doors = self.stop.now.child_token();
@@ -365,6 +371,7 @@ impl Instance {
         // Before anything more is in it on which others rely.
         (identity.logs, identity.log_lengths) = (true, lengths);
         self.directory.write_identity(identity)?;
+        self.tasks.spawn(self.disk.clone().keep_log_small(log.clone(), self.stop.now.clone()));
         let raft = self.start_raft(log).await?;
         let superseded = agent::end_if_superseded(self.peers.clone(), self.directory.clone());
         let stop = self.stop.now.clone();
@@ -504,12 +511,16 @@ impl Instance {
     ) -> anyhow::Result<Arc<Elements>> {
         let clock = Arc::new(Clock::new(Arc::new(SystemTimeSource::new())));
         let cache = usize::try_from(self.config.memory_limit / CACHE_SHARE).context("memory_limit")?;
+        let room_to_compact = Some(self.disk.reserve()).filter(|reserve| *reserve > 0).unwrap_or(u64::MAX);
         let elements = Elements::new(elements::Surroundings {
             directory: self.directory.clone(),
+            disk: self.disk.clone(),
             raft: raft.clone(),
             raft_runtime: self.consensus.clone(),
             clock: clock.clone(),
-            memory: StoreMemory::new(cache, WRITE_BUFFER, 1).with_open_files(self.descriptors.store),
+            memory: StoreMemory::new(cache, WRITE_BUFFER, 1)
+                .with_open_files(self.descriptors.store)
+                .with_room_to_compact(room_to_compact),
             patience: Patience {
                 deadlock_timeout: self.config.deadlock_timeout,
                 in_doubt: self.config.in_doubt_patience,

@@ -12,7 +12,7 @@ use quorate_management::{ElementNumber, InstanceNumber, Model};
 use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::{CallError, Class, Identity, Service};
 use quorate_txn::clock::Timestamp;
-use quorate_txn::protocol::{Operation, Reply, Request, Sender, SetId};
+use quorate_txn::protocol::{Failure, Operation, Refusal, Reply, Request, Sender, SetId};
 use quorate_txn::traits::{CallError as SetError, Sets as _};
 use tokio::time::Instant;
 
@@ -112,6 +112,7 @@ async fn mark(router: &Arc<Router>, set: SetId) -> Result<u64, String> {
         let failure = match router.call(set, request).await.map(|response| response.result) {
             Ok(Ok(Reply::Checkpoint)) => return Ok(nonce),
             Err(error @ SetError::Unavailable(_)) => return Err(error.to_string()),
+            Ok(Err(Failure::Refused(Refusal::Limit(why)))) => return Err(why),
             Err(error) => error.to_string(),
             Ok(other) => format!("the mark was not taken: {other:?}"),
         };

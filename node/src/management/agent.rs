@@ -24,6 +24,7 @@ use super::seat::Seat;
 use crate::data::elements::Elements;
 use crate::instance::databases::KnownDatabases;
 use crate::instance::directory::{DataDirectory, Identity as DirectoryIdentity};
+use crate::instance::disk::Room;
 
 /// Reports to the active management instance.
 pub const SERVICE: u8 = FIRST_FREE_SERVICE + 1;
@@ -304,6 +305,7 @@ impl Agent {
             incarnation: u64::from(self.incarnation),
             start: self.peers.start().number,
             elements: self.elements.reports(),
+            is_short_of_room: self.elements.disk().room() == Room::Short,
         };
         let report = Report {
             elements,

@@ -76,6 +76,10 @@ impl Tail {
 }
 
 impl GroupState {
+    pub(super) fn purged_index(&self) -> Option<u64> {
+        self.tail.lock().purged.as_ref().map(|id| id.index)
+    }
+
     pub(super) fn new(vote: Option<VoteForm>, purged: Option<RaftLogId>, last: Option<RaftLogId>) -> Self {
         let last = last.max(purged);
         let flushed = last.as_ref().map(|id| id.index);
@@ -120,7 +124,7 @@ impl GroupLog {
 
     /// Index of the last purged entry, if any was purged.
     pub fn purged_index(&self) -> Option<u64> {
-        self.state.tail.lock().purged.as_ref().map(|id| id.index)
+        self.state.purged_index()
     }
 
     /// The vote that this element holds, as it was last issued, durable or not. Never older than what any peer was told, so it can prove

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, DBRecoveryMode, Direction, ErrorKind, IteratorMode, Options,
-    ReadOptions, WriteBatch, WriteOptions,
+    Range, ReadOptions, WriteBatch, WriteOptions,
 };
 
 use super::group::{GroupLog, GroupState};
@@ -183,6 +183,25 @@ impl LogStore {
             }
         }
         self.db.write_opt(batch, &synced()).map_err(|e| other(&self.path, "remove a group from the log", e))
+    }
+
+    /// Gives the room of purged entries back now, if `has_room` allows so many bytes to be written for that. Blocks for as long as it takes to read the log.
+    pub fn reclaim(&self, has_room: &dyn Fn(u64) -> bool) {
+        // An error of the disk shows with the next write.
+        let Ok(files) = self.db.flush().and_then(|()| self.db.live_files()) else { return };
+        let kept: Vec<_> = (self.groups.lock().iter())
+            .map(|(id, state)| {
+                (entry_key(*id, state.purged_index().map_or(0, |purged| purged + 1)), entry_key(*id, u64::MAX))
+            })
+            .collect();
+        let kept: Vec<_> = kept.iter().map(|(first, last)| Range::new(first, last)).collect();
+        let left: u64 = self.db.get_approximate_sizes(&kept).iter().sum();
+        let all: u64 = files.iter().map(|file| file.size as u64).sum();
+        // It is not written anew for the sake of a few entries. Those of groups that are not loaded look purged, but have no deletions.
+        let is_due = left <= all - all / 4 && files.iter().any(|file| file.num_deletions > 0);
+        if is_due && has_room(left) {
+            self.db.compact_range(None::<&[u8]>, None::<&[u8]>);
+        }
     }
 
     /// These groups are relaxed from now on; when it returns, all others have synced what they have acknowledged. Blocks for some writes if that is a change.

@@ -40,6 +40,7 @@ const SHOWN_BY: &[(&str, Option<&str>)] = &[
     ("whole data directory", Some("is_cured_by_the_command_that_it_names")),
     ("clocks jump", None),
     ("disk hangs", Some("a_disk_that_hung_or_was_full_serves_again")),
+    ("nearly full", Some("is_filled_by_nobody_and_gets_its_room_back")),
     ("disk full", Some("a_disk_that_hung_or_was_full_serves_again")),
 ];
 

@@ -12,6 +12,7 @@ mod cures;
 mod demo;
 mod differential;
 mod directories;
+mod disk;
 mod distribution;
 mod documentation;
 mod doors;

@@ -44,6 +44,9 @@ pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
         if state.status == Status::Destroyed || (state.element.is_none() && elements.let_go(&entry, &order)) {
             return;
         }
+        if state.element.is_none() {
+            duties.compaction.unloaded();
+        }
         if progressed {
             continue;
         }

@@ -13,12 +13,12 @@ use quorate_sql::error::Error;
 use quorate_sql::storage::Placement;
 use quorate_txn::coordinator::{Coordinator, Options, TxnError};
 use quorate_txn::distribution::Slot;
-use quorate_txn::protocol::SetId;
+use quorate_txn::protocol::{SetId, is_system_key};
 
 use super::SessionTransaction;
 use crate::data::catalog::MAP;
 use crate::data::database::Access;
-use crate::data::errors::{moved, recovering};
+use crate::data::errors::{moved, recovering, require_room};
 
 /// How long only the nearest set is asked, where any will do.
 const HEAD_START: Duration = Duration::from_millis(100);
@@ -86,6 +86,14 @@ impl SessionTransaction {
         if self.database.known().map.routing == self.known.map.routing { recovering() } else { moved() }
     }
 
+    /// Writes to one set. What is needed to remove rows or to mend a loss is never refused for want of room.
+    async fn put_in_set(&mut self, set: SetId, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
+        if value.is_some() && self.access == Access::Open && !is_system_key(&key) {
+            require_room(set, &self.database.router)?;
+        }
+        self.txn.put(set, key, value, insert).await.map_err(self.fail())
+    }
+
     /// Writes a row of a slot: to its owner, and to where it is moving.
     pub(super) async fn put_in_slot(
         &mut self,
@@ -99,9 +107,9 @@ impl SessionTransaction {
         }
         let owner = self.known.map.owner(slot);
         let copy = self.known.map.target(slot).map(|target| (target, key.clone(), value.clone()));
-        self.txn.put(owner, key, value, insert).await.map_err(self.fail())?;
+        self.put_in_set(owner, key, value, insert).await?;
         if let Some((target, key, value)) = copy {
-            self.txn.put(target, key, value, false).await.map_err(self.fail())?;
+            self.put_in_set(target, key, value, false).await?;
         }
         Ok(owner)
     }
@@ -113,7 +121,7 @@ impl SessionTransaction {
             if is_read {
                 self.writes_in(set);
             }
-            self.txn.put(set, key.clone(), value.clone(), insert && is_read).await.map_err(self.fail())?;
+            self.put_in_set(set, key.clone(), value.clone(), insert && is_read).await?;
         }
         Ok(())
     }
