@@ -50,7 +50,12 @@ async fn deliver(shared: &Shared, link: &SetLink, job: Job) {
     let mut backoff = Backoff::new();
     let mut looking = None;
     loop {
-        let result = shared.call(link, operation.clone()).await.map(|response| response.result);
+        let known = link.term();
+        let result = shared.call(link, operation.clone()).await.map(|response| match (response.result, job.news) {
+            // A deposed leader knows nothing of what was locked or staged at its successor.
+            (Ok(_), News::Unlock) if response.term < known => Err(Failure::NotLeader { hint: None }),
+            (result, _) => result,
+        });
         if !matches!(&result, Ok(Err(Failure::NotLeader { .. })) | Err(_)) {
             looking = None;
         }
