@@ -13,7 +13,7 @@ pub(crate) const SPANS_MAX: usize = 16_384;
 /// Bytes of their keys in a message, which has room for writes too.
 const SPAN_BYTES_MAX: usize = COMMIT_BYTES_MAX / 2;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct SpanSet {
     spans: Vec<Span>,
     /// Length after the last tidying: the next one happens at twice that.

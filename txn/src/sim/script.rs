@@ -3,9 +3,10 @@
 //!
 //! Commands (`T:` is any transaction's name, keys are `A1`, `B2`, …):
 //!
-//!     T: begin [gateway=2] [locks]      T: get KEY…         T: lock KEY…        T: scan A [reverse] [rows=N]
+//!     T: begin [gateway=2] [locks|queues]  T: get KEY…         T: lock KEY…        T: scan A [reverse] [rows=N]
 //!     T: put KEY=VALUE…                 T: insert KEY=VALUE T: delete KEY…
 //!     T: savepoint N                    T: release N        T: back N           to savepoint N
+//!     T: view-then-lock KEY KEY         as REPEATABLE READ does without a cut, a second apart
 //!     T: cut                            its snapshot is a cut through A and B
 //!     T: validate                       T: commit           T: rollback         T: wait [ms=N]
 //!     T: abandon                        its client goes away in the middle of a step
@@ -178,9 +179,13 @@ impl Script {
         }
         if command.name == "begin" {
             let gateway: usize = args.lookup_parse("gateway")?.unwrap_or(1);
-            let shared_locks = args.next_pos().is_some();
+            let manner = args.next_pos().map(|arg| arg.value.as_str());
             args.reject_rest()?;
-            let options = Options { shared_locks, ..Options::default() };
+            let options = Options {
+                shared_locks: manner == Some("locks"),
+                queues: manner == Some("queues"),
+                ..Options::default()
+            };
             let _guard = self.runtime.enter();
             let txn = self.gateways[gateway - 1].1.begin(options);
             self.sessions.insert(name.to_owned(), Session { gateway, state: Doing::Nothing(txn) });
@@ -438,6 +443,7 @@ fn a_script_ends_otherwise_without_its_rule() {
         ("unavailable", coordinator(|b| b.unknown = true)),
         ("rule07_proof", Broken { false_proofs: true, ..Broken::default() }),
         ("rule07_proof", element(|b| b.proof = true)),
+        ("rule22_view_without_cut", coordinator(|b| b.view = true)),
         ("rule08_duplicates", element(|b| b.at_most_once = true)),
         ("rule09_terms", element(|b| b.validated_term = true)),
         ("rule10_forgetting", coordinator(|b| b.forget = true)),

@@ -1,12 +1,13 @@
 //! The steps of a transaction in a script, and how their answers are printed.
 
 use std::error::Error;
+use std::time::Duration;
 
 use bytes::Bytes;
 use goldenscript::Command;
 
 use crate::clock::Timestamp;
-use crate::coordinator::{ScanRange, Transaction, TxnError};
+use crate::coordinator::{Locked, Locking, ScanRange, Transaction, TxnError};
 use crate::protocol::SetId;
 
 /// What comes of a step. Without the transaction: it has ended.
@@ -20,6 +21,7 @@ pub(super) struct Done {
 pub(super) enum Step {
     Get(Vec<String>),
     Lock(Vec<String>),
+    ViewThenLock([String; 2]),
     Scan { set: SetId, reverse: bool, rows: u32 },
     Put { writes: Vec<(String, Option<String>)>, insert: bool },
     Savepoint(u64),
@@ -38,6 +40,7 @@ impl Step {
         Ok(match command.name.as_str() {
             "get" => Step::Get(words),
             "lock" => Step::Lock(words),
+            "view-then-lock" => Step::ViewThenLock(words.try_into().map_err(|_| "which two keys?")?),
             "scan" => Step::Scan {
                 set: number_of(words.first().ok_or("which set?")?)?,
                 reverse: words.contains(&"reverse".to_owned()),
@@ -90,6 +93,19 @@ impl Step {
                 for key in keys {
                     let value = txn.lock_get(set_of(&key), &[Bytes::from(key.clone())]).await?;
                     text.push(row(&key, value[0].as_ref()));
+                }
+            }
+            Step::ViewThenLock([seen, locked]) => {
+                let mut view = txn.view();
+                let value = txn.get_in(&mut view, set_of(&seen), &[Bytes::from(seen.clone())]).await?;
+                text.push(row(&seen, value[0].as_ref()));
+                view.validate().await?;
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                let how = Locking { seen_in: Some(&view), ..Locking::default() };
+                if let [Locked::Value(value)] =
+                    &txn.lock(set_of(&locked), &[Bytes::from(locked.clone())], how).await?[..]
+                {
+                    text.push(row(&locked, value.as_ref()));
                 }
             }
             Step::Scan { set, reverse, rows } => {

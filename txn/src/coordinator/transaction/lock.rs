@@ -103,6 +103,9 @@ impl Transaction {
         {
             return Err(TxnError::Retry { cause: RetryCause::Newer, key: Some(key.clone()), with: row.by });
         }
+        if let Some(view) = how.seen_in {
+            view.admit(set).await?;
+        }
         let changed = locked().map(|(_, row)| row.changed).max().unwrap_or(Timestamp::ZERO);
         if self.snapshot.is_none() {
             self.set_snapshot(safe);

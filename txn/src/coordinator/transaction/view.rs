@@ -5,10 +5,11 @@
 //! leaves the transaction whole.
 
 use bytes::Bytes;
+use futures::future::try_join_all;
 
 use super::{Options, Page, ScanRange, Transaction};
 use crate::coordinator::error::TxnError;
-use crate::protocol::{LockedRow, SetId};
+use crate::protocol::{LockedRow, Operation, SetId};
 
 /// One moment of the database, which lies between its first read and the end of [`View::validate`].
 #[derive(Debug)]
@@ -34,6 +35,26 @@ impl View {
     pub(super) fn is_before(&self, row: &LockedRow) -> bool {
         let visible_from = if self.0.cut.is_some() { row.committed } else { row.changed };
         self.0.snapshot.is_some_and(|snapshot| snapshot < visible_from) && !self.0.shared.config.breaks.newer
+    }
+
+    /// To be called when rows of a set were locked that are not [after](Self::is_before) the view. Unless it is a cut or has read there, the set knows nothing of its
+    /// snapshot, and may have committed below that since. Then the rows belong to its moment only if all that it has read still holds.
+    pub(super) async fn admit(&self, set: SetId) -> Result<(), TxnError> {
+        let reader = &*self.0;
+        let read = || reader.parts.iter().filter(|part| !part.spans.is_empty());
+        let knows = reader.cut.is_some() || read().any(|part| part.link.set == set);
+        let Some(snapshot) = reader.snapshot.filter(|_| !knows && !reader.shared.config.breaks.view) else {
+            return Ok(());
+        };
+        let validations = read().map(|part| {
+            let (txn, spans) = (reader.txn(), part.spans.clone().tidied());
+            reader.shared.ask(
+                &part.link,
+                txn,
+                Operation::Validate { txn, snapshot, spans, raise_to: None, proof: true },
+            )
+        });
+        Box::pin(try_join_all(validations)).await.map(drop)
     }
 }
 
