@@ -273,3 +273,12 @@ fn a_failure_is_a_json_document_unless_there_is_one_already() {
     let late = grid.run("--json dbClose database1 -wait 1");
     assert_eq!((late.code, document(&late.out)["database"].as_str()), (4, Some("database1")));
 }
+
+#[test]
+fn a_loss_that_is_seen_and_not_recorded_yet_counts_for_a_revival() {
+    let grid = Grid::open();
+    lock(&grid.group.model).level = 2;
+    [2, 3].into_iter().for_each(|instance| grid.group.lose(instance));
+    let revived = grid.run("dbRevive database1 -yes -nowait");
+    assert!(revived.out.contains("Replica set 3 revived from host1.instance1"), "{revived:?}");
+}

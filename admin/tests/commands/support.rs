@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_management::backup::Place;
 use quorate_management::command::{Command, ElementReport, Refused, Reply};
 use quorate_management::era::Position;
-use quorate_management::inquiry::{Answer, Holding, Question};
+use quorate_management::inquiry::{Answer, Holding, Question, Remains};
 use quorate_management::lifecycle::Status;
 use quorate_management::model::{Database, InstanceSpec, Millis, Model};
 use quorate_management::service::{AdminService, BackupPort, Port, PortError, SetHashes};
@@ -272,7 +272,13 @@ impl Port for Group {
                 tokio::time::sleep(farewell).await;
                 Ok(Answer::Ended((instance, incarnation, process_id, transaction) == (1, 4, 17, 5)))
             }
-            (_, Question::Stop { .. } | Question::Remains { .. }) => Err(alone().to_string()),
+            (_, Question::Stop { .. }) => Err(alone().to_string()),
+            (_, Question::Remains { .. }) => {
+                let model = lock(&self.model);
+                let hosted = model.elements.values().filter(|element| element.instance == instance);
+                let remains = hosted.map(|copy| Remains { element: copy.number, last: (3, 121), ..Default::default() });
+                Ok(Answer::Remains(remains.collect()))
+            }
             (_, Question::Elements { .. }) => {
                 let model = lock(&self.model);
                 let hosted = model.elements.values().filter(|element| element.instance == instance);

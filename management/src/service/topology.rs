@@ -16,16 +16,20 @@ use crate::topology::planner::{self, Next, Plan};
 use crate::topology::{Change, Wishes};
 
 impl<P: Port> AdminService<P> {
-    /// A copy of the newest model, in which instances that do not answer are down already.
+    /// A copy of the newest model, after instances that do not answer were recorded as down: a command is decided by what is recorded, so it is
+    /// planned by nothing else.
     pub(super) async fn as_it_is(&self) -> Result<(Model, LiveView), PortError> {
-        let mut model = Model::clone(&*self.port.read().await?);
-        model.grid.as_ref().ok_or(Refused::NoGrid)?;
+        let known = self.port.read().await?;
+        known.grid.as_ref().ok_or(Refused::NoGrid)?;
         let live = self.port.live();
-        for (instance, lost) in &live.unreachable {
-            // One that has departed meanwhile is none to count on either.
-            drop(model.instance_down(*instance, u64::MAX, &lost.reason, live.now_ms));
+        for (&instance, lost) in &live.unreachable {
+            let Some(gone) = known.instances.get(&instance).filter(|gone| gone.up) else { continue };
+            let (incarnation, message) = (gone.incarnation, lost.reason.clone());
+            let down = Command::InstanceDown { instance, incarnation, message, at_ms: live.now_ms };
+            // Refused only for one that has departed meanwhile.
+            drop(self.port.propose(down).await?);
         }
-        Ok((model, live))
+        Ok((Model::clone(&*self.port.read().await?), live))
     }
 
     pub(super) async fn change_model(&self, wish: &pb::ModelChangeRequest) -> Result<pb::TopologyReply, PortError> {

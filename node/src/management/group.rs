@@ -169,7 +169,7 @@ impl ManagementGroup {
     async fn propose_in(&self, term: u64, command: Command) -> Result<Result<Reply, Refused>, PortError> {
         let (reply, replied) = oneshot::channel();
         self.group.propose_to(term, Bytes::from(command.encode()), reply);
-        match tokio::time::timeout(QUORUM_WAIT, replied).await {
+        let outcome = match tokio::time::timeout(QUORUM_WAIT, replied).await {
             // As while the active role is handed over: the command is in no log, so it may be given again.
             Ok(Ok(bytes)) if bytes == NOT_TAKEN => Err(self.not_active()),
             Ok(Ok(bytes)) => decode_reply(&bytes).map_err(PortError::Failed),
@@ -178,7 +178,11 @@ impl ManagementGroup {
             }
             Ok(Err(_)) => Err(PortError::Unknown("the management instances lost their majority meanwhile".into())),
             Err(_) => Err(PortError::Unknown("a majority of the management instances does not answer".into())),
+        };
+        if let (Ok(Ok(Reply::Changed { .. })), Command::InstanceDown { instance, message, .. }) = (&outcome, &command) {
+            tracing::warn!(instance = self.name_of(*instance), reason = message, "instance recorded as down");
         }
+        outcome
     }
 
     /// Takes an instance's report; answers what it should do, if it does not know that already, or who is active.
@@ -450,15 +454,7 @@ impl ManagementGroup {
                 {
                     continue;
                 }
-                let lost = match &command {
-                    Command::InstanceDown { instance, message, .. } => Some((self.name_of(*instance), message.clone())),
-                    _ => None,
-                };
-                let outcome = self.propose(command).await;
-                if let (Ok(Ok(Reply::Changed { .. })), Some((instance, reason))) = (&outcome, lost) {
-                    tracing::warn!(instance, reason, "instance recorded as down");
-                }
-                match outcome {
+                match self.propose(command).await {
                     Ok(Ok(_)) => {}
                     Ok(Err(refused)) => tracing::warn!(%refused, "a repair was refused"),
                     Err(error) => tracing::debug!(%error, "a repair must wait"),
