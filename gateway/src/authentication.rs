@@ -51,6 +51,26 @@ impl Failures {
     }
 }
 
+/// For a role that has no password: it takes the same time, and fits none.
+fn made_up(seed: &[u8], user: &str) -> Verifier {
+    let salt = scram::sign(seed, user.as_bytes())[..SALT_BYTES].to_vec();
+    Verifier { iterations: ITERATIONS, salt, stored_key: rand::random(), server_key: rand::random() }
+}
+
+/// Whether a role may log in with a password that was given as it is.
+pub(crate) async fn has_password(roles: &Roles, user: &str, password: &str, from: IpAddr, failures: &Failures) -> bool {
+    let Some(seed) = &roles.seed else { return false };
+    let (role, now) = (roles.all.get(user), timestamp_from_system(SystemTime::now()));
+    let (verifier, password) = (role.and_then(|role| role.verifier.clone()), password.to_owned());
+    let verifier = verifier.unwrap_or_else(|| made_up(seed, user));
+    let fits = tokio::task::spawn_blocking(move || scram::is_of(&verifier, &password)).await.unwrap_or(false);
+    let is_in = fits && role.is_some_and(|role| role.login && role.valid_until.is_none_or(|end| now < end));
+    if let Some(at) = failures.answer_at(from, user, !is_in) {
+        tokio::time::sleep_until(at).await;
+    }
+    is_in
+}
+
 fn refused(message: impl Into<String>, hint: &str) -> Error {
     Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).with_hint(hint)
 }
@@ -84,9 +104,7 @@ impl Client {
         let certificate =
             self.certificate.take().filter(|shown| config.credentials.iter().all(|own| !own.refuses(&shown.key)));
         if !certificate.is_some_and(|shown| shown.kind == Some(Kind::Client) && shown.name == user) {
-            let salt = scram::sign(seed, user.as_bytes())[..SALT_BYTES].to_vec();
-            let made_up =
-                Verifier { iterations: ITERATIONS, salt, stored_key: rand::random(), server_key: rand::random() };
+            let made_up = made_up(seed, user);
             let server_final = self.exchange(role.and_then(|role| role.verifier.as_ref()).unwrap_or(&made_up)).await?;
             let now = timestamp_from_system(SystemTime::now());
             let server_final =

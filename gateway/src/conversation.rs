@@ -5,7 +5,7 @@
 //! made before them.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use quorate_sql::error::{Error, SqlState};
@@ -13,9 +13,10 @@ use quorate_sql::session::{CommandTag, Execution, Notification, RowStream, Sessi
 use quorate_sql::types::Type;
 
 use crate::extended::Portals;
+use crate::giving_way::Pace;
 use crate::io::{Close, Io};
 use crate::message::{self, Formats, Frame, violation};
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, Slow};
 use crate::registry::Member;
 use crate::reply::{self, Severity};
 use crate::values;
@@ -59,6 +60,7 @@ pub struct Conversation {
     pub(crate) portals: Portals,
     member: Arc<Member>,
     metrics: Arc<Metrics>,
+    pub(crate) pace: Arc<Pace>,
     /// An error was sent: skip to the next Sync.
     skipping: bool,
     /// ReadyForQuery was the last that the client was told: it is its turn.
@@ -67,9 +69,15 @@ pub struct Conversation {
 
 impl Conversation {
     /// A session whose greeting is in the output buffer.
-    pub fn new(mut io: Io, session: Session, member: Arc<Member>, metrics: Arc<Metrics>) -> Conversation {
+    pub(crate) fn new(
+        mut io: Io,
+        session: Session,
+        member: Arc<Member>,
+        metrics: Arc<Metrics>,
+        pace: Arc<Pace>,
+    ) -> Conversation {
         io.flush_wanted = true;
-        Conversation { io, session, portals: Portals::default(), member, metrics, skipping: false, idle: true }
+        Conversation { io, session, portals: Portals::default(), member, metrics, pace, skipping: false, idle: true }
     }
 
     /// Runs the session to its end. `farewell` bounds the time for the last message.
@@ -110,7 +118,11 @@ impl Conversation {
             let last_words = async {
                 io.flush_at_end().await?;
                 // A client that is still sending what is too long reads nothing yet.
-                if error.code == SqlState::PROGRAM_LIMIT_EXCEEDED { io.drain().await } else { Ok(()) }
+                if [SqlState::PROGRAM_LIMIT_EXCEEDED, SqlState::OUT_OF_MEMORY].contains(&error.code) {
+                    io.drain().await
+                } else {
+                    Ok(())
+                }
             };
             if let Ok(Err(error)) = tokio::time::timeout(farewell, last_words).await {
                 tracing::debug!(%error, "farewell not sent");
@@ -233,6 +245,7 @@ impl Conversation {
 
     /// Sends the error that a message ended with, if any; false then.
     async fn settle(&mut self, result: Result<(), Trouble>) -> Result<bool, Close> {
+        self.pace.end_query().await;
         let mut error = match result {
             Ok(()) => return Ok(true),
             Err(Trouble::Close(close)) => return Err(close),
@@ -240,6 +253,7 @@ impl Conversation {
         };
         self.session.conceal(&mut error);
         self.metrics.note_error(error.code);
+        self.end_statement(None);
         // The session has done so for its own errors, and does it once.
         self.io.drive(self.session.fail(&error)).await;
         // A statement that was cancelled because the session has to end: say that, not that it was cancelled.
@@ -257,9 +271,11 @@ impl Conversation {
         if status == TransactionStatus::Idle {
             self.portals.clear();
         }
+        self.session.rest();
         for (name, value) in self.session.parameter_changes() {
             if name == "application_name" {
                 self.member.set_application_name(&value);
+                self.session.introduce(None);
             }
             reply::parameter_status(&name, &value, &mut self.io.output);
         }
@@ -276,6 +292,9 @@ impl Conversation {
             if script.next_may_change() {
                 self.settle_portals().await?;
             }
+            if script.next_is_query() {
+                self.pace.begin_query();
+            }
             let Some(execution) = self.io.drive(script.next(&mut self.session)).await? else { return Ok(()) };
             match execution {
                 Execution::Rows(mut rows) => {
@@ -288,6 +307,7 @@ impl Conversation {
                 Execution::CopyOut(copy) => self.copy_out(copy).await?,
                 Execution::Empty => reply::empty_query(&mut self.io.output),
             }
+            self.pace.end_query().await;
             self.io.flush_if_large().await?;
         }
     }
@@ -326,11 +346,22 @@ impl Conversation {
 
     /// CommandComplete, after the notices of the statement.
     pub(crate) fn complete(&mut self, tag: &CommandTag) {
+        self.end_statement(Some(tag.rows.unwrap_or(0)));
         self.report_notices();
         if let Some(savepoints) = self.session.portals_end() {
             self.portals.close_since(savepoints);
         }
         reply::complete(tag, &mut self.io.output);
+    }
+
+    /// Counts the statement, and tells of it if it was slow. Without `rows` it has failed.
+    pub(crate) fn end_statement(&self, rows: Option<u64>) {
+        if let Some(statement) = self.session.end_statement(rows, self.metrics.slow) {
+            let (user, database, process_id) = self.session.who();
+            let (user, database) = (user.to_owned(), database.to_owned());
+            let has_failed = rows.is_none();
+            self.metrics.note_slow(Slow { at: SystemTime::now(), user, database, process_id, has_failed, statement });
+        }
     }
 
     fn report_notices(&mut self) {

@@ -142,6 +142,7 @@ impl Conversation {
         let portal = bind.portal;
         let formats = bind.result_formats(statement.columns().map(<[_]>::len))?;
         if !portal.is_empty() {
+            quorate_budget::admit(0).map_err(Error::from)?;
             if self.portals.named.contains_key(portal) {
                 return Err(
                     Error::new(SqlState::DUPLICATE_CURSOR, format!("portal \"{portal}\" already exists")).into()
@@ -196,6 +197,9 @@ impl Conversation {
         // On an error the portal is gone, like everything else of the failed transaction.
         let state = std::mem::replace(&mut portal.state, PortalState::Spent);
         // Exclusive, since a shared reference may cross an await only if rows under way could be shared between threads.
+        if portal.statement.is_query() {
+            self.pace.begin_query();
+        }
         portal.state = self.run_portal(name, &mut portal, state, limit).await?;
         self.portals.put(name, portal);
         Ok(())
@@ -258,6 +262,7 @@ impl Conversation {
         };
         match self.send_rows(&mut rows, &portal.formats, limit).await? {
             Progress::Suspended => {
+                self.end_statement(Some(rows.tag().rows.unwrap_or(0)));
                 reply::portal_suspended(&mut self.io.output);
                 Ok(PortalState::Rows(rows))
             }

@@ -5,6 +5,7 @@
 //! - `authentication` finds out who a client is, with `scram`; `openings` bounds those of whom that is not known yet; `operators` lends it to `quorate-admin`
 //! - [`io`] holds a socket with its buffers: one write per answer, backpressure, hanging up
 //! - [`conversation`] is the life of a session: simple queries, errors, ReadyForQuery; `extended` adds Parse to Sync with portals, `copy` COPY
+//! - `giving_way` charges a session for its work, and keeps its long queries out of the way of others
 //! - [`registry`] knows the sessions: cancel requests, limits, disconnecting
 //!
 //! Nothing here decides about SQL: the gateway decodes, calls the session and encodes.
@@ -38,6 +39,7 @@ mod authentication;
 pub mod conversation;
 mod copy;
 mod extended;
+mod giving_way;
 pub mod io;
 pub mod message;
 pub mod metrics;
@@ -52,6 +54,7 @@ mod values;
 
 use authentication::Failures;
 use conversation::Conversation;
+use giving_way::Pace;
 use io::Io;
 use metrics::Metrics;
 pub use openings::Openings;
@@ -90,6 +93,10 @@ pub struct Config {
     pub shutdown_grace: Duration,
     /// Bytes that one statement may hold for sorting, grouping and held-back results.
     pub work_memory: usize,
+    /// A statement that takes so long is logged.
+    pub slow_statement: Duration,
+    /// Threads of a lower priority, for long queries.
+    pub background: Option<tokio::runtime::Handle>,
     /// For TLS.
     pub credentials: Option<Arc<Credentials>>,
     /// Clients on other machines may do without TLS.
@@ -108,6 +115,8 @@ impl Default for Config {
             startup_timeout: Duration::from_secs(10),
             shutdown_grace: Duration::from_secs(5),
             work_memory: 16 * 1024 * 1024,
+            slow_statement: Duration::MAX,
+            background: None,
             credentials: None,
             without_tls: false,
             without_passwords: false,
@@ -159,7 +168,8 @@ pub struct Gateway {
 impl Gateway {
     /// A gateway without connections yet.
     pub fn new(config: Config, databases: Arc<dyn Databases>, engine: Arc<dyn Engine>) -> Gateway {
-        let (registry, failures, metrics) = Default::default();
+        let (registry, failures) = Default::default();
+        let metrics = Arc::new(Metrics::new(config.slow_statement));
         Gateway { config, databases, engine, registry, timer: Arc::new(TokioTimer), failures, metrics }
     }
 
@@ -193,8 +203,9 @@ impl Gateway {
                     Ok((stream, client)) => {
                         let crowded = sessions.len() >= self.config.max_connections + self.config.opening_connections_max;
                         let (gateway, sent_away) = (self.clone(), openings.enter(client.ip(), |_| crowded));
-                        let opening_ends = shutdown.clone();
-                        sessions.spawn(async move { gateway.connection(stream, client, sent_away, opening_ends).await });
+                        let pace = Arc::<Pace>::default();
+                        let connection = gateway.connection(stream, client, sent_away, shutdown.clone(), pace.clone());
+                        sessions.spawn(giving_way::run(connection, pace, self.config.background.clone()));
                     }
                     Err(error) => {
                         // Out of file descriptors, most likely: without a pause this would spin.
@@ -228,6 +239,11 @@ impl Gateway {
     /// The sessions there are, by number.
     pub fn connections(&self) -> Vec<ConnectionInfo> {
         self.registry.connections()
+    }
+
+    /// The statement that a session is running or ran last, without its constants.
+    pub fn statement_of(&self, process_id: i32) -> String {
+        self.registry.statement_of(process_id)
     }
 
     /// How many sessions there are.
@@ -289,6 +305,7 @@ impl Gateway {
         address: SocketAddr,
         sent_away: oneshot::Receiver<()>,
         shutdown: CancellationToken,
+        pace: Arc<Pace>,
     ) {
         if let Err(error) = prepare_socket(&socket) {
             tracing::debug!(%error, client = %address, "prepare socket");
@@ -332,7 +349,8 @@ impl Gateway {
         match session {
             Ok((session, greeting)) => {
                 io.output.extend_from_slice(&greeting);
-                Conversation::new(io, session, member, self.metrics.clone()).run(FAREWELL_TIMEOUT).await;
+                session.introduce(Some(address));
+                Conversation::new(io, session, member, self.metrics.clone(), pace).run(FAREWELL_TIMEOUT).await;
             }
             Err(error) => {
                 io.output = self.refusal(&error);

@@ -50,6 +50,9 @@ pub fn next_frame(input: &mut BytesMut, bytes_max: usize) -> Result<Option<Frame
     }
     if input.len() < length + 1 {
         // Room for the rest at once, instead of doubling towards it.
+        if length >= quorate_budget::SMALL && input.capacity() <= length {
+            quorate_budget::admit(length)?;
+        }
         input.reserve(length + 1 - input.len());
         return Ok(None);
     }

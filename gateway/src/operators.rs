@@ -51,6 +51,13 @@ impl Gateway {
         }
     }
 
+    /// Whether this is the password of a role that may look at the grid.
+    pub async fn is_viewer(&self, user: &str, password: &str, from: std::net::IpAddr) -> bool {
+        let Ok(roles) = self.databases.roles() else { return false };
+        crate::authentication::has_password(&roles, user, password, from, &self.failures).await
+            && (roles.all.get(user).is_some_and(|role| role.superuser) || roles.above(user, false).contains(VIEWERS))
+    }
+
     async fn operator(&self, client: &mut Client) -> Result<Operator, Refusal> {
         let refused = |message: String, hint: &str| {
             Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).with_hint(hint)

@@ -14,7 +14,7 @@ use futures::FutureExt;
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::session::{CancelHandle, Session, Termination, TransactionStatus};
+use quorate_sql::session::{CancelHandle, Session, Termination, TransactionStatus, Watcher};
 use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -111,6 +111,7 @@ enum Stand {
 struct Handles {
     cancel: CancelHandle,
     transaction_id: Arc<AtomicU64>,
+    watcher: Watcher,
 }
 
 /// What a session and its gateway share.
@@ -233,7 +234,11 @@ impl Member {
         session.on_termination(move |why| {
             member.end(if why == Termination::Asked { Ending::Terminated } else { Ending::LockLost });
         });
-        let handles = Handles { cancel: session.cancellation(), transaction_id: session.transaction_id() };
+        let handles = Handles {
+            cancel: session.cancellation(),
+            transaction_id: session.transaction_id(),
+            watcher: session.watcher(),
+        };
         *self.session.lock() = Some(handles);
     }
 
@@ -351,6 +356,13 @@ pub struct Applicant {
 }
 
 impl Registry {
+    /// See [`Watcher::statement`]; empty if there is no such session.
+    pub fn statement_of(&self, process_id: i32) -> String {
+        let member = self.table.lock().entries.get(&process_id).map(|entry| entry.member.clone());
+        let watcher = member.and_then(|member| Some(member.session.lock().as_ref()?.watcher.clone()));
+        watcher.map(|watcher| watcher.statement()).unwrap_or_default()
+    }
+
     /// Takes a session in; `None` if there are as many as there may be.
     ///
     /// # Errors

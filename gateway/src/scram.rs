@@ -18,6 +18,20 @@ pub(crate) fn sign(key: &[u8], message: &[u8]) -> [u8; 32] {
     tag.as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
+/// Whether a verifier is that of a password which was given as it is. One that SASLprep would change has to be given so.
+pub(crate) fn is_of(verifier: &Verifier, password: &str) -> bool {
+    let Some(iterations) = std::num::NonZeroU32::new(verifier.iterations) else { return false };
+    let mut salted = [0; 32];
+    ring::pbkdf2::derive(
+        ring::pbkdf2::PBKDF2_HMAC_SHA256,
+        iterations,
+        &verifier.salt,
+        password.as_bytes(),
+        &mut salted,
+    );
+    sign(&salted, b"Server Key").ct_eq(&verifier.server_key).into()
+}
+
 fn malformed() -> Error {
     violation("malformed SCRAM message")
 }

@@ -36,6 +36,7 @@ pub fn put_row(
             out.put_i32(-1);
             continue;
         }
+        value.admit_copy().inspect_err(|_| out.truncate(whole))?;
         out.put_i32(0);
         let from = out.len();
         if !formats.is_binary(at) {

@@ -107,7 +107,7 @@ pub struct Config {
     pub old_copy: bool,
     /// 1: a commit is on the disks of a majority before it is acknowledged.
     pub durability: u32,
-    /// Bytes of memory, of which caches and large queries get fixed shares.
+    /// Bytes of memory beyond which sessions get no more. Caches and large queries are sized by it.
     pub memory_limit: u64,
     /// Bytes of writes that one transaction buffers before it streams them ahead.
     pub transaction_memory: u64,
@@ -145,6 +145,8 @@ pub struct Config {
     pub disk_reserve: Option<u64>,
     /// Bytes that all queries together may put on disk.
     pub spill_limit: u64,
+    /// A statement that takes so long is logged; zero: none is.
+    pub slow_statement: Duration,
 }
 
 /// A configuration that cannot be used.
@@ -436,6 +438,7 @@ pub struct Draft {
     history_size: u64,
     disk_reserve: Option<u64>,
     spill_limit: u64,
+    slow_statement: Duration,
 }
 
 impl Draft {
@@ -504,6 +507,7 @@ impl Draft {
             history_size: self.history_size,
             disk_reserve: self.disk_reserve,
             spill_limit: self.spill_limit,
+            slow_statement: self.slow_statement,
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Parser as _;
+use quorate_budget::Counted;
 use quorate_node::cli::{Arguments, Command};
 use quorate_node::config::{Config, ConfigError};
 use quorate_node::logging::Log;
@@ -17,7 +18,7 @@ use tracing_subscriber::EnvFilter;
 
 /// Messages and rows are many small pieces that one thread makes and another drops, which the C library's allocator is slow at.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Counted<mimalloc::MiMalloc> = Counted(mimalloc::MiMalloc);
 
 /// What an instance logs. Of openraft nothing: its errors are about its own channels closing while a group stops, and what is wrong with a replica
 /// ends the process with a reason of ours.

@@ -97,7 +97,7 @@ fn codec(ty: &Type) -> RowCodec {
 /// Refuses what an Arrow array cannot hold: its places are counted in 31 bits.
 fn fits(held: usize, more: usize) -> Result<(), Error> {
     if held.saturating_add(more) <= i32::MAX as usize {
-        return Ok(());
+        return Ok(quorate_budget::check()?);
     }
     let detail = "The values of one column in one batch of rows take more than 2 GiB.";
     Err(Error::new(SqlState::OUT_OF_MEMORY, "out of memory")

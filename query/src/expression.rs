@@ -24,6 +24,7 @@ use quorate_sql::value::Value;
 
 use crate::column::{ColumnBuilder, ColumnReader, data_type, key};
 use crate::error::to_engine;
+use crate::width::Width;
 
 /// What all expressions of one execution are evaluated with.
 pub struct Shared {
@@ -36,6 +37,8 @@ pub struct Shared {
     /// Nobody wants the result any more. A join may be in the middle of millions of pairs, and notices when it comes to a compiled condition; conditions
     /// that the engine evaluates itself take a fraction of the time.
     pub ended: AtomicBool,
+    /// How large batches may be.
+    pub width: Width,
 }
 
 impl Shared {
@@ -122,7 +125,9 @@ impl ScalarUDFImpl for Compiled {
                 for column in &columns {
                     row.push(column.value(n)?);
                 }
-                out.push(&self.expr.eval(&scope, &row)?)?;
+                let value = self.expr.eval(&scope, &row)?;
+                self.shared.width.admit(&value)?;
+                out.push(&value)?;
             }
             Ok(ColumnarValue::Array(out.finish()))
         };

@@ -17,6 +17,7 @@ mod joins;
 mod pace;
 mod rows;
 mod translate;
+mod width;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -143,6 +144,7 @@ impl relational::Engine for Engine {
             parameters: run.parameters.clone(),
             slots: run.slots.clone(),
             ended: AtomicBool::new(false),
+            width: width::Width::default(),
         });
         let (requests, wanted) = mpsc::unbounded_channel();
         let mut translator = Translator::new(shared.clone(), requests);

@@ -211,6 +211,7 @@ where
                 None => return Ok(None),
             },
         };
+        quorate_budget::check().map_err(|exhausted| crate::error::to_engine(exhausted.into()))?;
         watch.rows += batch.num_rows();
         if place == Place::Held && watch.rows > BATCH_ROWS && !watch.long.swap(true, Ordering::Relaxed) {
             tokio::task::yield_now().await;
@@ -263,8 +264,12 @@ impl Threads {
         if let Some(runtime) = self.0.get() {
             return Ok(runtime.handle());
         }
-        let runtime =
-            runtime::Builder::new_multi_thread().worker_threads(THREADS).thread_name("joins").enable_all().build()?;
+        let runtime = runtime::Builder::new_multi_thread()
+            .worker_threads(THREADS)
+            .thread_name("joins")
+            .on_thread_start(quorate_budget::lower_priority)
+            .enable_all()
+            .build()?;
         // Another query may have been quicker.
         if let Err(unneeded) = self.0.set(runtime) {
             unneeded.shutdown_background();
@@ -290,7 +295,7 @@ impl Threads {
             }
             Ok(())
         };
-        receiver.spawn_on(work, self.handle()?);
+        receiver.spawn_on(quorate_budget::Charge::current().drive(work), self.handle()?);
         Ok(receiver.build())
     }
 }

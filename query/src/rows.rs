@@ -14,10 +14,12 @@ use datafusion::arrow::record_batch::{RecordBatch, RecordBatchOptions};
 use datafusion::common::DataFusionError;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::logical_expr::LogicalPlan;
+use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::PartitionStream;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
+use quorate_budget::Charge;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::exec::relational::RowSource;
 use quorate_sql::exec::{Run, SelectStream};
@@ -31,6 +33,7 @@ use crate::States;
 use crate::column::{ColumnBuilder, ColumnReader};
 use crate::error::{from_engine, to_engine};
 use crate::expression::Shared;
+use crate::width::Width;
 
 /// A leaf that wants more rows.
 pub struct Request {
@@ -141,11 +144,12 @@ impl Reading {
     }
 }
 
-fn batch(rows: &[Row], types: &[Type], schema: SchemaRef) -> Result<RecordBatch, Error> {
+fn batch(rows: &[Row], types: &[Type], schema: SchemaRef, width: &Width) -> Result<RecordBatch, Error> {
     let mut columns = Vec::with_capacity(types.len());
     for (n, ty) in types.iter().enumerate() {
         let mut column = ColumnBuilder::new(ty, rows.len());
         for row in rows {
+            width.admit(&row[n])?;
             column.push(&row[n])?;
         }
         columns.push(column.finish());
@@ -154,15 +158,44 @@ fn batch(rows: &[Row], types: &[Type], schema: SchemaRef) -> Result<RecordBatch,
     RecordBatch::try_new_with_options(schema, columns, &options).map_err(|error| Error::internal(error.to_string()))
 }
 
+/// One attempt of a query.
+struct Begun {
+    plan: Arc<dyn ExecutionPlan>,
+    /// Of its batches.
+    rows: usize,
+    steps: u64,
+    /// Bytes on disk that its session's account has been told of.
+    spilled: usize,
+    account: Charge,
+}
+
+impl Begun {
+    /// Between two looks at the disk, which go through the whole plan.
+    const STEPS: u64 = 64;
+
+    fn charge_for_disk(&mut self) {
+        fn spilled(plan: &Arc<dyn ExecutionPlan>) -> usize {
+            let own = plan.metrics().and_then(|metrics| metrics.spilled_bytes()).unwrap_or(0);
+            own + plan.children().into_iter().map(spilled).sum::<usize>()
+        }
+        let now = spilled(&self.plan);
+        self.account.add_spilled(now.saturating_sub(std::mem::replace(&mut self.spilled, now)) as u64);
+    }
+}
+
+impl Drop for Begun {
+    fn drop(&mut self) {
+        self.charge_for_disk();
+    }
+}
+
 /// A query under way.
 pub struct Rows {
     states: States,
     plan: LogicalPlan,
-    /// Whether it has been begun, and whether as one that sorts for its joins.
-    begun: bool,
+    begun: Option<Begun>,
+    /// Whether it sorts for its joins.
     frugal: bool,
-    /// Whether rows have come out.
-    given: bool,
     /// Never locked: there to make what may only be moved between threads something that may also be seen from them.
     stream: Mutex<Option<SendableRecordBatchStream>>,
     types: Vec<Type>,
@@ -185,28 +218,34 @@ impl Rows {
     ) -> Rows {
         let stream = Mutex::new(None);
         let scans = HashMap::new();
-        Rows { states, plan, begun: false, frugal: false, given: false, stream, types, shared, leaves, requests, scans }
+        Rows { states, plan, begun: None, frugal: false, stream, types, shared, leaves, requests, scans }
     }
 
     async fn begin(&mut self) -> Result<(), Error> {
-        let state = if self.frugal { &self.states.frugal } else { &self.states.quick };
-        let physical = state.create_physical_plan(&self.plan).await.map_err(from_engine)?;
-        let stream = datafusion::physical_plan::execute_stream(physical, state.task_ctx());
+        let mut state = if self.frugal { self.states.frugal.clone() } else { self.states.quick.clone() };
+        let rows = self.shared.width.rows();
+        if rows < crate::BATCH_ROWS {
+            let config = Arc::make_mut(&mut state).config_mut();
+            *config = config.clone().with_batch_size(rows);
+        }
+        let plan = state.create_physical_plan(&self.plan).await.map_err(from_engine)?;
+        let stream = datafusion::physical_plan::execute_stream(plan.clone(), state.task_ctx());
         *self.stream.get_mut() = Some(stream.map_err(from_engine)?);
-        self.begun = true;
+        self.begun = Some(Begun { plan, rows, steps: 0, spilled: 0, account: Charge::current() });
         Ok(())
     }
 
-    /// Begins anew with joins that sort, if memory did not suffice and nobody has seen a row. Whether it does.
+    /// Begins anew with smaller batches or with joins that sort, if memory did not suffice and nobody has seen a row. Whether it does.
     fn again(&mut self, error: &Error) -> bool {
-        if self.frugal || self.given || error.code != SqlState::OUT_OF_MEMORY {
+        let is_narrower = self.begun.as_ref().is_some_and(|begun| self.shared.width.rows() < begun.rows);
+        if (self.frugal && !is_narrower) || self.shared.width.is_settled() || error.code != SqlState::OUT_OF_MEMORY {
             return false;
         }
         *self.stream.get_mut() = None;
         // Nobody waits for what the former attempt has asked for.
         while self.requests.try_recv().is_ok() {}
         self.scans.clear();
-        (self.begun, self.frugal) = (false, true);
+        (self.begun, self.frugal) = (None, self.frugal || !is_narrower);
         true
     }
 
@@ -237,7 +276,10 @@ impl Rows {
                 return Ok(());
             };
             // Here the rows are freed by the thread that made them.
-            answer.batches.push(batch(&rows, &request.types, request.schema.clone())?);
+            let width = &self.shared.width;
+            for rows in rows.chunks(if width.rows() < crate::BATCH_ROWS { width.rows() } else { usize::MAX }) {
+                answer.batches.push(batch(rows, &request.types, request.schema.clone(), width)?);
+            }
         }
         self.scans.insert(request.scan, stream);
         Ok(())
@@ -250,7 +292,11 @@ impl Rows {
             .zip(&self.types)
             .map(|(array, ty)| ColumnReader::new(array.clone(), ty))
             .collect::<Result<Vec<_>, _>>()?;
-        (0..batch.num_rows()).map(|row| columns.iter().map(|column| column.value(row)).collect()).collect()
+        let row = |row| {
+            quorate_budget::check()?;
+            columns.iter().map(|column| column.value(row)).collect()
+        };
+        (0..batch.num_rows()).map(row).collect()
     }
 }
 
@@ -263,8 +309,14 @@ impl Drop for Rows {
 #[async_trait]
 impl RowSource for Rows {
     async fn next(&mut self, run: &Run, transaction: &mut dyn Transaction) -> Result<Option<Vec<Row>>, Error> {
-        if !self.begun {
-            self.begin().await?;
+        match &mut self.begun {
+            None => self.begin().await?,
+            Some(begun) => {
+                begun.steps += 1;
+                if begun.steps.is_multiple_of(Begun::STEPS) {
+                    begun.charge_for_disk();
+                }
+            }
         }
         let Some(stream) = self.stream.get_mut() else { return Ok(None) };
         enum Step {
@@ -282,7 +334,9 @@ impl RowSource for Rows {
                 Ok(Some(Vec::new()))
             }
             Step::Rows(Some(Ok(batch))) => {
-                self.given |= batch.num_rows() > 0;
+                if batch.num_rows() > 0 {
+                    self.shared.width.settle();
+                }
                 Ok(Some(self.rows(&batch)?))
             }
             Step::Rows(Some(Err(error))) => {
@@ -291,6 +345,7 @@ impl RowSource for Rows {
             }
             Step::Rows(None) => {
                 *self.stream.get_mut() = None;
+                self.begun.iter_mut().for_each(Begun::charge_for_disk);
                 Ok(None)
             }
         }

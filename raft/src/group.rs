@@ -24,6 +24,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::failover::{Trigger, Witnessed};
 use crate::host::RaftHost;
 use crate::leadership::Leadership;
 use crate::log::GroupLog;
@@ -32,7 +33,8 @@ use crate::network::Network;
 use crate::notices::Demands;
 use crate::proof::Voters;
 use crate::pulse::{self, Timer};
-use crate::retirement::is_retiring;
+use crate::retirement::{Readiness, readiness};
+use crate::slow_disk::Acknowledged;
 use crate::snapshot::{Copies, Incoming, Outgoing};
 use crate::types::{Batch, ElementId, GroupId, InstanceId, LeaderId, Member, StoredMembership, Types};
 use crate::window::{STUCK, Window};
@@ -94,6 +96,8 @@ pub(crate) struct Inner {
     pub(crate) incoming: Incoming,
     pub(crate) outgoing: Arc<Outgoing>,
     pub(crate) timer: Timer,
+    pub(crate) witnessed: Witnessed,
+    pub(crate) acknowledged: Acknowledged,
     demands: Arc<Demands>,
     durable: Durable,
     /// Held by the one flush that is under way.
@@ -170,6 +174,8 @@ impl Group {
             incoming: Incoming::new(scratch.join("incoming")),
             outgoing,
             timer: Timer::default(),
+            witnessed: Witnessed::default(),
+            acknowledged: Acknowledged::default(),
             demands,
             durable,
             purging: tokio::sync::Mutex::default(),
@@ -233,6 +239,11 @@ impl Group {
         let leader = (*self.inner.leader.borrow())?;
         let instance = self.inner.voters().instances.get(&leader).copied()?;
         Some((leader, instance))
+    }
+
+    /// The instance of the last leader that this element knew, and for how long it has missed that one. `None` while it leads, or has known none.
+    pub fn leader_silence(&self) -> Option<(InstanceId, Duration)> {
+        self.inner.witnessed.silence()
     }
 
     /// Changes of the leader as this element sees them.
@@ -328,7 +339,7 @@ impl Group {
     /// election has to decide; so it is refused unless this element leads and the other one was heard of lately, is not retiring
     /// and is up to date.
     ///
-    /// A refusal is of the kind [`ErrorKind::WouldBlock`] if asking again soon may help, and [`ErrorKind::ResourceBusy`] if the other one is retiring.
+    /// A refusal is of the kind [`ErrorKind::WouldBlock`] if asking again soon may help, and [`ErrorKind::ResourceBusy`] if the other one is retiring or unfit.
     pub async fn transfer_leader(&self, to: ElementId) -> Result<(), std::io::Error> {
         let Inner { id, element, raft, .. } = &*self.inner;
         let refuse = |why: &str| Err(std::io::Error::other(format!("element {to} cannot take over {id}: {why}")));
@@ -352,9 +363,12 @@ impl Group {
         }
         let refuse_as = |kind, why| refuse(why).map_err(|error| std::io::Error::new(kind, error));
         if let Some(instance) = instance.filter(|_| !self.is_witness()) {
-            match is_retiring(self.inner.host.peers(), instance).await {
-                Some(false) => {}
-                Some(true) => return refuse_as(ErrorKind::ResourceBusy, "its instance is stopping"),
+            match readiness(self.inner.host.peers(), instance).await {
+                Some(Readiness::Retiring) => return refuse_as(ErrorKind::ResourceBusy, "its instance is stopping"),
+                Some(Readiness::Unfit) if self.inner.host.is_fit() => {
+                    return refuse_as(ErrorKind::ResourceBusy, "its disk is full or hangs");
+                }
+                Some(Readiness::Ready | Readiness::Unfit) => {}
                 None => return refuse_as(ErrorKind::WouldBlock, "it does not answer in time"),
             }
         }
@@ -364,6 +378,7 @@ impl Group {
         if has + slack < metrics.last_log_index.map_or(0, |index| index + 1) {
             return refuse_as(ErrorKind::WouldBlock, "it is not up to date");
         }
+        self.inner.witnessed.expect(Trigger::Handover);
         raft.trigger().transfer_leader(to).await.map_err(|e| std::io::Error::other(e.to_string()))
     }
 
@@ -381,6 +396,7 @@ impl Group {
         if left.is_empty() {
             return;
         }
+        self.inner.witnessed.expect(Trigger::ProcessEnded);
         let first = id.set as usize % left.len();
         left.rotate_left(first);
         left.sort_by_key(|voter| self.knows_as_witness(*voter));
@@ -589,18 +605,29 @@ fn deliver(result: Option<ClientWriteResult<Types>>, replies: Vec<oneshot::Sende
 
 /// Keeps what others ask for often up to date with openraft's own view.
 async fn follow(inner: Arc<Inner>) {
-    let mut metrics = inner.raft.server_metrics();
+    let (mut metrics, mut applied) = (inner.raft.server_metrics(), inner.leadership.watch_applied());
+    let own = (inner.id, inner.host.peers().identity().instance);
     loop {
         {
-            let leads = metrics.borrow_watched().current_leader;
+            let (leads, term) = {
+                let now = metrics.borrow_watched();
+                (now.current_leader, now.vote.leader_id.term)
+            };
             inner.leader.send_if_modified(|leader| {
                 let changed = *leader != leads;
                 *leader = leads;
                 changed
             });
             inner.leadership.refresh(inner.machine.as_ref());
+            let leader = leads.and_then(|leader| Some((*inner.voters().instances.get(&leader)?, term)));
+            inner
+                .witnessed
+                .see(own, leader, inner.leadership.term())
+                .into_iter()
+                .for_each(|seen| inner.host.tell(seen));
         }
         tokio::select! {
+            Ok(()) = applied.changed(), if inner.witnessed.is_taking_over() => {}
             changed = metrics.changed() => if changed.is_err() {
                 if !inner.stop.is_cancelled() {
                     crate::fatal(&format!("the consensus core of {} ended", inner.id));

@@ -12,18 +12,24 @@ use futures::future::BoxFuture;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::RwLock;
+use tokio::sync::broadcast;
 use tokio::time::Instant;
 
 use crate::codec::{self, AppendAnswer, VoteAnswer, VoteAsk};
+use crate::failover::{Failover, Trigger};
 use crate::group::{Group, GroupOptions};
 use crate::log::LogStore;
 use crate::network::{TransferAsk, service};
 use crate::peers::{Identity, Peers, Service, marks};
 use crate::proof::Prover;
 use crate::retirement::{self, Retiring};
+use crate::slow_disk;
 use crate::snapshot;
 use crate::succession;
 use crate::types::{GroupId, InstanceId, Types};
+
+/// So many changes of leaders may wait for somebody who watches them.
+const FAILOVERS_WAITING: usize = 1024;
 
 /// Times of the protocol.
 #[derive(Clone, Debug)]
@@ -60,6 +66,7 @@ struct Shared {
     groups: Arc<Groups>,
     retiring: Arc<Retiring>,
     starting: tokio::sync::Mutex<()>,
+    failovers: broadcast::Sender<Failover>,
 }
 
 pub(crate) type Groups = RwLock<HashMap<GroupId, Group>>;
@@ -101,9 +108,8 @@ impl RaftHost {
         peers.run(marks::spread(peers.clone(), move || fellows(&running)));
         peers.run(succession::succeed(peers.clone(), groups.clone()));
         peers.run(succession::make_way(peers.clone(), groups.clone()));
-        Ok(Self {
-            shared: Arc::new(Shared { log, peers, prover, config, groups, retiring, starting: Default::default() }),
-        })
+        let (starting, failovers) = (Default::default(), broadcast::Sender::new(FAILOVERS_WAITING));
+        Ok(Self { shared: Arc::new(Shared { log, peers, prover, config, groups, retiring, starting, failovers }) })
     }
 
     /// Starts an element. Fails if the group runs here already.
@@ -129,12 +135,36 @@ impl RaftHost {
 
     /// From now on no leader hands over to this instance.
     pub fn retire(&self) {
-        self.shared.retiring.0.store(true, Ordering::Relaxed);
+        self.shared.retiring.is_retiring.store(true, Ordering::Relaxed);
     }
 
     /// Whether it has been told to.
     pub fn is_retiring(&self) -> bool {
-        self.shared.retiring.0.load(Ordering::Relaxed)
+        self.shared.retiring.is_retiring.load(Ordering::Relaxed)
+    }
+
+    /// While it is unfit, only a leader that retires or is unfit itself hands over to this instance.
+    pub fn set_unfit(&self, is_unfit: bool) {
+        self.shared.retiring.is_unfit.store(is_unfit, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_fit(&self) -> bool {
+        !self.is_retiring() && !self.shared.retiring.is_unfit.load(Ordering::Relaxed)
+    }
+
+    /// The changes of leaders that members here see from now on.
+    pub fn watch_failovers(&self) -> broadcast::Receiver<Failover> {
+        self.shared.failovers.subscribe()
+    }
+
+    pub(crate) fn tell(&self, failover: Failover) {
+        // Nobody need be watching.
+        drop(self.shared.failovers.send(failover));
+    }
+
+    /// All groups that run here.
+    pub fn groups(&self) -> Vec<Group> {
+        self.shared.groups.read().values().cloned().collect()
     }
 
     /// The groups that are led here.
@@ -213,9 +243,25 @@ async fn append(group: Group, from: InstanceId, message: Bytes) -> Result<Bytes,
         group.inner.hears(committed);
     }
     let arrived = Instant::now();
-    let response = group.inner.raft.append_entries(request).await.map_err(|e| e.to_string())?;
+    let (claim, term) = (slow_disk::claim(&request), request.vote.leader_id.term);
+    let writing = || group.inner.host.log().writing_for();
+    // A timer costs a system call.
+    let may_wait = request.entries.is_empty() && writing().is_some();
+    let repeated = async {
+        tokio::time::sleep(slow_disk::PATIENCE).await;
+        claim.is_some_and(|claim| group.inner.acknowledged.covers(claim, group.vote(), writing()))
+    };
+    let response = tokio::select! {
+        biased;
+        response = group.inner.raft.append_entries(request) => response.map_err(|e| e.to_string())?,
+        true = repeated, if may_wait => AppendEntriesResponse::Success,
+    };
+    if let (AppendEntriesResponse::Success, Some(claim)) = (&response, claim) {
+        group.inner.acknowledged.note(claim);
+    }
     if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
         group.inner.timer.hear(arrived);
+        group.inner.witnessed.hear(term, arrived);
     }
     Ok(codec::to_marked(marks.own(), &AppendAnswer::from(response)))
 }
@@ -242,6 +288,7 @@ async fn vote(group: Group, message: Bytes, pre: bool) -> Result<Bytes, String> 
 async fn transfer(group: Group, message: Bytes) -> Result<Bytes, String> {
     let ask: TransferAsk = codec::from_bytes(&message, "transfer request").map_err(|e| e.to_string())?;
     let request = TransferLeaderRequest::new(ask.from.into(), ask.to, ask.last.map(Into::into));
+    group.inner.witnessed.expect(Trigger::Handover);
     group.inner.timer.start(&group.inner.raft);
     let response = group.inner.raft.handle_transfer_leader(request).await.map_err(|e| e.to_string())?;
     Ok(codec::to_bytes(&response.is_ok()))

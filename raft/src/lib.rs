@@ -12,6 +12,7 @@ use std::panic::AssertUnwindSafe;
 use futures::FutureExt;
 
 mod codec;
+mod failover;
 mod group;
 mod host;
 mod leadership;
@@ -25,6 +26,7 @@ mod proof;
 mod pulse;
 mod retirement;
 mod revival;
+mod slow_disk;
 mod snapshot;
 mod succession;
 #[cfg(test)]
@@ -33,6 +35,7 @@ pub mod types;
 mod window;
 mod witness;
 
+pub use failover::{Failover, Trigger};
 pub use group::{COMMAND_BYTES_MAX, Group, GroupOptions, Lost, NOT_TAKEN, QUORUM_WAIT};
 pub use host::{RaftHost, RaftTimes};
 pub use machine::{Committed, MachineFailed, StateMachine};

@@ -21,23 +21,40 @@ pub(crate) const SERVICE: u8 = 49;
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 const SUCCESSOR_MAX: Duration = Duration::from_secs(1);
 
-/// Whether this instance is retiring.
+/// Whether this instance should be handed anything.
 #[derive(Default)]
-pub(crate) struct Retiring(pub(crate) AtomicBool);
+pub(crate) struct Retiring {
+    pub(crate) is_retiring: AtomicBool,
+    pub(crate) is_unfit: AtomicBool,
+}
+
+/// The answer. Older programs take all but 1 for the first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Readiness {
+    Ready = 0,
+    Retiring = 1,
+    Unfit = 2,
+}
 
 impl Service for Retiring {
     fn call(&self, _from: Identity, _message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        Box::pin(std::future::ready(Ok(vec![u8::from(self.0.load(Ordering::Relaxed))].into())))
+        let readiness = match [&self.is_retiring, &self.is_unfit].map(|flag| flag.load(Ordering::Relaxed)) {
+            [true, _] => Readiness::Retiring,
+            [false, true] => Readiness::Unfit,
+            [false, false] => Readiness::Ready,
+        };
+        Box::pin(std::future::ready(Ok(vec![readiness as u8].into())))
     }
 }
 
-/// Whether an instance says so; `None` if it says nothing in time.
-pub(crate) async fn is_retiring(peers: &Peers, instance: InstanceId) -> Option<bool> {
+/// What an instance says; `None` if it says nothing in time.
+pub(crate) async fn readiness(peers: &Peers, instance: InstanceId) -> Option<Readiness> {
     let answer = tokio::time::timeout(ANSWER_MAX, peers.call(instance, Class::Consensus, SERVICE, Bytes::new())).await;
     match answer.ok()? {
-        Ok(said) => Some(said[..] == [1]),
+        Ok(said) if said[..] == [Readiness::Retiring as u8] => Some(Readiness::Retiring),
+        Ok(said) if said[..] == [Readiness::Unfit as u8] => Some(Readiness::Unfit),
         // Older programs do not know the question, and never retire.
-        Err(CallError::Refused { .. }) => Some(false),
+        Ok(_) | Err(CallError::Refused { .. }) => Some(Readiness::Ready),
         Err(CallError::NotSent { .. } | CallError::Lost { .. }) => None,
     }
 }

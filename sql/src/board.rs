@@ -13,6 +13,7 @@ use futures::task::AtomicWaker;
 use serde::{Deserialize, Serialize};
 
 use crate::cancel::CancelHandle;
+use crate::statistics::{Activity, Shown, StatementUse, Statements, TableUse};
 
 /// An advisory lock in one of its two modes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -69,6 +70,14 @@ pub(crate) enum Question {
     DefaultsChanged,
     /// The catalog has reached this version.
     CatalogChanged(u64),
+    /// What all sessions do.
+    Activity,
+    /// The sums of statements.
+    Statements,
+    /// They are to begin anew.
+    ResetStatements,
+    /// Those of tables.
+    Tables,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -77,6 +86,9 @@ pub(crate) enum Answer {
     No,
     Denied,
     Sessions(Vec<Standing>),
+    Activity(Vec<Shown>),
+    Statements(Vec<StatementUse>),
+    Tables(BTreeMap<u32, TableUse>),
 }
 
 /// What a session holds and wants.
@@ -109,6 +121,8 @@ pub(crate) struct KnownDefaults {
     pub changes: u64,
 }
 
+/// What sessions that are over did with tables.
+type PastUse = Mutex<BTreeMap<u32, TableUse>>;
 type Members = Mutex<HashMap<Token, Weak<Member>>>;
 
 /// See the module's text.
@@ -118,6 +132,8 @@ pub struct Board {
     defaults: Mutex<KnownDefaults>,
     /// The highest version of the catalog that was announced and not looked for yet.
     announced: AtomicU64,
+    pub(crate) statements: Statements,
+    tables: Arc<PastUse>,
 }
 
 /// What a session shares with the board.
@@ -125,7 +141,9 @@ pub(crate) struct Member {
     members: Arc<Members>,
     pub token: Token,
     pub process_id: i32,
-    user: String,
+    pub user: Arc<str>,
+    activity: Mutex<Activity>,
+    tables: Arc<PastUse>,
     pub cancel: CancelHandle,
     pub transaction: Arc<AtomicU64>,
     pub terminate: OnceLock<Box<dyn Fn(Termination) + Send + Sync>>,
@@ -152,6 +170,14 @@ pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Member {
     pub(crate) fn posted(&self) -> MutexGuard<'_, Posted> {
         locked(&self.posted)
+    }
+
+    pub(crate) fn activity(&self) -> MutexGuard<'_, Activity> {
+        locked(&self.activity)
+    }
+
+    fn add_use_to(&self, sums: &mut BTreeMap<u32, TableUse>) {
+        self.activity().tables.iter().for_each(|(table, used)| *sums.entry(*table).or_default() += *used);
     }
 
     pub(crate) fn drop_claim(&self, lock: AdvisoryLock) {
@@ -187,6 +213,7 @@ impl Member {
 impl Drop for Member {
     fn drop(&mut self) {
         locked(&self.members).remove(&self.token);
+        self.add_use_to(&mut locked(&self.tables));
     }
 }
 
@@ -196,7 +223,9 @@ impl Board {
             members: self.members.clone(),
             token: rand::random(),
             process_id,
-            user: user.to_owned(),
+            user: user.into(),
+            activity: Mutex::new(Activity::new()),
+            tables: self.tables.clone(),
             cancel: CancelHandle::default(),
             transaction: Arc::default(),
             terminate: OnceLock::new(),
@@ -255,7 +284,8 @@ impl Board {
             Question::Signal(process_id, signal, users) => {
                 let member =
                     self.members().into_iter().find(|member| member.process_id == process_id && process_id > 0);
-                let is_denied = member.as_ref().zip(users).is_some_and(|(member, users)| !users.contains(&member.user));
+                let is_denied =
+                    member.as_ref().zip(users).is_some_and(|(member, users)| !users.contains(&*member.user));
                 match (&member, signal) {
                     _ if is_denied => {}
                     (Some(member), Signal::Cancel) => member.cancel.cancel(),
@@ -279,6 +309,22 @@ impl Board {
             Question::CatalogChanged(version) => {
                 self.announced.fetch_max(version, Ordering::Relaxed);
                 Answer::Yes
+            }
+            Question::Activity => {
+                let shown = |member: &Arc<Member>| member.activity().shown(member.process_id, &member.user);
+                // Without a process id it is the instance's own.
+                Answer::Activity(self.members().iter().filter(|member| member.process_id > 0).map(shown).collect())
+            }
+            Question::Statements => Answer::Statements(self.statements.shown()),
+            Question::ResetStatements => {
+                self.statements.reset();
+                Answer::Yes
+            }
+            Question::Tables => {
+                let members = self.members();
+                let mut sums = locked(&self.tables).clone();
+                members.iter().for_each(|member| member.add_use_to(&mut sums));
+                Answer::Tables(sums)
             }
             Question::DefaultsChanged => {
                 let mut defaults = self.defaults();

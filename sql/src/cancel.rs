@@ -1,4 +1,4 @@
-//! Interrupting a statement: cancel requests and `statement_timeout`, both 57014.
+//! Interrupting a statement: cancel requests and `statement_timeout`, both 57014, and the end of its memory.
 //!
 //! The running statement's future is polled inside [`interruptible`], which looks at the cancel flag and the deadline at each
 //! wake-up, without allocating. A commit is never interrupted: its outcome would be unknown.
@@ -70,6 +70,8 @@ pub(crate) enum Interrupt {
     StatementTimedOut,
     /// `transaction_timeout`.
     TransactionTimedOut,
+    /// Its session holds more memory than it may.
+    Exhausted(quorate_budget::Exhausted),
 }
 
 /// The moment at which a statement or a transaction has to end.
@@ -110,7 +112,10 @@ pub(crate) fn interruptible<F: Future>(
         if transaction.as_mut().is_some_and(|deadline| deadline.has_come(context)) {
             return Poll::Ready(Err(Interrupt::TransactionTimedOut));
         }
-        Poll::Pending
+        match quorate_budget::admit(0) {
+            Ok(()) => Poll::Pending,
+            Err(exhausted) => Poll::Ready(Err(Interrupt::Exhausted(exhausted))),
+        }
     })
 }
 

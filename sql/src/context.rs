@@ -47,6 +47,8 @@ pub enum SessionCall<'a> {
     Signal(i32, Signal),
     /// `pg_blocking_pids`.
     Blockers(i32),
+    /// `pg_stat_statements_reset`.
+    ResetStatements,
 }
 
 /// What evaluation may ask of the session. Times are microseconds since 2000-01-01 UTC, as in `Value::TimestampTz`.

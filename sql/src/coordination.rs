@@ -7,15 +7,17 @@ mod advisory;
 mod defaults;
 mod notifications;
 mod waiting;
+mod watching;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt};
 
 pub use notifications::Notification;
+pub(crate) use watching::{Lock, Locked};
 
 use crate::answer::Notice;
 use crate::board::{Answer, Member, Question, Signal, locked};
@@ -93,6 +95,12 @@ impl Coordination {
             SessionCall::Notify(channel, payload) => self.notify(channel, payload).map(|()| nothing())?,
             SessionCall::Signal(process_id, signal) => {
                 Value::Bool(blocking(&*self.database, self.signal(process_id, signal, rights))?)
+            }
+            SessionCall::ResetStatements if !rights.is_superuser => {
+                return Err(denied("must be superuser to reset the sums of statements"));
+            }
+            SessionCall::ResetStatements => {
+                blocking(&*self.database, self.reset_statements().map(Ok)).map(|()| nothing())?
             }
             SessionCall::Blockers(process_id) => {
                 let blockers = blocking(&*self.database, async { Ok(self.waiting().await.blockers_of(process_id)) })?;

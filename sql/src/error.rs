@@ -389,6 +389,15 @@ impl Error {
     }
 }
 
+impl From<quorate_budget::Exhausted> for Error {
+    #[cold]
+    fn from(exhausted: quorate_budget::Exhausted) -> Error {
+        Error::new(SqlState::OUT_OF_MEMORY, "out of memory")
+            .with_detail(exhausted.to_string())
+            .with_hint("Ask for less at once, close prepared statements and cursors, or raise memory_limit.")
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -21,6 +21,8 @@ pub mod key;
 pub mod parse;
 pub mod row;
 
+pub mod statistics;
+
 pub mod board;
 pub mod catalog;
 pub mod settings;

@@ -26,6 +26,7 @@ pub(crate) mod privileges;
 mod refuse;
 pub(crate) mod roles;
 mod sequence;
+mod source;
 mod statement;
 pub(crate) mod stored;
 mod strings;
@@ -33,6 +34,7 @@ mod table;
 
 use std::sync::Arc;
 
+use quorate_budget::Kept;
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
@@ -47,6 +49,7 @@ pub use ddl::Ddl;
 pub use insert::Insert;
 pub(crate) use insert::Overriding;
 pub use roles::{RoleStatement, Verifier};
+pub use source::Source;
 pub use statement::{Declare, Explain, Fetch, SetScope, SetValue, Statement, TableName, TransactionModes};
 
 use self::dialect::QuorateDialect;
@@ -102,28 +105,32 @@ pub struct Parsed {
     pub statement: Arc<Statement>,
     /// For the positions of errors found later.
     pub positions: Arc<Positions>,
+    /// For those who watch.
+    pub source: Arc<Source>,
+}
+
+impl Parsed {
+    /// A statement that stands within another.
+    pub(crate) fn inner(statement: Arc<Statement>, positions: Arc<Positions>) -> Parsed {
+        Parsed { statement, positions, source: Arc::default() }
+    }
 }
 
 /// Parses all statements of `text`; empty ones are left out.
 ///
 /// # Errors
-/// 42601 with a position, 0A000 for what is refused by name, 54001 for too deep a nesting.
+/// 42601 with a position, 0A000 for what is refused by name, 54001 for too deep a nesting, 53200.
 pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
+    let mut cutter = source::Cutter::new(text);
     let text = strings::join_lines(text)?;
     let positions = Arc::new(Positions::new(&text));
-    let tokens = Tokenizer::new(&QuorateDialect::new(0), &text).tokenize_with_location().map_err(|error| {
-        let refusal = Error::syntax(error.message);
-        match positions.at(error.location) {
-            Some(position) => refusal.at(position),
-            None => refusal,
-        }
-    })?;
+    let tokens = tokens(&text, &positions)?;
     let mut statements = Vec::new();
-    let mut piece = Vec::new();
+    let mut piece = Vec::with_capacity(tokens.iter().take_while(|token| token.token != Token::SemiColon).count());
     for mut token in tokens {
+        quorate_budget::check()?;
         strings::settle(&mut token, &piece);
         match token.token {
-            Token::Whitespace(_) | Token::EOF => {}
             // `FOR NO KEY UPDATE` and `FOR KEY SHARE`, which the library does not know. There are no weaker locks here.
             Token::Word(ref word)
                 if word.keyword == Keyword::UPDATE && ends_with(&piece, &[Keyword::FOR, Keyword::NO, Keyword::KEY]) =>
@@ -161,15 +168,46 @@ pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
         .into_iter()
         .filter(|(piece, _)| !piece.is_empty())
         .map(|(piece, semicolon)| {
-            let (statement, as_of) =
-                parse_statement(piece, &positions).map_err(|error| ended(error, semicolon, &positions))?;
+            cutter.up_to(positions.at(piece[0].span.start));
+            let written = cutter.up_to(semicolon.as_ref().and_then(|end| positions.at(end.span.start)));
+            let mut source = Source::new(written.trim_end(), &piece);
+            let (parsed, kept) =
+                Kept::of(|| parse_statement(piece, &positions).map(|(tree, as_of)| (Arc::new(tree), as_of)));
+            let (statement, as_of) = parsed.map_err(|error| ended(error, semicolon, &positions))?;
+            source.kept = kept;
+            quorate_budget::check()?;
             let positions = match as_of.is_empty() {
                 true => positions.clone(),
                 false => Arc::new(Positions { line_starts: positions.line_starts.clone(), as_of, ..*positions }),
             };
-            Ok(Parsed { statement: Arc::new(statement), positions })
+            Ok(Parsed { statement, positions, source: Arc::new(source) })
         })
         .collect()
+}
+
+/// The tokens of a text that mean something.
+fn tokens(text: &str, positions: &Positions) -> Result<Vec<TokenWithSpan>, Error> {
+    let mut tokens = Vec::new();
+    let is_long = text.len() * size_of::<TokenWithSpan>() > quorate_budget::SMALL;
+    if is_long {
+        // The library cannot be stopped half way.
+        let most = strings::tokens_at_most(text);
+        quorate_budget::admit(most * size_of::<TokenWithSpan>())?;
+        tokens.reserve_exact(most);
+    }
+    Tokenizer::new(&QuorateDialect::new(0), text).tokenize_with_location_into_buf(&mut tokens).map_err(|error| {
+        let refusal = Error::syntax(error.message);
+        match positions.at(error.location) {
+            Some(position) => refusal.at(position),
+            None => refusal,
+        }
+    })?;
+    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_) | Token::EOF));
+    if is_long {
+        tokens.shrink_to_fit();
+        quorate_budget::admit(size_of_val(&tokens[..]))?;
+    }
+    Ok(tokens)
 }
 
 /// An operator and the sign of the operand behind it, of a token that holds both: `a>-1`. Only operators with one of the characters below may
@@ -272,6 +310,9 @@ fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Res
             Err(Stop::Refusal(unexpected(&found, positions)))
         }
     });
+    if let Some(exhausted) = dialect.exhausted.get() {
+        return Err(exhausted.into());
+    }
     result.map_err(|stop| match stop {
         Stop::Refusal(error) => error,
         Stop::Grammar(error) => grammar_error(&error, &reader.parser.into_tokens(), positions),

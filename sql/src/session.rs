@@ -13,6 +13,7 @@
 //! first statement of a transaction. For one that commits by itself, results up to 4 MiB are held back until the commit succeeded. At READ
 //! COMMITTED later statements are run again too (`repeat`).
 
+mod activity;
 mod api;
 mod cursors;
 mod epochs;
@@ -38,6 +39,7 @@ pub use crate::board::Termination;
 pub use crate::cancel::{CancelHandle, Timer};
 pub use crate::coordination::Notification;
 pub use crate::value::Row;
+pub use activity::Watcher;
 pub use api::{CopyFormat, Environment, TransactionStatus};
 pub use prepared::Prepared;
 pub use statement::HELD_BACK_BYTES_MAX;
@@ -311,11 +313,14 @@ impl Session {
     /// Keeps a statement under a name; `""` is the unnamed one, which may be replaced.
     ///
     /// # Errors
-    /// 42P05 if the name is taken, 53400 if there are too many.
+    /// 42P05 if the name is taken, 53400 if there are too many, 53200.
     pub fn store_statement(&mut self, name: &str, statement: Arc<Prepared>) -> Result<(), Error> {
         if self.statements.len() >= STATEMENTS_MAX && !self.statements.contains_key(name) {
             let message = format!("a session may keep at most {STATEMENTS_MAX} prepared statements");
             return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
+        }
+        if !name.is_empty() {
+            quorate_budget::admit(0)?;
         }
         match self.statements.entry(name.to_owned()) {
             Entry::Occupied(_) if !name.is_empty() => Err(Error::new(

@@ -81,6 +81,9 @@ pub enum Value {
     Array(Arc<Array>),
 }
 
+/// From so many bytes on, memory for what is made of a value is asked for beforehand.
+const LARGE_BYTES: usize = 16 << 10;
+
 /// A row, in the order of its columns.
 pub type Row = Vec<Value>;
 
@@ -141,6 +144,18 @@ impl Value {
         match self {
             Value::Text(text) | Value::Char(text) => Some(text),
             _ => None,
+        }
+    }
+
+    /// Before the value is copied, or made into text.
+    ///
+    /// # Errors
+    /// 53200 if there is no memory for that.
+    #[inline]
+    pub fn admit_copy(&self) -> Result<(), Error> {
+        match self.memory() {
+            ..LARGE_BYTES => Ok(quorate_budget::check()?),
+            bytes => Ok(quorate_budget::admit(2 * bytes)?),
         }
     }
 

@@ -4,6 +4,7 @@
 //! `smallint[]`, `oidvector` is `oid[]`, `xid` is `oid`, `aclitem[]` is `text[]`, `pg_node_tree` is `text`). Tables about things that do
 //! not exist here, such as views and triggers, are there without rows, so that the queries of tools get an answer.
 
+mod activity;
 mod constraints;
 mod dependencies;
 mod empty;
@@ -16,15 +17,18 @@ mod sequences;
 mod server;
 mod types;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(crate) use server::operator_class_name;
 
 use crate::catalog::{Acl, Catalog, Column, DatabaseAcl, PUBLIC, Rights, Table, oids};
 use crate::context::EvalContext;
+use crate::coordination::Lock;
 use crate::error::Error;
 use crate::parse::privileges::ObjectKind;
 use crate::settings::View;
+use crate::statistics::{Shown, StatementUse, TableUse};
 use crate::storage::Epoch;
 use crate::types::Type;
 use crate::value::{Row, Value};
@@ -72,6 +76,15 @@ pub struct Sources<'a> {
     pub(crate) builds: &'a dyn Fn() -> Result<Vec<Progress>, Error>,
     /// Reads the epochs.
     pub(crate) epochs: &'a dyn Fn() -> Result<Vec<Epoch>, Error>,
+    pub(crate) others: &'a dyn Gateways,
+}
+
+/// Asks all gateways of the database.
+pub(crate) trait Gateways {
+    fn sessions(&self) -> Result<Vec<Shown>, Error>;
+    fn locks(&self) -> Result<Vec<Lock>, Error>;
+    fn statements(&self) -> Result<Vec<StatementUse>, Error>;
+    fn tables(&self) -> Result<BTreeMap<u32, TableUse>, Error>;
 }
 
 /// The build of an index.
@@ -145,6 +158,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         types::TABLES,
         procedures::TABLES,
         server::TABLES,
+        activity::TABLES,
         roles::TABLES,
         information_schema::TABLES,
     ];
@@ -229,6 +243,7 @@ mod tests {
     use crate::catalog::Description;
     use crate::catalog::tests::table;
     use crate::context::testing::test_context;
+    use crate::coordination::Locked;
 
     /// Whether a value is one that a column of this type holds.
     fn fits(value: &Value, ty: &Type) -> bool {
@@ -240,10 +255,34 @@ mod tests {
             | (Value::Int32(_), Type::Int32)
             | (Value::Int64(_), Type::Int64)
             | (Value::Float4(_), Type::Float4)
+            | (Value::Float8(_), Type::Float8)
             | (Value::Oid(_), Type::Oid)
             | (Value::TimestampTz(_), Type::TimestampTz(_))
             | (Value::Text(_), Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar) => true,
             _ => false,
+        }
+    }
+
+    struct OneSession;
+
+    impl Gateways for OneSession {
+        fn sessions(&self) -> Result<Vec<Shown>, Error> {
+            Ok(vec![crate::statistics::Activity::new().shown(1, "ann")])
+        }
+
+        fn locks(&self) -> Result<Vec<Lock>, Error> {
+            let advisory = Locked::Advisory(crate::board::AdvisoryLock { number: -1, is_pair: false, shared: true });
+            Ok([advisory, Locked::Transaction(7)]
+                .map(|locked| Lock { process_id: 1, locked, is_granted: false })
+                .into())
+        }
+
+        fn statements(&self) -> Result<Vec<StatementUse>, Error> {
+            Ok(vec![StatementUse::default()])
+        }
+
+        fn tables(&self) -> Result<BTreeMap<u32, TableUse>, Error> {
+            Ok(BTreeMap::new())
         }
     }
 
@@ -260,6 +299,7 @@ mod tests {
             context: &test_context(),
             builds: &|| Ok(vec![Progress { table: 7, index: 8, process_id: 1, rows_done: 2 }]),
             epochs: &|| Ok(vec![Epoch { number: 1, time: 0 }]),
+            others: &OneSession,
         };
         for table in definitions() {
             let columns: Vec<(&str, Type)> = table.columns().collect();

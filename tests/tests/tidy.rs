@@ -8,19 +8,24 @@ use std::process::Command;
 /// Which of our crates may depend on which, directly. What is not listed is forbidden, so that a new edge is a decision.
 /// Only `node` joins what the others keep apart; nothing depends on `tests`.
 const EDGES: &[(&str, &[&str], &str)] = &[
+    ("quorate-budget", &[], "memory and time are counted without knowing what they are for"),
     ("quorate-proto", &[], "the contract with operators' tools stands alone"),
     ("quorate-tls", &[], "certificates and handshakes know nothing of what is said behind them"),
     ("quorate-raft", &["quorate-tls"], "replication carries bytes: it knows no SQL, no rows and no transactions"),
     ("quorate-txn", &[], "transactions know keys and values as bytes: no consensus library, no network, no SQL"),
-    ("quorate-sql", &[], "SQL reaches tables through traits that it owns, and knows neither network nor consensus"),
+    (
+        "quorate-sql",
+        &["quorate-budget"],
+        "SQL reaches tables through traits that it owns, and knows neither network nor consensus",
+    ),
     (
         "quorate-query",
-        &["quorate-sql"],
+        &["quorate-budget", "quorate-sql"],
         "joins and their kin are run over the plans and expressions of SQL, and read through its sessions",
     ),
     (
         "quorate-gateway",
-        &["quorate-sql", "quorate-tls"],
+        &["quorate-budget", "quorate-sql", "quorate-tls"],
         "the gateway decodes, calls a session, and encodes; it decides nothing",
     ),
     ("quorate-management", &["quorate-proto"], "the management state is a pure function of its commands"),
@@ -40,6 +45,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     (
         "quorate-node",
         &[
+            "quorate-budget",
             "quorate-proto",
             "quorate-tls",
             "quorate-raft",

@@ -98,6 +98,15 @@ impl Files {
         Ok(Arc::new(config).into())
     }
 
+    /// It asks for no certificate: a browser would ask its user to choose one.
+    fn server_for_anybody(&self) -> Result<TlsAcceptor, rustls::Error> {
+        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth()
+            .with_single_cert(self.chain.clone(), self.key.clone_key())?;
+        Ok(Arc::new(config).into())
+    }
+
     fn client(&self, roots: &Arc<RootCertStore>) -> Result<ClientConfig, rustls::Error> {
         calling_instances(roots.clone())?.with_client_auth_cert(self.chain.clone(), self.key.clone_key())
     }
@@ -141,6 +150,7 @@ struct Loaded {
     end_point: Option<Vec<u8>>,
     for_members: TlsAcceptor,
     for_sql: TlsAcceptor,
+    for_browsers: TlsAcceptor,
     client: ClientConfig,
 }
 
@@ -187,6 +197,7 @@ impl Loaded {
                 .server(&roots, &[Protocol::Peer, Protocol::Admin, Protocol::AdminByPassword])
                 .map_err(unfit)?,
             for_sql: files.server(&roots, &[Protocol::Sql]).map_err(unfit)?,
+            for_browsers: files.server_for_anybody().map_err(unfit)?,
             client: files.client(&roots).map_err(unfit)?,
             files,
         })
@@ -322,6 +333,12 @@ impl Credentials {
     pub async fn accept_client(&self, socket: TcpStream) -> io::Result<Accepted> {
         let loaded = self.current();
         accept(&loaded.for_sql, &loaded, socket).await
+    }
+
+    /// The handshake at the port for HTTP.
+    pub async fn accept_browser(&self, socket: TcpStream) -> io::Result<Stream> {
+        let loaded = self.current();
+        Ok(accept(&loaded.for_browsers, &loaded, socket).await?.stream)
     }
 
     /// The handshake with an instance. That it refuses this certificate may show only at the first read.

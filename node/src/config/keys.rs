@@ -220,7 +220,7 @@ pub const KEYS: &[Key] = &[
         flag: "memory-limit",
         value: "BYTES",
         default: Some("512MiB"),
-        help: "Memory, of which caches get an eighth and large queries a sixth; write buffers, sessions and transactions take theirs beside these",
+        help: "Memory beyond which sessions get no more; sorts and joins share a sixth of it. The process stays below twice this and 256MiB",
         set: |draft, value| value.bytes().map(|bytes| draft.memory_limit = bytes),
     },
     Key {
@@ -366,5 +366,13 @@ pub const KEYS: &[Key] = &[
         default: Some("100GiB"),
         help: "What all queries together may put on disk to sort and group it",
         set: |draft, value| value.bytes().map(|bytes| draft.spill_limit = bytes),
+    },
+    Key {
+        name: "slow_statement",
+        flag: "slow-statement",
+        value: "TIME",
+        default: Some("1s"),
+        help: "A statement that takes so long is logged, without its constants; 0s: none is",
+        set: |draft, value| value.time_or_zero().map(|time| draft.slow_statement = time),
     },
 ];

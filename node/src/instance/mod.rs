@@ -4,7 +4,8 @@
 //! starts, in this order, the shared log and peers, its member of the management group, its elements, the conversation with the active
 //! management instance. It ends in the reverse order.
 //!
-//! Two runtimes: one for consensus (Raft, peers, apply), one for SQL and operators, so that a scan cannot depose a leader.
+//! Three runtimes: one for consensus (Raft, peers, apply) and one for SQL and operators, so that a scan cannot depose a leader; and one of a lower
+//! priority for long queries, so that it does not hold up short ones.
 
 mod backups;
 pub mod databases;
@@ -75,8 +76,8 @@ const _: () = assert!(
 /// How long operators' requests may take to end when the instance stops.
 const OPERATORS_MAX: Duration = Duration::from_secs(5);
 
-/// How long what is left in the runtime of consensus may take to end when everything of ours has.
-const CONSENSUS_ENDS_MAX: Duration = Duration::from_secs(5);
+/// How long what is left in a runtime may take to end when everything of ours has.
+const RUNTIME_ENDS_MAX: Duration = Duration::from_secs(5);
 
 /// Threads of the runtime of consensus: half of the cores, since a group's tasks talk to each other all the time and a wake within a thread costs
 /// next to nothing. One is enough, since an apply that may take long is given a thread of its own (`Element::apply`).
@@ -156,6 +157,13 @@ async fn run_in(
         .enable_all()
         .build()
         .context("start the runtime of consensus")?;
+    let background = tokio::runtime::Builder::new_multi_thread()
+        .thread_name("background")
+        .on_thread_start(quorate_budget::lower_priority)
+        .enable_all()
+        .build()
+        .context("start the runtime of long queries")?;
+    quorate_budget::set_limit(usize::try_from(config.memory_limit).unwrap_or(usize::MAX));
     let instance = Instance {
         spec: description::spec(&config, &identity),
         disk: Arc::new(Disk::new(config.data.clone(), config.disk_reserve, config.spill_limit)),
@@ -164,6 +172,7 @@ async fn run_in(
         directory,
         descriptors,
         consensus: consensus.handle().clone(),
+        background: background.handle().clone(),
         peers: Peers::with_starts(
             PeerIdentity { grid: uuid::Uuid::nil(), instance: 0, incarnation: identity.incarnation },
             identity.starts.clone(),
@@ -187,8 +196,9 @@ async fn run_in(
     consensus.spawn(watchdog::watch(serving));
     let result = instance.run(identity, listeners).await;
     // Not in the background: what still used the log while the process ends would crash it.
-    let ended = tokio::task::spawn_blocking(move || consensus.shutdown_timeout(CONSENSUS_ENDS_MAX)).await;
-    ended.context("end the runtime of consensus")?;
+    let end =
+        move || [background, consensus].into_iter().for_each(|runtime| runtime.shutdown_timeout(RUNTIME_ENDS_MAX));
+    tokio::task::spawn_blocking(end).await.context("end the runtimes")?;
     result
 }
 
@@ -207,6 +217,7 @@ struct Instance {
     disk: Arc<Disk>,
     descriptors: Descriptors,
     consensus: tokio::runtime::Handle,
+    background: tokio::runtime::Handle,
     peers: Peers,
     databases: Arc<KnownDatabases>,
     running: watch::Sender<Option<Arc<Running>>>,
@@ -242,6 +253,8 @@ impl Instance {
             max_connections: self.config.max_connections.min(self.descriptors.sessions),
             connections_bound: self.descriptors.bound(self.config.max_connections),
             opening_connections_max: self.descriptors.strangers,
+            slow_statement: Some(self.config.slow_statement).filter(|time| !time.is_zero()).unwrap_or(Duration::MAX),
+            background: Some(self.background.clone()),
             credentials: self.credentials.clone(),
             without_tls: self.config.without_tls,
             without_passwords: self.config.without_passwords,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::StreamExt;
 
-use super::Coordination;
+use super::{Coordination, Lock, Locked};
 use crate::board::{Answer, Question, Standing, Token};
 
 pub(super) struct Waiting {
@@ -36,6 +36,22 @@ impl Waiting {
             let has_lock = waiter.wanted.is_some_and(|wanted| other.held.iter().any(|held| held.excludes(wanted)));
             other.token != waiter.token && (has_lock || holders.contains(&other.transaction))
         })
+    }
+
+    /// What all sessions hold and wait for.
+    pub(super) fn locks(&self) -> Vec<Lock> {
+        let mut locks = Vec::new();
+        for session in self.sessions.values() {
+            let own = Some(session.transaction).filter(|id| *id != 0);
+            let held = session.held.iter().copied().map(Locked::Advisory).chain(own.map(Locked::Transaction));
+            let holders = self.for_rows.iter().filter(|(waits, _)| Some(*waits) == own).map(|(_, holder)| *holder);
+            let holders = BTreeSet::from_iter(holders).into_iter().map(Locked::Transaction);
+            let wanted = session.wanted.map(Locked::Advisory).into_iter().chain(holders);
+            let all = held.map(|locked| (locked, true)).chain(wanted.map(|locked| (locked, false)));
+            locks.extend(all.map(|(locked, is_granted)| Lock { process_id: session.process_id, locked, is_granted }));
+        }
+        locks.sort_by_key(|lock| lock.process_id);
+        locks
     }
 
     /// The process ids of the sessions that one waits for, ascending.

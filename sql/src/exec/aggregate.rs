@@ -58,6 +58,9 @@ impl<'a> Groups<'a> {
             for (state, call) in states.iter_mut().zip(&self.grouping.aggregates) {
                 self.held += state.take(call, &scope, row)?;
             }
+            if self.held > run.work_memory {
+                break;
+            }
         }
         Ok(self.held <= run.work_memory)
     }

@@ -1,12 +1,15 @@
 //! What functions may ask of the session while a statement runs.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use futures::FutureExt as _;
 
 use super::Build;
 use super::deferred::Deferred;
 use crate::catalog::{Catalog, PUBLIC, Rights, Table, oids};
 use crate::context::{EvalContext, SequenceCall, SessionCall};
-use crate::coordination::{Coordination, Mark};
+use crate::coordination::{Coordination, Lock, Mark};
 use crate::error::{Error, SqlState};
 use crate::format::FormatSettings;
 use crate::keywords::quote_ident;
@@ -15,6 +18,7 @@ use crate::parse::{Positions, SetScope, stored};
 use crate::plan::binder::Binder;
 use crate::sequences::{Numbers, position};
 use crate::settings::{SERVER_VERSION, View, Wishes};
+use crate::statistics::{Shown, StatementUse, TableUse};
 use crate::storage::{Database, blocking, repeated};
 use crate::types::Type;
 use crate::value::Value;
@@ -226,7 +230,30 @@ impl EvalContext for StatementContext {
     }
 }
 
+impl virtual_tables::Gateways for StatementContext {
+    fn sessions(&self) -> Result<Vec<Shown>, Error> {
+        blocking(&*self.database, self.remembered.coordination.sessions().map(Ok))
+    }
+
+    fn locks(&self) -> Result<Vec<Lock>, Error> {
+        blocking(&*self.database, self.remembered.coordination.locks().map(Ok))
+    }
+
+    fn statements(&self) -> Result<Vec<StatementUse>, Error> {
+        blocking(&*self.database, self.remembered.coordination.statements().map(Ok))
+    }
+
+    fn tables(&self) -> Result<BTreeMap<u32, TableUse>, Error> {
+        blocking(&*self.database, self.remembered.coordination.tables().map(Ok))
+    }
+}
+
 impl StatementContext {
+    /// Counts what the statement does with a table.
+    pub(super) fn count(&self, table: &Table, used: TableUse) {
+        *self.remembered.coordination.member.activity().tables.entry(table.id).or_default() += used;
+    }
+
     /// 42501 unless the user may do this with a sequence.
     fn admit_sequence(&self, call: &SequenceCall) -> Result<(), Error> {
         let (oid, privileges) = match *call {
@@ -290,6 +317,7 @@ impl StatementContext {
         let sources = virtual_tables::Sources {
             context: self,
             builds: &builds,
+            others: self,
             epochs: &|| blocking(&*self.database, self.database.epochs()),
             catalog: &self.catalog,
             settings: &self.settings,

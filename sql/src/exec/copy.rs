@@ -198,6 +198,7 @@ impl CopyOutState {
                 text.clear();
                 ends.clear();
                 for (value, column) in row.iter().zip(&*plan.columns) {
+                    value.admit_copy()?;
                     let start = text.len();
                     encode_text(value, &column.ty, &run.context.format, &mut text);
                     ends.push((!value.is_null()).then_some((start, text.len())));

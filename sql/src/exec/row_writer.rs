@@ -22,6 +22,7 @@ use crate::key;
 use crate::parse::ddl::Timing;
 use crate::plan::expression::Scope;
 use crate::plan::target::{Record, Target, Twins};
+use crate::statistics::TableUse;
 use crate::storage::{Isolation, Placement, ReadMode, Transaction};
 use crate::value::{Row, Value};
 
@@ -109,6 +110,7 @@ pub(super) struct RowWriter {
     /// Below serializable, the first exclusive entries that were removed. They are locked, so that whoever wants them waits instead of spoiling the commit.
     vacated: Vec<(Placement, Bytes)>,
     obligations: Obligations,
+    used: TableUse,
 }
 
 impl RowWriter {
@@ -117,7 +119,16 @@ impl RowWriter {
         let may_be_taken = target.table.primary_key.is_some() || target.table.indexes.iter().any(|index| index.unique);
         let to_check = if check == KeyCheck::Statement && may_be_taken { CHECKED_ROWS } else { 0 };
         let (inserted, moved, rekeyed, obligations) = Default::default();
-        RowWriter { target, to_check, inserted, moved, rekeyed, vacated: Vec::new(), obligations }
+        RowWriter {
+            target,
+            to_check,
+            inserted,
+            moved,
+            rekeyed,
+            vacated: Vec::new(),
+            obligations,
+            used: TableUse::default(),
+        }
     }
 
     /// Replaces `old` by `new`: without an old row it inserts, without a new one it deletes. Rows have all columns of the table, in its order and of
@@ -143,6 +154,12 @@ impl RowWriter {
             complete(&target, &Scope::of(context), new)?;
         }
         let new = new.as_deref();
+        *match (old, new) {
+            (None, _) => &mut self.used.inserted,
+            (_, None) => &mut self.used.deleted,
+            _ => &mut self.used.updated,
+        } += 1;
+        quorate_budget::check()?;
         self.obligations.note(table, old.map(|old| &old.row[..]), new)?;
         let (fate, record) = match (old, new) {
             (Some(old), Some(new)) if table.key_columns().iter().all(|column| old.row[*column] == new[*column]) => {
@@ -298,6 +315,7 @@ impl RowWriter {
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
+        context.count(&self.target.table, std::mem::take(&mut self.used));
         let obligations = self.flush(transaction).await?;
         if obligations.is_empty() {
             return Ok(());

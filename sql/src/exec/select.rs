@@ -18,6 +18,9 @@ use crate::plan::select::{SelectPlan, SortKey, Source};
 use crate::storage::Transaction;
 use crate::value::{Row, Value, row_memory};
 
+/// A batch ends with the row that makes it so large.
+const BATCH_BYTES: usize = 4 << 20;
+
 /// With a LIMIT, sorting keeps this many times its rows before it drops the rest.
 const TOP_SLACK: usize = 2;
 /// Below so many rows dropping is not worth it, unless they are large.
@@ -48,6 +51,8 @@ pub struct SelectStream {
     ready: Option<std::vec::IntoIter<Row>>,
     /// Whether the source gives what comes out of the stages: there was too much for them, and the engine does their work.
     moved: bool,
+    /// Rows for which WHERE holds, whose output did not fit into the last batch.
+    unprojected: std::vec::IntoIter<Row>,
     skip: u64,
     left: Option<u64>,
     done: bool,
@@ -77,6 +82,7 @@ impl SelectStream {
             pushed,
             ready: None,
             moved: false,
+            unprojected: Vec::new().into_iter(),
             skip,
             left,
             done: left == Some(0),
@@ -100,14 +106,15 @@ impl SelectStream {
                     None => break,
                 }
             } else if plan.streams() {
-                match self.filtered(plan, run, transaction).await? {
-                    Some(mut rows) => {
-                        // Functions may lock or notify: none is called for a row that LIMIT leaves out.
-                        rows.truncate(self.wanted());
-                        project(plan, run, rows)?
-                    }
-                    None => break,
+                if self.unprojected.len() == 0 {
+                    let Some(mut rows) = self.filtered(plan, run, transaction).await? else { break };
+                    // Functions may lock or notify: none is called for a row that LIMIT leaves out.
+                    rows.truncate(self.wanted());
+                    self.unprojected = rows.into_iter();
+                } else {
+                    crate::cancel::yield_now().await;
                 }
+                project_some(plan, run, &mut self.unprojected)?
             } else {
                 if self.ready.is_none() {
                     let Some(rows) = self.collect(plan, run, transaction).await? else {
@@ -133,7 +140,8 @@ impl SelectStream {
 
     /// Whether it is certain that no more rows come.
     pub fn is_done(&self) -> bool {
-        self.done || self.ready.as_ref().map_or_else(|| self.source.is_done(), |ready| ready.len() == 0)
+        let is_read = || self.source.is_done() && self.unprojected.len() == 0;
+        self.done || self.ready.as_ref().map_or_else(is_read, |ready| ready.len() == 0)
     }
 
     /// How many rows LIMIT still lets through, with those that OFFSET will take off.
@@ -250,7 +258,7 @@ impl SelectStream {
         match &plan.grouping {
             None => {
                 while let Some(rows) = self.filtered(plan, run, transaction).await? {
-                    if !output.take(project(plan, run, rows)?, run) {
+                    if !output.take_all(rows, run)? {
                         return Ok(None);
                     }
                     crate::cancel::yield_now().await;
@@ -269,7 +277,7 @@ impl SelectStream {
                     crate::cancel::yield_now().await;
                 }
                 for rows in groups.finish(run)?.chunks(BATCH_ROWS) {
-                    if !output.take(project(plan, run, rows.to_vec())?, run) {
+                    if !output.take_all(rows.to_vec(), run)? {
                         return Ok(None);
                     }
                 }
@@ -395,13 +403,29 @@ pub(super) fn keep(found: Vec<Found>, filter: &Expr, run: &Run) -> Result<Vec<Fo
 
 /// The output of rows: the visible columns, then hidden sort keys.
 fn project(plan: &SelectPlan, run: &Run, rows: Vec<Row>) -> Result<Vec<Row>, Error> {
+    let (mut rows, mut output) = (rows.into_iter(), Vec::new());
+    while rows.len() > 0 {
+        output.extend(project_some(plan, run, &mut rows)?);
+    }
+    Ok(output)
+}
+
+/// The same for as many of them as make a batch.
+fn project_some(plan: &SelectPlan, run: &Run, rows: &mut std::vec::IntoIter<Row>) -> Result<Vec<Row>, Error> {
     let as_they_are =
         plan.output.iter().enumerate().all(|(n, expr)| matches!(expr, Expr::Column(place) if *place == n));
-    if as_they_are && rows.first().is_none_or(|row| row.len() == plan.output.len()) {
-        return Ok(rows);
+    if as_they_are && rows.as_slice().first().is_none_or(|row| row.len() == plan.output.len()) {
+        return Ok(std::mem::take(rows).collect());
     }
-    let scope = run.scope();
-    rows.iter().map(|row| plan.output.iter().map(|expr| expr.eval(&scope, row)).collect()).collect()
+    let (scope, mut output, mut bytes) = (run.scope(), Vec::with_capacity(rows.len()), 0);
+    while bytes < BATCH_BYTES
+        && let Some(row) = rows.next()
+    {
+        let projected: Row = plan.output.iter().map(|expr| expr.eval(&scope, &row)).collect::<Result<_, _>>()?;
+        bytes += row_memory(&projected);
+        output.push(projected);
+    }
+    Ok(output)
 }
 
 /// Rows held back for DISTINCT and ORDER BY.
@@ -418,7 +442,17 @@ impl<'a> Collected<'a> {
         Collected { plan, wanted, rows: Vec::new(), seen: HashSet::new(), held: 0 }
     }
 
-    /// Adds rows, and says whether they may be held.
+    /// Adds the output of rows, and says whether it may be held.
+    fn take_all(&mut self, rows: Vec<Row>, run: &Run) -> Result<bool, Error> {
+        let mut rows = rows.into_iter();
+        while rows.len() > 0 {
+            if !self.take(project_some(self.plan, run, &mut rows)?, run) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     fn take(&mut self, rows: Vec<Row>, run: &Run) -> bool {
         for row in rows {
             if self.plan.distinct {

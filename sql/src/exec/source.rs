@@ -16,6 +16,7 @@ use crate::plan::access::{Access, KeyValues, Path, RangePath};
 use crate::plan::expression::Slot;
 use crate::plan::select::Source;
 use crate::plan::series::Series;
+use crate::statistics::TableUse;
 use crate::storage::{Pages, Placement, ReadMode, Scan, ScanCursor, StoredRow, Transaction};
 use crate::value::{Row, Value};
 
@@ -214,7 +215,11 @@ impl TableReader {
         }
         let lookup =
             access.lookup.as_ref().filter(|(slot, _)| matches!(run.slots[*slot], Slot::Value(Value::Array(_))));
-        match lookup.map_or(&access.path, |(_, path)| path) {
+        let path = lookup.map_or(&access.path, |(_, path)| path);
+        let is_whole = matches!(path, Path::Range(range) if range.prefix.is_empty() && range.lower.is_none() && range.upper.is_none());
+        let used = TableUse { scans: is_whole.into(), look_ups: (!is_whole).into(), ..TableUse::default() };
+        run.context.count(&access.table, used);
+        match path {
             Path::Index(path) => {
                 let repeatable = !matches!(run.plan.body, Body::CopyOut(..));
                 Ok(TableReader::Index(Box::new(IndexReader::new(access, path, &run.scope(), limit, repeatable)?)))

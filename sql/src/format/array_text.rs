@@ -95,6 +95,7 @@ pub(super) fn parse_array(text: &str, element: &Type, settings: &FormatSettings)
                 }
                 let null = !quoted && item.eq_ignore_ascii_case("null");
                 values.push(if null { Value::Null } else { parse_value(&item, element, settings)? });
+                quorate_budget::check()?;
                 item.clear();
                 (kept, quoted, closed) = (0, false, false);
                 if next.is_none() {

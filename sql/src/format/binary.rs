@@ -261,6 +261,7 @@ fn decode_array(mut bytes: &[u8], element: &Type) -> Result<Value, Error> {
     };
     let mut values = Vec::new();
     for _ in 0..count {
+        quorate_budget::check()?;
         if bytes.len() < 4 {
             return Err(short());
         }

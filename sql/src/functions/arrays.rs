@@ -142,6 +142,7 @@ fn grown(array: &Array, more: usize, values: impl Iterator<Item = Value>) -> Res
         let message = format!("array size exceeds the maximum allowed ({ELEMENTS_MAX})");
         return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
+    quorate_budget::admit((array.values().len() + more) * size_of::<Value>())?;
     Ok(like(array, values.collect()))
 }
 
@@ -225,6 +226,8 @@ pub(super) fn array_to_string(context: Context<'_>, a: &[Value]) -> Result<Value
         return Ok(Value::Null);
     }
     let null = a.get(2).filter(|null| !null.is_null()).map(text).transpose()?;
+    let nulls = array(&a[0])?.values().iter().filter(|value| value.is_null()).count();
+    bounded(a[0].memory().saturating_add(nulls.saturating_mul(null.map_or(0, str::len))))?;
     let parts: Vec<String> = array(&a[0])?
         .values()
         .iter()

@@ -326,6 +326,7 @@ const TABLE: &[Entry] = functions! {
     volatile "pg_cancel_backend"(INT4) -> BOOL, sessions::cancel;
     volatile "pg_terminate_backend"(INT4) -> BOOL, sessions::terminate;
     volatile "pg_blocking_pids"(INT4) -> ANY, sessions::blockers;
+    volatile "pg_stat_statements_reset"() -> TEXT, sessions::reset_statements;
     fixed "pg_encoding_to_char"(INT4) -> NAME, system::encoding_to_char;
     lenient "inet_server_addr"() -> TEXT, system::inet_none;
     lenient "inet_client_addr"() -> TEXT, system::inet_none;

@@ -57,3 +57,7 @@ pub(super) fn terminate(context: &dyn EvalContext, a: &[Value]) -> Result<Value,
 pub(super) fn blockers(context: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {
     context.coordinate(SessionCall::Blockers(process_id(a)))
 }
+
+pub(super) fn reset_statements(context: &dyn EvalContext, _: &[Value]) -> Result<Value, Error> {
+    context.coordinate(SessionCall::ResetStatements)
+}

@@ -4,7 +4,7 @@ use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::to_text;
 use crate::keywords::quote_ident;
-use crate::value::{Array, Value, mismatch};
+use crate::value::{Array, Value, mismatch, row_memory};
 
 type Result<T> = std::result::Result<T, Error>;
 type Context<'a> = &'a dyn EvalContext;
@@ -42,7 +42,11 @@ fn too_long() -> Error {
 
 /// Refuses a result before it is made, so that no allocation fails.
 pub(super) fn bounded(length: usize) -> Result<()> {
-    if length > BYTES_MAX { Err(too_long()) } else { Ok(()) }
+    if length > BYTES_MAX {
+        return Err(too_long());
+    }
+    // It is copied once it is complete.
+    Ok(quorate_budget::admit(2 * length)?)
 }
 
 pub(super) fn concat(_: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
@@ -230,6 +234,7 @@ fn pad(a: &[Value]) -> Result<(String, String)> {
     if wanted.saturating_mul(4) > BYTES_MAX {
         return Err(too_long());
     }
+    bounded(subject.len() + (wanted - length).div_ceil(fill.chars().count()) * fill.len())?;
     Ok((fill.chars().cycle().take(wanted - length).collect(), subject.to_owned()))
 }
 
@@ -245,9 +250,7 @@ pub(super) fn rpad(_: Context<'_>, a: &[Value]) -> Result<Value> {
 
 pub(super) fn repeat(_: Context<'_>, a: &[Value]) -> Result<Value> {
     let (subject, n) = (text(&a[0])?, int(&a[1])?.max(0) as usize);
-    if subject.len().saturating_mul(n) > BYTES_MAX {
-        return Err(too_long());
-    }
+    bounded(subject.len().saturating_mul(n))?;
     Ok(Value::text(subject.repeat(n)))
 }
 
@@ -256,8 +259,8 @@ pub(super) fn replace(_: Context<'_>, a: &[Value]) -> Result<Value> {
     if from.is_empty() {
         return Ok(a[0].clone());
     }
-    if to.len() > from.len() && subject.matches(from).count().saturating_mul(to.len()) > BYTES_MAX {
-        return Err(too_long());
+    if to.len() > from.len() {
+        bounded(subject.matches(from).count().saturating_mul(to.len()))?;
     }
     Ok(Value::text(subject.replace(from, to)))
 }
@@ -301,7 +304,7 @@ pub(super) fn split_part(_: Context<'_>, a: &[Value]) -> Result<Value> {
     } else if n > 0 {
         subject.split(delimiter).nth(nth)
     } else {
-        subject.split(delimiter).collect::<Vec<_>>().into_iter().rev().nth(nth)
+        subject.split(delimiter).count().checked_sub(nth + 1).and_then(|nth| subject.split(delimiter).nth(nth))
     };
     Ok(Value::text(part.unwrap_or("")))
 }
@@ -330,6 +333,7 @@ pub(super) fn overlay(_: Context<'_>, a: &[Value]) -> Result<Value> {
 
 /// `concat(...)`: NULLs count as nothing.
 pub(super) fn concat_all(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    bounded(row_memory(a))?;
     Ok(Value::text(a.iter().map(|value| shown(context, value)).collect::<String>()))
 }
 
@@ -338,6 +342,7 @@ pub(super) fn concat_ws(context: Context<'_>, a: &[Value]) -> Result<Value> {
     if a[0].is_null() {
         return Ok(Value::Null);
     }
+    bounded(row_memory(a) + a.len() * a[0].memory())?;
     let parts: Vec<String> =
         a[1..].iter().filter(|value| !value.is_null()).map(|value| shown(context, value)).collect();
     Ok(Value::text(parts.join(text(&a[0])?)))
@@ -389,6 +394,7 @@ pub(super) fn format_function(context: Context<'_>, a: &[Value]) -> Result<Value
         };
         next = at.saturating_add(1);
         let argument = a.get(at).ok_or_else(|| bad("too few arguments for format()".to_owned()))?;
+        argument.admit_copy()?;
         let shown = match (kind, argument) {
             ('s', argument) => shown(context, argument),
             ('I', Value::Null) => {
@@ -548,13 +554,15 @@ pub(super) fn string_to_array(_: Context<'_>, a: &[Value]) -> Result<Value> {
         Some(null) if !null.is_null() => Some(text(null)?),
         _ => None,
     };
-    let item = |part: &str| if Some(part) == null { Value::Null } else { Value::text(part) };
-    let parts: Vec<Value> = match &a[1] {
-        _ if subject.is_empty() => Vec::new(),
+    let item =
+        |part: &str| quorate_budget::check().map(|()| if Some(part) == null { Value::Null } else { Value::text(part) });
+    let parts: std::result::Result<Vec<Value>, _> = match &a[1] {
+        _ if subject.is_empty() => Ok(Vec::new()),
         Value::Null => subject.chars().take(PARTS_MAX + 1).map(|c| item(c.encode_utf8(&mut [0; 4]))).collect(),
-        delimiter if text(delimiter)?.is_empty() => vec![item(subject)],
+        delimiter if text(delimiter)?.is_empty() => item(subject).map(|whole| vec![whole]),
         delimiter => subject.split(text(delimiter)?).take(PARTS_MAX + 1).map(item).collect(),
     };
+    let parts = parts?;
     if parts.len() > PARTS_MAX {
         return Err(too_long());
     }

@@ -71,13 +71,15 @@ pub(super) struct QuorateDialect {
     postgresql: PostgreSqlDialect,
     /// How many more operands may be read.
     left: Cell<usize>,
+    /// Why the reading was stopped, if that was for want of memory.
+    pub(super) exhausted: Cell<Option<quorate_budget::Exhausted>>,
 }
 
 impl QuorateDialect {
     /// For a statement of so many tokens.
     pub(super) fn new(tokens: usize) -> QuorateDialect {
         let left = Cell::new(tokens.saturating_mul(READINGS).saturating_add(READINGS_FREE));
-        QuorateDialect { postgresql: PostgreSqlDialect {}, left }
+        QuorateDialect { postgresql: PostgreSqlDialect {}, left, exhausted: Cell::new(None) }
     }
 
     /// Looks behind the parentheses that open after so many further tokens. Reads no further than that.
@@ -154,6 +156,10 @@ impl Dialect for QuorateDialect {
     ///
     /// Parentheses that begin with others are a subquery where these go on as one; the library sees one only at SELECT.
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
+        if let Err(exhausted) = quorate_budget::check() {
+            self.exhausted.set(Some(exhausted));
+            self.left.set(0);
+        }
         match self.left.get().checked_sub(1) {
             Some(left) => self.left.set(left),
             // The one error behind which nothing else is tried.

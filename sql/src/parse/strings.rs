@@ -33,8 +33,7 @@ pub(super) fn join_lines(text: &str) -> Result<Cow<'_, str>, Error> {
     if !(may_go_on || may_have_nul) || text.contains(BLOT) {
         return Ok(Cow::Borrowed(text));
     }
-    let mut scanner = Scanner { bytes: text.as_bytes(), at: 0, gaps: Vec::new(), nul: None };
-    scanner.run();
+    let scanner = Scanner::through(text);
     if let Some(nul) = scanner.nul {
         return Err(Error::syntax("invalid Unicode escape value").at(Positions::new(&text[..nul]).length + 1));
     }
@@ -49,6 +48,12 @@ pub(super) fn join_lines(text: &str) -> Result<Cow<'_, str>, Error> {
     }
     joined.push_str(&text[copied..]);
     Ok(Cow::Owned(joined))
+}
+
+/// How many tokens a text has, or a few more.
+pub(super) fn tokens_at_most(text: &str) -> usize {
+    let scanner = Scanner::through(text);
+    scanner.steps + 2 * scanner.gaps.len() + 1
 }
 
 /// What is to be made of a token that follows `before` in its statement.
@@ -102,6 +107,8 @@ struct Scanner<'a> {
     gaps: Vec<(usize, usize)>,
     /// The first escape of a NUL.
     nul: Option<usize>,
+    /// Words, constants, comments, and single characters besides.
+    steps: usize,
 }
 
 /// What a backslash does in a constant.
@@ -129,13 +136,21 @@ fn is_of_word(byte: u8) -> bool {
 }
 
 impl Scanner<'_> {
+    fn through(text: &str) -> Scanner<'_> {
+        let mut scanner = Scanner { bytes: text.as_bytes(), at: 0, gaps: Vec::new(), nul: None, steps: 0 };
+        scanner.run();
+        scanner
+    }
+
     fn run(&mut self) {
         while let Some(&byte) = self.bytes.get(self.at) {
+            self.steps += 1;
             let rest = &self.bytes[self.at..];
             match byte {
                 b'\'' => self.constant(Backslash::Nothing),
                 b'"' => self.skip_behind(1, b"\""),
                 b'$' => self.dollars(),
+                b'0'..=b'9' => self.at += rest.iter().take_while(|byte| byte.is_ascii_digit()).count(),
                 _ if rest.starts_with(b"--") => self.at = self.line_end(self.at),
                 _ if rest.starts_with(b"/*") => self.comment(),
                 _ if begins_word(byte) => {

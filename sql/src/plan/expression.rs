@@ -275,9 +275,17 @@ impl Expr {
             Expr::Function(function, arguments) => {
                 let arguments: Vec<Value> =
                     arguments.iter().map(|argument| argument.eval(scope, row)).collect::<Result<_, _>>()?;
+                // To measure an array takes as long as to go through it: functions that do that ask themselves.
+                arguments.iter().filter(|value| !matches!(value, Value::Array(_))).try_for_each(Value::admit_copy)?;
                 function.call(scope.context, &arguments)?
             }
-            Expr::Cast(cast) => cast.0.apply(scope.context, cast.1.eval(scope, row)?)?,
+            Expr::Cast(cast) => {
+                let operand = cast.1.eval(scope, row)?;
+                if !matches!((&operand, &cast.0.to), (Value::Array(_), Type::Array(_))) {
+                    operand.admit_copy()?;
+                }
+                cast.0.apply(scope.context, operand)?
+            }
             Expr::And(operands) => {
                 let mut result = Some(true);
                 for operand in operands {
@@ -369,6 +377,7 @@ impl Expr {
             Expr::Series(series) => series.array(scope, row)?,
             Expr::Special(special) => special.eval(scope, row)?,
         };
+        quorate_budget::check()?;
         Ok(Cow::Owned(owned))
     }
 

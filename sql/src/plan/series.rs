@@ -57,6 +57,7 @@ impl SeriesPlan {
         let mut values = Vec::new();
         if let Some(mut series) = self.start(scope, row)? {
             while series.take(self, scope.context, STEP, &mut values)? {
+                quorate_budget::check()?;
                 if values.len() > HELD_MAX {
                     let message = format!("a series of more than {HELD_MAX} values can only stand alone in FROM");
                     return Err(Error::new(SqlState::OUT_OF_MEMORY, message));

@@ -1,7 +1,9 @@
 //! Statements that are parsed, planned and kept.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use quorate_budget::Kept;
 
 use crate::answer::Column;
 use crate::catalog::Catalog;
@@ -9,6 +11,7 @@ use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::parse::{Parsed, Statement, parse};
 use crate::plan::Plan;
+use crate::statistics::Counters;
 use crate::storage::Past;
 use crate::types::Type;
 
@@ -25,17 +28,19 @@ pub(super) struct Compiled {
     pub(super) explicit: Vec<Option<Type>>,
     /// What the client of a prepared statement was told of its result.
     described: Option<Arc<[Column]>>,
-    plan: Mutex<Option<Arc<Plan>>>,
+    plan: Mutex<Option<(Arc<Plan>, Kept)>>,
+    /// Where its runs are counted.
+    pub(super) sums: OnceLock<Arc<Counters>>,
 }
 
 impl Compiled {
     pub(super) fn new(parsed: Parsed, explicit: &[Option<Type>]) -> Compiled {
-        Compiled { parsed, explicit: explicit.to_vec(), described: None, plan: Mutex::new(None) }
+        Compiled { parsed, explicit: explicit.to_vec(), described: None, plan: Mutex::new(None), sums: OnceLock::new() }
     }
 
     /// A statement within this one, with the same parameters.
     pub(super) fn of(&self, statement: Arc<Statement>) -> Compiled {
-        Compiled::new(Parsed { statement, positions: self.parsed.positions.clone() }, &self.explicit)
+        Compiled::new(Parsed::inner(statement, self.parsed.positions.clone()), &self.explicit)
     }
 
     /// The same with the types of parameters and result settled as `plan` has them: later plans keep them.
@@ -57,9 +62,14 @@ impl Compiled {
         }
     }
 
+    pub(super) fn is_query(&self) -> bool {
+        matches!(*self.parsed.statement, Statement::Query(..) | Statement::Fetch(_))
+    }
+
     /// The plan at hand, if it holds under `catalog`.
     fn fitting(&self, catalog: &Catalog) -> Option<Arc<Plan>> {
-        self.plan.lock().unwrap_or_else(PoisonError::into_inner).clone().filter(|plan| plan.fits(catalog))
+        let kept = self.plan.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.as_ref().map(|(plan, _)| plan).filter(|plan| plan.fits(catalog)).cloned()
     }
 
     /// The plan under `catalog`: the one at hand if it fits, else a new one.
@@ -75,10 +85,11 @@ impl Compiled {
         if let Some(plan) = self.fitting(catalog) {
             return Ok(plan);
         }
-        let plan = Arc::new(Plan::new(&self.parsed, catalog, context, &self.explicit, pasts)?);
+        let (plan, kept) = Kept::of(|| Plan::new(&self.parsed, catalog, context, &self.explicit, pasts).map(Arc::new));
+        let plan = plan?;
         // The same words mean another past the next time.
         if self.parsed.positions.as_of().is_empty() {
-            *self.plan.lock().unwrap_or_else(PoisonError::into_inner) = Some(plan.clone());
+            *self.plan.lock().unwrap_or_else(PoisonError::into_inner) = Some((plan.clone(), kept));
         }
         Ok(plan)
     }
@@ -120,6 +131,11 @@ impl Prepared {
     /// Whether there is nothing to run.
     pub fn is_empty(&self) -> bool {
         self.compiled.is_none()
+    }
+
+    /// Whether it is a query, or goes on with one.
+    pub fn is_query(&self) -> bool {
+        self.compiled.as_ref().is_some_and(|compiled| compiled.is_query())
     }
 
     /// Whether it may change what queries under way are about to read.

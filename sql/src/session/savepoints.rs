@@ -40,6 +40,9 @@ impl Session {
     /// After an error. Without a savepoint the transaction is rolled back at once, so that its locks hold nobody up; a block stays, failed. Once more
     /// for the same error changes nothing.
     pub async fn fail(&mut self, error: &Error) {
+        if error.code == SqlState::OUT_OF_MEMORY {
+            self.cache.clear();
+        }
         if !self.fail_at_savepoint(error) {
             let in_block = self.block != Block::None;
             self.roll_back().await;

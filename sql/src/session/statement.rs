@@ -150,6 +150,7 @@ impl Session {
         parameters: Vec<Value>,
         end: End,
     ) -> Result<Execution, Error> {
+        self.begin_statement(compiled);
         match self.run_or_fail(compiled, parameters, end).await {
             Ok(execution) => {
                 self.release_locks().await;
@@ -633,6 +634,7 @@ pub(super) fn interrupted(interrupt: Interrupt) -> Error {
         Interrupt::Cancelled => "canceling statement due to user request",
         Interrupt::StatementTimedOut => "canceling statement due to statement timeout",
         Interrupt::TransactionTimedOut => "canceling statement due to transaction timeout",
+        Interrupt::Exhausted(exhausted) => return exhausted.into(),
     };
     Error::new(SqlState::QUERY_CANCELED, message)
 }

@@ -390,6 +390,11 @@ impl Script {
         !self.over && self.statements.get(self.next).is_some_and(|statement| statement.parsed.statement.may_change())
     }
 
+    /// Whether the next of them is a query, or goes on with one.
+    pub fn next_is_query(&self) -> bool {
+        !self.over && self.statements.get(self.next).is_some_and(|statement| statement.is_query())
+    }
+
     /// Runs the next statement. What the one before gave must have been pulled to its end. `None` when all are done.
     ///
     /// # Errors

@@ -38,7 +38,7 @@ impl Session {
             Statement::Reset(name) => done(self.change_settings(|settings| settings.reset(name.as_deref())), "RESET"),
             Statement::Show(name) => Some(self.show(name.as_deref()).map(Execution::Rows)),
             Statement::Prepare { name, types, statement } => {
-                let parsed = Parsed { statement: statement.clone(), positions: positions.clone() };
+                let parsed = Parsed::inner(statement.clone(), positions.clone());
                 let types: Vec<Option<Type>> = types.iter().cloned().map(Some).collect();
                 let result = match Box::pin(self.prepare_parsed(parsed, &types)).await {
                     Ok(prepared) => self.store_statement(name, Arc::new(prepared)),
@@ -192,7 +192,7 @@ impl Session {
         }
         if let Statement::Declare(declare) = &*parsed.statement {
             // It has the parameters of its query, and no columns.
-            let query = Parsed { statement: declare.query.clone(), positions: parsed.positions.clone() };
+            let query = Parsed::inner(declare.query.clone(), parsed.positions.clone());
             let parameters = Box::pin(self.prepare_parsed(query, types)).await?.parameters;
             let types: Vec<Option<Type>> = parameters.iter().cloned().map(Some).collect();
             let compiled = Some(Arc::new(Compiled::new(parsed, &types)));

@@ -1,6 +1,6 @@
 //! Tables about what does not exist here: partitions, triggers, views and so on. They have columns and never a row.
 //!
-//! So do those that count what tables and indexes were used for, which is not counted, and those of comments.
+//! So do those that count what indexes and blocks were used for, which is not counted, and those of comments.
 
 use super::Definition;
 
@@ -119,28 +119,10 @@ pub(super) static TABLES: &[Definition] = &[
     ),
     catalog("pg_shdescription", 2396, "objoid oid, classoid oid, description text"),
     catalog(
-        "pg_stat_all_tables",
-        12142,
-        "relid oid, schemaname name, relname name, seq_scan int8, seq_tup_read int8, idx_scan int8, \
-         idx_tup_fetch int8, n_tup_ins int8, n_tup_upd int8, n_tup_del int8, n_tup_hot_upd int8, n_live_tup int8, \
-         n_dead_tup int8, n_mod_since_analyze int8, n_ins_since_vacuum int8, last_vacuum timestamptz, \
-         last_autovacuum timestamptz, last_analyze timestamptz, last_autoanalyze timestamptz, vacuum_count int8, \
-         autovacuum_count int8, analyze_count int8, autoanalyze_count int8",
-    ),
-    catalog(
         "pg_stat_user_indexes",
         12192,
         "relid oid, indexrelid oid, schemaname name, relname name, indexrelname name, idx_scan int8, \
          idx_tup_read int8, idx_tup_fetch int8",
-    ),
-    catalog(
-        "pg_stat_user_tables",
-        12161,
-        "relid oid, schemaname name, relname name, seq_scan int8, seq_tup_read int8, idx_scan int8, \
-         idx_tup_fetch int8, n_tup_ins int8, n_tup_upd int8, n_tup_del int8, n_tup_hot_upd int8, n_live_tup int8, \
-         n_dead_tup int8, n_mod_since_analyze int8, n_ins_since_vacuum int8, last_vacuum timestamptz, \
-         last_autovacuum timestamptz, last_analyze timestamptz, last_autoanalyze timestamptz, vacuum_count int8, \
-         autovacuum_count int8, analyze_count int8, autoanalyze_count int8",
     ),
     catalog(
         "pg_statio_user_tables",

@@ -1,0 +1,163 @@
+//! How each change of a group's leader went, as one member saw it. For people: nothing is decided by it.
+//!
+//! Every member tells what it saw, so a majority knows of each. Only the new leader sees all steps. One that has known no leader since its start tells nothing.
+
+use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::types::{GroupId, InstanceId};
+
+/// A handover, or the end of a process, explains an election that begins so soon after it.
+const EXPLAINS_FOR: Duration = Duration::from_secs(2);
+
+/// Why a group needed another leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trigger {
+    /// The old one asked for it.
+    Handover,
+    /// Its machine said that its process has ended.
+    ProcessEnded,
+    /// Nothing was heard of it.
+    Silence,
+}
+
+/// One change of leaders.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failover {
+    /// Whose.
+    pub group: GroupId,
+    /// That of the new leader.
+    pub term: u64,
+    /// Why.
+    pub trigger: Trigger,
+    /// Where the old one was.
+    pub old: InstanceId,
+    /// Where the new one is.
+    pub new: InstanceId,
+    /// When the old one was last heard, or handed over.
+    pub began: SystemTime,
+    /// From then until this member took it for gone.
+    pub detection: Duration,
+    /// From then until the new one was elected.
+    pub election: Duration,
+    /// From then until it had applied all of earlier terms, and served; only it knows, and only if it got so far.
+    pub takeover: Option<Duration>,
+}
+
+#[derive(Default)]
+struct Seen {
+    /// The last leader that was known, and its term.
+    leader: Option<(InstanceId, u64)>,
+    heard: Option<Instant>,
+    cause: Option<(Trigger, Instant)>,
+    vacant_since: Option<Instant>,
+    /// This member was elected then, and does not serve yet.
+    taking_over: Option<(Failover, Instant)>,
+}
+
+/// What one member has seen.
+#[derive(Default)]
+pub(crate) struct Witnessed(Mutex<Seen>);
+
+impl Witnessed {
+    /// The leader of a term was heard.
+    pub(crate) fn hear(&self, term: u64, at: Instant) {
+        let mut seen = self.0.lock();
+        if seen.leader.is_some_and(|(_, known)| known == term) {
+            seen.heard = Some(at);
+        }
+    }
+
+    /// An election is about to begin for this reason.
+    pub(crate) fn expect(&self, trigger: Trigger) {
+        let mut seen = self.0.lock();
+        if seen.cause.is_none_or(|(_, at)| at.elapsed() > EXPLAINS_FOR) {
+            seen.cause = Some((trigger, Instant::now()));
+        }
+    }
+
+    /// The last leader that was known, and for how long it has been missed; `None` if that is this member, or it knows none.
+    pub(crate) fn silence(&self) -> Option<(InstanceId, Duration)> {
+        let seen = self.0.lock();
+        Some((seen.leader?.0, seen.heard.or(seen.vacant_since)?.elapsed()))
+    }
+
+    pub(crate) fn is_taking_over(&self) -> bool {
+        self.0.lock().taking_over.is_some()
+    }
+
+    /// Takes note of who leads in which term, and of the term in which this member `serves`. Gives the changes that are complete with that.
+    pub(crate) fn see(
+        &self,
+        (group, own): (GroupId, InstanceId),
+        leader: Option<(InstanceId, u64)>,
+        serves: Option<u64>,
+    ) -> Vec<Failover> {
+        let (mut seen, now) = (self.0.lock(), Instant::now());
+        let is_deposed = |(failover, _): &mut (Failover, Instant)| leader != Some((own, failover.term));
+        let mut complete = Vec::from_iter(seen.taking_over.take_if(is_deposed).map(|(failover, _)| failover));
+        match leader {
+            None => seen.vacant_since = seen.vacant_since.or(Some(now)),
+            Some(_) if leader == seen.leader => seen.vacant_since = None,
+            Some((new, term)) => {
+                let before = std::mem::replace(
+                    &mut *seen,
+                    Seen { leader, heard: (new != own).then_some(now), ..Seen::default() },
+                );
+                if let Some((old, _)) = before.leader {
+                    let vacant = before.vacant_since.unwrap_or(now);
+                    let cause = before.cause.filter(|(_, at)| vacant.saturating_duration_since(*at) <= EXPLAINS_FOR);
+                    let (trigger, noticed) = cause.unwrap_or((Trigger::Silence, vacant));
+                    let began = before
+                        .heard
+                        .filter(|_| trigger != Trigger::Handover)
+                        .map_or(noticed, |heard| heard.min(noticed));
+                    let (detection, election) = (noticed - began, now - noticed);
+                    let began = SystemTime::now() - (now - began);
+                    let failover =
+                        Failover { group, term, trigger, old, new, began, detection, election, takeover: None };
+                    match new == own {
+                        true => seen.taking_over = Some((failover, now)),
+                        false => complete.push(failover),
+                    }
+                }
+            }
+        }
+        let served = seen.taking_over.take_if(|(failover, _)| serves == Some(failover.term));
+        complete.extend(served.map(|(failover, elected)| Failover { takeover: Some(now - elected), ..failover }));
+        complete
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_step_is_timed_and_an_old_cause_explains_nothing() {
+        let (member, own, ms) = (Witnessed::default(), (GroupId::MANAGEMENT, 2), Duration::from_millis);
+        assert_eq!(member.see(own, Some((1, 4)), None), []);
+        member.expect(Trigger::Handover);
+        tokio::time::advance(ms(5000)).await;
+        member.hear(4, Instant::now());
+        tokio::time::advance(ms(900)).await;
+        assert_eq!(member.silence(), Some((1, ms(900))));
+        assert_eq!(member.see(own, None, None), []);
+        tokio::time::advance(ms(20)).await;
+        assert_eq!(member.see(own, Some((2, 5)), None), []);
+        tokio::time::advance(ms(7)).await;
+        let [won] = &member.see(own, Some((2, 5)), Some(5))[..] else { panic!("one is complete") };
+        assert_eq!((won.trigger, won.old, won.new, won.term), (Trigger::Silence, 1, 2, 5));
+        assert_eq!((won.detection, won.election, won.takeover), (ms(900), ms(20), Some(ms(7))));
+
+        member.expect(Trigger::Handover);
+        tokio::time::advance(ms(3)).await;
+        let [given] = &member.see(own, Some((3, 6)), None)[..] else { panic!("one is complete") };
+        assert_eq!(
+            (given.trigger, given.detection, given.election, given.takeover),
+            (Trigger::Handover, ms(0), ms(3), None)
+        );
+    }
+}

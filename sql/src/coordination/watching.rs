@@ -1,0 +1,78 @@
+//! What all gateways say of their sessions and sums, for the tables that show it. One that does not answer is left out, with a warning.
+
+use std::collections::BTreeMap;
+
+use futures::StreamExt;
+
+use super::Coordination;
+use crate::board::{AdvisoryLock, Answer, Question};
+use crate::statistics::{Shown, StatementUse, TableUse};
+
+/// What a session holds or waits for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Locked {
+    Advisory(AdvisoryLock),
+    /// Rows are waited for by waiting for the transaction that has them, as in PostgreSQL.
+    Transaction(u64),
+}
+
+/// A line of `pg_locks`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Lock {
+    pub process_id: i32,
+    pub locked: Locked,
+    pub is_granted: bool,
+}
+
+impl Coordination {
+    async fn answers(&self, question: &Question) -> Vec<Answer> {
+        let answers: Vec<_> = self.ask_all(question).collect().await;
+        let silent = answers.iter().filter(|answer| answer.is_none()).count();
+        if silent > 0 {
+            self.warn(format!("{silent} of {} instances did not answer: their part is missing", answers.len()));
+        }
+        answers.into_iter().flatten().collect()
+    }
+
+    /// All sessions, by process id.
+    pub(crate) async fn sessions(&self) -> Vec<Shown> {
+        let mut all = Vec::new();
+        for answer in self.answers(&Question::Activity).await {
+            if let Answer::Activity(sessions) = answer {
+                all.extend(sessions);
+            }
+        }
+        all.sort_by_key(|session| session.process_id);
+        all
+    }
+
+    /// By user and text.
+    pub(crate) async fn statements(&self) -> Vec<StatementUse> {
+        let mut all: BTreeMap<(String, String), StatementUse> = BTreeMap::new();
+        for answer in self.answers(&Question::Statements).await {
+            let Answer::Statements(statements) = answer else { continue };
+            for sums in statements {
+                all.entry((sums.user.clone(), sums.text.clone())).and_modify(|known| known.add(&sums)).or_insert(sums);
+            }
+        }
+        all.into_values().collect()
+    }
+
+    pub(super) async fn reset_statements(&self) {
+        self.answers(&Question::ResetStatements).await;
+    }
+
+    /// By the ids of tables.
+    pub(crate) async fn tables(&self) -> BTreeMap<u32, TableUse> {
+        let mut all: BTreeMap<u32, TableUse> = BTreeMap::new();
+        for answer in self.answers(&Question::Tables).await {
+            let Answer::Tables(tables) = answer else { continue };
+            tables.into_iter().for_each(|(table, used)| *all.entry(table).or_default() += used);
+        }
+        all
+    }
+
+    pub(crate) async fn locks(&self) -> Vec<Lock> {
+        self.waiting().await.locks()
+    }
+}

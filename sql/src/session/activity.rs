@@ -1,0 +1,64 @@
+//! What a session tells those who watch it. Its host says when a statement has ended, since only that knows when the last row has left.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Session;
+use super::api::TransactionStatus;
+use super::prepared::Compiled;
+use crate::board::Member;
+use crate::statistics::{SlowStatement, State};
+
+/// Tells from any thread what a session is doing.
+#[derive(Clone)]
+pub struct Watcher(std::sync::Weak<Member>);
+
+impl Watcher {
+    /// The statement that is running or ran last, without its constants.
+    pub fn statement(&self) -> String {
+        self.0.upgrade().map(|member| member.activity().normalised()).unwrap_or_default()
+    }
+}
+
+impl Session {
+    fn member(&self) -> &Arc<Member> {
+        &self.remembered.coordination.member
+    }
+
+    pub(super) fn begin_statement(&self, compiled: &Compiled) {
+        let (member, source) = (self.member(), &compiled.parsed.source);
+        let sums = compiled.sums.get_or_init(|| self.database.gateways().board().statements.of(&member.user, source));
+        member.activity().begin_statement(source.clone(), sums.clone());
+    }
+
+    /// The statement has given or changed so many rows, or has failed. It is described if it took as long as `slow`.
+    pub fn end_statement(&self, rows: Option<u64>, slow: Duration) -> Option<SlowStatement> {
+        self.member().activity().end_statement(rows, slow)
+    }
+
+    /// It is its client's turn.
+    pub fn rest(&self) {
+        self.member().activity().rest(match self.status() {
+            TransactionStatus::Idle => State::Idle,
+            TransactionStatus::InBlock => State::InTransaction,
+            TransactionStatus::Failed => State::Aborted,
+        });
+    }
+
+    /// Says who its client is: at first, and when `application_name` has changed.
+    pub fn introduce(&self, client: Option<SocketAddr>) {
+        let (name, mut activity) = (self.application_name(), self.member().activity());
+        (activity.client, activity.application_name) = (client.or(activity.client), name);
+    }
+
+    /// Its user, its database and its process id.
+    pub fn who(&self) -> (&str, &str, i32) {
+        (&self.identity.user, &self.identity.database, self.identity.process_id)
+    }
+
+    /// For other threads.
+    pub fn watcher(&self) -> Watcher {
+        Watcher(Arc::downgrade(self.member()))
+    }
+}
