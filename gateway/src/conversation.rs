@@ -132,6 +132,7 @@ impl Conversation {
 
     /// The next message, unless the client takes longer than the session's settings allow.
     async fn next(&mut self) -> Result<Frame, Close> {
+        self.io.keep_alive(self.session.keep_alive())?;
         let in_transaction = self.session.status() != TransactionStatus::Idle;
         let Some(limit) = self.session.idle_timeout().filter(|_| self.idle) else { return self.message().await };
         // A client that is still taking its results is not idle.

@@ -247,6 +247,7 @@ impl Conversation {
                 }
             }
             PortalState::Rows(mut rows) => {
+                self.session.resume_statement(&portal.statement);
                 rows.go_on(&self.session);
                 rows
             }

@@ -9,9 +9,11 @@ use std::future::Future;
 use std::io::{self, BufRead as _, Write as _};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use quorate_sql::error::Error;
+use quorate_sql::settings::KeepAlive;
 use quorate_tls::Encryption;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -48,6 +50,16 @@ impl From<Ending> for Close {
     }
 }
 
+/// By default a client whose host has died is noticed within two minutes.
+pub(crate) fn set_keep_alive(stream: &TcpStream, wanted: KeepAlive) -> io::Result<()> {
+    let or = |value: u32, default: u32| if value == 0 { default } else { value };
+    let keep_alive = socket2::TcpKeepalive::new()
+        .with_time(Duration::from_secs(or(wanted.idle, 60).into()))
+        .with_interval(Duration::from_secs(or(wanted.interval, 10).into()))
+        .with_retries(or(wanted.count, 6));
+    socket2::SockRef::from(stream).set_tcp_keepalive(&keep_alive)
+}
+
 /// Socket and buffers.
 pub struct Io {
     stream: Arc<TcpStream>,
@@ -59,6 +71,7 @@ pub struct Io {
     /// The client waits for what is in `output`.
     pub flush_wanted: bool,
     message_bytes_max: usize,
+    keep_alive: KeepAlive,
 }
 
 impl Io {
@@ -77,6 +90,16 @@ impl Io {
             output: BytesMut::with_capacity(READ_BYTES),
             flush_wanted: false,
             message_bytes_max,
+            keep_alive: KeepAlive::default(),
+        }
+    }
+
+    /// Brings the socket in line with the session's settings.
+    pub fn keep_alive(&mut self, wanted: KeepAlive) -> io::Result<()> {
+        if std::mem::replace(&mut self.keep_alive, wanted) == wanted {
+            Ok(())
+        } else {
+            set_keep_alive(&self.stream, wanted)
         }
     }
 

@@ -246,6 +246,11 @@ impl Gateway {
         self.registry.statement_of(process_id)
     }
 
+    /// How many sessions there may be.
+    pub fn connections_max(&self) -> usize {
+        self.config.max_connections
+    }
+
     /// How many sessions there are.
     pub fn connection_count(&self) -> usize {
         self.registry.count()
@@ -444,14 +449,10 @@ impl Gateway {
     }
 }
 
-/// Answers are single writes already, so waiting for more to send only costs time; and a client whose host died is noticed within two minutes.
+/// Answers are single writes already, so waiting for more to send only costs time.
 fn prepare_socket(stream: &TcpStream) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
-    let keepalive = socket2::TcpKeepalive::new()
-        .with_time(Duration::from_secs(60))
-        .with_interval(Duration::from_secs(10))
-        .with_retries(6);
-    socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)
+    io::set_keep_alive(stream, quorate_sql::settings::KeepAlive::default())
 }
 
 /// Waits a moment for last words to be sent.

@@ -144,7 +144,7 @@ impl relational::Engine for Engine {
             parameters: run.parameters.clone(),
             slots: run.slots.clone(),
             ended: AtomicBool::new(false),
-            width: width::Width::default(),
+            width: width::Width::new(node.is_volatile()),
         });
         let (requests, wanted) = mpsc::unbounded_channel();
         let mut translator = Translator::new(shared.clone(), requests);

@@ -9,9 +9,9 @@ use quorate_sql::value::Value;
 
 use crate::BATCH_ROWS;
 
-/// Bytes that a column of a batch may come to, and those for which batches are made anew.
-const COLUMN_BYTES_MAX: usize = 32 << 20;
-const COLUMN_BYTES: usize = 4 << 20;
+/// Bytes that a column of a batch may come to, and those for which batches are made anew. With less, one wide row would make a sort crawl.
+const COLUMN_BYTES_MAX: usize = 64 << 20;
+const COLUMN_BYTES: usize = 32 << 20;
 
 /// Of one query.
 #[derive(Debug)]
@@ -19,15 +19,16 @@ pub struct Width {
     rows: AtomicUsize,
     /// Rows have come out.
     is_settled: AtomicBool,
-}
-
-impl Default for Width {
-    fn default() -> Width {
-        Width { rows: AtomicUsize::new(BATCH_ROWS), is_settled: AtomicBool::new(false) }
-    }
+    /// What it does, such as drawing from a sequence, must not be done twice.
+    is_volatile: bool,
 }
 
 impl Width {
+    /// At the beginning of a query.
+    pub fn new(is_volatile: bool) -> Width {
+        Width { rows: AtomicUsize::new(BATCH_ROWS), is_settled: AtomicBool::new(false), is_volatile }
+    }
+
     /// Of one batch; at least one.
     pub fn rows(&self) -> usize {
         self.rows.load(Relaxed)
@@ -52,7 +53,11 @@ impl Width {
         if bytes <= COLUMN_BYTES_MAX / BATCH_ROWS {
             return Ok(());
         }
-        if self.rows() == 1 || bytes.saturating_mul(self.rows()) <= COLUMN_BYTES_MAX || self.is_settled() {
+        if self.rows() == 1
+            || bytes.saturating_mul(self.rows()) <= COLUMN_BYTES_MAX
+            || self.is_settled()
+            || self.is_volatile
+        {
             return value.admit_copy();
         }
         self.rows.fetch_min((COLUMN_BYTES / bytes).max(1), Relaxed);

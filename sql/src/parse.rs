@@ -121,8 +121,8 @@ impl Parsed {
 /// # Errors
 /// 42601 with a position, 0A000 for what is refused by name, 54001 for too deep a nesting, 53200.
 pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
-    let mut cutter = source::Cutter::new(text);
     let text = strings::join_lines(text)?;
+    let mut cutter = source::Cutter::new(&text);
     let positions = Arc::new(Positions::new(&text));
     let tokens = tokens(&text, &positions)?;
     let mut statements = Vec::new();

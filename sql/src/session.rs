@@ -305,6 +305,11 @@ impl Session {
         self.settings.idle_timeout(self.status() != TransactionStatus::Idle)
     }
 
+    /// `tcp_keepalives_idle` and its kin.
+    pub fn keep_alive(&self) -> crate::settings::KeepAlive {
+        self.settings.keep_alive()
+    }
+
     /// `application_name`, for logs and status.
     pub fn application_name(&self) -> String {
         self.settings.get("application_name").unwrap_or_default()

@@ -50,6 +50,17 @@ pub fn display_name(name: &str) -> String {
     find(name).map_or_else(|| name.to_owned(), |known| known.name.to_owned())
 }
 
+/// How the gateway finds that a client's machine is gone. 0 stands for the default.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct KeepAlive {
+    /// Seconds of silence before the first probe.
+    pub idle: u32,
+    /// Seconds between two.
+    pub interval: u32,
+    /// Probes that may stay unanswered.
+    pub count: u32,
+}
+
 #[derive(Clone, Debug, PartialEq, Default)]
 struct Values {
     /// Only what differs from the defaults, by the name in lower case.
@@ -59,6 +70,7 @@ struct Values {
     transaction_timeout: Option<Duration>,
     idle_in_transaction_timeout: Option<Duration>,
     idle_timeout: Option<Duration>,
+    keep_alive: KeepAlive,
     lock_timeout: Option<Duration>,
     isolation_default: Isolation,
     isolation: Option<Isolation>,
@@ -303,6 +315,11 @@ impl Settings {
         self.current.statement_timeout
     }
 
+    /// `tcp_keepalives_idle` and its kin.
+    pub fn keep_alive(&self) -> KeepAlive {
+        self.current.keep_alive
+    }
+
     /// `transaction_timeout`, if it is not 0.
     pub fn transaction_timeout(&self) -> Option<Duration> {
         self.current.transaction_timeout
@@ -496,6 +513,7 @@ impl Values {
                 number.to_string()
             }
             Kind::Milliseconds => print_milliseconds(milliseconds(value).ok_or_else(invalid)?),
+            Kind::Seconds => seconds(value).ok_or_else(invalid)?.to_string(),
             Kind::Word(words) => {
                 let lower = value.to_lowercase();
                 (*words.iter().find(|word| **word == lower).ok_or_else(invalid)?).to_owned()
@@ -548,6 +566,9 @@ impl Values {
             "transaction_timeout" => self.transaction_timeout = duration(),
             "idle_in_transaction_session_timeout" => self.idle_in_transaction_timeout = duration(),
             "idle_session_timeout" => self.idle_timeout = duration(),
+            "tcp_keepalives_idle" => self.keep_alive.idle = text.parse().unwrap_or(0),
+            "tcp_keepalives_interval" => self.keep_alive.interval = text.parse().unwrap_or(0),
+            "tcp_keepalives_count" => self.keep_alive.count = text.parse().unwrap_or(0),
             "lock_timeout" => self.lock_timeout = duration(),
             "default_transaction_isolation" => self.isolation_default = Isolation::of(text),
             "transaction_isolation" => self.isolation = self.texts.contains_key(name).then(|| Isolation::of(text)),
@@ -614,6 +635,13 @@ fn milliseconds(text: &str) -> Option<u64> {
     };
     let value = number.trim().parse::<f64>().ok()? * factor;
     (0.0..=2_147_483_647.0).contains(&value).then(|| value.round() as u64)
+}
+
+/// Of a time that is in seconds unless it has a unit; rounded as by PostgreSQL.
+fn seconds(text: &str) -> Option<u32> {
+    let factor = if text.contains(|c: char| c.is_ascii_alphabetic()) { 1.0 } else { 1000.0 };
+    let seconds = (milliseconds(text)? as f64 * factor / 1000.0).round_ties_even();
+    (seconds <= known::SECONDS_MAX.into()).then_some(seconds as u32)
 }
 
 /// As PostgreSQL prints times: in the largest unit that fits.

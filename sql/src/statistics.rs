@@ -44,6 +44,8 @@ struct Current {
     began: Instant,
     /// Where it is counted; taken when it has been.
     sums: Option<Arc<Counters>>,
+    /// More of its rows were asked for: that is no further call.
+    is_resumed: bool,
 }
 
 /// What one session does.
@@ -104,12 +106,12 @@ impl Activity {
         }
     }
 
-    pub(crate) fn begin_statement(&mut self, source: Arc<Source>, sums: Arc<Counters>) {
+    pub(crate) fn begin_statement(&mut self, source: Arc<Source>, sums: Arc<Counters>, is_resumed: bool) {
         let began = Instant::now();
         self.account.begin_statement();
         self.state = (State::Active, began);
         self.transaction_began.get_or_insert(began);
-        self.statement = Some(Current { source, began, sums: Some(sums) });
+        self.statement = Some(Current { source, began, sums: Some(sums), is_resumed });
     }
 
     /// Counts the statement, unless that was done. Without `rows` it has failed.
@@ -118,7 +120,7 @@ impl Activity {
         let (sums, now, usage) = (statement.sums.take()?, Instant::now(), self.account.usage());
         let duration = now - statement.began;
         self.state.1 = now;
-        sums.add(duration, rows, usage);
+        sums.add(duration, rows, usage, statement.is_resumed);
         (duration >= slow).then(|| SlowStatement { text: sums.text.clone(), duration, rows: rows.unwrap_or(0), usage })
     }
 
@@ -219,7 +221,7 @@ impl StatementUse {
 }
 
 impl Counters {
-    fn add(&self, duration: Duration, rows: Option<u64>, usage: Usage) {
+    fn add(&self, duration: Duration, rows: Option<u64>, usage: Usage, is_resumed: bool) {
         let add = |counter: &AtomicU64, more: u64| {
             if more > 0 {
                 counter.fetch_add(more, Relaxed);
@@ -229,7 +231,7 @@ impl Counters {
         add(&self.processor, nanos(usage.processor));
         add(&self.spilled, usage.spilled);
         let Some(rows) = rows else { return add(&self.failures, 1) };
-        add(&self.calls, 1);
+        add(&self.calls, (!is_resumed).into());
         add(&self.rows, rows);
         add(&self.time, nanos(duration));
         if nanos(duration) > self.longest.load(Relaxed) {
@@ -302,7 +304,7 @@ mod tests {
         let (statements, user) = (Statements::default(), Arc::from("ann"));
         let run = |text: &str| {
             let sums = statements.of(&user, &parse(text).expect("parses")[0].source);
-            sums.add(Duration::from_millis(1), Some(1), Usage::default());
+            sums.add(Duration::from_millis(1), Some(1), Usage::default(), false);
         };
         for n in 0..2 * STATEMENTS_MAX {
             run(&format!("SELECT {n}"));

@@ -122,6 +122,8 @@ mod tests {
         assert_eq!(all[3].source.normalised(), "SELECT $2, $3, $4 FROM \"T\"");
         assert_eq!(all[0].source.fingerprint, all[1].source.fingerprint);
         assert_ne!(all[0].source.fingerprint, all[3].source.fingerprint);
+        let continued = parse("ALTER ROLE ann PASSWORD E'a'\n'b\\'secret'").expect("parses");
+        assert_eq!(continued[0].source.text(), "ALTER ROLE ann PASSWORD $1");
     }
 
     #[test]

@@ -36,7 +36,7 @@ impl SelectPlan {
 
 impl Node {
     /// Whether its rows may be different each time.
-    fn is_volatile(&self) -> bool {
+    pub fn is_volatile(&self) -> bool {
         let own = match self {
             Node::Rows(plan) => plan.is_volatile(),
             Node::Work { .. } => false,

@@ -26,10 +26,15 @@ impl Session {
         &self.remembered.coordination.member
     }
 
-    pub(super) fn begin_statement(&self, compiled: &Compiled) {
+    pub(super) fn begin_statement(&self, compiled: &Compiled, is_resumed: bool) {
         let (member, source) = (self.member(), &compiled.parsed.source);
         let sums = compiled.sums.get_or_init(|| self.database.gateways().board().statements.of(&member.user, source));
-        member.activity().begin_statement(source.clone(), sums.clone());
+        member.activity().begin_statement(source.clone(), sums.clone(), is_resumed);
+    }
+
+    /// More rows of a statement that was suspended are asked for.
+    pub fn resume_statement(&self, statement: &super::Prepared) {
+        statement.compiled.iter().for_each(|compiled| self.begin_statement(compiled, true));
     }
 
     /// The statement has given or changed so many rows, or has failed. It is described if it took as long as `slow`.

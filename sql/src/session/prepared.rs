@@ -63,7 +63,10 @@ impl Compiled {
     }
 
     pub(super) fn is_query(&self) -> bool {
-        matches!(*self.parsed.statement, Statement::Query(..) | Statement::Fetch(_))
+        match &*self.parsed.statement {
+            Statement::Query(query) => query.locks.is_empty(),
+            other => matches!(other, Statement::Fetch(_)),
+        }
     }
 
     /// The plan at hand, if it holds under `catalog`.

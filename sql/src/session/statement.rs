@@ -150,7 +150,7 @@ impl Session {
         parameters: Vec<Value>,
         end: End,
     ) -> Result<Execution, Error> {
-        self.begin_statement(compiled);
+        self.begin_statement(compiled, false);
         match self.run_or_fail(compiled, parameters, end).await {
             Ok(execution) => {
                 self.release_locks().await;

@@ -17,6 +17,8 @@ pub(super) enum Kind {
     Int(i64, i64),
     /// Milliseconds; a number without a unit is that already.
     Milliseconds,
+    /// Whole seconds, at most as many as Linux takes for keep-alive.
+    Seconds,
     /// One of these words.
     Word(&'static [&'static str]),
     /// A part of [`crate::format::FormatSettings`].
@@ -54,6 +56,7 @@ const MESSAGE_LEVELS: &[&str] = &[
     "debug5", "debug4", "debug3", "debug2", "debug1", "debug", "log", "info", "notice", "warning", "error", "fatal",
     "panic",
 ];
+pub(super) const SECONDS_MAX: u32 = 32_767;
 const ACCEPTED: &str = "Accepted; changes nothing here.";
 
 /// In the order of SHOW ALL.
@@ -138,6 +141,9 @@ pub(super) static KNOWN: &[Known] = &[
         Kind::Word(&["on", "off", "local", "remote_write", "remote_apply", "true", "false"]),
         "Accepted; a commit is durable as the database is set up.",
     ),
+    known("tcp_keepalives_count", "0", Kind::Int(0, 127), "Unanswered probes after which the client is gone; 0: 6."),
+    known("tcp_keepalives_idle", "0", Kind::Seconds, "Seconds of silence before the client is probed; 0: 60."),
+    known("tcp_keepalives_interval", "0", Kind::Seconds, "Seconds between two probes of the client; 0: 10."),
     reported("TimeZone", "UTC", Kind::Format, "The time zone of timestamps."),
     known("transaction_deferrable", "off", Kind::Bool, "Of the current transaction."),
     known("transaction_isolation", "serializable", Kind::Word(LEVELS), "Of the current transaction."),
