@@ -3,12 +3,18 @@
 mod backup;
 mod distribution;
 mod export;
+mod model;
+mod supervision;
 
 pub use backup::{BackupArgs, RestoreArgs, Transfer};
 use clap::{Args, Parser, Subcommand};
 pub use distribution::{DistributeArgs, Manner};
 pub use export::{ExportArgs, ImportArgs, Tables};
+pub use model::{InstallationArgs, ModelCommand, VersionArgs};
 use quorate_proto::DEFAULT_PEER_PORT;
+pub use supervision::ExecArgs;
+
+use crate::style::Colour;
 
 /// Names the variable that is used when `--at` is not given.
 pub const AT_VARIABLE: &str = "QUORATE_AT";
@@ -46,6 +52,13 @@ pub struct Cli {
     /// Print answers as JSON.
     #[arg(long, global = true)]
     pub json: bool,
+    /// For commands that only show: show it again every so many seconds (2 if left out), until interrupted.
+    #[arg(long, global = true, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "2",
+        value_parser = clap::value_parser!(u64).range(1..))]
+    pub watch: Option<u64>,
+    /// When to use colour.
+    #[arg(long, global = true, value_name = "WHEN", default_value = "auto")]
+    pub color: Colour,
     /// What to do.
     #[command(subcommand)]
     pub command: Command,
@@ -138,7 +151,17 @@ pub enum Command {
     /// Write into the model that an instance is to come. Once that is applied, nothing moves until it has been started.
     InstanceCreate {
         /// Its host.
-        host: String,
+        #[arg(value_name = "HOST", required_unless_present = "host", conflicts_with = "host")]
+        on: Option<String>,
+        /// The same.
+        #[arg(long)]
+        host: Option<String>,
+        /// Its data directory.
+        #[arg(long, value_name = "DIRECTORY")]
+        location: Option<String>,
+        /// The installation that it is run from. Default: the only one of its host.
+        #[arg(long, value_name = "NAME")]
+        installation: Option<String>,
         /// Its name there. Default: instance1.
         #[arg(long, value_name = "NAME")]
         instance: Option<String>,
@@ -180,6 +203,9 @@ pub enum Command {
         #[command(flatten)]
         apply: ApplyArgs,
     },
+    /// The commands for hosts, installations and versions.
+    #[command(flatten)]
+    Model(ModelCommand),
     /// Carry out what was written into the model.
     ModelApply {
         /// Show what would be done, and change nothing.
@@ -224,6 +250,31 @@ pub enum Command {
         #[command(flatten)]
         wait: WaitArgs,
     },
+    /// Have supervisors start, stop or restart instances, or say how these are. Needs no majority, and spares none.
+    InstanceExec(ExecArgs),
+    /// Show each change of a leader, the newest last: why, from whom to whom, and how long its steps took. Needs no majority.
+    FailoverLog {
+        /// How many of the newest; each instance keeps 1000.
+        #[arg(long, value_name = "N", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..))]
+        last: u32,
+    },
+    /// List all that is wrong in the configuration files of all instances, as they are now. Needs no majority.
+    ConfigCheck,
+    /// Have an instance lead replica sets of a database from now on, if it is fit for that.
+    DbSwitch {
+        /// Name of the database.
+        database: String,
+        /// HOST[.INSTANCE].
+        instance: String,
+        /// Only the replica set with this number; may be repeated. Default: all of which it has a copy.
+        #[arg(long, value_name = "N")]
+        only: Vec<u32>,
+        /// Wait until it leads for so many seconds at most; 0: no limit.
+        #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "0", default_value = "60")]
+        wait: u64,
+    },
+    /// Show the version of this program, and where it is installed.
+    Version,
     /// Create a database on all data instances, and load it.
     DbCreate {
         /// Name of the database.
@@ -353,10 +404,6 @@ pub enum Command {
         /// Which sections.
         #[command(flatten)]
         sections: SectionArgs,
-        /// Show it again every so many seconds (2 if left out), until interrupted.
-        #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "2",
-            value_parser = clap::value_parser!(u64).range(1..))]
-        watch: Option<u64>,
     },
     /// List the open transactions of a database, oldest first.
     XactList {
@@ -381,6 +428,37 @@ pub enum Command {
         #[arg(long, requires = "orphans")]
         delete: bool,
     },
+}
+
+impl Command {
+    /// Whether it changes nothing and writes no file, so that it can be watched.
+    #[must_use]
+    pub fn only_shows(&self) -> bool {
+        use ModelCommand::{HostList, InstallationList, InstanceList, ModelCompare, ModelList};
+
+        match self {
+            Self::GridUpgrade { finalize } => !finalize,
+            Self::GridBalance { start, pause, cancel, bandwidth, .. } => {
+                !(*start || *pause || *cancel || bandwidth.is_some())
+            }
+            Self::InstanceExec(args) => args.action == "status",
+            Self::Model(command) => {
+                matches!(command, HostList(_) | InstallationList(_) | InstanceList(_) | ModelList | ModelCompare { .. })
+            }
+            _ => matches!(
+                self,
+                Self::GridDisplay
+                    | Self::GridEvents { .. }
+                    | Self::MgmtStatus
+                    | Self::MgmtExamine
+                    | Self::FailoverLog { .. }
+                    | Self::DbDisconnectStatus { .. }
+                    | Self::DbList
+                    | Self::DbStatus { .. }
+                    | Self::XactList { .. }
+            ),
+        }
+    }
 }
 
 /// Whether a change of the model is carried out at once.

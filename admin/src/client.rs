@@ -144,6 +144,20 @@ impl Grid {
         self.pass.as_ref()
     }
 
+    /// The same, with texts as they are.
+    #[must_use]
+    pub fn exactly(&self) -> Self {
+        Self { exact: true, ..self.clone() }
+    }
+
+    /// A connection to whoever takes the same operators as these instances.
+    ///
+    /// # Errors
+    /// Why there is none.
+    pub async fn channel(&self, address: &str) -> Result<Channel, String> {
+        connect(address, self.pass()).await.map_err(|(Apart::Unreachable(why) | Apart::Unwelcome(why))| why)
+    }
+
     /// The first instance alone, for commands that are about the instance that is asked.
     #[must_use]
     pub fn first(&self) -> Self {
@@ -180,7 +194,7 @@ impl Grid {
                 continue;
             }
             let client = match connect(address, self.pass()).await {
-                Ok(client) => client,
+                Ok(channel) => AdminClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX as usize),
                 Err(Apart::Unreachable(reason)) => {
                     reasons.push(format!("  {address}: {reason}"));
                     continue;
@@ -267,7 +281,7 @@ async fn greet(address: &str, pass: Option<&Pass>) -> std::io::Result<Stream> {
 }
 
 /// Whether an instance refuses whoever comes without TLS: then it has read no request of this program.
-async fn needs_certificate(address: &str) -> bool {
+pub(crate) async fn needs_certificate(address: &str) -> bool {
     let mut said = Vec::new();
     let heard = async { greet(address, None).await?.take(ERROR_BYTES).read_to_end(&mut said).await };
     tokio::time::timeout(PROMPT, heard).await.is_ok() && String::from_utf8_lossy(&said).contains(NEEDS_CERTIFICATE)
@@ -312,7 +326,7 @@ impl From<std::io::Error> for Apart {
     }
 }
 
-async fn connect(address: &str, pass: Option<&Pass>) -> Result<AdminClient<Channel>, Apart> {
+async fn connect(address: &str, pass: Option<&Pass>) -> Result<Channel, Apart> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|_| Apart::Unreachable("this is not HOST:PORT".to_owned()))?;
     let endpoint =
@@ -326,7 +340,7 @@ async fn connect(address: &str, pass: Option<&Pass>) -> Result<AdminClient<Chann
         Ok(quorate_proto::connect_by(endpoint, move || pass.clone().dial(address.clone())).await)
     };
     match tokio::time::timeout(limit, connecting).await {
-        Ok(Ok(Ok(channel))) => Ok(AdminClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX as usize)),
+        Ok(Ok(Ok(channel))) => Ok(channel),
         Ok(Ok(Err(error))) => {
             Err(Apart::Unreachable(Some(root(&error)).filter(|cause| !is_foreign(cause)).unwrap_or(FOREIGN.to_owned())))
         }

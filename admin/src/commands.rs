@@ -3,9 +3,12 @@
 mod backup;
 mod distribution;
 mod export;
+mod failover;
 mod instances;
 mod managers;
+mod model;
 mod secure;
+mod supervision;
 mod topology;
 
 use std::cell::Cell;
@@ -19,6 +22,7 @@ use self::managers::Change;
 use crate::Exit;
 use crate::cli::{ApplyArgs, Cli, Command, SectionArgs, WaitArgs};
 use crate::client::{Failure, Grid, Kind};
+use crate::style::Style;
 use crate::wait::{self, Goal};
 use crate::zone::Zone;
 use crate::{inspect, plain, render};
@@ -41,10 +45,13 @@ pub async fn run(cli: &Cli) -> Exit {
         json: cli.json,
         zone: Zone::of_operator(),
         printed: Cell::new(false),
+        style: Style::of(&std::io::stdout(), cli.color),
+        style_of_errors: Style::of(&std::io::stderr(), cli.color),
     };
-    let ran = match pass {
-        Ok(_) => session.run(&cli.command).await,
-        Err(error) => Err(Failure::Other(error.to_string())),
+    let ran = match (pass, cli.watch) {
+        (Ok(_), None) => session.run(&cli.command).await,
+        (Ok(_), Some(seconds)) => session.watch(&cli.command, Duration::from_secs(seconds)).await,
+        (Err(error), _) => Err(Failure::Other(error.to_string())),
     };
     match ran {
         Ok(exit) => exit,
@@ -78,6 +85,8 @@ struct Session {
     zone: Zone,
     /// Standard output has its one JSON document.
     printed: Cell<bool>,
+    style: Style,
+    style_of_errors: Style,
 }
 
 impl Session {
@@ -104,9 +113,11 @@ impl Session {
                 )
                 .await
             }
-            Command::InstanceCreate { host, instance, kind, apply } => {
+            Command::InstanceCreate { on, host, location, installation, instance, kind, apply } => {
                 let new = pb::Newcomer {
-                    host: Some(host.clone()),
+                    host: on.clone().or(host.clone()),
+                    location: location.clone(),
+                    installation: installation.clone(),
                     instance: instance.clone(),
                     management_only: kind == "management",
                 };
@@ -197,11 +208,22 @@ impl Session {
                 self.change(Goal::Cleared, words, *wait, send).await
             }
             Command::DbList => self.db_list().await,
-            Command::DbStatus { database, sections, watch: None } => {
-                self.db_status(database.as_deref(), *sections).await
+            Command::DbStatus { database, sections } => self.db_status(database.as_deref(), *sections).await,
+            Command::Model(command) => self.model(command).await,
+            Command::InstanceExec(args) => self.instance_exec(args).await,
+            Command::FailoverLog { last } => self.failover_log(*last).await,
+            Command::ConfigCheck => self.config_check().await,
+            Command::DbSwitch { database, instance, only, wait } => {
+                let (database, instance) = (database.clone(), instance.clone());
+                self.db_switch(pb::DbSwitchRequest { database, instance, replica_sets: only.clone() }, *wait).await
             }
-            Command::DbStatus { database, sections, watch: Some(seconds) } => {
-                self.watch(database.as_deref(), *sections, Duration::from_secs(*seconds)).await
+            Command::Version => {
+                let program =
+                    std::env::current_exe().map_err(|error| Failure::Other(format!("find this program: {error}")))?;
+                let (version, program) = (env!("CARGO_PKG_VERSION"), program.display().to_string());
+                let document = serde_json::json!({ "version": version, "program": program });
+                self.print(&document, || format!("quorate-admin {version} at {}\n", plain::text(&program)))?;
+                Ok(Exit::Done)
             }
             Command::XactList { database } => {
                 let mut reply = self.connections(database, true).await?;
@@ -268,9 +290,13 @@ impl Session {
         Ok(Exit::Done)
     }
 
-    async fn grid_display(&self) -> Result<Exit, Failure> {
+    async fn display(&self) -> Result<pb::GridDisplayReply, Failure> {
         let send = async |mut client: pb::AdminClient<_>| client.grid_display(pb::GridDisplayRequest {}).await;
-        let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
+        self.grid.call(Kind::Question, LIMIT, send).await
+    }
+
+    async fn grid_display(&self) -> Result<Exit, Failure> {
+        let reply = self.display().await?;
         self.print(&reply, || {
             let stale = reply.stale.as_ref().map(|stale| render::stale(stale, self.zone) + "\n").unwrap_or_default();
             stale + &render::grid(&reply, self.zone)
@@ -347,8 +373,8 @@ impl Session {
         self.grid.call(Kind::Question, LIMIT, send).await
     }
 
-    /// Shows the status again and again, until the operator interrupts. Nobody answering is shown like anything else.
-    async fn watch(&self, database: Option<&str>, sections: SectionArgs, every: Duration) -> Result<Exit, Failure> {
+    /// Shows something again and again, until the operator interrupts. Nobody answering is shown like anything else.
+    async fn watch(&self, command: &Command, every: Duration) -> Result<Exit, Failure> {
         let terminal = std::io::stdout().is_terminal() && !self.json;
         loop {
             self.printed.set(false);
@@ -356,7 +382,7 @@ impl Session {
                 // To the upper left corner, and everything below it away.
                 show("\x1b[H\x1b[2J")?;
             }
-            if let Err(failure) = self.db_status(database, sections).await {
+            if let Err(failure) = self.run(command).await {
                 // A name that is wrong once is wrong for ever.
                 if !matches!(failure, Failure::Unreachable { .. }) {
                     return Err(failure);
@@ -466,6 +492,11 @@ impl Session {
     }
 
     fn print<T: Serialize>(&self, reply: &T, text: impl FnOnce() -> String) -> Result<(), Failure> {
+        self.print_verbatim(reply, || self.style.dress(&text()))
+    }
+
+    /// For what is the content of a file.
+    fn print_verbatim<T: Serialize>(&self, reply: &T, text: impl FnOnce() -> String) -> Result<(), Failure> {
         if self.json {
             self.printed.set(true);
             let json = serde_json::to_string_pretty(reply).map_err(|error| Failure::Other(error.to_string()))?;
@@ -488,10 +519,10 @@ impl Session {
             // Standard error and the exit code tell it too.
             let _ = self.print(&failure.document(), String::new);
         }
-        note(&failure.to_string());
+        note(&self.style_of_errors.dress(&failure.to_string()));
         let hint = failure.hint();
         if !hint.is_empty() {
-            note(&format!("  {hint}"));
+            note(&self.style_of_errors.dress(&format!("  {hint}")));
         }
     }
 }

@@ -8,6 +8,7 @@
 //! - [`commands`] is what each command does
 //! - [`wait`] follows a change until it is done
 //! - [`render`], [`inspect`] and [`table`] make text of answers, [`zone`] of times; [`plain`] keeps what users wrote from commanding the terminal
+//! - [`style`] fits screens to a terminal
 //!
 //! Answers go to standard output, progress and errors to standard error. The exit code tells what happened: see [`Exit`].
 
@@ -19,6 +20,7 @@ pub mod inspect;
 pub mod pass;
 pub mod plain;
 pub mod render;
+pub mod style;
 pub mod table;
 pub mod wait;
 pub mod zone;

@@ -12,6 +12,12 @@ fn main() -> ExitCode {
     let grammar = Cli::command();
     let argv = normalise(&grammar, std::env::args_os().collect());
     let parsed = grammar.try_get_matches_from(argv).and_then(|matches| Cli::from_arg_matches(&matches));
+    let parsed =
+        parsed.and_then(|cli| match cli.watch.is_none() || cli.command.only_shows() {
+            true => Ok(cli),
+            false => Err(Cli::command()
+                .error(clap::error::ErrorKind::ArgumentConflict, "--watch is for commands that only show")),
+        });
     let cli = match parsed {
         Ok(cli) => cli,
         Err(error) => {

@@ -27,7 +27,7 @@ pub const fn number(heading: &'static str) -> Column {
 /// When a row does not have as many values as there are columns.
 #[must_use]
 pub fn render(columns: &[Column], rows: &[Vec<String>]) -> String {
-    let width = |text: &str| text.chars().count();
+    let width = |text: &str| unicode_width::UnicodeWidthStr::width(text);
     let widths: Vec<usize> = columns
         .iter()
         .enumerate()
@@ -36,7 +36,10 @@ pub fn render(columns: &[Column], rows: &[Vec<String>]) -> String {
     let line = |values: &mut dyn Iterator<Item = (String, bool)>| {
         let cells: Vec<String> = values
             .zip(&widths)
-            .map(|((value, right), width)| if right { format!("{value:>width$}") } else { format!("{value:<width$}") })
+            .map(|((value, right), column)| {
+                let fill = " ".repeat(column - width(&value));
+                if right { fill + &value } else { value + &fill }
+            })
             .collect();
         cells.join(" ").trim_end().to_owned() + "\n"
     };

@@ -3,6 +3,7 @@
 //! Large blocks are counted exactly. Of small ones an account has what threads took less what they freed while they did its work: that is off by what it
 //! has handed to others and got from them, so it is forgotten whenever the session rests, but for what is [`Kept`].
 
+use std::cell::Cell;
 use std::pin::pin;
 use std::sync::atomic::{AtomicIsize, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -42,6 +43,15 @@ static ACCOUNTS: [Place; PLACES] = [const {
 }; PLACES];
 
 static LAST_NUMBER: AtomicU32 = AtomicU32::new(0);
+
+thread_local! {
+    /// When the piece of work began that this thread is doing, or the statement if that was later.
+    static PIECE_BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+fn piece_time() -> Duration {
+    PIECE_BEGAN.get().map_or(Duration::ZERO, |began| began.elapsed())
+}
 
 /// What a session takes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -136,12 +146,14 @@ impl Charge {
         let Some(place) = self.place() else { return work() };
         let _resume = Resume(self.take_thread());
         let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(0);
-        let (began, worked) = (Instant::now(), (place.early.load(Relaxed) >= nanos(LONG)).then(processor_time));
+        let outer = PIECE_BEGAN.replace(Some(Instant::now()));
+        let worked = (place.early.load(Relaxed) >= nanos(LONG)).then(processor_time);
         let output = work();
         match worked {
             Some(worked) => place.late.fetch_add(nanos(processor_time().saturating_sub(worked)), Relaxed),
-            None => place.early.fetch_add(nanos(began.elapsed()), Relaxed),
+            None => place.early.fetch_add(nanos(piece_time()), Relaxed),
         };
+        PIECE_BEGAN.set(outer);
         output
     }
 
@@ -163,6 +175,9 @@ impl Charge {
     pub fn begin_statement(self) {
         if let Some(place) = self.place() {
             [&place.early, &place.late, &place.spilled].into_iter().for_each(|count| count.store(0, Relaxed));
+            if Charge::current() == self {
+                PIECE_BEGAN.set(Some(Instant::now()));
+            }
         }
     }
 
@@ -184,12 +199,14 @@ impl Charge {
         Duration::from_nanos(self.place().map_or(0, |place| place.late.load(Relaxed)))
     }
 
-    /// As of the last piece of work that has ended.
+    /// As of the last piece of work that has ended; asked within a piece, with that one.
     pub fn usage(self) -> Usage {
         let Some(place) = self.place() else { return Usage::default() };
+        let running = if Charge::current() == self { piece_time() } else { Duration::ZERO };
         Usage {
             memory: self.held().unwrap_or(0) as u64,
-            processor: Duration::from_nanos(place.early.load(Relaxed).saturating_add(place.late.load(Relaxed))),
+            processor: running
+                + Duration::from_nanos(place.early.load(Relaxed).saturating_add(place.late.load(Relaxed))),
             spilled: place.spilled.load(Relaxed),
         }
     }

@@ -7,12 +7,17 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
-use std::sync::atomic::{AtomicIsize, Ordering};
+use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
+
+use mimalloc::MiMalloc;
 
 use crate::account::Charge;
 
 /// From so many bytes on a block is large.
 const LARGE: usize = 16 << 10;
+/// Free memory goes back to the system whenever [`FREED_MAX`] bytes were freed in blocks of at least so many.
+const HUGE: usize = 512 << 10;
+const FREED_MAX: usize = 128 << 20;
 /// Bytes by which the total may be wrong for each thread.
 const SLACK: usize = 64 << 10;
 
@@ -98,8 +103,18 @@ pub(crate) fn has_grown() -> bool {
     TALLY.with(|tally| tally.has_grown.take())
 }
 
-/// Another allocator, whose blocks are counted.
-pub struct Counted<A>(pub A);
+/// mimalloc, with its blocks counted. Messages and rows are many small pieces that one thread makes and another drops, which the C library's allocator is slow at.
+pub struct Counted;
+
+/// mimalloc keeps what is freed for a second, in which a growing value leaves gigabytes behind that nothing fits into.
+fn note_freed(size: usize) {
+    static FREED: AtomicUsize = AtomicUsize::new(0);
+    if size >= HUGE && FREED.fetch_add(size, Ordering::Relaxed) + size >= FREED_MAX {
+        FREED.store(0, Ordering::Relaxed);
+        // SAFETY: it has no precondition, and no call of mimalloc is under way on this thread.
+        unsafe { libmimalloc_sys::mi_collect(true) };
+    }
+}
 
 /// A large block with room for its owner; `None` if there can be none so large.
 fn with_owner(size: usize, align: usize) -> Option<Layout> {
@@ -138,16 +153,16 @@ fn count(block: *mut u8, bytes: isize) -> *mut u8 {
 }
 
 // SAFETY: every block comes from the inner allocator and goes back to it with the layout that it was made with, which follows from the caller's.
-unsafe impl<A: GlobalAlloc> GlobalAlloc for Counted<A> {
+unsafe impl GlobalAlloc for Counted {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the layouts are the caller's, or larger.
         unsafe {
             if layout.size() < LARGE {
-                return count(self.0.alloc(layout), layout.size().cast_signed());
+                return count(MiMalloc.alloc(layout), layout.size().cast_signed());
             }
             let whole = with_owner(layout.size(), layout.align());
-            charge(whole.map_or(std::ptr::null_mut(), |whole| self.0.alloc(whole)), layout.size())
+            charge(whole.map_or(std::ptr::null_mut(), |whole| MiMalloc.alloc(whole)), layout.size())
         }
     }
 
@@ -156,10 +171,10 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Counted<A> {
         // SAFETY: as in `alloc`.
         unsafe {
             if layout.size() < LARGE {
-                return count(self.0.alloc_zeroed(layout), layout.size().cast_signed());
+                return count(MiMalloc.alloc_zeroed(layout), layout.size().cast_signed());
             }
             let whole = with_owner(layout.size(), layout.align());
-            charge(whole.map_or(std::ptr::null_mut(), |whole| self.0.alloc_zeroed(whole)), layout.size())
+            charge(whole.map_or(std::ptr::null_mut(), |whole| MiMalloc.alloc_zeroed(whole)), layout.size())
         }
     }
 
@@ -170,11 +185,12 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Counted<A> {
         unsafe {
             if size < LARGE {
                 TALLY.with(|tally| tally.add(-size.cast_signed()));
-                return self.0.dealloc(block, layout);
+                return MiMalloc.dealloc(block, layout);
             }
             let owner = owner(block, size);
             TALLY.with(|tally| tally.add_large(owner, -size.cast_signed()));
-            self.0.dealloc(block, Layout::from_size_align_unchecked(size + size_of::<Charge>(), layout.align()));
+            MiMalloc.dealloc(block, Layout::from_size_align_unchecked(size + size_of::<Charge>(), layout.align()));
+            note_freed(size);
         }
     }
 
@@ -184,14 +200,17 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Counted<A> {
         // SAFETY: as in `alloc` and `dealloc`. The old owner is read before the block may move, and credited only if it has.
         unsafe {
             if size < LARGE && new_size < LARGE {
-                return count(self.0.realloc(block, layout, new_size), new_size.cast_signed() - size.cast_signed());
+                return count(MiMalloc.realloc(block, layout, new_size), new_size.cast_signed() - size.cast_signed());
             }
             let Some(whole) = with_owner(new_size, align) else { return std::ptr::null_mut() };
             let before = (size >= LARGE).then(|| owner(block, size));
             let old = Layout::from_size_align_unchecked(size + before.map_or(0, |_| size_of::<Charge>()), align);
-            let moved = self.0.realloc(block, old, if new_size < LARGE { new_size } else { whole.size() });
+            let moved = MiMalloc.realloc(block, old, if new_size < LARGE { new_size } else { whole.size() });
             if moved.is_null() {
                 return moved;
+            }
+            if moved != block {
+                note_freed(size);
             }
             TALLY.with(|tally| match before {
                 Some(owner) => tally.add_large(owner, -size.cast_signed()),

@@ -46,9 +46,14 @@ pub fn set_limit(bytes: usize) {
     LIMIT.store(bytes, Ordering::Relaxed);
 }
 
+/// What it was set to.
+pub fn limit() -> usize {
+    LIMIT.load(Ordering::Relaxed)
+}
+
 /// Whether the work at hand may take so many more bytes. Nothing is set aside.
 pub fn admit(wanted: usize) -> Result<(), Exhausted> {
-    let (limit, in_use) = (LIMIT.load(Ordering::Relaxed), in_use());
+    let (limit, in_use) = (limit(), in_use());
     // Work of nobody's, such as that for another instance, is blamed only for what is well beyond the limit.
     let held = Charge::current().held().unwrap_or_else(|| in_use.saturating_sub(limit.saturating_add(limit / 4)));
     judge(Exhausted { held, wanted, in_use, limit })

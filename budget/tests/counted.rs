@@ -1,12 +1,11 @@
 //! The accounting with its allocator. One test, since the state is that of the process.
 
-use std::alloc::System;
 use std::hint::black_box;
 
 use quorate_budget::{Account, Counted, Kept, admit, check, in_use, set_limit};
 
 #[global_allocator]
-static ALLOCATOR: Counted<System> = Counted(System);
+static ALLOCATOR: Counted = Counted;
 
 const MIB: usize = 1 << 20;
 

@@ -45,6 +45,7 @@ impl Model {
             Command::InstanceDown { instance, incarnation, message, .. } => {
                 self.instance_down(*instance, *incarnation, message, at)
             }
+            Command::InstanceSupervisor { instance, address, .. } => self.instance_supervisor(*instance, address, at),
             Command::InstanceRoom { instance, is_short, .. } => self.instance_room(*instance, *is_short, at),
             Command::CreateDatabase { name, replica_sets, isolation, .. } => {
                 if isolation.is_some() {
@@ -141,6 +142,10 @@ impl Model {
         let mut next = Self { seats: Some(self.seats()), ..self.clone() };
         next.make_room(spec)?;
         let reply = next.register(spec, at)?;
+        let is_expected = self.topology.wanted.expected.contains_key(&format!("{}.{}", spec.host, spec.name));
+        if next.instances.len() > self.instances.len() && !is_expected {
+            next.supersede(self.blueprint(&Default::default()), at);
+        }
         *self = next;
         Ok(reply)
     }
@@ -191,6 +196,7 @@ impl Model {
                 since_ms: at,
                 message: "not started yet".to_owned(),
                 is_short_of_room: false,
+                supervisor: None,
             },
         );
         self.changed(at, format!("instance {name} joined as number {number}"));

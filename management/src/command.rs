@@ -67,6 +67,15 @@ pub enum Command {
         /// Proposer's time.
         at_ms: Millis,
     },
+    /// An instance has another supervisor.
+    InstanceSupervisor {
+        /// Which.
+        instance: InstanceNumber,
+        /// Where that is reached, if there is one.
+        address: Option<String>,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
     /// The disk of an instance is down to its reserve, or no longer.
     InstanceRoom {
         /// Which.
@@ -300,6 +309,7 @@ impl Command {
             | Self::InstanceUp { at_ms, .. }
             | Self::InstanceDown { at_ms, .. }
             | Self::InstanceRoom { at_ms, .. }
+            | Self::InstanceSupervisor { at_ms, .. }
             | Self::CreateDatabase { at_ms, .. }
             | Self::CreateElements { at_ms, .. }
             | Self::LoadDatabase { at_ms, .. }
@@ -340,6 +350,7 @@ impl Command {
             | Self::Durability { .. }
             | Self::Roles { .. }
             | Self::Keys { .. }
+            | Self::InstanceSupervisor { .. }
             | Self::Relocate { .. }
             | Self::AddManager { .. }
             | Self::RemoveManager { .. }
@@ -600,6 +611,27 @@ pub enum Refused {
     /// Hosts, disks or copies do not suffice for what is wanted of the instances.
     #[error("The instances cannot be changed so: {0}")]
     Impossible(String),
+    /// What is to be written into the model does not fit the rest of it.
+    #[error("The model cannot be changed so: {0}")]
+    Model(String),
+    /// It never was, or is not kept.
+    #[error("The model has no version {version}: those from {oldest} to {latest} are kept")]
+    NoVersion {
+        /// What was asked for.
+        version: u64,
+        /// The first that is kept.
+        oldest: u64,
+        /// The draft.
+        latest: u64,
+    },
+    /// An instance is unfit to lead.
+    #[error("Instance {instance} cannot lead now: {why}")]
+    CannotLead {
+        /// `host.instance`.
+        instance: String,
+        /// What is wrong with it.
+        why: String,
+    },
     /// The management group cannot be changed so.
     #[error(transparent)]
     Managers(#[from] Objection),
@@ -665,6 +697,9 @@ impl Refused {
             Self::NeedsLevel { .. } => 32,
             Self::Indispensable { .. } => 42,
             Self::Impossible(_) => 43,
+            Self::Model(_) => 80,
+            Self::NoVersion { .. } => 81,
+            Self::CannotLead { .. } => 82,
             Self::Managers(objection) => objection.number(),
             Self::Distribution(objection) => objection.number(),
             Self::Backup(objection) => objection.number(),
@@ -688,6 +723,9 @@ impl Refused {
             Self::Backup(objection) => objection.hint(),
             Self::Durability(objection) => objection.hint(),
             Self::Roles(_) => String::new(),
+            Self::Model(_) => "Nothing was changed. What it has is shown by: quorate-admin modelExport".to_owned(),
+            Self::NoVersion { .. } => "See them: quorate-admin modelList".to_owned(),
+            Self::CannotLead { .. } => "The present leaders go on. See what to repair: quorate-admin dbStatus".to_owned(),
             Self::Impossible(_) => "Repair that, or add instances, and repeat the command. What is wanted so far is shown by: quorate-admin gridBalance".to_owned(),
             Self::Indispensable { .. } => "Wait until the other instances are up and loaded, or stop it all the same with -force".to_owned(),
             Self::NoInstance(_) | Self::AmbiguousInstance { .. } => {

@@ -50,6 +50,10 @@ pub enum Question {
         /// The sets whose logs are gone through.
         lost: Vec<SetId>,
     },
+    /// The changes of leaders that it has seen.
+    Failovers,
+    /// Its configuration as it would be read now.
+    Configuration,
     /// To end its process.
     Stop {
         /// After its leaderships and sessions have gone.
@@ -80,6 +84,10 @@ pub enum Answer {
     Holdings(Vec<Holding>),
     /// Its copies.
     Remains(Vec<Remains>),
+    /// What it has seen.
+    Failovers(Vec<pb::Failover>),
+    /// Its keys as TOML, or why they cannot be read.
+    Configuration(Result<String, String>),
     /// Whether there was such a transaction.
     Ended(bool),
     /// It is about to end.
@@ -152,6 +160,30 @@ pub(crate) async fn ask<P: Port>(port: &P, instance: &Instance, question: Questi
     if !instance.up {
         return Err(format!("down: {}", instance.message));
     }
+    ask_anyway(port, instance, question).await
+}
+
+/// Asks all instances, also those that a model which may be old takes to be down. Gives their answers, and those that gave none.
+pub async fn ask_all<'m>(
+    port: &impl Port,
+    model: &'m Model,
+    question: &Question,
+) -> (Vec<(&'m Instance, Answer)>, Vec<pb::Silence>) {
+    let asked = model
+        .instances
+        .values()
+        .map(|instance| async move { (instance, ask_anyway(port, instance, question.clone()).await) });
+    let (mut answers, mut silent) = (Vec::new(), Vec::new());
+    for (instance, answer) in join_all(asked).await {
+        match answer {
+            Ok(answer) => answers.push((instance, answer)),
+            Err(reason) => silent.push(silence(instance, reason)),
+        }
+    }
+    (answers, silent)
+}
+
+async fn ask_anyway(port: &impl Port, instance: &Instance, question: Question) -> Result<Answer, String> {
     let limit = if matches!(question, Question::EndTransaction { .. } | Question::Remains { .. }) {
         ENDING_MAX
     } else {
@@ -164,11 +196,7 @@ pub(crate) async fn ask<P: Port>(port: &P, instance: &Instance, question: Questi
 }
 
 /// The sessions of a database on all instances.
-pub(crate) async fn connections<P: Port>(
-    port: &P,
-    model: &Model,
-    name: &str,
-) -> Result<pb::DbConnectionsReply, PortError> {
+pub async fn connections<P: Port>(port: &P, model: &Model, name: &str) -> Result<pb::DbConnectionsReply, PortError> {
     existing(model, name)?;
     let asked = model.instances.values().map(|instance| async move {
         (instance, ask(port, instance, Question::Sessions { database: name.to_owned() }).await)
@@ -192,7 +220,7 @@ pub(crate) async fn connections<P: Port>(
 }
 
 /// Adds to the sessions of a database what the leaders say of their transactions, and those that have no session any more.
-pub(crate) async fn with_holdings<P: Port>(
+pub async fn with_holdings<P: Port>(
     port: &P,
     model: &Model,
     mut reply: pb::DbConnectionsReply,

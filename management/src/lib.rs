@@ -21,6 +21,7 @@
 //! - [`survey`], [`examine`]: what the instances say of management, and what to do about it
 //! - [`status`]: what operators are told
 //! - [`inquiry`]: what only the instances themselves can tell operators
+//! - [`failovers`]: what they have seen of changes of leaders
 //! - [`snapshot`]: the state as bytes
 //! - [`service`]: the operators' gRPC service over a running group, behind a trait
 //!
@@ -37,6 +38,7 @@ pub mod distribution;
 pub mod durability;
 pub mod era;
 pub mod examine;
+pub mod failovers;
 pub mod inquiry;
 pub mod keys;
 pub mod layout;

@@ -106,6 +106,9 @@ pub struct Instance {
     /// It is up, and its disk is down to the reserve; recorded from feature level 2 on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_short_of_room: bool,
+    /// Where its supervisor is reached, `host:port`; recorded from feature level 2 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub supervisor: Option<String>,
 }
 
 impl Instance {

@@ -172,6 +172,35 @@ impl Model {
         Ok(reply)
     }
 
+    /// What has to be recorded when an instance names this supervisor.
+    #[must_use]
+    pub fn news_of_supervisor(
+        &self,
+        instance: InstanceNumber,
+        address: Option<&String>,
+        now: Millis,
+    ) -> Option<Command> {
+        let is_news = self.level >= 2 && self.instances.get(&instance)?.supervisor.as_ref() != address;
+        is_news.then(|| Command::InstanceSupervisor { instance, address: address.cloned(), at_ms: now })
+    }
+
+    pub(crate) fn instance_supervisor(
+        &mut self,
+        number: InstanceNumber,
+        address: &Option<String>,
+        at: Millis,
+    ) -> Result<Reply, Refused> {
+        let instance = self.instances.get_mut(&number).ok_or(Refused::NoInstanceNumber(number))?;
+        if std::mem::replace(&mut instance.supervisor, address.clone()) == *address {
+            return Ok(self.already());
+        }
+        let name = instance.full_name();
+        let what = address
+            .as_ref()
+            .map_or("no supervisor any more".to_owned(), |address| format!("a supervisor at {address}"));
+        Ok(self.changed(at, format!("instance {name} has {what}")))
+    }
+
     pub(crate) fn instance_room(
         &mut self,
         number: InstanceNumber,

@@ -164,6 +164,7 @@ pub fn instance_row(model: &Model, instance: &Instance, live: &LiveView) -> pb::
         },
         sql_address: instance.spec.sql_address.clone(),
         peer_address: instance.spec.peer_address.clone(),
+        supervisor: instance.supervisor.clone().unwrap_or_default(),
         message: if instance.message.is_empty() {
             unreachable.map(|unreachable| unreachable.reason.clone()).unwrap_or_default()
         } else {

@@ -36,6 +36,7 @@ pub fn instance(number: InstanceNumber, group: u32) -> Instance {
         since_ms: THEN,
         message: String::new(),
         is_short_of_room: false,
+        supervisor: None,
     }
 }
 

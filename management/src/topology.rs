@@ -4,11 +4,13 @@
 //! be done next, [`moves`] how an element gets elsewhere. An instance that has nothing left is *released*, at which it drains and ends, and once it is
 //! down it has *departed*. Neither is taken back, and its number is never given again.
 
+pub mod blueprint;
+pub(crate) mod editing;
 pub mod moves;
 pub mod planner;
 pub(crate) mod shape;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +31,9 @@ pub struct Wishes {
     /// Copies of every row.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub k: Option<u32>,
+    /// All that is to be declared of hosts, if that changes. Only in the draft.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hosts: Option<blueprint::Hosts>,
 }
 
 /// The part of the model that is about this.
@@ -51,6 +56,10 @@ pub struct Topology {
     pub paused: bool,
     /// The most bytes a second of a copy that moves an element; 0: any.
     pub bandwidth: u64,
+    /// What operators have said of hosts.
+    pub hosts: blueprint::Hosts,
+    /// The last ones before the current one, the oldest first.
+    pub versions: VecDeque<blueprint::Version>,
 }
 
 impl Topology {
@@ -104,7 +113,7 @@ impl Model {
                 self.topology.draft = wishes.clone();
                 Some(format!("the draft of the model is: {}", self.describe(wishes)))
             }
-            Change::Apply(wishes) => Some(self.apply_wishes(wishes)?),
+            Change::Apply(wishes) => Some(self.apply_wishes(wishes, at)?),
             Change::Pause(paused) => {
                 self.topology.paused = *paused;
                 self.topology.balancing |= !paused;
@@ -140,6 +149,7 @@ impl Model {
 
     fn check_wishes(&self, wishes: &Wishes) -> Result<(), Refused> {
         wishes.k.map_or(Ok(()), check_k)?;
+        wishes.hosts.as_ref().map_or(Ok(()), blueprint::check_hosts)?;
         for spec in wishes.expected.values() {
             check_name("Host", &spec.host)?;
             check_name("Instance", &spec.name)?;
@@ -151,15 +161,26 @@ impl Model {
     /// Wishes in a line.
     pub(crate) fn describe(&self, wishes: &Wishes) -> String {
         let leaving = wishes.leaving.iter().map(|number| format!("delete {}", self.instances[number].full_name()));
-        let parts: Vec<String> = leaving
+        let (was, is) = (&self.topology.hosts, wishes.hosts.as_ref().unwrap_or(&self.topology.hosts));
+        let changed: BTreeSet<_> = was.keys().chain(is.keys()).filter(|host| was.get(*host) != is.get(*host)).collect();
+        let hosts = changed
+            .into_iter()
+            .map(|host| format!("{} host {host}", if is.contains_key(host) { "describe" } else { "delete" }));
+        let parts: Vec<String> = hosts
+            .chain(leaving)
             .chain(wishes.expected.keys().map(|name| format!("create {name}")))
             .chain(wishes.k.map(|k| format!("set k to {k}")))
             .collect();
         if parts.is_empty() { "no change".to_owned() } else { parts.join(", ") }
     }
 
-    fn apply_wishes(&mut self, wishes: &Wishes) -> Result<String, Refused> {
+    fn apply_wishes(&mut self, wishes: &Wishes, at: Millis) -> Result<String, Refused> {
         self.check_wishes(wishes)?;
+        let text = format!("the model is applied: {}", self.describe(wishes));
+        if *wishes != Wishes::default() {
+            self.supersede(self.blueprint(&Wishes::default()), at);
+        }
+        wishes.hosts.iter().for_each(|hosts| self.topology.hosts.clone_from(hosts));
         let seats = self.seats();
         if self.topology.managers == 0 && wishes.leaving.iter().any(|number| seats.contains_key(number)) {
             self.topology.managers = seats.len();
@@ -172,7 +193,7 @@ impl Model {
         });
         self.topology.wanted.expected.extend(expected);
         (self.topology.draft, self.topology.balancing) = (Wishes::default(), true);
-        Ok(format!("the model is applied: {}", self.describe(wishes)))
+        Ok(text)
     }
 
     /// The instances that are not leaving.

@@ -4,7 +4,7 @@ use clap::{Parser, Subcommand};
 
 use crate::certificates::Certificate;
 use crate::config::ConfigArgs;
-use crate::demo;
+use crate::{demo, supervise};
 
 /// A distributed SQL database: a grid of replicated storage nodes with an embedded SQL engine.
 #[derive(Parser)]
@@ -29,6 +29,14 @@ pub enum Command {
         /// For tests: crash when this point is reached
         #[arg(long, value_name = "NAME=exit", hide = true)]
         failpoint: Vec<String>,
+    },
+    /// Run the instances of this host: probe them, and start again what has failed
+    Supervise(supervise::SuperviseArgs),
+    /// List all that is wrong in the configuration files of a grid, each by itself and together
+    Check {
+        /// One for each instance
+        #[arg(value_name = "FILE", required = true)]
+        files: Vec<std::path::PathBuf>,
     },
     /// Run a whole grid on this machine, with a sample database and a SQL prompt
     Demo(demo::DemoArgs),

@@ -12,12 +12,15 @@ use thiserror::Error;
 
 use crate::files::remedy;
 
+pub mod check;
 mod flags;
 mod keys;
+mod supervision;
 mod value;
 
 pub use flags::ConfigArgs;
 pub use keys::{KEYS, Key};
+pub use supervision::Supervision;
 pub use value::Address;
 
 use value::Value;
@@ -31,6 +34,12 @@ const DEPENDS: &[(&str, &str)] = &[
     ("peer_listen", "certificates"),
     ("peer_listen", "peer_tls"),
     ("peer_tls", "certificates"),
+    ("supervisor_listen", "certificates"),
+    ("supervisor_listen", "peer_tls"),
+    ("supervisor_address", "supervisor_listen"),
+    ("probe_timeout", "probe_interval"),
+    ("restart_window", "probe_interval"),
+    ("restart_window", "probe_timeout"),
     ("sql_address", "sql_listen"),
     ("peer_address", "peer_listen"),
     ("management_peers", "roles"),
@@ -147,6 +156,10 @@ pub struct Config {
     pub spill_limit: u64,
     /// A statement that takes so long is logged; zero: none is.
     pub slow_statement: Duration,
+    /// For its supervisor.
+    pub supervision: Supervision,
+    /// The file and the flags that all this came from.
+    pub origin: ConfigArgs,
 }
 
 /// A configuration that cannot be used.
@@ -201,6 +214,14 @@ impl Config {
     /// # Errors
     /// When the file cannot be read or any key is wrong; all wrong keys are named.
     pub fn load(args: &ConfigArgs) -> Result<Self, ConfigError> {
+        Ok(Self { origin: args.clone(), ..Self::from_table(&Self::keys(args)?, args.config.as_deref())? })
+    }
+
+    /// What the file says now, and the flags.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn keys(args: &ConfigArgs) -> Result<toml::Table, ConfigError> {
         let mut given = toml::Table::new();
         if let Some(path) = &args.config {
             let text = std::fs::read_to_string(path)
@@ -211,7 +232,7 @@ impl Config {
         for (key, value) in &args.flags {
             given.insert((*key).to_owned(), toml::Value::String(value.clone()));
         }
-        Self::from_table(&given, args.config.as_deref())
+        Ok(given)
     }
 
     /// The configuration that a table of keys describes; `file` is named in errors.
@@ -219,6 +240,14 @@ impl Config {
     /// # Errors
     /// [`ConfigError::Wrong`] with all wrong keys.
     pub fn from_table(given: &toml::Table, file: Option<&Path>) -> Result<Self, ConfigError> {
+        match Self::read(given) {
+            (config, wrong) if wrong.is_empty() => Ok(config),
+            (_, keys) => Err(ConfigError::Wrong(Wrong { file: file.map(Path::to_owned), keys })),
+        }
+    }
+
+    /// The same as far as it can be read, with the keys that are wrong: what it says of those means nothing.
+    pub(crate) fn read(given: &toml::Table) -> (Self, Vec<(String, String)>) {
         let mut wrong: Vec<(String, String)> = given
             .keys()
             .filter(|name| !KEYS.iter().any(|key| key.name == name.as_str()))
@@ -249,10 +278,7 @@ impl Config {
         wrong.extend(together.into_iter().map(|(name, what)| (name.to_owned(), what)));
         let place = |name: &str| KEYS.iter().position(|key| key.name == name).map_or(0, |place| place + 1);
         wrong.sort_by_key(|(name, _)| place(name));
-        if wrong.is_empty() {
-            return Ok(config);
-        }
-        Err(ConfigError::Wrong(Wrong { file: file.map(Path::to_owned), keys: wrong }))
+        (config, wrong)
     }
 
     /// Whether it has a role.
@@ -268,16 +294,28 @@ impl Config {
                 wrong.push((key, what));
             }
         };
+        // Without TLS operators do not say who they are.
+        let for_operators = self.peer_tls == PeerTls::Require || (self.without_tls && self.without_passwords);
         let doors = [
             ("sql_listen", &self.sql_listen, self.certificates.is_some() || self.without_tls),
-            // Without TLS nobody says who it is there.
-            (
-                "peer_listen",
-                &self.peer_listen,
-                self.peer_tls == PeerTls::Require || (self.without_tls && self.without_passwords),
-            ),
+            ("peer_listen", &self.peer_listen, for_operators),
         ];
-        for (key, address, may_be_open) in doors {
+        let supervisor = self.supervision.listen.as_ref();
+        self.supervision.judge(&mut rule);
+        rule(
+            "http_listen",
+            supervisor.is_none() || self.http_listen.is_some(),
+            "missing: the supervisor probes there; 127.0.0.1:7520 is usual".to_owned(),
+        );
+        let others = [Some(&self.sql_listen), Some(&self.peer_listen), self.http_listen.as_ref()];
+        rule(
+            "supervisor_listen",
+            supervisor.is_none() || !others.contains(&supervisor),
+            "it needs a port of its own".to_owned(),
+        );
+        for (key, address, may_be_open) in
+            doors.into_iter().chain(supervisor.map(|at| ("supervisor_listen", at, for_operators)))
+        {
             let remedy = if self.certificates.is_some() {
                 "set peer_tls = \"require\""
             } else {
@@ -439,6 +477,7 @@ pub struct Draft {
     disk_reserve: Option<u64>,
     spill_limit: u64,
     slow_statement: Duration,
+    supervision: Supervision,
 }
 
 impl Draft {
@@ -508,6 +547,8 @@ impl Draft {
             disk_reserve: self.disk_reserve,
             spill_limit: self.spill_limit,
             slow_statement: self.slow_statement,
+            supervision: self.supervision,
+            origin: ConfigArgs::default(),
         }
     }
 }

@@ -34,7 +34,7 @@ pub struct DemoArgs {
     /// [default: $XDG_DATA_HOME/quorate/demo, or ~/.local/share/quorate/demo]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// SQL port of the first instance; the others follow, and the ports for operators and peers are ten higher [default: 7500]
+    /// SQL port of the first instance; the others follow, and the ports for operators and peers are ten higher, those of the console twenty [default: 7500]
     #[arg(long, value_name = "N")]
     pub base_port: Option<u16>,
     /// Number of instances: 1 (one copy of every row), or 3, 6 or 9 (three copies) [default: 3]
@@ -79,6 +79,7 @@ async fn run_demo(args: DemoArgs) -> anyhow::Result<()> {
                 say(&format!("{} pid {pid} {} admin {}", instance.name, instance.url(), instance.peer_address()));
             }
             say(&format!("for applications: {}?{READ_COMMITTED}", layout.url()));
+            say(&format!("console: {}", layout.console().unwrap_or("none, since its ports are taken".to_owned())));
             say("open to everybody on this machine: no passwords, no TLS");
             say("ready");
             let foreground = async {

@@ -5,6 +5,7 @@
 //! - [`instance`]: one instance from its data directory to its doors; the only place that knows every part
 //! - [`data`]: elements, the way to leaders, databases for SQL sessions
 //! - [`management`]: the member of the management group, and reports to the active one
+//! - [`supervise`]: runs the instances of a host
 //! - [`demo`]: a whole grid on one machine
 //! - [`files`]: what its files have in common
 //! - [`logging`]: the process's log, which nobody waits for
@@ -18,3 +19,4 @@ pub mod files;
 pub mod instance;
 pub mod logging;
 pub mod management;
+pub mod supervise;

@@ -1,4 +1,4 @@
-//! `quorate`: starts an instance, a demo, or the SQL prompt, and makes certificates.
+//! `quorate`: starts an instance, a supervisor, a demo, or the SQL prompt; makes certificates and checks configurations.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::Write as _;
@@ -11,14 +11,13 @@ use quorate_budget::Counted;
 use quorate_node::cli::{Arguments, Command};
 use quorate_node::config::{Config, ConfigError};
 use quorate_node::logging::Log;
-use quorate_node::{certificates, demo, instance};
+use quorate_node::{certificates, demo, instance, supervise};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tracing_subscriber::EnvFilter;
 
-/// Messages and rows are many small pieces that one thread makes and another drops, which the C library's allocator is slow at.
 #[global_allocator]
-static ALLOCATOR: Counted<mimalloc::MiMalloc> = Counted(mimalloc::MiMalloc);
+static ALLOCATOR: Counted = Counted;
 
 /// What an instance logs. Of openraft nothing: its errors are about its own channels closing while a group stops, and what is wrong with a replica
 /// ends the process with a reason of ours.
@@ -36,7 +35,7 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let is_server = matches!(arguments.command, Command::Start { .. });
+    let is_server = matches!(arguments.command, Command::Start { .. } | Command::Supervise(_));
     let logs = if is_server { logs_wanted(&log) } else { EnvFilter::new("warn") };
     let fatal = format!("{}=error", quorate_raft::FATAL).parse().expect("a target and a level are a filter");
     tracing_subscriber::fmt()
@@ -109,6 +108,17 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
             runtime.shutdown_timeout(TASKS_END_MAX);
             result.map(|()| ExitCode::SUCCESS)
         }
+        Command::Supervise(args) => {
+            let result = runtime.block_on(supervise::run(args));
+            runtime.shutdown_background();
+            result.map(|()| ExitCode::SUCCESS)
+        }
+        Command::Check { files } => {
+            let result = runtime.block_on(quorate_node::config::check::files(&files));
+            runtime.shutdown_background();
+            writeln!(std::io::stdout(), "{}", result?)?;
+            Ok(ExitCode::SUCCESS)
+        }
         Command::Demo(args) => {
             let result = runtime.block_on(demo::run(args));
             runtime.shutdown_background();
@@ -126,10 +136,12 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Watches from now on for what ends an instance: SIGTERM, which drains it first; a second one, SIGINT, or the end of its parent.
+/// Watches from now on for what ends an instance: SIGTERM, which drains it first; a second one, SIGINT, or the end of its parent. SIGUSR1 is
+/// its supervisor's: as SIGTERM, but the instance does not stay stopped.
 fn end_when_wanted(exit_with_parent: bool, stop: instance::Stop) -> anyhow::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate()).context("watch for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("watch for SIGINT")?;
+    let mut supervisor = signal(SignalKind::user_defined1()).context("watch for SIGUSR1")?;
     let (lifeline, parent_gone) = oneshot::channel::<()>();
     if exit_with_parent {
         // Not tokio's standard input: the runtime would wait for the parent when it ends.
@@ -141,14 +153,17 @@ fn end_when_wanted(exit_with_parent: bool, stop: instance::Stop) -> anyhow::Resu
     }
     Ok(async move {
         let terminated_twice = async {
-            terminate.recv().await;
+            tokio::select! {
+                _ = terminate.recv() => stop.on_purpose("SIGTERM"),
+                _ = supervisor.recv() => {}
+            }
             stop.drained.cancel();
             terminate.recv().await;
         };
         tokio::select! {
             () = terminated_twice => {}
             // A demo's children get the terminal's Ctrl-C as well as its parent; the parent decides when they end.
-            _ = interrupt.recv(), if !exit_with_parent => {}
+            _ = interrupt.recv(), if !exit_with_parent => stop.on_purpose("SIGINT"),
             _ = parent_gone, if exit_with_parent => {}
         }
         stop.now.cancel();

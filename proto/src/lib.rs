@@ -19,6 +19,15 @@ pub mod admin {
     pub use admin_server::{Admin, AdminServer};
 }
 
+/// Types, client and server of the service `quorate.supervisor.v1.Supervisor`.
+#[allow(missing_docs, clippy::all)]
+pub mod supervisor {
+    tonic::include_proto!("quorate.supervisor.v1");
+
+    pub use supervisor_client::SupervisorClient;
+    pub use supervisor_server::{Supervisor, SupervisorServer};
+}
+
 /// SQL port of the first instance by default; the others follow it.
 pub const DEFAULT_SQL_PORT: u16 = 7500;
 

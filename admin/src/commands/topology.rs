@@ -21,13 +21,18 @@ impl Session {
         let send = async |mut client: pb::AdminClient<_>| client.model_change(request.clone()).await;
         let reply = self.grid.call(Kind::Change, LIMIT, send).await?;
         let written: String = reply.written.iter().map(|line| format!("{line}\n")).collect();
+        // Where it is waited for, the steps are shown when they are done.
+        let has_steps = request == pb::ModelChangeRequest { apply: true, ..Default::default() };
+        let steps = |are_done: bool| {
+            if has_steps && are_done == how.wait.is_some() { steps(&reply, are_done) } else { String::new() }
+        };
         self.began(&reply, WaitArgs { wait: how.wait, nowait: false }, || match (how.dry_run, how.apply) {
             (true, _) => format!("Nothing was changed\n{}", plan("Would be done", &reply)),
-            (false, true) => format!("{written}modelApply started\n{}", plan("To be done", &reply)),
+            (false, true) => format!("{written}modelApply started\n{}{}", steps(false), plan("To be done", &reply)),
             (false, false) if reply.draft.is_empty() => format!("{written}The model has nothing to apply\n"),
             (false, false) => written + &draft(&reply),
         })?;
-        self.follow(&reply, how.wait, "modelApply", |now| now.applied).await
+        self.follow(&reply, how.wait, &(steps(true) + "modelApply"), |now| now.applied).await
     }
 
     pub(super) async fn grid_balance(&self, request: pb::GridBalanceRequest, wait: WaitArgs) -> Result<Exit, Failure> {
@@ -87,10 +92,17 @@ impl Session {
             note(&format!("  the work will be spread further later: {}", plain::text(&now.state)));
         }
         if !self.json {
-            show(&format!("{command} complete\n"))?;
+            show(&self.style.dress(&format!("{command} complete\n")))?;
         }
         Ok(Exit::Done)
     }
+}
+
+/// A line for each, with its outcome in column 71.
+fn steps(reply: &pb::TopologyReply, are_done: bool) -> String {
+    let line =
+        |step: &pb::ApplyStep| format!("{:.<70}{}\n", step.label, if step.done || are_done { "OK" } else { "PENDING" });
+    reply.steps.iter().map(line).collect()
 }
 
 fn plan(title: &str, reply: &pb::TopologyReply) -> String {

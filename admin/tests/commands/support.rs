@@ -143,6 +143,14 @@ impl Port for Group {
         Some(Arc::new(lock(&self.model).clone()))
     }
 
+    fn at_hand(&self) -> Result<Arc<Model>, PortError> {
+        Ok(Arc::new(lock(&self.model).clone()))
+    }
+
+    async fn check_configurations(&self, _: &Model) -> pb::ConfigCheckReply {
+        unreachable!("the instances have no files here");
+    }
+
     fn live(&self) -> LiveView {
         let mut live = lock(&self.live).clone();
         live.now_ms = NOW;
@@ -272,7 +280,7 @@ impl Port for Group {
                 tokio::time::sleep(farewell).await;
                 Ok(Answer::Ended((instance, incarnation, process_id, transaction) == (1, 4, 17, 5)))
             }
-            (_, Question::Stop { .. }) => Err(alone().to_string()),
+            (_, Question::Stop { .. } | Question::Failovers | Question::Configuration) => Err(alone().to_string()),
             (_, Question::Remains { .. }) => {
                 let model = lock(&self.model);
                 let hosted = model.elements.values().filter(|element| element.instance == instance);

@@ -174,4 +174,8 @@ guarded! {
     };
     db_restore(DbRestoreRequest) -> DbBackupReply, |_| false;
     db_durability(DbDurabilityRequest) -> DbChangeReply, |_| false;
+    model_show(ModelShowRequest) -> ModelShowReply, |_| true;
+    failover_log(FailoverLogRequest) -> FailoverLogReply, |_| true;
+    config_check(ConfigCheckRequest) -> ConfigCheckReply, |_| true;
+    db_switch(DbSwitchRequest) -> DbSwitchReply, |_| false;
 }

@@ -50,6 +50,7 @@ fn code(refused: &Refused) -> Code {
         | Refused::NoInstance(_)
         | Refused::NoElement { .. }
         | Refused::NoTransaction { .. }
+        | Refused::NoVersion { .. }
         | Refused::NoInstanceNumber(_)
         | Refused::NoElementNumber(_) => Code::NotFound,
         Refused::GridExists(_) | Refused::DatabaseExists(_) => Code::AlreadyExists,
@@ -81,6 +82,8 @@ fn code(refused: &Refused) -> Code {
         | Refused::Roles(_)
         | Refused::Indispensable { .. }
         | Refused::Impossible(_)
+        | Refused::Model(_)
+        | Refused::CannotLead { .. }
         | Refused::InMap { .. }
         | Refused::Forbidden { .. } => Code::FailedPrecondition,
     }

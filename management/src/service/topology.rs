@@ -12,6 +12,7 @@ use crate::command::{Command, Refused};
 use crate::inquiry;
 use crate::model::{ElementNumber, InstanceNumber, InstanceSpec, Model};
 use crate::status::LiveView;
+use crate::topology::editing::Editor;
 use crate::topology::planner::{self, Next, Plan};
 use crate::topology::{Change, Wishes};
 
@@ -37,6 +38,9 @@ impl<P: Port> AdminService<P> {
         let (mut model, live) = self.as_it_is().await?;
         let (draft, written) = edit(&model, wish)?;
         let applies = wish.apply || wish.dry_run;
+        let steps = if applies { super::versions::steps(&model, &draft) } else { Vec::new() };
+        // The commands for single instances and for k say what they mean, and are taken at their word.
+        let has_to_survive = draft.hosts.is_some() && model.frailty().is_none();
         let command = Command::Topology {
             change: if applies { Change::Apply(draft) } else { Change::Draft(draft) },
             at_ms: live.now_ms,
@@ -44,10 +48,13 @@ impl<P: Port> AdminService<P> {
         model.apply(&command)?;
         let plan = if applies { foresee(model.clone()).await? } else { Plan::default() };
         self.check(&model, &plan).await?;
+        if let Some(why) = plan.frailty.as_ref().filter(|_| has_to_survive) {
+            return Err(Refused::Model(format!("the grid would not survive the loss of a host, since {why}")).into());
+        }
         if !wish.dry_run {
             self.port.propose(command).await??;
         }
-        Ok(pb::TopologyReply { written, plan: plan.steps, ..progress(&model, &live) })
+        Ok(pb::TopologyReply { written, steps, plan: plan.steps, ..progress(&model, &live) })
     }
 
     pub(super) async fn balance(&self, wish: &pb::GridBalanceRequest) -> Result<pb::TopologyReply, PortError> {
@@ -121,7 +128,19 @@ fn has_room(
 
 /// The draft after a request, and what was written into it.
 fn edit(model: &Model, wish: &pb::ModelChangeRequest) -> Result<(Wishes, Vec<String>), Refused> {
-    let mut draft = if wish.discard { Wishes::default() } else { model.topology.draft.clone() };
+    let draft = if wish.discard { Wishes::default() } else { model.topology.draft.clone() };
+    let mut editor = Editor { model, draft, written: Vec::new() };
+    wish.import.iter().try_for_each(|json| editor.import(json))?;
+    wish.create_host.iter().try_for_each(|host| editor.create_host(host))?;
+    wish.create_installation.iter().try_for_each(|installation| editor.create_installation(installation))?;
+    edit_instances(&mut editor, wish)?;
+    wish.delete_installation.iter().try_for_each(|installation| editor.delete_installation(installation))?;
+    wish.delete_host.iter().try_for_each(|host| editor.delete_host(host, wish.cascade))?;
+    Ok(editor.finish())
+}
+
+fn edit_instances(editor: &mut Editor<'_>, wish: &pb::ModelChangeRequest) -> Result<(), Refused> {
+    let model = editor.model;
     let line = |spec: &InstanceSpec, what| format!("Instance {} on Host {} {what} Model", spec.name, spec.host);
     let has_departed = |name: &str| {
         model
@@ -131,19 +150,27 @@ fn edit(model: &Model, wish: &pb::ModelChangeRequest) -> Result<(Wishes, Vec<Str
             .any(|was| was == name || was.rsplit_once('.').is_some_and(|(host, _)| host == name))
     };
     let old = match wish.delete.as_ref().map(|name| model.named_instance(name)).transpose() {
-        Err(Refused::NoInstance(name)) if has_departed(&name) => {
-            return Ok((draft, vec![format!("Instance {name} is deleted already")]));
+        Err(Refused::NoInstance(name)) => {
+            let drafted = editor.draft.expected.iter().filter(|(full, spec)| **full == name || spec.host == name);
+            return match &drafted.map(|(_, spec)| spec.clone()).collect::<Vec<_>>()[..] {
+                [spec] if wish.create.is_none() => editor.dismiss(&spec.host, &spec.name),
+                _ if has_departed(&name) => {
+                    editor.written.push(format!("Instance {name} is deleted already"));
+                    Ok(())
+                }
+                _ => Err(Refused::NoInstance(name)),
+            };
         }
         old => old?,
     };
-    draft.leaving.extend(old.map(|old| old.number));
-    let mut written: Vec<String> = old.iter().map(|old| line(&old.spec, "deleted from")).collect();
-    draft.k = wish.k.or(draft.k);
-    written.extend(wish.k.map(|k| format!("K set to {k} in Model")));
+    editor.draft.leaving.extend(old.map(|old| old.number));
+    editor.written.extend(old.map(|old| line(&old.spec, "deleted from")));
+    editor.draft.k = wish.k.or(editor.draft.k);
+    editor.written.extend(wish.k.map(|k| format!("K set to {k} in Model")));
     if let Some(newcomer) = &wish.create {
         let like = old.map(|old| &old.spec);
         let host = newcomer.host.clone().or(like.map(|like| like.host.clone())).unwrap_or_default();
-        let spec = InstanceSpec {
+        let mut spec = InstanceSpec {
             name: newcomer
                 .instance
                 .clone()
@@ -172,10 +199,11 @@ fn edit(model: &Model, wish: &pb::ModelChangeRequest) -> Result<(Wishes, Vec<Str
                 "{name} is the new instance already, and has not reported yet; if its directory is lost, use instanceDelete"
             )));
         }
-        written.push(line(&spec, "created in"));
-        draft.expected.insert(name, spec);
+        editor.place(&mut spec, newcomer);
+        editor.written.push(line(&spec, "created in"));
+        editor.draft.expected.insert(name, spec);
     }
-    Ok((draft, written))
+    Ok(())
 }
 
 fn progress(model: &Model, live: &LiveView) -> pb::TopologyReply {

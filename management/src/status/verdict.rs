@@ -374,6 +374,9 @@ fn start(instance: Option<&Instance>, live: &LiveView) -> String {
     // When the connection is given up, too, the first sign is still known.
     let seen = live.unreachable.get(&instance.number).map(|unreachable| unreachable.reason.as_str());
     let silent = seen == Some(SILENT) || (!instance.up && instance.message == SILENT);
+    if instance.supervisor.is_some() {
+        return format!("quorate-admin instanceExec -only {name} {}", if silent { "restart" } else { "start" });
+    }
     let what = if silent {
         format!("instance {name} does not answer: if its process hangs, end it and start it again")
     } else {

@@ -91,7 +91,7 @@ fn copies_that_are_still_on_their_way_replace_no_instance() {
 /// Why `instanceReplace` would be refused.
 fn objection_to_replacing(model: &Model, instance: InstanceNumber) -> Option<String> {
     let (mut model, expected) = (model.clone(), [("host99.instance1".to_owned(), spec(99))].into());
-    change(&mut model, Change::Apply(Wishes { expected, leaving: [instance].into(), k: None }));
+    change(&mut model, Change::Apply(Wishes { expected, leaving: [instance].into(), k: None, hosts: None }));
     foresee(&model).unwrap().obstacle
 }
 
@@ -226,7 +226,7 @@ fn an_instance_of_a_group_that_is_left_from_a_higher_k_is_replaced() {
     world.heal();
     let successor = InstanceSpec { data_space_group: Some(3), ..spec(6) };
     let expected = [("host6.instance1".to_owned(), successor.clone())].into();
-    change(&mut world.model, Change::Apply(Wishes { expected, leaving: [3].into(), k: None }));
+    change(&mut world.model, Change::Apply(Wishes { expected, leaving: [3].into(), k: None, hosts: None }));
     assert_eq!(foresee(&world.model).unwrap().obstacle, None);
     join(&mut world.model, successor);
     world.heal();

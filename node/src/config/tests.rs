@@ -80,6 +80,17 @@ fn every_key_can_be_given() {
         history_size = '8GiB'
         disk_reserve = '10GiB'
         spill_limit = '2GiB'
+        slow_statement = '0s'
+        supervisor_listen = '127.0.0.1:1004'
+        supervisor_address = 'host1:1004'
+        probe_interval = '100ms'
+        probe_timeout = '1s'
+        restart_count = 0
+        restart_window = '1s'
+        start_timeout = '1h'
+        stop_timeout = '2min'
+        soft_stop_pct = 100
+        alarm_command = 'true'
         host = 'localhost'
     ";
     let table: toml::Table = text.parse().expect("TOML");
@@ -90,6 +101,18 @@ fn every_key_can_be_given() {
     assert_eq!((config.memory_limit, config.transaction_memory), (256 << 20, 2 << 20));
     assert_eq!((config.heartbeat, config.log_retention_time), (Duration::from_millis(50), Duration::from_secs(600)));
     assert!(!config.without_passwords && !config.read_lease && config.single_host);
+}
+
+#[test]
+fn s09_the_keys_of_supervision_have_their_defaults_and_ranges() {
+    let rules = read(MINIMAL).expect("complete").supervision;
+    let times =
+        [rules.probe_interval, rules.probe_timeout, rules.restart_window, rules.stop_timeout, rules.soft_stop()];
+    assert_eq!((times.map(|time| time.as_secs()), rules.restart_count), ([1, 5, 300, 60, 30], 5));
+    let wrong = "supervisor_listen = '127.0.0.1:1'\nprobe_interval = '61s'\nsoft_stop_pct = 0";
+    let complaints = complaints(&format!("{MINIMAL}{wrong}"));
+    let keys: Vec<_> = complaints.iter().filter_map(|line| line.split(':').next()).collect();
+    assert_eq!(keys, ["http_listen", "probe_interval", "probe_timeout", "restart_window", "soft_stop_pct"]);
 }
 
 #[test]

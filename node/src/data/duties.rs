@@ -33,6 +33,9 @@ const LEADERSHIP_REST: Duration = Duration::from_secs(3);
 /// So much longer while large transactions are under way here, which would have to begin anew.
 const STAGED_PATIENCE: Duration = Duration::from_secs(300);
 
+/// For so long an instance that leads in the place of another puts off what can wait.
+const STANDING_IN: Duration = Duration::from_secs(600);
+
 /// How often a store is flushed, so that a restart replays little and old log entries can go. More often if log is kept for less.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -146,6 +149,11 @@ impl Duties {
         let is_due = due(&mut self.leadership_at, LEADERSHIP_INTERVAL);
         if is_due && self.leading_since.is_some() {
             end_departed(element, order).await;
+            if order.preferred_leader != order.element
+                && self.leading_since.is_some_and(|since| since.elapsed() < STANDING_IN)
+            {
+                surroundings.disk.put_off(3 * LEADERSHIP_INTERVAL);
+            }
             self.hand_over(element, group, order, surroundings).await;
         }
         if self.leading_since.is_some() && (is_due || order.moving().is_some()) {

@@ -81,6 +81,8 @@ pub struct WrongFlags(String);
 pub struct Layout {
     folder: PathBuf,
     record: Record,
+    /// By instance, where its port for HTTP was free: a demo does without.
+    consoles: Vec<(u16, String)>,
     _lock: File,
 }
 
@@ -117,7 +119,12 @@ impl Layout {
             Some(found) => found.adopt(args, &folder).map_err(|error| WrongFlags(error.to_string()))?,
             None => asked,
         };
-        let layout = Layout { folder, record, _lock: lock };
+        let console = |number: u16| {
+            let address = format!("127.0.0.1:{}", record.base_port.checked_add(2 * PEER_PORT_OFFSET + number - 1)?);
+            TcpListener::bind(&address).ok().map(|_| (number, address))
+        };
+        let consoles = (1..=record.instances).filter_map(console).collect();
+        let layout = Layout { folder, record, consoles, _lock: lock };
         layout.check_ports()?;
         layout.record.write(&layout.folder)?;
         Ok(layout)
@@ -126,6 +133,11 @@ impl Layout {
     /// The directory.
     pub fn folder(&self) -> &Path {
         &self.folder
+    }
+
+    /// Where a browser sees the grid.
+    pub fn console(&self) -> Option<String> {
+        self.consoles.first().map(|(_, address)| format!("http://{address}/"))
     }
 
     /// Copies of every row.
@@ -227,7 +239,12 @@ impl Layout {
                 .filter(|peer| self.is_management(peer.number))
                 .map(Instance::peer_address)
                 .collect(),
-            extra: toml::Table::new(),
+            extra: self
+                .consoles
+                .iter()
+                .filter(|(of, _)| *of == instance.number)
+                .map(|(_, at)| ("http_listen".to_owned(), at.as_str().into()))
+                .collect(),
         };
         std::fs::write(&instance.config, config.to_toml()).map_err(about("write", &instance.config))
     }

@@ -162,6 +162,11 @@ impl KnownDatabases {
         all.into_iter().filter(|connection| connection.database == database).collect()
     }
 
+    /// What a session runs or ran last, without its constants.
+    pub fn statement_of(&self, process_id: i32) -> String {
+        self.gateway().map(|gateway| gateway.statement_of(process_id)).unwrap_or_default()
+    }
+
     /// Ends a session if it is in this transaction.
     pub async fn end_transaction(&self, database: &str, process_id: i32, transaction: u64) -> bool {
         match self.gateway() {

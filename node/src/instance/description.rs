@@ -26,26 +26,8 @@ pub(super) fn accept_move(config: &Config, directory: &DataDirectory, identity: 
 /// Refuses a configuration under which the instance would not be what its grid takes it for.
 pub(super) fn unchanged(config: &Config, identity: &Identity) -> anyhow::Result<()> {
     let (Some(membership), Some(known)) = (&identity.grid, &identity.spec) else { return Ok(()) };
-    let now = spec(config, identity);
-    let roles = |spec: &InstanceSpec| match (spec.data, spec.management) {
-        (true, true) => "data,management".to_owned(),
-        (true, false) => "data".to_owned(),
-        _ => "management".to_owned(),
-    };
-    let group = |spec: &InstanceSpec| spec.data_space_group.map_or("the grid's choice".to_owned(), |n| n.to_string());
-    let differences: Vec<String> = [
-        ("host", known.host.clone(), now.host.clone()),
-        ("instance", known.name.clone(), now.name.clone()),
-        ("data_space_group", group(known), group(&now)),
-        ("roles", roles(known), roles(&now)),
-        ("sql_address", known.sql_address.clone(), now.sql_address.clone()),
-        ("peer_address", known.peer_address.clone(), now.peer_address.clone()),
-        ("single_host", known.single_host.to_string(), now.single_host.to_string()),
-    ]
-    .into_iter()
-    .filter(|(_, known, now)| known != now)
-    .map(|(key, known, now)| format!("\n  {key}: is {now}, was {known}"))
-    .collect();
+    let line = |(key, known, now)| format!("\n  {key}: is {now}, was {known}");
+    let differences: Vec<String> = differences(config, known).into_iter().map(line).collect();
     anyhow::ensure!(
         differences.is_empty(),
         "the configuration does not fit the data directory {}: grid {} knows this instance otherwise; \
@@ -57,11 +39,38 @@ pub(super) fn unchanged(config: &Config, identity: &Identity) -> anyhow::Result<
     Ok(())
 }
 
+/// The keys in which a configuration differs from what the grid knows, each with that and with what it says now.
+pub(super) fn differences(config: &Config, known: &InstanceSpec) -> Vec<(&'static str, String, String)> {
+    let now = spec_as(config, known.identity);
+    let roles = |spec: &InstanceSpec| match (spec.data, spec.management) {
+        (true, true) => "data,management".to_owned(),
+        (true, false) => "data".to_owned(),
+        _ => "management".to_owned(),
+    };
+    let group = |spec: &InstanceSpec| spec.data_space_group.map_or("the grid's choice".to_owned(), |n| n.to_string());
+    [
+        ("host", known.host.clone(), now.host.clone()),
+        ("instance", known.name.clone(), now.name.clone()),
+        ("data_space_group", group(known), group(&now)),
+        ("roles", roles(known), roles(&now)),
+        ("sql_address", known.sql_address.clone(), now.sql_address.clone()),
+        ("peer_address", known.peer_address.clone(), now.peer_address.clone()),
+        ("single_host", known.single_host.to_string(), now.single_host.to_string()),
+    ]
+    .into_iter()
+    .filter(|(_, known, now)| known != now)
+    .collect()
+}
+
 pub(super) fn spec(config: &Config, identity: &Identity) -> InstanceSpec {
+    spec_as(config, identity.identity)
+}
+
+fn spec_as(config: &Config, identity: uuid::Uuid) -> InstanceSpec {
     InstanceSpec {
         host: config.host.clone(),
         name: config.instance.clone(),
-        identity: identity.identity,
+        identity,
         sql_address: config.sql_address.to_string(),
         peer_address: config.peer_address.to_string(),
         data_space_group: config.data_space_group,

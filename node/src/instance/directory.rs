@@ -21,6 +21,7 @@ use quorate_raft::peers::{FEATURE_LEVEL, draw_start};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::presence;
 use crate::files::{Made, about, close_to_others, may_exist};
 
 /// Starts whose numbers are kept. Nobody knows one as the newest that is older.
@@ -161,7 +162,8 @@ impl DataDirectory {
                 return Ok(());
             }
             // What a start that was cut off leaves, and what a file system of its own has.
-            if !["LOCK", "identity.new", AUDIT, "lost+found"].iter().any(|known| name == *known) {
+            if !["LOCK", "identity.new", AUDIT, "lost+found"].iter().chain(&presence::FILES).any(|known| name == *known)
+            {
                 strange = Some(name);
             }
         }
@@ -234,7 +236,7 @@ impl DataDirectory {
         }
         // Each may be missing. The lock is held until nothing else is left.
         drop(std::fs::remove_dir_all(self.path.join("scratch")));
-        for file in [AUDIT, "identity.new", "identity", "LOCK"] {
+        for file in presence::FILES.into_iter().chain([AUDIT, "identity.new", "identity", "LOCK"]) {
             drop(std::fs::remove_file(self.path.join(file)));
         }
         self.made.remove();
@@ -337,6 +339,11 @@ impl DataDirectory {
             std::io::Write::write_all(&mut file, format!("{entry}\n").as_bytes())
         };
         append().map_err(about("write", &path))
+    }
+
+    /// The changes of leaders that were seen here.
+    pub fn failovers(&self) -> PathBuf {
+        self.path.join("failovers")
     }
 
     /// The newest orders of management.

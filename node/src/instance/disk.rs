@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use quorate_raft::log::LogStore;
 use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -59,6 +60,7 @@ pub struct Disk {
     /// See [`Disk::debt`].
     debts: parking_lot::Mutex<Vec<Weak<AtomicU64>>>,
     compacting: Arc<Mutex<()>>,
+    put_off_until: parking_lot::Mutex<Option<Instant>>,
 }
 
 impl Disk {
@@ -72,6 +74,7 @@ impl Disk {
             room: AtomicU8::new(Room::Ample as u8),
             debts: parking_lot::Mutex::default(),
             compacting: Arc::default(),
+            put_off_until: parking_lot::Mutex::default(),
         }
     }
 
@@ -98,9 +101,19 @@ impl Disk {
         fs2::available_space(&self.path).is_ok_and(|free| bytes + self.reserve() / 4 <= free)
     }
 
-    /// The turn to compact, unless another has it: making room takes room first.
+    /// Has compactions wait for so long, unless their room is needed.
+    pub fn put_off(&self, time: Duration) {
+        *self.put_off_until.lock() = Some(Instant::now() + time);
+    }
+
+    /// Whether they wait.
+    pub fn is_put_off(&self) -> bool {
+        self.room() == Room::Ample && Some(Instant::now()) < *self.put_off_until.lock()
+    }
+
+    /// The turn to compact, unless that is put off or another has it: making room takes room first.
     pub fn turn_to_compact(&self) -> Option<OwnedMutexGuard<()>> {
-        self.compacting.clone().try_lock_owned().ok()
+        self.compacting.clone().try_lock_owned().ok().filter(|_| !self.is_put_off())
     }
 
     /// Never ends.
@@ -155,6 +168,19 @@ impl Disk {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn s17_compactions_that_were_put_off_go_on_later_or_when_room_is_needed() {
+        let disk = Disk::new(PathBuf::new(), None, 0);
+        let has_turn = |room: Room| {
+            disk.room.store(room as u8, Ordering::Relaxed);
+            disk.turn_to_compact().is_some()
+        };
+        disk.put_off(Duration::from_secs(3));
+        assert!(!has_turn(Room::Ample) && has_turn(Room::Tight));
+        tokio::time::advance(Duration::from_secs(3)).await;
+        assert!(has_turn(Room::Ample));
+    }
 
     #[test]
     fn writes_are_not_let_in_again_for_a_few_bytes() {

@@ -142,7 +142,7 @@ enum Caller {
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// What a client of TLS sends first.
-const TLS_HANDSHAKE: u8 = 22;
+pub(crate) const TLS_HANDSHAKE: u8 = 22;
 
 /// Finds out who calls. A client of SQL hears where to go, and there is nothing else to say to it, nor anything to others.
 async fn identify(stream: TcpStream, sql_address: &str) -> io::Result<Option<(Caller, TcpStream)>> {
@@ -165,7 +165,7 @@ const REFUSED_WITHIN: Duration = Duration::from_secs(1);
 
 /// Tells an operator's tool in HTTP/2 why it is not served: an empty SETTINGS frame, which comes first on any connection, and a GOAWAY frame that names
 /// no request as taken, the reason ENHANCE_YOUR_CALM, and a text.
-pub(super) async fn refuse_operator(mut stream: Stream, text: &str) -> io::Result<()> {
+pub(crate) async fn refuse_operator(mut stream: Stream, text: &str) -> io::Result<()> {
     let mut frames = vec![0, 0, 0, 4, 0, 0, 0, 0, 0];
     frames.extend_from_slice(&(text.len() as u32 + 8).to_be_bytes()[1..]);
     frames.extend_from_slice(&[7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 11]);

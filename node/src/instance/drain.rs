@@ -2,6 +2,8 @@
 //!
 //! The instance works as ever meanwhile, and needs no management for it. Nothing rests on draining: whatever cuts it short is an ordinary stop, or a crash.
 
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -9,7 +11,7 @@ use quorate_gateway::Gateway;
 use quorate_raft::Group;
 use tokio_util::sync::CancellationToken;
 
-use super::Running;
+use super::{Running, presence};
 
 /// Between two looks at what is left.
 const LOOK: Duration = Duration::from_millis(20);
@@ -21,6 +23,33 @@ pub struct Stop {
     pub drained: CancellationToken,
     /// At once, also while it drains.
     pub now: CancellationToken,
+    /// The data directory, once the instance holds it and if it has a supervisor.
+    supervised: Arc<OnceLock<PathBuf>>,
+    /// Who wants it to stay stopped.
+    by: Arc<OnceLock<&'static str>>,
+}
+
+impl Stop {
+    /// Before the instance is ended: tells its supervisor not to start it again.
+    pub fn on_purpose(&self, by: &'static str) {
+        self.by.get_or_init(|| by);
+        self.record();
+    }
+
+    /// From now on a supervisor knows this process, and hears of a stop.
+    pub(super) fn supervised_in(&self, data: PathBuf) -> anyhow::Result<()> {
+        presence::announce(self.supervised.get_or_init(|| data))?;
+        self.record();
+        Ok(())
+    }
+
+    fn record(&self) {
+        if let Some((data, by)) = self.supervised.get().zip(self.by.get())
+            && let Err(error) = presence::record_stop(data, by)
+        {
+            tracing::warn!(error = format!("{error:#}"), "the supervisor cannot be told that this stop is on purpose");
+        }
+    }
 }
 
 /// Returns when no session is left and nothing is led that another could lead, or after `limit`.

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use super::Running;
 use super::databases::KnownDatabases;
+use crate::config::Config;
 
 /// Asks an instance.
 pub(crate) const SERVICE: u8 = FIRST_FREE_SERVICE + 4;
@@ -60,12 +61,24 @@ pub(crate) async fn answer(
             tracing::info!(drain, "an operator stops this instance");
             // Before the answer: whoever wants to stop the next instance has to see it.
             running.raft.retire();
+            tokio::task::block_in_place(|| running.stop.on_purpose("instanceStop"));
             if *drain { &running.stop.drained } else { &running.stop.now }.cancel();
             Answer::Stopping
         }
         Question::Sessions { database } => {
             let incarnation = databases.incarnation();
-            Answer::Sessions(databases.connections(database).iter().map(|info| session(info, incarnation)).collect())
+            let told = |info: &ConnectionInfo| {
+                let statement = info.transaction.map(|_| databases.statement_of(info.process_id)).unwrap_or_default();
+                pb::Connection { statement, ..session(info, incarnation) }
+            };
+            Answer::Sessions(databases.connections(database).iter().map(told).collect())
+        }
+        Question::Failovers => Answer::Failovers(running.failovers.all(&running.raft)),
+        Question::Configuration => {
+            let keys = tokio::task::block_in_place(|| Config::keys(&running.origin));
+            Answer::Configuration(
+                keys.map(|keys| keys.to_string()).map_err(|error| format!("{:#}", anyhow::Error::from(error))),
+            )
         }
         Question::EndTransaction { database, incarnation, process_id, transaction } => Answer::Ended(
             *incarnation == databases.incarnation()
@@ -108,7 +121,7 @@ fn session(info: &ConnectionInfo, incarnation: u32) -> pb::Connection {
     }
 }
 
-fn millis(time: SystemTime) -> i64 {
+pub(super) fn millis(time: SystemTime) -> i64 {
     let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

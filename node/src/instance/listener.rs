@@ -28,7 +28,7 @@ use super::door::{Admitted, Door, refuse_operator};
 const SPEAK_WITHIN: Duration = Duration::from_secs(10);
 
 /// An operator's connection is looked after so often, and closed when it does not answer for so long.
-const ALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(5));
+pub(crate) const ALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(5));
 
 /// Accepts until `stop`; returns once operators' requests have ended.
 pub async fn serve<P: Port>(
@@ -89,7 +89,7 @@ async fn accept(
                     () = door.until_refused(key) => {}
                 },
                 Ok(Ok(Some(Admitted { stream, operator: Some(caller), .. }))) => match places.try_acquire_owned() {
-                    Ok(place) => drop(operators.send(Operator { stream, caller, _place: place }).await),
+                    Ok(place) => drop(operators.send(Operator::new(stream, caller, place)).await),
                     Err(_) => {
                         let text = format!(
                             "this instance serves {most} operators at a time: end some, or ask another instance"
@@ -106,10 +106,16 @@ async fn accept(
 }
 
 /// An operator's connection, which takes one of the places for them.
-struct Operator {
+pub(crate) struct Operator {
     stream: Stream,
     caller: service::Caller,
     _place: OwnedSemaphorePermit,
+}
+
+impl Operator {
+    pub(crate) fn new(stream: Stream, caller: service::Caller, place: OwnedSemaphorePermit) -> Operator {
+        Operator { stream, caller, _place: place }
+    }
 }
 
 impl Connected for Operator {

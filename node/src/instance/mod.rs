@@ -8,22 +8,25 @@
 //! priority for long queries, so that it does not hold up short ones.
 
 mod backups;
+mod console;
 pub mod databases;
 mod description;
 mod descriptors;
 pub mod directory;
 pub mod disk;
 mod distributor;
-mod door;
+pub(crate) mod door;
 mod drain;
+mod failovers;
 mod http;
 mod inquiry;
 mod joining;
-mod listener;
+pub(crate) mod listener;
 mod metrics;
-mod notify;
+pub(crate) mod notify;
 mod old_copy;
 mod port;
+pub mod presence;
 mod roles;
 mod verify;
 mod watchdog;
@@ -101,6 +104,9 @@ pub(crate) struct Running {
     pub distributor: Arc<Distributor>,
     /// Works on backups and restores while this instance is the active manager.
     backups: Arc<backups::Backups>,
+    failovers: Arc<failovers::Failovers>,
+    /// Where its configuration came from.
+    origin: crate::config::ConfigArgs,
     pub stop: Stop,
 }
 
@@ -147,6 +153,9 @@ async fn run_in(
     old_copy::accept(&config, &directory, &mut identity, credentials.as_ref()).await?;
     anyhow::ensure!(!agent::is_superseded(&directory, &identity)?, "{}: {}", config.data.display(), agent::SUPERSEDED);
     directory.write_identity(&identity)?;
+    if config.supervision.listen.is_some() {
+        stop.supervised_in(config.data.clone())?;
+    }
     let descriptors = Descriptors::claim();
     if let Some(objection) = descriptors.objection(config.max_connections) {
         tracing::warn!("{objection}");
@@ -267,7 +276,7 @@ impl Instance {
         let engine = Arc::new(quorate_query::Engine::new(&queries).context("prepare for queries")?);
         self.disk.look(&engine);
         self.tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(self.disk.clone().watch(engine.clone())));
-        let gateway = Arc::new(Gateway::new(gateway_config, self.databases.clone(), engine));
+        let gateway = Arc::new(Gateway::new(gateway_config, self.databases.clone(), engine.clone()));
         self.databases.serve(&gateway);
         let sql_listener = tokio::net::TcpListener::from_std(listeners.sql).context("listen for SQL")?;
         let doors = self.stop.now.child_token();
@@ -275,7 +284,7 @@ impl Instance {
         let serving = listener::serve(
             listeners.peer,
             self.consensus.clone(),
-            port,
+            port.clone(),
             door::Door {
                 gateway: gateway.clone(),
                 peers: self.peers.clone(),
@@ -287,16 +296,25 @@ impl Instance {
             self.stop.now.clone(),
         );
         let serving = self.tasks.spawn(serving);
+        let observed = metrics::Observed {
+            running: self.running.subscribe(),
+            gateway: gateway.clone(),
+            queries: engine,
+            directory: self.directory.clone(),
+            credentials: self.credentials.clone(),
+            founding: founding.clone(),
+            was_member: identity.grid.is_some(),
+            consensus: self.consensus.clone(),
+        };
+        let console = console::Console::new(self.config.clone(), observed, port);
+        self.peers.register(
+            console::SERVICE,
+            Arc::new(console::Receiver(Arc::downgrade(&console), tokio::runtime::Handle::current())),
+        );
+        self.tasks.spawn(doors.clone().run_until_cancelled_owned(console.clone().keep_history()));
         if let Some(listener) = listeners.http {
-            let (directory, credentials) = (self.directory.clone(), self.credentials.clone());
-            let observed = metrics::Observed {
-                running: self.running.subscribe(),
-                gateway: gateway.clone(),
-                directory,
-                credentials,
-            };
             let listener = tokio::net::TcpListener::from_std(listener).context("listen for HTTP")?;
-            self.tasks.spawn(doors.run_until_cancelled_owned(http::serve(listener, Arc::new(observed))));
+            self.tasks.spawn(doors.run_until_cancelled_owned(http::serve(listener, console)));
         }
         // Not later: without a grid it would wait for an operator, who waits for it.
         notify::notify("READY=1");
@@ -390,6 +408,10 @@ impl Instance {
         let stop = self.stop.now.clone();
         self.tasks.spawn(async move { stop.run_until_cancelled(superseded).await });
         let orders = KeptOrders::recall(membership.instance, self.directory.clone())?;
+        let failovers =
+            failovers::Failovers::recall(self.directory.failovers(), orders.clone(), 3 * self.config.election_max);
+        self.tasks
+            .spawn(self.stop.now.clone().run_until_cancelled_owned(failovers.clone().keep(raft.watch_failovers())));
         let seat = self.start_management(&raft, &membership, &orders, identity).await?;
         let elements = self.start_elements(&raft, &membership, incarnation)?;
         founding.joined(membership.clone(), &seat);
@@ -410,6 +432,7 @@ impl Instance {
             elements: elements.clone(),
             databases: self.databases.clone(),
             credentials: self.credentials.clone(),
+            supervisor: self.config.supervision.reached_at().map(ToString::to_string),
         };
         self.tasks.spawn(quorate_raft::vital("the management agent panicked", agent.run(self.stop.now.clone())));
         let distributor = Arc::new(Distributor::default());
@@ -429,6 +452,8 @@ impl Instance {
             raft,
             distributor,
             backups,
+            failovers,
+            origin: self.config.origin.clone(),
             stop: self.stop.clone(),
         });
         self.running.send_replace(Some(running.clone()));
@@ -443,6 +468,7 @@ impl Instance {
         Box::new(move |orders| {
             if agent::is_deleted(orders, peers.identity().instance) && !stop.drained.is_cancelled() {
                 tracing::warn!("{}", agent::DELETED);
+                stop.on_purpose("its deletion from the grid");
                 stop.drained.cancel();
             }
             agent::end_if_unwanted(orders, peers.identity(), own);

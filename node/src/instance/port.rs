@@ -24,6 +24,7 @@ use super::Running;
 use super::databases::KnownDatabases;
 use super::directory::{DataDirectory, Membership};
 use super::{backups, inquiry, verify};
+use crate::config::check::{self, Checked};
 use crate::management::founding::{self, Founding};
 use crate::management::group::{ManagementGroup, now_ms};
 
@@ -103,6 +104,38 @@ impl Port for OperatorPort {
 
     fn last_known(&self) -> Option<Arc<Model>> {
         self.member().map(|group| group.last_known()).filter(|model| model.grid.is_some())
+    }
+
+    fn at_hand(&self) -> Result<Arc<Model>, PortError> {
+        let ordered =
+            self.in_grid()?.seat.orders().and_then(|orders| Some(Arc::new(Model::clone(orders.model.as_ref()?))));
+        let newest = ordered.into_iter().chain(self.last_known()).max_by_key(|model| (model.era, model.sequence));
+        newest.ok_or_else(|| {
+            PortError::Failed("this instance has not been told of its grid; ask a management instance".into())
+        })
+    }
+
+    async fn check_configurations(&self, model: &Model) -> pb::ConfigCheckReply {
+        let (answers, silent) = quorate_management::inquiry::ask_all(self, model, &Question::Configuration).await;
+        let mut all = Vec::new();
+        for (instance, answer) in answers {
+            let Answer::Configuration(text) = answer else { continue };
+            let keys = text.and_then(|text| text.parse().map_err(|error: toml::de::Error| error.to_string()));
+            let mut own = Checked::new(instance.full_name(), keys);
+            if let Some(config) = own.config.as_ref().filter(|config| !config.moved && own.wrong.is_empty()) {
+                let differences = super::description::differences(config, &instance.spec).into_iter();
+                let told = |(key, known, now): (&str, _, _)| {
+                    (key.to_owned(), format!("it is {now}, with which the instance would not start; write {known}"))
+                };
+                own.wrong.extend(differences.map(told));
+            }
+            all.push(own);
+        }
+        check::together(&mut all).await;
+        let findings = all.iter().flat_map(|own| {
+            own.wrong.iter().cloned().map(|(key, text)| pb::Finding { instance: own.label.clone(), key, text })
+        });
+        pb::ConfigCheckReply { checked: all.len() as u32, findings: findings.collect(), silent }
     }
 
     fn live(&self) -> LiveView {

@@ -180,6 +180,9 @@ pub struct Report {
     /// What else there is to say of it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub certificate_notes: Vec<String>,
+    /// Where its supervisor is reached, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub supervisor: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -231,6 +234,8 @@ pub struct Agent {
     pub databases: Arc<KnownDatabases>,
     /// Whose key and end are reported. Asking for that also has new ones taken.
     pub credentials: Option<Arc<quorate_tls::Credentials>>,
+    /// Whose address is reported.
+    pub supervisor: Option<String>,
 }
 
 /// Orders on their way to the disk and into effect. Reports go on beside that: they are what tells that a disk hangs.
@@ -322,7 +327,10 @@ impl Agent {
             certificate_notes: self.credentials.iter().flat_map(|credentials| credentials.notes()).collect(),
             moved_to: self.seat.unrecorded_move(),
             disk_hangs: self.seat.surroundings.raft.log().writing_for().max(keeping_for) >= Some(DISK_MAX),
+            supervisor: self.supervisor.clone(),
         };
+        self.seat.surroundings.raft.set_unfit(report.disk_hangs || report.elements.is_short_of_room);
+        *self.seat.last_report.lock() = Some(report.clone());
         if to == self.instance {
             let group = self.seat.member()?;
             return Some(match group.take_report(report).await {

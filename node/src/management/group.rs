@@ -14,9 +14,7 @@ use quorate_management::orders::{Orders, orders};
 use quorate_management::service::PortError;
 use quorate_management::status::{LiveView, SILENT, Unreachable};
 use quorate_management::topology::Change;
-use quorate_management::{
-    Command, ElementNumber, FeatureLevel, InstanceNumber, Millis, Model, Refused, Reply, Status, repair,
-};
+use quorate_management::{Command, FeatureLevel, InstanceNumber, Millis, Model, Refused, Reply, repair};
 use quorate_raft::peers::{FEATURE_LEVEL, Peers};
 use quorate_raft::{Group, NOT_TAKEN, QUORUM_WAIT};
 use tokio::sync::{oneshot, watch};
@@ -25,14 +23,12 @@ use tokio::time::Instant;
 use super::agent::Report;
 use super::kept::KeptOrders;
 use super::machine::{ManagementMachine, decode_reply};
+use super::view::{Heard, SILENCE_MAX, view};
 use crate::instance::directory::Membership;
 use pace::Pace;
 
 /// How often the active member looks for instances that are gone and for repairs that are due, while things happen.
 const LOOK: Duration = Duration::from_millis(100);
-
-/// An instance that has said nothing for so long is down, although its connection stands.
-const SILENCE_MAX: Duration = Duration::from_millis(1500);
 
 /// A majority is missing for so long before the log says so: instances that restart are no news.
 const MISSING_MAX: Duration = Duration::from_secs(5);
@@ -54,12 +50,6 @@ pub struct ManagementGroup {
     /// Since when instances do not answer, as it was noticed here.
     missed: Mutex<BTreeMap<InstanceNumber, Millis>>,
     active_since: Mutex<Option<Instant>>,
-}
-
-/// What an instance said last.
-struct Heard {
-    at: Instant,
-    report: Report,
 }
 
 impl ManagementGroup {
@@ -202,6 +192,7 @@ impl ManagementGroup {
         if let Some(to) = report.moved_to.clone().filter(|to| model.would_relocate(instance, to) != Ok(false)) {
             news.insert(0, Command::Relocate { instance, to, at_ms: now_ms() });
         }
+        news.extend(model.news_of_supervisor(instance, report.supervisor.as_ref(), now_ms()));
         let key = report.key.as_ref().and_then(|key| model.news_of_key(instance, key));
         news.extend(key.map(|change| Command::Keys { change, at_ms: now_ms() }));
         let awaited = report.moves.iter().filter(|outcome| model.moves().any(|(_, moving)| moving.id == outcome.id));
@@ -301,63 +292,7 @@ impl ManagementGroup {
         let model = self.last_known();
         let unreachable = self.unreachable(&model);
         let heard = self.heard.lock();
-        let mut leaders = BTreeMap::new();
-        for (_, heard) in heard.iter().filter(|(instance, _)| !unreachable.contains_key(instance)) {
-            for (database, set, element) in &heard.report.leading {
-                // Two may claim a set around a change of leaders; the one that was heard last is right more often.
-                let newer = leaders.get(&(*database, *set)).is_none_or(|(at, _)| *at < heard.at);
-                if newer {
-                    leaders.insert((*database, *set), (heard.at, *element));
-                }
-            }
-        }
-        let leaders: BTreeMap<_, ElementNumber> =
-            leaders.into_iter().map(|(key, (_, element))| (key, element)).collect();
-        let reports = heard.values().flat_map(|heard| &heard.report.elements.elements);
-        let loading = reports.filter(|element| element.status == Status::Loading && !element.message.is_empty());
-        let notes = loading.map(|element| (element.element, element.message.clone())).collect();
-        let mut sessions: BTreeMap<String, u32> = BTreeMap::new();
-        for (database, count) in heard
-            .iter()
-            .filter(|(instance, heard)| !unreachable.contains_key(instance) && heard.at.elapsed() < SILENCE_MAX)
-            .flat_map(|(_, heard)| &heard.report.sessions)
-        {
-            *sessions.entry(database.clone()).or_default() += count;
-        }
-        let up = model.instances.values().filter(|instance| instance.up && !unreachable.contains_key(&instance.number));
-        let heard_sequence =
-            up.map(|instance| heard.get(&instance.number).map_or(0, |heard| heard.report.known_sequence)).min();
-        LiveView {
-            now_ms: now_ms(),
-            active: self.active(),
-            unreachable,
-            leaders,
-            notes,
-            sessions,
-            heard_sequence: heard_sequence.unwrap_or(0),
-            levels: self.levels(),
-            certificates: heard
-                .iter()
-                .filter_map(|(instance, heard)| {
-                    Some((*instance, (heard.report.certificate_ends_ms?, heard.report.certificate_notes.clone())))
-                })
-                .collect(),
-            failed_epochs: heard
-                .iter()
-                .flat_map(|(instance, heard)| heard.report.attempts.iter().map(move |attempt| (instance, attempt)))
-                .filter_map(|(instance, (database, attempt))| (!attempt.is_made).then_some((*database, *instance)))
-                .collect(),
-            outrun: heard
-                .values()
-                .filter(|heard| heard.at.elapsed() < SILENCE_MAX)
-                .flat_map(|heard| heard.report.outrun.clone())
-                .collect(),
-            hanging_disks: heard
-                .iter()
-                .filter(|(_, heard)| heard.report.disk_hangs && heard.at.elapsed() < SILENCE_MAX)
-                .map(|(instance, _)| *instance)
-                .collect(),
-        }
+        LiveView { active: self.active(), levels: self.levels(), ..view(&model, &heard, unreachable) }
     }
 
     /// The newest feature level that each instance's program knows, as far as it has said.

@@ -12,3 +12,4 @@ pub mod kept;
 pub mod machine;
 pub mod seat;
 pub mod survey;
+pub mod view;

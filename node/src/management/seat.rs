@@ -46,6 +46,7 @@ pub struct Seat {
     member: Mutex<Option<Arc<ManagementGroup>>>,
     /// The manager that took this instance's last report.
     pub(super) reports_to: Mutex<Option<InstanceNumber>>,
+    pub(super) last_report: Mutex<Option<super::agent::Report>>,
 }
 
 fn group_of(era: Era) -> GroupId {
@@ -63,6 +64,7 @@ impl Seat {
             record: Mutex::new(record),
             member: Mutex::default(),
             reports_to: Mutex::default(),
+            last_report: Mutex::default(),
         })
     }
 
@@ -82,6 +84,11 @@ impl Seat {
     /// The manager that took this instance's last report.
     pub fn active(&self) -> Option<InstanceNumber> {
         *self.reports_to.lock()
+    }
+
+    /// What this instance has last reported, or tried to.
+    pub fn last_report(&self) -> Option<super::agent::Report> {
+        self.last_report.lock().clone()
     }
 
     /// The newest orders at hand.

@@ -18,6 +18,8 @@ pub struct Plan {
     pub copies: Vec<(ElementNumber, InstanceNumber)>,
     /// Why a leaving instance will not get rid of what it has, or k will not be reached.
     pub obstacle: Option<String>,
+    /// Why the grid would not survive the loss of some host afterwards.
+    pub frailty: Option<String>,
 }
 
 /// Carries out on a copy of the model all that is wanted.
@@ -51,7 +53,7 @@ pub fn foresee(today: &Model) -> Result<Plan, Refused> {
             Next::Wait(why) if model.topology.wanted != Wishes::default() => {
                 return Ok(Plan { obstacle: Some(why), ..plan });
             }
-            Next::Wait(_) | Next::Done => return Ok(plan),
+            Next::Wait(_) | Next::Done => return Ok(Plan { frailty: model.frailty(), ..plan }),
         };
         let name = |instance| model.instances[instance].full_name();
         plan.steps.extend(match &command {

@@ -1,0 +1,117 @@
+//! The commands about leaders and what keeps them from failing over: `failoverLog`, `dbSwitch` and `configCheck`.
+
+use quorate_proto::{Refused, admin as pb};
+use tokio::time::Instant;
+
+use super::{LIMIT, Session};
+use crate::Exit;
+use crate::client::{Failure, Kind};
+use crate::table::{self, number, text};
+use crate::wait::INTERVAL;
+use crate::zone::Zone;
+
+/// The number of the refusal of a configuration.
+const INCORRECT: u32 = 83;
+
+fn silences(silent: &[pb::Silence]) -> String {
+    silent.iter().map(|it| format!("  Warning: {}.{} did not answer: {}\n", it.host, it.instance, it.reason)).collect()
+}
+
+fn log(reply: &pb::FailoverLogReply, zone: Zone) -> String {
+    let open = reply.failovers.iter().filter(|failover| failover.new_leader.is_empty()).count();
+    let verdict = match (reply.failovers.len(), open) {
+        (0, _) => "Failovers: none is recorded\n".to_owned(),
+        (_, 0) => "Failovers: each has ended with a new leader\n".to_owned(),
+        _ => format!("Failovers: {open} without a new leader yet\n  Next: quorate-admin dbStatus\n"),
+    };
+    let columns = [
+        text("Date/Time"),
+        text("Group"),
+        text("Trigger"),
+        text("Old leader"),
+        text("New leader"),
+        number("Term"),
+        number("Detect ms"),
+        number("Elect ms"),
+        number("Serve ms"),
+        text("Result"),
+    ];
+    let row = |it: &pb::Failover| {
+        let ms = |step: Option<u64>| step.map(|ms| ms.to_string()).unwrap_or_default();
+        let who = [
+            zone.event(it.at_ms),
+            it.group_name.clone(),
+            it.trigger.clone(),
+            it.old_leader.clone(),
+            it.new_leader.clone(),
+        ];
+        let how = [it.term.to_string(), ms(it.detection_ms), ms(it.election_ms), ms(it.takeover_ms), it.result.clone()];
+        [who, how].concat()
+    };
+    let rows: Vec<_> = reply.failovers.iter().map(row).collect();
+    verdict
+        + &silences(&reply.silent)
+        + &if rows.is_empty() { String::new() } else { format!("\n{}", table::render(&columns, &rows)) }
+}
+
+impl Session {
+    pub(super) async fn failover_log(&self, last: u32) -> Result<Exit, Failure> {
+        let send = async |mut client: pb::AdminClient<_>| client.failover_log(pb::FailoverLogRequest { last }).await;
+        let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
+        self.print(&reply, || log(&reply, self.zone))?;
+        Ok(Exit::Done)
+    }
+
+    /// Waits for so many `seconds` until it leads; 0: no limit.
+    pub(super) async fn db_switch(&self, request: pb::DbSwitchRequest, seconds: u64) -> Result<Exit, Failure> {
+        let send = async |mut client: pb::AdminClient<_>| client.db_switch(request.clone()).await;
+        // Said twice, it is the same.
+        let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
+        let (start, question) = (Instant::now(), pb::DbStatusRequest { database: Some(reply.database.clone()) });
+        let look = async |mut client: pb::AdminClient<_>| client.db_status(question.clone()).await;
+        loop {
+            let status = self.grid.call(Kind::Question, LIMIT, look).await?;
+            let sets = status.databases.iter().flat_map(|database| &database.replica_sets);
+            let led: Vec<_> = sets.filter(|set| reply.elements.contains(&set.leader)).map(|set| set.number).collect();
+            if led.len() == reply.elements.len() {
+                let line =
+                    |set| format!("Replica set {set} of database {} is led by {}\n", reply.database, reply.instance);
+                self.print(&reply, || led.iter().map(line).collect())?;
+                return Ok(Exit::Done);
+            }
+            if seconds != 0 && start.elapsed().as_secs() >= seconds {
+                let state = format!("{} leads {} of {} replica sets", reply.instance, led.len(), reply.elements.len());
+                let hint = format!(
+                    "Leaders hand over once it can take it, and their large transactions have ended: quorate-admin dbStatus {} -details",
+                    reply.database
+                );
+                return Err(Failure::TimedOut { seconds, state, hint });
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    pub(super) async fn config_check(&self) -> Result<Exit, Failure> {
+        let send = async |mut client: pb::AdminClient<_>| client.config_check(pb::ConfigCheckRequest {}).await;
+        let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
+        let rows: Vec<_> =
+            reply.findings.iter().map(|it| vec![it.instance.clone(), it.key.clone(), it.text.clone()]).collect();
+        self.print(&reply, || match rows.len() {
+            0 => format!("Configuration: correct on {} instances\n{}", reply.checked, silences(&reply.silent)),
+            _ => {
+                let table = table::render(&[text("Instance"), text("Key"), text("What is wrong")], &rows);
+                format!("Configuration: the following keys are incorrect\n{}\n{table}", silences(&reply.silent))
+            }
+        })?;
+        if rows.is_empty() {
+            return Ok(if reply.silent.is_empty() { Exit::Done } else { Exit::Unreachable });
+        }
+        Err(Failure::Refused(Refused {
+            number: INCORRECT,
+            text: "The configuration may keep an instance from starting again, or the grid from failing over"
+                .to_owned(),
+            hint: "Correct the files on their hosts, and repeat the command; all keys are in: quorate start --help"
+                .to_owned(),
+        }))
+    }
+}

@@ -1,0 +1,460 @@
+//! Each call of the contract: what it proposes or asks, and how it is forwarded.
+
+use quorate_proto::admin as pb;
+use quorate_proto::admin::AdminClient;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status as GrpcStatus};
+use tracing::info;
+
+use super::{AdminService, Answer, Port, PortError, forwarded_change, loaded, refusal, verification, versions};
+use crate::command::{Command, Refused};
+use crate::disconnect::DisconnectMode;
+use crate::examine::examine;
+use crate::lifecycle::Target;
+use crate::model::Model;
+use crate::status::{self, LiveView};
+use crate::{durability, inquiry, upgrade};
+
+/// Why an upgrade cannot be looked at yet.
+const OLD_MANAGER: &str =
+    "the active management instance runs an older program, which knows no upgrades: start the newer one there, too";
+
+#[tonic::async_trait]
+impl<P: Port> pb::Admin for AdminService<P> {
+    async fn grid_create(
+        &self,
+        request: Request<pb::GridCreateRequest>,
+    ) -> Result<Response<pb::GridCreateReply>, GrpcStatus> {
+        let pb::GridCreateRequest { name, k } = request.into_inner();
+        if let Some(grid) = self.port.last_known().and_then(|model| model.grid.clone()) {
+            return Err(refusal(PortError::Refused(Refused::GridExists(grid.name))));
+        }
+        // Refused before instances are bound to a grid that cannot be.
+        crate::apply::check_grid(&name, k).map_err(|refused| refusal(PortError::Refused(refused)))?;
+        let made = self.port.create_grid(name, k).await.map_err(refusal)?;
+        let model = self.all_up(made).await;
+        let shown =
+            status::grid_display(&model, &self.port.live()).map_err(|refused| refusal(PortError::Refused(refused)))?;
+        info!(grid = shown.name, uuid = shown.uuid, "grid made");
+        Ok(Response::new(pb::GridCreateReply {
+            name: shown.name,
+            uuid: shown.uuid,
+            k: shown.k,
+            instances: shown.instances,
+        }))
+    }
+
+    async fn grid_secure(
+        &self,
+        request: Request<pb::GridSecureRequest>,
+    ) -> Result<Response<pb::GridSecureReply>, GrpcStatus> {
+        self.secure(request).await
+    }
+
+    async fn grid_revoke(
+        &self,
+        request: Request<pb::GridRevokeRequest>,
+    ) -> Result<Response<pb::GridRevokeReply>, GrpcStatus> {
+        self.revoke(request).await
+    }
+
+    async fn grid_display(
+        &self,
+        request: Request<pb::GridDisplayRequest>,
+    ) -> Result<Response<pb::GridDisplayReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.grid_display(request).await };
+        self.question(request, status::grid_display, there, |reply, stale| reply.stale = Some(stale)).await
+    }
+
+    async fn grid_events(
+        &self,
+        request: Request<pb::GridEventsRequest>,
+    ) -> Result<Response<pb::GridEventsReply>, GrpcStatus> {
+        let last = request.get_ref().last;
+        let answer = |model: &Model, live: &LiveView| status::grid_events(model, live, last);
+        let there = |mut client: AdminClient<Channel>, request| async move { client.grid_events(request).await };
+        self.question(request, answer, there, |reply, stale| reply.stale = Some(stale)).await
+    }
+
+    async fn grid_upgrade(
+        &self,
+        request: Request<pb::GridUpgradeRequest>,
+    ) -> Result<Response<pb::GridUpgradeReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move {
+            client.grid_upgrade(request).await.map_err(|status| match status.code() {
+                Code::Unimplemented => refusal(PortError::Failed(OLD_MANAGER.to_owned())),
+                _ => status,
+            })
+        };
+        if !request.get_ref().finalize {
+            let stale = |reply: &mut pb::GridUpgradeReply, stale| reply.stale = Some(stale);
+            return self.question(request, upgrade::upgrade_status, there, stale).await;
+        }
+        let finalize = || async {
+            let model = self.port.read().await?;
+            if let Some(level) = upgrade::next_level(&model, &self.port.live()).map_err(PortError::Refused)? {
+                let command = Command::FinalizeUpgrade { level, at_ms: self.port.now_ms() };
+                self.port.propose(command).await?.map_err(PortError::Refused)?;
+                info!(level, "upgrade finalised");
+            }
+            let model = self.port.read().await?;
+            upgrade::upgrade_status(&model, &self.port.live()).map_err(PortError::Refused)
+        };
+        match self.ask(&request, finalize, there).await {
+            Ok(Answer::Here(reply)) => Ok(Response::new(reply)),
+            Ok(Answer::There(answer)) => answer,
+            Err(error) => Err(refusal(error)),
+        }
+    }
+
+    async fn mgmt_status(
+        &self,
+        _request: Request<pb::MgmtStatusRequest>,
+    ) -> Result<Response<pb::MgmtStatusReply>, GrpcStatus> {
+        let survey = self.steady_survey().await.map_err(refusal)?;
+        Ok(Response::new(examine(&survey, self.port.now_ms())))
+    }
+
+    async fn mgmt_active_switch(
+        &self,
+        request: Request<pb::MgmtChangeRequest>,
+    ) -> Result<Response<pb::MgmtChangeReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.mgmt_active_switch(request).await };
+        self.change_managers(request, |wish| self.active_switch(wish), there).await
+    }
+
+    async fn mgmt_standby_start(
+        &self,
+        request: Request<pb::MgmtChangeRequest>,
+    ) -> Result<Response<pb::MgmtChangeReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.mgmt_standby_start(request).await };
+        self.change_managers(request, |wish| self.standby_start(wish), there).await
+    }
+
+    async fn mgmt_standby_stop(
+        &self,
+        request: Request<pb::MgmtChangeRequest>,
+    ) -> Result<Response<pb::MgmtChangeReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.mgmt_standby_stop(request).await };
+        self.change_managers(request, |wish| self.standby_stop(wish), there).await
+    }
+
+    async fn mgmt_active_start(
+        &self,
+        request: Request<pb::MgmtActiveStartRequest>,
+    ) -> Result<Response<pb::MgmtChangeReply>, GrpcStatus> {
+        self.active_start(request.get_ref().force).await.map(Response::new).map_err(refusal)
+    }
+
+    async fn instance_stop(
+        &self,
+        request: Request<pb::InstanceStopRequest>,
+    ) -> Result<Response<pb::InstanceStopReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.instance_stop(request).await };
+        self.inquire(&request, || self.stop(request.get_ref()), there).await.map_err(forwarded_change)
+    }
+
+    async fn model_change(
+        &self,
+        request: Request<pb::ModelChangeRequest>,
+    ) -> Result<Response<pb::TopologyReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.model_change(request).await };
+        self.inquire(&request, || self.change_model(request.get_ref()), there).await.map_err(forwarded_change)
+    }
+
+    async fn model_show(
+        &self,
+        request: Request<pb::ModelShowRequest>,
+    ) -> Result<Response<pb::ModelShowReply>, GrpcStatus> {
+        let wish = *request.get_ref();
+        let answer = |model: &Model, live: &LiveView| versions::show(model, &wish, live);
+        let there = |mut client: AdminClient<Channel>, request| async move { client.model_show(request).await };
+        self.question(request, answer, there, |reply, stale| reply.stale = Some(stale)).await
+    }
+
+    async fn failover_log(
+        &self,
+        request: Request<pb::FailoverLogRequest>,
+    ) -> Result<Response<pb::FailoverLogReply>, GrpcStatus> {
+        let model = self.port.at_hand().map_err(refusal)?;
+        Ok(Response::new(crate::failovers::log(&*self.port, &model, request.get_ref().last).await))
+    }
+
+    async fn config_check(
+        &self,
+        _: Request<pb::ConfigCheckRequest>,
+    ) -> Result<Response<pb::ConfigCheckReply>, GrpcStatus> {
+        let model = self.port.at_hand().map_err(refusal)?;
+        Ok(Response::new(self.port.check_configurations(&model).await))
+    }
+
+    async fn db_switch(
+        &self,
+        request: Request<pb::DbSwitchRequest>,
+    ) -> Result<Response<pb::DbSwitchReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_switch(request).await };
+        self.inquire(&request, || self.switch(request.get_ref()), there).await.map_err(forwarded_change)
+    }
+
+    async fn grid_balance(
+        &self,
+        request: Request<pb::GridBalanceRequest>,
+    ) -> Result<Response<pb::TopologyReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.grid_balance(request).await };
+        self.inquire(&request, || self.balance(request.get_ref()), there).await.map_err(forwarded_change)
+    }
+
+    async fn db_create(
+        &self,
+        request: Request<pb::DbCreateRequest>,
+    ) -> Result<Response<pb::DbChangeReply>, GrpcStatus> {
+        let pb::DbCreateRequest { database, replica_sets, instance, isolation } = request.get_ref().clone();
+        let isolation = match isolation.as_deref() {
+            None | Some("serializable") => None,
+            Some("repeatableRead") => Some(crate::model::Isolation::RepeatableRead),
+            Some("readCommitted") => Some(crate::model::Isolation::ReadCommitted),
+            Some(_) => {
+                return Err(GrpcStatus::invalid_argument("isolation is serializable, repeatableRead or readCommitted"));
+            }
+        };
+        let command = |at_ms| match &instance {
+            None => Command::CreateDatabase { name: database.clone(), replica_sets, isolation, at_ms },
+            Some(instance) => Command::CreateElements { name: database.clone(), instance: instance.clone(), at_ms },
+        };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_create(request).await };
+        self.change(request, (database.clone(), instance.clone()), command, there).await
+    }
+
+    async fn db_load(&self, request: Request<pb::DbLoadRequest>) -> Result<Response<pb::DbChangeReply>, GrpcStatus> {
+        let pb::DbLoadRequest { database, instance } = request.get_ref().clone();
+        let command = |at_ms| Command::LoadDatabase { name: database.clone(), instance: instance.clone(), at_ms };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_load(request).await };
+        self.change(request, (database.clone(), instance.clone()), command, there).await
+    }
+
+    async fn db_durability(
+        &self,
+        request: Request<pb::DbDurabilityRequest>,
+    ) -> Result<Response<pb::DbChangeReply>, GrpcStatus> {
+        let pb::DbDurabilityRequest { database, durability } = request.get_ref().clone();
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_durability(request).await };
+        let change = durability::Change::Set(durability);
+        let command = |at_ms| Command::Durability { name: database.clone(), change, at_ms };
+        // An older program, which may manage beside this one, must not find it in the log.
+        let allowed = || async { Ok(Model::clone(&*self.port.read().await?).apply(&command(0)).map(drop)?) };
+        self.change_if(request, (database.clone(), None), allowed, command, there).await
+    }
+
+    async fn db_open(&self, request: Request<pb::DbOpenRequest>) -> Result<Response<pb::DbChangeReply>, GrpcStatus> {
+        let database = request.get_ref().database.clone();
+        let command = |at_ms| Command::OpenDatabase { name: database.clone(), at_ms };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_open(request).await };
+        self.change(request, (database.clone(), None), command, there).await
+    }
+
+    async fn db_close(&self, request: Request<pb::DbCloseRequest>) -> Result<Response<pb::DbChangeReply>, GrpcStatus> {
+        let database = request.get_ref().database.clone();
+        let command = |at_ms| Command::CloseDatabase { name: database.clone(), at_ms };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_close(request).await };
+        self.change(request, (database.clone(), None), command, there).await
+    }
+
+    async fn db_unload(
+        &self,
+        request: Request<pb::DbUnloadRequest>,
+    ) -> Result<Response<pb::DbChangeReply>, GrpcStatus> {
+        let pb::DbUnloadRequest { database, force } = request.get_ref().clone();
+        let command = |at_ms| Command::UnloadDatabase { name: database.clone(), force, at_ms };
+        let allowed = || async {
+            let known = self.port.last_known();
+            let target = known.and_then(|model| model.database(&database).map(|database| database.target));
+            // An open database is refused for being open, which is the first thing to change.
+            if force || target.is_none_or(|target| target == Target::Open) {
+                return Ok(());
+            }
+            match self.port.sessions(&database).await? {
+                0 => Ok(()),
+                sessions => Err(PortError::Refused(Refused::HasSessions { name: database.clone(), sessions })),
+            }
+        };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_unload(request).await };
+        self.change_if(request, (database.clone(), None), allowed, command, there).await
+    }
+
+    async fn db_destroy(
+        &self,
+        request: Request<pb::DbDestroyRequest>,
+    ) -> Result<Response<pb::DbChangeReply>, GrpcStatus> {
+        let pb::DbDestroyRequest { database, instance } = request.get_ref().clone();
+        let command = |at_ms| match &instance {
+            None => Command::DestroyDatabase { name: database.clone(), at_ms },
+            Some(instance) => Command::DestroyElements { name: database.clone(), instance: instance.clone(), at_ms },
+        };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_destroy(request).await };
+        self.change(request, (database.clone(), instance.clone()), command, there).await
+    }
+
+    async fn db_disconnect(
+        &self,
+        request: Request<pb::DbDisconnectRequest>,
+    ) -> Result<Response<pb::DbChangeReply>, GrpcStatus> {
+        let pb::DbDisconnectRequest { database, mode } = request.get_ref().clone();
+        let known = [DisconnectMode::Transactional, DisconnectMode::Immediate, DisconnectMode::Abort];
+        let Some(mode) = known.into_iter().find(|known| known.word() == mode) else {
+            return Err(refusal(PortError::Refused(Refused::WrongMode(mode))));
+        };
+        let command = |at_ms| Command::DisconnectDatabase { name: database.clone(), mode, at_ms };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_disconnect(request).await };
+        self.change(request, (database.clone(), None), command, there).await
+    }
+
+    async fn db_disconnect_status(
+        &self,
+        request: Request<pb::DbDisconnectStatusRequest>,
+    ) -> Result<Response<pb::DbDisconnectStatusReply>, GrpcStatus> {
+        let name = request.get_ref().database.clone();
+        let here = || async {
+            let model = self.port.read().await?;
+            inquiry::disconnect_status(&model, &name, self.port.now_ms())
+        };
+        let there =
+            |mut client: AdminClient<Channel>, request| async move { client.db_disconnect_status(request).await };
+        self.inquire(&request, here, there).await
+    }
+
+    async fn db_connections(
+        &self,
+        request: Request<pb::DbConnectionsRequest>,
+    ) -> Result<Response<pb::DbConnectionsReply>, GrpcStatus> {
+        let pb::DbConnectionsRequest { database: name, holdings, answer_max } = request.get_ref().clone();
+        let here = || async {
+            let model = self.port.read().await?;
+            let reply = inquiry::connections(&*self.port, &model, &name).await?;
+            let reply = if holdings { inquiry::with_holdings(&*self.port, &model, reply).await? } else { reply };
+            Ok(inquiry::within(reply, answer_max))
+        };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_connections(request).await };
+        self.inquire(&request, here, there).await
+    }
+
+    async fn db_details(
+        &self,
+        request: Request<pb::DbDetailsRequest>,
+    ) -> Result<Response<pb::DbDetailsReply>, GrpcStatus> {
+        let name = request.get_ref().database.clone();
+        let here = || async { inquiry::details(&*self.port, &*self.port.read().await?, &name).await };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_details(request).await };
+        self.inquire(&request, here, there).await
+    }
+
+    async fn xact_rollback(
+        &self,
+        request: Request<pb::XactRollbackRequest>,
+    ) -> Result<Response<pb::XactRollbackReply>, GrpcStatus> {
+        let pb::XactRollbackRequest { database, transaction } = request.get_ref().clone();
+        let here =
+            || async { inquiry::roll_back(&*self.port, &*self.port.read().await?, &database, &transaction).await };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.xact_rollback(request).await };
+        self.inquire(&request, here, there).await
+    }
+
+    async fn db_status(
+        &self,
+        request: Request<pb::DbStatusRequest>,
+    ) -> Result<Response<pb::DbStatusReply>, GrpcStatus> {
+        let database = request.get_ref().database.clone();
+        let answer = |model: &Model, live: &LiveView| {
+            let databases = match &database {
+                Some(name) => vec![status::database_status(model, name, live)?],
+                None => status::all_statuses(model, live)?,
+            };
+            Ok(pb::DbStatusReply { databases, stale: None, warnings: status::warnings(model, live) })
+        };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_status(request).await };
+        self.question(request, answer, there, |reply, stale| reply.stale = Some(stale)).await
+    }
+
+    async fn db_distribute(
+        &self,
+        request: Request<pb::DbDistributeRequest>,
+    ) -> Result<Response<pb::DbDistributeReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_distribute(request).await };
+        self.inquire(&request, || self.distribute(request.get_ref()), there).await.map_err(forwarded_change)
+    }
+
+    async fn db_revive(
+        &self,
+        request: Request<pb::DbReviveRequest>,
+    ) -> Result<Response<pb::DbDistributeReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_revive(request).await };
+        self.inquire(&request, || self.revive(request.get_ref()), there).await.map_err(forwarded_change)
+    }
+
+    async fn db_epochs(
+        &self,
+        request: Request<pb::DbEpochsRequest>,
+    ) -> Result<Response<pb::DbEpochsReply>, GrpcStatus> {
+        let name = request.get_ref().database.clone();
+        let here =
+            || async { self.port.epochs(loaded(&*self.port.read().await?, &name)?).await.map_err(PortError::Failed) };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_epochs(request).await };
+        self.inquire(&request, here, there).await.map_err(forwarded_change)
+    }
+
+    async fn db_backup(
+        &self,
+        request: Request<pb::DbBackupRequest>,
+    ) -> Result<Response<pb::DbBackupReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_backup(request).await };
+        self.inquire(&request, || self.backup(request.get_ref()), there).await.map_err(forwarded_change)
+    }
+
+    async fn db_restore(
+        &self,
+        request: Request<pb::DbRestoreRequest>,
+    ) -> Result<Response<pb::DbBackupReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_restore(request).await };
+        self.inquire(&request, || self.restore(request.get_ref()), there).await.map_err(forwarded_change)
+    }
+
+    async fn db_orphans(
+        &self,
+        request: Request<pb::DbOrphansRequest>,
+    ) -> Result<Response<pb::DbOrphansReply>, GrpcStatus> {
+        let pb::DbOrphansRequest { database: name, delete } = request.get_ref().clone();
+        let here = || async {
+            let model = self.port.read().await?;
+            let foreign_keys = self.port.orphans(loaded(&model, &name)?, delete).await.map_err(PortError::Failed)?;
+            Ok(pb::DbOrphansReply {
+                database: name.clone(),
+                as_of_ms: self.port.now_ms(),
+                deleted: delete,
+                foreign_keys,
+            })
+        };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_orphans(request).await };
+        self.inquire(&request, here, there).await.map_err(forwarded_change)
+    }
+
+    async fn db_verify(
+        &self,
+        request: Request<pb::DbVerifyRequest>,
+    ) -> Result<Response<pb::DbVerifyReply>, GrpcStatus> {
+        let name = request.get_ref().database.clone();
+        let here = || async {
+            let model = self.port.read().await?;
+            let database = loaded(&model, &name)?;
+            let hashes = self.port.verify(&model, database).await?;
+            let mut reply = verification::verification(&model, database, &hashes, self.port.now_ms());
+            if reply.identical {
+                match self.port.verify_indexes(database).await {
+                    Ok(indexes) => reply.indexes = indexes,
+                    Err(why) => reply.indexes_message = why,
+                }
+            }
+            Ok(reply)
+        };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_verify(request).await };
+        self.inquire(&request, here, there).await
+    }
+}

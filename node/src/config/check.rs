@@ -1,0 +1,210 @@
+//! The configurations of a whole grid, judged together: `quorate check` before anything is started, `configCheck` while it runs.
+//!
+//! Nothing is changed, and every finding is told: that one key is wrong hides none of the others.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use super::{Address, Config, ConfigArgs, PeerTls};
+
+/// How long the name service may take.
+const LOOK_UP_MAX: Duration = Duration::from_secs(2);
+
+/// The configuration of one instance, as far as it could be read.
+pub struct Checked {
+    /// For people: its file, or its name.
+    pub label: String,
+    /// `None` if there is none to read.
+    pub config: Option<Config>,
+    /// Keys with what is wrong.
+    pub wrong: Vec<(String, String)>,
+}
+
+impl Checked {
+    /// Judged by itself.
+    #[must_use]
+    pub fn new(label: String, keys: Result<toml::Table, String>) -> Checked {
+        match keys.map(|keys| Config::read(&keys)) {
+            Ok((config, wrong)) => Checked { label, config: Some(config), wrong },
+            Err(why) => Checked { label, config: None, wrong: vec![("(the file)".to_owned(), why)] },
+        }
+    }
+
+    /// The addresses that others are told, by key, unless they are wrong already.
+    fn advertised(&self) -> Vec<(&'static str, &Address)> {
+        let Some(config) = &self.config else { return Vec::new() };
+        let own = [
+            ("sql_address", "sql_listen", Some(&config.sql_address)),
+            ("peer_address", "peer_listen", Some(&config.peer_address)),
+            ("supervisor_address", "supervisor_listen", config.supervision.reached_at()),
+        ];
+        let is_right = |key: &str| !self.wrong.iter().any(|(wrong, _)| wrong == key);
+        own.into_iter()
+            .filter(|(key, listen, _)| is_right(key) && is_right(listen))
+            .filter_map(|(key, _, address)| Some((key, address?)))
+            .collect()
+    }
+}
+
+/// Adds what is wrong only beside the others, and names that cannot be resolved on this machine.
+pub async fn together(all: &mut [Checked]) {
+    let mut found = Vec::from_iter(all.iter().map(|own| beside_others(own, all)));
+    for (own, found) in all.iter().zip(&mut found) {
+        found.extend(join_all(own.advertised().into_iter().map(unresolved)).await.into_iter().flatten());
+    }
+    for (own, found) in all.iter_mut().zip(found) {
+        own.wrong.extend(found.into_iter().map(|(key, what)| (key.to_owned(), what)));
+    }
+}
+
+async fn unresolved((key, address): (&'static str, &Address)) -> Option<(&'static str, String)> {
+    let found = tokio::time::timeout(LOOK_UP_MAX, tokio::net::lookup_host(address.to_string())).await;
+    let is_known = found.is_ok_and(|found| found.is_ok_and(|mut addresses| addresses.next().is_some()));
+    (!is_known)
+        .then(|| (key, format!("the name in {address} is not known; write one that all hosts know, or an IP address")))
+}
+
+fn beside_others(own: &Checked, all: &[Checked]) -> Vec<(&'static str, String)> {
+    let (Some(config), mut found) = (&own.config, Vec::new()) else { return Vec::new() };
+    let others = || {
+        all.iter().filter(|other| !std::ptr::eq(*other, own)).filter_map(|other| Some((other, other.config.as_ref()?)))
+    };
+    let has_other_hosts =
+        others().any(|(_, other)| other.host != config.host && !(other.single_host && config.single_host));
+    for (key, address) in own.advertised() {
+        let is_same = |(other, at): &(&str, &Address)| *at == address && (key, *other) != ("supervisor_address", key);
+        if address.is_loopback() && has_other_hosts {
+            found.push((
+                key,
+                format!("{address} cannot be reached from the other hosts; write an address of host {}", config.host),
+            ));
+        } else if let Some((other, _)) = others().find(|(other, _)| other.advertised().iter().any(is_same)) {
+            found.push((key, format!("{address} is also an address of {}; give each its own", other.label)));
+        }
+    }
+    let strange = config.management_peers.iter().find(|peer| peer.is_loopback() && **peer != config.peer_address);
+    if let Some(peer) = strange.filter(|_| has_other_hosts) {
+        found.push((
+            "management_peers",
+            format!("{peer} is this machine; write the peer_address of each management instance"),
+        ));
+    }
+    type Rule = (&'static str, fn(&Config, &Config) -> bool, &'static str);
+    let rules: [Rule; 7] = [
+        (
+            "instance",
+            |own, other| (&own.host, &own.instance) == (&other.host, &other.instance),
+            "has the same host and name; choose another",
+        ),
+        (
+            "data",
+            |own, other| (&own.host, &own.data) == (&other.host, &other.data),
+            "has the same directory; choose another",
+        ),
+        (
+            "grid",
+            |own, other| own.grid.is_some() && other.grid.is_some() && own.grid != other.grid,
+            "names another grid; write the same in all",
+        ),
+        (
+            "peer_tls",
+            |own, other| own.peer_tls >= PeerTls::Prefer && other.peer_tls == PeerTls::Off,
+            "takes no TLS; bring all to the same step, one step at a time",
+        ),
+        (
+            "peer_tls",
+            |own, other| own.peer_tls == PeerTls::Require && other.peer_tls == PeerTls::Accept,
+            "calls without TLS; write prefer there first",
+        ),
+        (
+            "election_min",
+            |own, other| own.election_min < 2 * other.heartbeat && own.heartbeat < other.heartbeat,
+            "has a heartbeat of more than half of this; write the same times in all",
+        ),
+        (
+            "supervisor_listen",
+            |own, other| own.supervision.listen.is_none() && other.supervision.listen.is_some(),
+            "is supervised, and this one is not; write where quorate supervise is to listen",
+        ),
+    ];
+    let mut broken = BTreeMap::new();
+    for (key, breaks, what) in rules {
+        broken.extend(
+            others()
+                .find(|(_, other)| breaks(config, other))
+                .map(|(other, _)| (key, format!("{} {what}", other.label))),
+        );
+    }
+    found.extend(broken);
+    found
+}
+
+/// `quorate check`: what to print.
+///
+/// # Errors
+/// With a line for each finding.
+pub async fn files(files: &[PathBuf]) -> anyhow::Result<String> {
+    let read = |file: &PathBuf| {
+        let keys = Config::keys(&ConfigArgs { config: Some(file.clone()), flags: Vec::new() });
+        Checked::new(file.display().to_string(), keys.map_err(|error| format!("{:#}", anyhow::Error::from(error))))
+    };
+    let mut all: Vec<Checked> = files.iter().map(read).collect();
+    together(&mut all).await;
+    let lines =
+        all.iter().flat_map(|own| own.wrong.iter().map(|(key, what)| format!("\n  {}: {key}: {what}", own.label)));
+    let lines: String = lines.collect();
+    anyhow::ensure!(lines.is_empty(), "the following keys are incorrect; all keys are in: quorate start --help{lines}");
+    Ok(format!("Configuration: correct on {} instances", all.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn findings(files: &[String]) -> Vec<String> {
+        let read = |(n, text): (u32, &String)| {
+            Checked::new(format!("file{n}"), text.parse().map_err(|_| "no TOML".to_owned()))
+        };
+        let mut all: Vec<_> = (1..).zip(files).map(read).collect();
+        together(&mut all).await;
+        all.iter().flat_map(|own| own.wrong.iter().map(|(key, what)| format!("{} {key}: {what}", own.label))).collect()
+    }
+
+    #[tokio::test]
+    async fn d11_eight_addresses_of_localhost_are_eight_lines() {
+        let file = |n| format!("host = 'h{n}'\ndata = '/d'\nsql_listen = 'localhost:1'\npeer_listen = '127.0.0.1:2'");
+        let found = findings(&[1, 2, 3, 4].map(file)).await;
+        assert_eq!(found.len(), 8, "{found:#?}");
+        assert_eq!(
+            found[7],
+            "file4 peer_address: 127.0.0.1:2 cannot be reached from the other hosts; write an address of host h4"
+        );
+    }
+
+    #[tokio::test]
+    async fn s14_what_does_not_go_together_is_found_beside_what_is_wrong_by_itself() {
+        let file = |n, more| {
+            format!(
+                "host = 'h{n}'\ndata = '/d'\ninsecure = true\nsql_listen = '10.0.0.{n}:1'\npeer_listen = '10.0.0.{n}:2'\n{more}"
+            )
+        };
+        assert_eq!(findings(&[file(1, ""), file(2, "")]).await, [""; 0]);
+        let supervised = file(1, "supervisor_listen = '10.0.0.1:3'\nhttp_listen = '127.0.0.1:4'");
+        let found =
+            findings(&[supervised, file(2, "sql_address = '10.0.0.1:1'\nmemory_limt = 1"), "?".to_owned()]).await;
+        let keys: Vec<_> = found.iter().filter_map(|line| line.split(':').next()).collect();
+        assert_eq!(
+            keys,
+            [
+                "file1 sql_address",
+                "file2 memory_limt",
+                "file2 sql_address",
+                "file2 supervisor_listen",
+                "file3 (the file)"
+            ]
+        );
+    }
+}

@@ -1,0 +1,70 @@
+//! The keys that say how an instance is supervised. The supervisor reads them from the instance's own file.
+
+use std::time::Duration;
+
+use super::Address;
+
+/// How `quorate supervise` treats an instance.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Supervision {
+    /// Where its supervisor takes operators; without it, it has none.
+    pub listen: Option<Address>,
+    /// Where they reach that, if not at `listen`.
+    pub address: Option<Address>,
+    /// Between two probes.
+    pub probe_interval: Duration,
+    /// An instance that does not answer one within this has failed.
+    pub probe_timeout: Duration,
+    /// So many restarts there may be within `restart_window`; the next failure is an alarm.
+    pub restart_count: u32,
+    /// See `restart_count`.
+    pub restart_window: Duration,
+    /// How long a start may take until the instance answers as a member of its grid.
+    pub start_timeout: Duration,
+    /// How long a stop may take in all.
+    pub stop_timeout: Duration,
+    /// After this share of it, in per cent, the process is killed.
+    pub soft_stop_pct: u32,
+    /// For `sh -c`.
+    pub alarm_command: Option<String>,
+}
+
+impl Supervision {
+    /// Where operators reach the supervisor.
+    #[must_use]
+    pub fn reached_at(&self) -> Option<&Address> {
+        self.listen.as_ref().map(|listen| self.address.as_ref().unwrap_or(listen))
+    }
+
+    /// How long an instance has to end by itself.
+    #[must_use]
+    pub fn soft_stop(&self) -> Duration {
+        self.stop_timeout * self.soft_stop_pct.min(100) / 100
+    }
+
+    pub(super) fn judge(&self, rule: &mut impl FnMut(&'static str, bool, String)) {
+        let intervals = Duration::from_millis(100)..=Duration::from_secs(60);
+        rule("probe_interval", intervals.contains(&self.probe_interval), "from 100ms to 60s".to_owned());
+        rule("probe_timeout", self.probe_timeout > self.probe_interval, "more than probe_interval".to_owned());
+        let least = (self.probe_interval + self.probe_timeout + self.soft_stop()).saturating_mul(self.restart_count);
+        rule(
+            "restart_window",
+            self.restart_window >= least,
+            format!(
+                "at least {}s, restart_count times probe_interval, probe_timeout and the soft stop: else an instance that hangs is restarted for ever",
+                least.as_secs_f64().ceil()
+            ),
+        );
+        rule("soft_stop_pct", (1..=100).contains(&self.soft_stop_pct), "from 1 to 100".to_owned());
+        rule(
+            "supervisor_address",
+            self.address.is_none() || self.listen.is_some(),
+            "it needs supervisor_listen".to_owned(),
+        );
+        rule(
+            "supervisor_address",
+            !self.reached_at().is_some_and(Address::is_unspecified),
+            "supervisor_listen means every address of the machine; name the one to connect to".to_owned(),
+        );
+    }
+}

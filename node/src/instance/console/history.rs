@@ -1,0 +1,130 @@
+//! The load of this instance during the last hour. It is in memory alone: what has to last is for Prometheus.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_gateway::Gateway;
+use quorate_gateway::metrics::BOUNDS;
+use quorate_management::Millis;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::instance::metrics::{of_process, processor_seconds};
+use crate::management::group::now_ms;
+
+const EVERY: Duration = Duration::from_secs(5);
+const KEPT: usize = 720;
+
+/// The load of a few seconds.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Sample {
+    at_ms: Millis,
+    /// A second.
+    requests: f32,
+    errors: f32,
+    /// `None` without requests.
+    p99_ms: Option<f32>,
+    /// 1 is one processor.
+    processor: f32,
+    /// Resident bytes.
+    memory: u64,
+    sessions: usize,
+}
+
+/// The counters at one moment.
+struct Counted {
+    at: Instant,
+    by_time: Vec<u64>,
+    errors: u64,
+    processor: f64,
+}
+
+impl Counted {
+    fn now(gateway: &Gateway) -> Counted {
+        let (metrics, processor) = (gateway.metrics(), processor_seconds().unwrap_or(0.0));
+        Counted {
+            at: Instant::now(),
+            by_time: metrics.requests().0,
+            errors: metrics.errors().values().sum(),
+            processor,
+        }
+    }
+
+    fn since(&self, before: &Counted, gateway: &Gateway) -> Sample {
+        let seconds = (self.at - before.at).as_secs_f64().max(0.001);
+        let by_time: Vec<u64> =
+            self.by_time.iter().zip(&before.by_time).map(|(now, before)| now.saturating_sub(*before)).collect();
+        Sample {
+            at_ms: now_ms(),
+            requests: (by_time.iter().sum::<u64>() as f64 / seconds) as f32,
+            errors: (self.errors.saturating_sub(before.errors) as f64 / seconds) as f32,
+            p99_ms: p99_ms(&by_time),
+            processor: ((self.processor - before.processor) / seconds) as f32,
+            memory: of_process("VmRSS:").unwrap_or(0),
+            sessions: gateway.connection_count(),
+        }
+    }
+}
+
+/// As Prometheus works it out: requests are taken to be spread evenly between two bounds.
+fn p99_ms(by_time: &[u64]) -> Option<f32> {
+    let mut left = by_time.iter().sum::<u64>() as f32 * 0.99;
+    for (n, count) in by_time.iter().map(|count| *count as f32).enumerate().filter(|(_, count)| *count > 0.0) {
+        if left <= count {
+            let lower = n.checked_sub(1).map_or(0, |before| BOUNDS[before]) as f32;
+            return Some((lower + (BOUNDS.get(n).map_or(lower, |upper| *upper as f32) - lower) * left / count) / 1e3);
+        }
+        left -= count;
+    }
+    None
+}
+
+pub(super) struct History {
+    /// The counters at the last two samples, the older first.
+    counted: Mutex<[Counted; 2]>,
+    samples: Mutex<VecDeque<Sample>>,
+}
+
+impl History {
+    pub(super) fn new(gateway: &Gateway) -> History {
+        History { counted: Mutex::new([Counted::now(gateway), Counted::now(gateway)]), samples: Mutex::default() }
+    }
+
+    /// Never ends.
+    pub(super) async fn keep(&self, gateway: &Gateway) {
+        loop {
+            quorate_raft::beat(EVERY).await;
+            let (mut counted, mut samples) = (self.counted.lock(), self.samples.lock());
+            counted.swap(0, 1);
+            counted[1] = Counted::now(gateway);
+            if samples.len() == KEPT {
+                samples.pop_front();
+            }
+            samples.push_back(counted[1].since(&counted[0], gateway));
+        }
+    }
+
+    /// Of the last five to ten seconds.
+    pub(super) fn now(&self, gateway: &Gateway) -> Sample {
+        Counted::now(gateway).since(&self.counted.lock()[0], gateway)
+    }
+
+    /// The oldest first.
+    pub(super) fn all(&self) -> Vec<Sample> {
+        self.samples.lock().iter().cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_slowest_hundredth_is_found_between_its_bounds() {
+        assert_eq!(p99_ms(&[0; 13]), None);
+        assert_eq!(p99_ms(&[98, 0, 0, 2]), Some(0.75));
+        assert_eq!(p99_ms(&[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]), Some(10_000.0));
+    }
+}

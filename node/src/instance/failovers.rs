@@ -1,0 +1,141 @@
+//! The changes of leaders that this instance has seen: in its log, and the last of them in the file `failovers`, a line of JSON each.
+//!
+//! The file is for people. It is not synced, and what cannot be read of it is left out.
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
+use quorate_management::orders::Orders;
+use quorate_proto::admin as pb;
+use quorate_raft::{Failover, GroupId, RaftHost, Trigger};
+use tokio::sync::broadcast::Receiver;
+use tokio::sync::broadcast::error::RecvError;
+
+use super::inquiry::millis;
+use crate::management::kept::KeptOrders;
+
+const KEPT: usize = 1000;
+
+/// See the module's text.
+pub(crate) struct Failovers {
+    path: PathBuf,
+    orders: Arc<KeptOrders>,
+    /// A leader that was not heard for so long is missed.
+    pub patience: Duration,
+    kept: Mutex<VecDeque<pb::Failover>>,
+    /// Since the start, those that were no handover.
+    unplanned: AtomicU64,
+}
+
+fn ms(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn instance_name(orders: Option<&Orders>, number: u32) -> String {
+    let known = orders.into_iter().flat_map(|orders| &orders.instances).find(|known| known.number == number);
+    known.map_or_else(|| format!("instance {number}"), |known| known.name.clone())
+}
+
+/// What all records of a group have, whose leader was on the instance `old`.
+fn record(orders: Option<&Orders>, group: GroupId, old: u32) -> pb::Failover {
+    let database = orders.into_iter().flat_map(|orders| &orders.databases).find(|known| known.number == group.database);
+    let named = database
+        .and_then(|database| Some((&database.name, database.sets.iter().find(|set| set.id == group.set)?.number)));
+    pb::Failover {
+        group: group.as_u64(),
+        group_name: named.map_or_else(|| group.to_string(), |(database, number)| format!("{database}/{number}")),
+        old_leader: instance_name(orders, old),
+        ..Default::default()
+    }
+}
+
+impl Failovers {
+    pub(super) fn recall(path: PathBuf, orders: Arc<KeptOrders>, patience: Duration) -> Arc<Failovers> {
+        let lines = std::fs::read_to_string(&path).unwrap_or_default();
+        let kept = Mutex::new(lines.lines().filter_map(|line| serde_json::from_str(line).ok()).collect());
+        Arc::new(Failovers { path, orders, patience, kept, unplanned: AtomicU64::new(0) })
+    }
+
+    /// Records until it is dropped.
+    pub(super) async fn keep(self: Arc<Self>, mut seen: Receiver<Failover>) {
+        loop {
+            match seen.recv().await {
+                Ok(failover) => self.note(&failover),
+                Err(RecvError::Lagged(missed)) => tracing::warn!(missed, "changes of leaders were not recorded"),
+                Err(RecvError::Closed) => return,
+            }
+            if seen.is_empty() {
+                let own = self.clone();
+                if let Ok(Err(error)) = tokio::task::spawn_blocking(move || own.write()).await {
+                    tracing::warn!(%error, path = %self.path.display(), "cannot write the log of failovers");
+                }
+            }
+        }
+    }
+
+    fn note(&self, failover: &Failover) {
+        let orders = self.orders.newest();
+        let trigger = match failover.trigger {
+            Trigger::Handover => "handover",
+            Trigger::ProcessEnded => "process ended",
+            Trigger::Silence => "silence",
+        };
+        let noted = pb::Failover {
+            at_ms: millis(failover.began),
+            trigger: trigger.to_owned(),
+            new_leader: instance_name(orders.as_deref(), failover.new),
+            term: failover.term,
+            detection_ms: Some(ms(failover.detection)),
+            election_ms: Some(ms(failover.election)),
+            takeover_ms: failover.takeover.map(ms),
+            result: if failover.takeover.is_some() { "serving" } else { "elected" }.to_owned(),
+            ..record(orders.as_deref(), failover.group, failover.old)
+        };
+        if let Some(takeover) = failover.takeover {
+            let (group, old, took) =
+                (&noted.group_name, &noted.old_leader, failover.detection + failover.election + takeover);
+            tracing::info!(group, trigger, old, term = noted.term, ms = ms(took), "this instance has taken over");
+            self.unplanned.fetch_add((failover.trigger != Trigger::Handover).into(), Ordering::Relaxed);
+        }
+        let mut kept = self.kept.lock();
+        let surplus = kept.len().saturating_sub(KEPT - 1);
+        kept.drain(..surplus);
+        kept.push_back(noted);
+    }
+
+    fn write(&self) -> std::io::Result<()> {
+        let kept = self.kept.lock().clone();
+        let lines: Result<String, _> =
+            kept.iter().map(|noted| serde_json::to_string(noted).map(|line| line + "\n")).collect();
+        let fresh = self.path.with_extension("new");
+        std::fs::write(&fresh, lines?)?;
+        std::fs::rename(fresh, &self.path)
+    }
+
+    /// How often an element here has taken over from a leader that had not asked for it.
+    pub(super) fn unplanned(&self) -> u64 {
+        self.unplanned.load(Ordering::Relaxed)
+    }
+
+    /// All that are kept, and the leaders that are missed now.
+    pub(super) fn all(&self, raft: &RaftHost) -> Vec<pb::Failover> {
+        let (orders, mut all) = (self.orders.newest(), Vec::from(self.kept.lock().clone()));
+        for group in raft.groups().into_iter().filter(quorate_raft::Group::is_voter) {
+            let Some((old, silence)) = group.leader_silence().filter(|(_, silence)| *silence > self.patience) else {
+                continue;
+            };
+            all.push(pb::Failover {
+                at_ms: millis(SystemTime::now() - silence),
+                trigger: "silence".to_owned(),
+                term: group.current_term(),
+                result: "no leader".to_owned(),
+                ..record(orders.as_deref(), group.id(), old)
+            });
+        }
+        all
+    }
+}

@@ -1,0 +1,102 @@
+# Alerts for one Quorate grid; name this file under rule_files. `next` is what to type.
+groups:
+  - name: quorate
+    rules:
+      - alert: QuorateInstanceDown
+        expr: min by (name) (quorate_instance_up) == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Instance {{ $labels.name }} is down"
+          next: "quorate-admin gridDisplay"
+      - alert: QuorateDataUnavailable
+        expr: max by (database) (quorate_database_unavailable_replica_sets) > 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "A replica set of database {{ $labels.database }} has no majority"
+          next: "quorate-admin dbStatus {{ $labels.database }}"
+      - alert: QuorateElementFailed
+        expr: max by (database) (quorate_database_failed_elements) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "An element of database {{ $labels.database }} has failed"
+          next: "quorate-admin dbStatus {{ $labels.database }} -element"
+      - alert: QuorateNotReady
+        expr: quorate_ready == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not catch up, or knows no leader"
+          next: "quorate-admin dbStatus -details"
+      - alert: QuorateNoManagement
+        expr: max(quorate_management_available) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No management instance is active"
+          next: "quorate-admin mgmtExamine"
+      - alert: QuorateFrequentFailovers
+        expr: sum(increase(quorate_failovers_total[30m])) > 20
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: "Leaders fail again and again"
+          next: "quorate-admin failoverLog"
+      - alert: QuorateDiskFilling
+        expr: predict_linear(quorate_disk_available_bytes[6h], 86400) < 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full within a day"
+          next: "quorate-admin dbStatus -details"
+      - alert: QuorateDiskShort
+        expr: quorate_disk_short == 1
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is down to its reserve: clients can only delete"
+          next: "quorate-admin dbStatus"
+      - alert: QuorateMemoryShort
+        expr: quorate_memory_bytes > 0.8 * quorate_memory_limit_bytes
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is near its memory_limit"
+          next: "SELECT pid, memory_bytes, query FROM pg_stat_activity ORDER BY 2 DESC"
+      - alert: QuorateSessionsShort
+        expr: quorate_sessions > 0.9 * quorate_sessions_limit
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is near its max_connections"
+          next: "quorate-admin dbStatus -connections"
+      - alert: QuorateLongTransaction
+        expr: quorate_oldest_transaction_seconds > 1800
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: "A transaction on {{ $labels.instance }} has been open for half an hour"
+          next: "quorate-admin xactList DATABASE"
+      - alert: QuorateTransactionInDoubt
+        expr: quorate_element_oldest_prepared_seconds > 60
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: "A transaction of database {{ $labels.database }} waits for its outcome"
+          next: "quorate-admin xactList {{ $labels.database }}"
+      - alert: QuorateDatabaseWarning
+        expr: max by (database) (quorate_database_warnings) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A backup of database {{ $labels.database }} has failed, or is too old"
+          next: "quorate-admin dbBackup {{ $labels.database }}"
+      - alert: QuorateCertificateEnding
+        expr: quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} ends within 30 days"
+          next: "quorate cert instance --help"
