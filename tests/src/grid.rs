@@ -313,7 +313,11 @@ impl Grid {
         let mut keys: toml::Table =
             std::fs::read_to_string(&file).expect("it was written").parse().expect("it is TOML");
         keys.insert(key.to_owned(), value.into());
-        std::fs::write(&file, keys.to_string()).expect("the temporary directory can be written");
+        // In one step: a supervisor may be reading it.
+        let fresh = file.with_extension("new");
+        std::fs::write(&fresh, keys.to_string())
+            .and_then(|()| std::fs::rename(&fresh, &file))
+            .expect("the temporary directory can be written");
     }
 
     /// Stops an instance, and starts it with one key of its configuration set so.

@@ -1,6 +1,7 @@
 //! The harness: real instances of the real programs on this machine, used and broken from outside.
 //!
 //! - [`grid`] starts a grid in a temporary directory, kills and restarts its instances, and shows their logs when a test fails
+//! - [`supervisor`] runs an instance in the place of the grid
 //! - [`proxy`] is the network between them, with links to cut and slow down
 //! - [`namespaces`] are hosts with addresses of their own
 //! - [`sql`] is a careful SQL client; [`admin`] runs `quorate-admin`
@@ -23,6 +24,7 @@ pub mod random_query;
 pub mod released;
 pub mod s3;
 pub mod sql;
+pub mod supervisor;
 pub mod tpch;
 pub mod wait;
 

@@ -259,8 +259,11 @@ fn tests_of_features() -> Vec<(String, Vec<String>)> {
     let mut found = Vec::new();
     for (_, text) in rust_files() {
         for line in text.lines() {
-            let Some(name) =
-                line.trim_start_matches("async ").strip_prefix("fn ").and_then(|rest| rest.split('(').next())
+            let Some(name) = line
+                .trim_start()
+                .trim_start_matches("async ")
+                .strip_prefix("fn ")
+                .and_then(|rest| rest.split('(').next())
             else {
                 continue;
             };

@@ -87,7 +87,8 @@ fn every_port_is_for_this_machine_unless_the_configuration_says_otherwise() {
         let address =
             if KEYS.iter().any(|key| key.name == address) { format!("{address} = 'a:1'") } else { String::new() };
         let starts = |more: &str| {
-            let text = format!("host = 'a'\ndata = '/d'\n{} = '0.0.0.0:1'\n{address}\n{more}", key.name);
+            let probed = if key.name == "supervisor_listen" { "http_listen = '127.0.0.1:2'" } else { "" };
+            let text = format!("host = 'a'\ndata = '/d'\n{} = '0.0.0.0:1'\n{address}\n{probed}\n{more}", key.name);
             quorate_node::config::Config::from_table(&text.parse().unwrap(), None).is_ok()
         };
         let tried = [
@@ -100,7 +101,7 @@ fn every_port_is_for_this_machine_unless_the_configuration_says_otherwise() {
         let expected = match key.name {
             // Others get no session there before there are passwords.
             "sql_listen" => [false, true, true, true, true],
-            "peer_listen" => [false, false, false, true, true],
+            "peer_listen" | "supervisor_listen" => [false, false, false, true, true],
             // Naming it is saying so.
             "http_listen" => [true; 5],
             other => panic!("who may use {other}?"),
@@ -111,7 +112,7 @@ fn every_port_is_for_this_machine_unless_the_configuration_says_otherwise() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn strangers_get_nothing_and_viewers_change_nothing() {
-    const FOR_VIEWERS: &str = "DbBackup DbConnections DbDetails DbDisconnectStatus DbDistribute DbEpochs DbStatus GridBalance \
+    const FOR_VIEWERS: &str = "ConfigCheck FailoverLog ModelShow DbBackup DbConnections DbDetails DbDisconnectStatus DbDistribute DbEpochs DbStatus GridBalance \
         GridDisplay GridEvents GridUpgrade MgmtStatus";
     let mut grid = secured(Options::default()).await;
     let display = grid.admin().display().await.unwrap();

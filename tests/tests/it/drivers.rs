@@ -97,8 +97,8 @@ async fn published_drivers_read_what_they_wrote_and_find_their_way_about() {
     grid.finish().await;
 }
 
-/// The examples in a language that `docs/sql.md` gives.
-fn examples<'t>(reference: &'t str, language: &str) -> Vec<&'t str> {
+/// The examples in a language that a document gives.
+pub(super) fn examples<'t>(reference: &'t str, language: &str) -> Vec<&'t str> {
     let begins = format!("```{language}\n");
     reference.split(&begins).skip(1).map(|rest| rest.split("```").next().expect("split gives at least one")).collect()
 }

@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 /// Status and body.
-async fn get(address: &str, path: &str) -> anyhow::Result<(u16, String)> {
+pub(super) async fn get(address: &str, path: &str) -> anyhow::Result<(u16, String)> {
     let (mut stream, mut answer) = (TcpStream::connect(address).await?, String::new());
     stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).await?;
     stream.read_to_string(&mut answer).await?;
@@ -33,7 +33,9 @@ async fn an_instance_says_whether_it_is_ready_and_what_it_has_done() {
         silent.push(TcpStream::connect(&address).await.unwrap());
     }
     until("/ready", 200).await;
-    until("/", 404).await;
+    until("/nothing", 404).await;
+    // The request names another host.
+    until("/", 403).await;
 
     grid.session(1).refused("SELECT 1 / 0").await;
     let metrics = until("/metrics", 200).await;
@@ -55,6 +57,16 @@ async fn an_instance_says_whether_it_is_ready_and_what_it_has_done() {
         .filter(|word| word.starts_with("quorate_") && !word.contains(' '))
     {
         assert!(metrics.contains(&format!("# TYPE {named} ")), "the manual names {named}");
+    }
+    for file in [
+        include_str!("../../../packaging/prometheus-alerts.yml"),
+        include_str!("../../../packaging/grafana-dashboard.json"),
+    ] {
+        let words = file.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        for named in words.filter(|word| word.starts_with("quorate_") || word.starts_with("process_")) {
+            let family = named.trim_end_matches("_bucket").trim_end_matches("_count");
+            assert!(metrics.contains(&format!("# TYPE {family} ")), "an alert or a panel asks for {named}");
+        }
     }
 
     (2..=3).for_each(|number| grid.kill(number));

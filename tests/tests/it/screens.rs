@@ -190,6 +190,30 @@ async fn two_of_three_copies_are_lost_and_the_third_is_revived() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn t137_t138_t140_t141_t142_the_grid_is_written_down_before_a_machine_is_touched() {
+    let mut grid = Grid::start_with(Options { replica_sets: 2, ..Options::default() }).await;
+    follow(&mut grid, include_str!("../../screens/model")).await;
+    grid.admin().must("modelApply -wait").await;
+    assert!(grid.status().await.unwrap().elements.iter().any(|it| it.instance == "instance4"));
+
+    let file = grid.folder().join("model.json");
+    let import = format!("modelImport {} -apply", file.display());
+    grid.admin().must(&format!("modelExport {}", file.display())).await;
+    let exported = std::fs::read_to_string(&file).unwrap();
+    let commented = exported.replace("\"comment\": \"\"", "\"comment\": \"a laptop\"");
+    std::fs::write(&file, &commented).unwrap();
+    grid.admin().must(&import).await;
+    assert_eq!(grid.admin().must("modelExport -current").await, commented);
+    assert!(
+        grid.admin().must("modelCompare -version 2 -current").await.contains("\n+      \"comment\": \"a laptop\",\n")
+    );
+    std::fs::write(&file, commented.replace("\"k\": 3", "\"k\": 1")).unwrap();
+    let frail = grid.admin().run(&import.split(' ').collect::<Vec<_>>()).await;
+    assert!(frail.code == 1 && frail.err.contains("would not survive the loss of a host"), "{frail:?}");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn t10_two_of_three_copies_are_lost_and_their_set_is_evicted() {
     run_on_data(6, include_str!("../../screens/eviction")).await;
 }

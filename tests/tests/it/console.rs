@@ -1,0 +1,94 @@
+//! The console, in Chromium. With `QUORATE_PICTURES` naming a directory, a picture of each state is left there, wide and narrow.
+
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use quorate_tests::grid::{Grid, Options};
+use quorate_tests::wait::Stalls;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
+use tokio::process::{Child, ChildStdout};
+
+/// `tests/drivers/console.py`.
+struct Browser(Child, Lines<BufReader<ChildStdout>>);
+
+impl Browser {
+    fn open(address: &str) -> Browser {
+        let mut command = super::drivers::command(&["console.py", &format!("http://{address}/")]);
+        let mut child = command
+            .args(std::env::var_os("QUORATE_PICTURES"))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let answers = BufReader::new(child.stdout.take().unwrap()).lines();
+        Browser(child, answers)
+    }
+
+    async fn does(&mut self, line: &str) {
+        self.0.stdin.as_mut().unwrap().write_all(format!("{line}\n").as_bytes()).await.unwrap();
+        assert!(self.1.next_line().await.unwrap().is_some(), "the browser has failed at: {line}");
+    }
+
+    /// Waits until a part of the page has this text.
+    async fn shows(&mut self, part: &str, text: &str) {
+        self.does(&format!("until document.querySelector({part:?})?.innerText.includes({text:?})")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_console_shows_what_is_wrong_at_once_and_what_to_type() {
+    let mut grid =
+        Grid::start_with(Options { config: "slow_statement = '10ms'".to_owned(), ..Options::default() }).await;
+    let address = format!("127.0.0.1:{}", grid.port());
+    grid.reconfigure(1, "http_listen", &address).await;
+    let mut browser = Browser::open(&address);
+    browser.shows("#verdict", "All is well").await;
+    browser.shows("#curves", "Requests a second").await;
+    browser.does("look well").await;
+
+    // At another instance than the page's; and what users write stays text.
+    let (mut holder, mut waiter) = (grid.session(2), grid.session(3));
+    let table = "\"<img src=x onerror=alert(1)>\"";
+    holder
+        .batch(&format!("CREATE TABLE {table} (id int PRIMARY KEY, v text); INSERT INTO {table} VALUES (1, '')"))
+        .await
+        .unwrap();
+    let update = format!("UPDATE {table} SET v = 'a secret' WHERE id = 1");
+    holder.batch(&format!("BEGIN; {update}")).await.unwrap();
+    let watch = async {
+        browser.shows("#transactions", "quorate-admin xactRollback demo ").await;
+        browser.does("look blocked").await;
+        holder.batch("ROLLBACK").await.unwrap();
+    };
+    tokio::join!(watch, waiter.batch(&update)).1.unwrap();
+    browser.shows("#slow", "<img src=x").await;
+    browser.does("until !document.querySelector('img') && !document.body.innerText.includes('a secret')").await;
+
+    for (key, focus) in [("Tab", "Pause"), ("Enter", "Paused"), ("Enter", "Pause")] {
+        browser.does(&format!("key {key}")).await;
+        browser.does(&format!("until document.activeElement.innerText == {focus:?}")).await;
+    }
+
+    grid.leaders_spread().await;
+    let (stalls, began) = (Stalls::watch(), Instant::now());
+    grid.kill(2);
+    browser.shows("#instances", "down").await;
+    let (took, stalled) = (began.elapsed(), stalls.total());
+    println!("a killed instance was shown after {took:?}");
+    assert!(took < Duration::from_secs(1) + stalled, "{took:?}, of which the machine stood still for {stalled:?}");
+    browser.shows("#verdict", "Needs attention").await;
+    browser.shows("#verdict .command", "quorate start").await;
+    browser.shows("#failovers", "demo/2").await;
+    browser.does("look one-down").await;
+    grid.kill(3);
+    browser.shows("#verdict", "Data is unavailable").await;
+    browser.does("look two-down").await;
+    grid.kill(1);
+    browser.shows("#verdict", "localhost.instance1 does not answer").await;
+    browser.does("look silent").await;
+    (1..=3).for_each(|number| grid.restart(number));
+    browser.shows("#verdict", "All is well").await;
+    drop(browser.0.stdin.take());
+    assert!(browser.0.wait().await.unwrap().success());
+    grid.finish().await;
+}

@@ -1,0 +1,118 @@
+//! No statement takes an instance's memory, and what sessions take can be seen in SQL.
+
+use anyhow::ensure;
+use futures::{StreamExt as _, TryStreamExt as _};
+use quorate_tests::grid::{Grid, Options, SETTLE};
+use quorate_tests::sql::Session;
+use quorate_tests::wait::eventually;
+
+/// The statements of `tests/greedy.sql`, each with its SQLSTATE.
+fn greedy() -> Vec<(&'static str, String)> {
+    let expand = |part: &str| match part.split_once('×') {
+        Some((times, text)) => text.repeat(times.parse().unwrap()),
+        None => part.to_owned(),
+    };
+    let lines = include_str!("../../greedy.sql").lines().filter(|line| !line.starts_with("--"));
+    lines.map(|line| (&line[..5], line[6..].split(['⟨', '⟩']).map(expand).collect())).collect()
+}
+
+/// What has no room in memory may go to disk, and find none there either.
+fn is_like(given: &str, code: &str) -> bool {
+    given == code || (given, code) == ("53100", "53200")
+}
+
+async fn code_of(mut session: Session, statement: &str) -> String {
+    let client = session.client().await.unwrap();
+    let ended = match statement.starts_with("COPY") {
+        true => async { client.copy_out(statement).await?.try_for_each(async |_| Ok(())).await }.await,
+        false => client.batch_execute(statement).await,
+    };
+    ended.map_or_else(
+        |error| error.code().map_or_else(|| error.to_string(), |code| code.code().to_owned()),
+        |()| "none".to_owned(),
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn greedy_statements_fail_alone_and_eight_at_once_within_the_stated_memory() {
+    let config = "memory_limit = '256MiB'\nspill_limit = '64MiB'".to_owned();
+    let mut grid =
+        Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, config, ..Options::default() }).await;
+    let mut modest = grid.session(1);
+    modest
+        .batch("CREATE TABLE greedy (id int PRIMARY KEY, v text); INSERT INTO greedy VALUES (0, 'here')")
+        .await
+        .unwrap();
+    let bound = (2 * 256 + 256) << 20;
+    for (code, statement) in greedy() {
+        let (given, peak) = (code_of(grid.session(1), &statement).await, grid.instance(1).peak_memory());
+        println!("{} MiB after {statement:.60}", peak >> 20);
+        assert!(is_like(&given, code) && peak < bound, "{statement:.200}: {given}, {} MiB", peak >> 20);
+    }
+    let gateways = grid.gateways();
+    let beside_others = async |(code, statement): (&str, String)| {
+        let given = code_of(gateways.only(0), &statement).await;
+        assert!(is_like(&given, code) || given == "53200", "{statement:.200}: {given}");
+        assert_eq!(gateways.only(0).value("SELECT v FROM greedy WHERE id = 0").await.unwrap(), "here");
+    };
+    futures::stream::iter(greedy()).for_each_concurrent(8, beside_others).await;
+    let peak = grid.instance(1).peak_memory();
+    assert!(peak < bound, "{} MiB", peak >> 20);
+    // A wide value has other queries begin anew with smaller batches.
+    let drawing = "SELECT max(n) FROM (SELECT nextval('s') AS n, repeat('x', g / 2000 * 200000) AS v, g FROM generate_series(1, 2000) g) a \
+        JOIN generate_series(1, 2000) h ON g = h WHERE length(v) <> h";
+    modest.batch("CREATE SEQUENCE s").await.unwrap();
+    assert_eq!(modest.number(drawing).await.unwrap(), 2000);
+    // All is given back.
+    assert_eq!(modest.number("SELECT length(repeat('x', 15000000))").await.unwrap(), 15_000_000);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn any_gateway_tells_who_waits_for_whom_and_what_statements_have_taken() {
+    let grid = Grid::start_with(Options { config: "slow_statement = '1ms'".to_owned(), ..Options::default() }).await;
+    let (mut holder, mut waiter) = (grid.session(1), grid.session(2));
+    holder.batch("CREATE TABLE t (id int PRIMARY KEY, n int)").await.unwrap();
+    holder.batch("INSERT INTO t VALUES (1, 0), (2, 0)").await.unwrap();
+    let says = async |query: &str, wanted: &str| {
+        eventually(query, SETTLE, async || {
+            let given = grid.session(3).value(query).await?;
+            ensure!(given == wanted, "{given}");
+            Ok(())
+        })
+        .await;
+    };
+    holder.batch("BEGIN; UPDATE t SET n = 11111 WHERE id = 1").await.unwrap();
+    let watch = async {
+        let blocked = "SELECT b.state || ' holds up ' || a.query FROM pg_locks w JOIN pg_locks h USING (transactionid) \
+            JOIN pg_stat_activity a ON a.pid = w.pid JOIN pg_stat_activity b ON b.pid = h.pid WHERE h.granted AND NOT w.granted AND a.wait_event_type = 'Lock'";
+        says(blocked, "idle in transaction holds up UPDATE t SET n = 22222 WHERE id = 1").await;
+        holder.batch("COMMIT").await.unwrap();
+    };
+    tokio::join!(watch, waiter.batch("UPDATE t SET n = 22222 WHERE id = 1")).1.unwrap();
+    says(
+        "SELECT calls || ' ' || rows FROM pg_stat_statements WHERE query = 'UPDATE t SET n = $1 WHERE id = $2'",
+        "2 2",
+    )
+    .await;
+    says("SELECT n_tup_ins FROM pg_stat_user_tables WHERE relname = 't'", "2").await;
+    eventually("the slow statement is logged", SETTLE, async || {
+        ensure!(
+            grid.log_text(2)
+                .lines()
+                .any(|line| line.contains("slow statement") && line.contains("UPDATE t SET n = $1"))
+        );
+        Ok(())
+    })
+    .await;
+    assert!(!grid.log_text(2).contains("n = 22222"));
+    // A portal that is read in parts is one call.
+    let reader = holder.client().await.unwrap().transaction().await.unwrap();
+    let portal = reader.bind("SELECT id FROM t", &[]).await.unwrap();
+    while !reader.query_portal(&portal, 1).await.unwrap().is_empty() {}
+    reader.commit().await.unwrap();
+    says("SELECT calls || ' ' || rows FROM pg_stat_statements WHERE query = 'SELECT id FROM t'", "1 2").await;
+    grid.session(3).batch("SELECT pg_stat_statements_reset()").await.unwrap();
+    says("SELECT count(*) FROM pg_stat_statements WHERE query LIKE 'UPDATE%'", "0").await;
+    grid.finish().await;
+}
