@@ -124,7 +124,7 @@ impl Session {
     /// Why a call has failed, if that is for want of a certificate.
     async fn unwelcome(&self, address: &str) -> Option<String> {
         (self.grid.pass().is_none() && needs_certificate(address).await)
-            .then(|| format!("{address}: {NEEDS_CERTIFICATE}"))
+            .then(|| format!("{address}: {NEEDS_CERTIFICATE}; give --certificates DIRECTORY"))
     }
 
     async fn execute(&self, instance: &KnownInstance, args: &ExecArgs) -> Result<ExecReply, String> {

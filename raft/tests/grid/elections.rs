@@ -1,5 +1,6 @@
 //! Leadership: who has it, who proves it, who only believes it.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -380,5 +381,31 @@ async fn bulk_traffic_does_not_depose_a_leader() {
         assert!(answer.contains("no service 200"), "{answer}");
     }
     assert_eq!(grid.leader(SET).await, (leader, term));
+    grid.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[allow(clippy::disallowed_methods, reason = "a slow disk holds up the thread that writes")]
+async fn a_leader_takes_proposals_although_every_fsync_outlasts_its_lease() {
+    static FSYNC_MS: AtomicU64 = AtomicU64::new(0);
+    let mut grid = Grid::with_sets(1).await;
+    grid.propose(SET, 0).await;
+    grid.agreed(SET).await;
+    grid.before_sync = Some(|| std::thread::sleep(Duration::from_millis(FSYNC_MS.load(Ordering::Relaxed))));
+    for instance in 1..=3 {
+        grid.kill(instance).await;
+        grid.restart(instance, &[(SET, element(1, instance))]).await;
+    }
+    grid.agreed(SET).await;
+    let (leader, term) = grid.leader(SET).await;
+    FSYNC_MS.store(1200, Ordering::Relaxed);
+    let group = grid.group(leader, SET);
+    let propose = async |number: u64| {
+        tokio::time::sleep(Duration::from_millis(100 * number)).await;
+        group.propose(term, command(number, b"")).await
+    };
+    let answers = join_all((1..=30).map(propose)).await;
+    FSYNC_MS.store(0, Ordering::Relaxed);
+    assert!(answers.iter().all(Result::is_ok), "{answers:?}");
     grid.stop().await;
 }

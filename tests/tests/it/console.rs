@@ -41,6 +41,8 @@ async fn the_console_shows_what_is_wrong_at_once_and_what_to_type() {
         Grid::start_with(Options { config: "slow_statement = '10ms'".to_owned(), ..Options::default() }).await;
     let address = format!("127.0.0.1:{}", grid.port());
     grid.reconfigure(1, "http_listen", &address).await;
+    // A lock is lost when its leader hands over.
+    grid.leaders_spread().await;
     let mut browser = Browser::open(&address);
     browser.shows("#verdict", "All is well").await;
     browser.shows("#curves", "Requests a second").await;
@@ -69,7 +71,15 @@ async fn the_console_shows_what_is_wrong_at_once_and_what_to_type() {
         browser.does(&format!("until document.activeElement.innerText == {focus:?}")).await;
     }
 
-    grid.leaders_spread().await;
+    let led = grid
+        .status()
+        .await
+        .unwrap()
+        .elements
+        .iter()
+        .find(|it| it.leader && it.instance == "instance2")
+        .unwrap()
+        .replica_set;
     let (stalls, began) = (Stalls::watch(), Instant::now());
     grid.kill(2);
     browser.shows("#instances", "down").await;
@@ -78,7 +88,7 @@ async fn the_console_shows_what_is_wrong_at_once_and_what_to_type() {
     assert!(took < Duration::from_secs(1) + stalled, "{took:?}, of which the machine stood still for {stalled:?}");
     browser.shows("#verdict", "Needs attention").await;
     browser.shows("#verdict .command", "quorate start").await;
-    browser.shows("#failovers", "demo/2").await;
+    browser.shows("#failovers", &format!("demo/{led}")).await;
     browser.does("look one-down").await;
     grid.kill(3);
     browser.shows("#verdict", "Data is unavailable").await;

@@ -258,6 +258,32 @@ async fn a_supervisor_locks_its_door_when_its_instance_is_told_to() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_command_whose_supervisor_is_killed_half_way_can_be_repeated() {
+    let (grid, mut supervisor) = single("").await;
+    for (action, state) in [("restart", "opened"), ("stop", "stopped")] {
+        // So that the command has to wait for it.
+        let before = supervisor.until("opened").await;
+        assert!(signal(before.process_id, "STOP"));
+        let kill = async {
+            supervisor.until("stopping").await;
+            assert!(signal(supervisor.pid(), "KILL"));
+        };
+        let (broken, ()) = tokio::join!(supervisor.exec(action), kill);
+        assert!(broken.code == 1 && broken.out.contains("the command may be repeated"), "{broken:?}");
+        supervisor.end("KILL").await;
+        assert!(signal(before.process_id, "CONT"));
+        supervisor.start();
+        supervisor.until_it("looked at", |_, _| true).await;
+        supervisor.exec(action).await.done().unwrap();
+        assert_ne!(supervisor.until(state).await.process_id, before.process_id);
+    }
+    supervisor.exec("start").await.done().unwrap();
+    grid.settled().await;
+    assert_eq!(grid.session(1).number("SELECT id FROM t").await.unwrap(), 7);
+    finish(grid, [supervisor]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_file_blocks_its_own_instance_and_no_other() {
     let (grid, mut supervisor) = single("").await;
     let (typo, garbage, first) =

@@ -88,6 +88,8 @@ pub struct Grid {
     pub hosts: Vec<Host>,
     /// By caller and called.
     pub links: BTreeMap<(InstanceId, InstanceId), Proxy>,
+    /// For the logs of hosts that are started from now on.
+    pub before_sync: Option<fn()>,
     times: RaftTimes,
     _directory: TempDir,
 }
@@ -113,7 +115,7 @@ impl Grid {
             log: Weak::new(),
         };
         let hosts: Vec<Host> = (1..=hosts).map(host).collect();
-        let mut grid = Self { id: Uuid::new_v4(), hosts, links, times, _directory: directory };
+        let mut grid = Self { id: Uuid::new_v4(), hosts, links, before_sync: None, times, _directory: directory };
         for instance in 1..=grid.hosts.len() as u32 {
             grid.start_host(instance).await;
         }
@@ -163,7 +165,7 @@ impl Grid {
     }
 
     pub async fn start_host(&mut self, instance: InstanceId) {
-        let links = &self.links;
+        let (links, before_sync) = (&self.links, self.before_sync);
         let host = &mut self.hosts[instance as usize - 1];
         assert!(host.running.is_none());
         host.incarnation += 1;
@@ -185,7 +187,7 @@ impl Grid {
             if host.log.strong_count() > 0 {
                 return None;
             }
-            match LogStore::open(&path, LogOptions::default()) {
+            match LogStore::open(&path, LogOptions { before_sync, ..LogOptions::default() }) {
                 Err(error) if error.to_string().contains("lock hold by current process") => None,
                 opened => Some(opened.unwrap()),
             }
