@@ -15,11 +15,22 @@ const ACCOUNTS: i64 = 60;
 
 /// Ends an instance as an operator would, and starts it with another program.
 async fn change_program(grid: &mut Grid, number: usize, program: Option<&Path>) {
+    let up_since = async |grid: &Grid| {
+        let (known, name) = (grid.admin().display().await?.instances, format!("instance{number}"));
+        anyhow::Ok(known.iter().find(|it| it.name == name && it.up).map(|it| it.since_ms))
+    };
+    let before = eventually("the grid is shown", SETTLE, async || up_since(grid).await).await;
     let instance = grid.instance(number);
     instance.signal("TERM");
     assert!(instance.ended(SETTLE).await.success(), "instance{number} stops cleanly");
     instance.set_program(program);
     grid.restart(number);
+    // A sole manager has nobody to record its stop: until its first report it shows its elements as they were.
+    eventually("the new start is recorded", SETTLE, async || {
+        anyhow::ensure!(up_since(grid).await?.is_some_and(|since| Some(since) != before));
+        Ok(())
+    })
+    .await;
     grid.settled().await;
     grid.leaders_spread().await;
 }
