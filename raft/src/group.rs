@@ -465,7 +465,10 @@ impl Group {
             machine::flush(flushing.as_ref())
         });
         // A store that cannot keep what it holds must not go on acknowledging.
-        let state = state.await?.unwrap_or_else(|error| crate::fatal(&format!("flush {id}: {error}")));
+        let state = match state.await? {
+            Err(error) if !machine.is_given_up() => crate::fatal(&format!("flush {id}: {error}")),
+            state => state?,
+        };
         let Some(last) = state.0.as_ref().map(|id| id.index) else { return Ok(()) };
         *durable.lock() = Some(state);
         let replicated = raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
@@ -629,7 +632,7 @@ async fn follow(inner: Arc<Inner>) {
         tokio::select! {
             Ok(()) = applied.changed(), if inner.witnessed.is_taking_over() => {}
             changed = metrics.changed() => if changed.is_err() {
-                if !inner.stop.is_cancelled() {
+                if !inner.stop.is_cancelled() && !inner.machine.is_given_up() {
                     crate::fatal(&format!("the consensus core of {} ended", inner.id));
                 }
                 return;

@@ -35,7 +35,7 @@ pub struct Committed {
     pub commands: Vec<Bytes>,
 }
 
-/// A machine that can no longer be trusted. The process ends.
+/// A machine that can no longer be trusted. The process ends, unless the machine [is given up](StateMachine::is_given_up).
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct MachineFailed(pub String);
@@ -59,6 +59,10 @@ pub trait StateMachine: Send + Sync + 'static {
     fn lost_leadership(&self);
     /// Whether it keeps nothing but `raft_state`. Such a machine is given no commands, and neither makes nor installs copies.
     fn is_witness(&self) -> bool {
+        false
+    }
+    /// Whether it has failed in a way that leaves the rest of the process sound, so that its owner shuts only this group down.
+    fn is_given_up(&self) -> bool {
         false
     }
     /// Whether followers may apply up to a heartbeat late, since whoever reads from them says what it needs ([`crate::Group::tell_committed`]).

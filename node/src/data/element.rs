@@ -4,9 +4,11 @@
 //! next folder; until `CURRENT` is replaced the old one is whole, so a crash leaves one or the other.
 //!
 //! Damage that is found while the store is in use ends the process, as nothing that was read from it can be trusted. `DAMAGED`, which says what was found, is
-//! left in the directory, so that the next start gives the element's place to a new one instead of finding the same again.
+//! left in the directory, so that the next start gives the element's place to a new one instead of finding the same again. Files that
+//! vanish under a write or a flush say nothing against what was read: then only the element is given up.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -75,6 +77,8 @@ pub struct Element {
     /// Whether it has been asked for anything that may need its timers.
     pub(super) activity: Activity,
     strain: Strain,
+    /// The store takes no more writes, since files of it are gone.
+    is_given_up: AtomicBool,
 }
 
 impl Element {
@@ -142,6 +146,7 @@ impl Element {
             applied,
             activity: Activity::default(),
             strain: Strain::default(),
+            is_given_up: AtomicBool::new(false),
         })
     }
 
@@ -228,9 +233,12 @@ impl Element {
         replace_file(&directory.join(CURRENT), b"1\n")
     }
 
-    /// What the group is told, which ends the process.
+    /// What the group is told, which ends the process or this element.
     fn failed(&self, fatal: &Fatal) -> MachineFailed {
         note_damage(&self.directory, fatal);
+        if matches!(fatal, Fatal::Store(StoreError::Damaged { cause, .. }) if cause.contains("No such file")) {
+            self.is_given_up.store(true, Ordering::Release);
+        }
         MachineFailed(fatal.to_string())
     }
 
@@ -369,11 +377,10 @@ impl StateMachine for Element {
         let state = self.replica().checkpoint(directory).map_err(|error| match error {
             // The copy's own place is at fault, not the store.
             StoreError::Damaged { ref path, .. } if path.starts_with(directory) => MachineFailed(error.to_string()),
-            error => {
-                let fatal = Fatal::Store(error);
-                note_damage(&self.directory, &fatal);
-                quorate_raft::fatal(&fatal.to_string())
-            }
+            error => match self.failed(&Fatal::Store(error)) {
+                failed if self.is_given_up() => failed,
+                MachineFailed(why) => quorate_raft::fatal(&why),
+            },
         })?;
         state.ok_or_else(|| MachineFailed("nothing was applied yet".into()))
     }
@@ -405,6 +412,10 @@ impl StateMachine for Element {
 
     fn is_witness(&self) -> bool {
         self.witness
+    }
+
+    fn is_given_up(&self) -> bool {
+        self.is_given_up.load(Ordering::Acquire)
     }
 
     fn may_lag(&self) -> bool {

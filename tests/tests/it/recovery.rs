@@ -115,7 +115,7 @@ async fn t58_t59_t60_the_files_of_running_elements_are_deleted_under_load_and_no
     })
     .await;
     // Then with the usual retention: with the short one stores are flushed every second, perhaps between the loss of files and its discovery,
-    // and an instance ends itself when that fails.
+    // and a leader whose flush fails hands over to nobody.
     for number in 1..=3 {
         grid.instance(number).signal("TERM");
     }
@@ -186,6 +186,30 @@ async fn t58_t59_t60_the_files_of_running_elements_are_deleted_under_load_and_no
     let counts = bank.finish().await.unwrap();
     assert_eq!(counts.unknown.load(Ordering::Relaxed), 0, "every outcome was known");
     grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_that_vanish_under_a_flush_cost_their_element_and_not_the_instance() {
+    // Nobody can take over, so the element goes on until it needs a new file: to flush by the clock, or because its buffers are full.
+    for (config, rows) in [(RETENTION, 10), ("", 2000)] {
+        let options = Options { instances: 1, k: 1, replica_sets: 2, config: config.to_owned(), ..Options::default() };
+        let mut grid = Grid::start_with(options).await;
+        let mut bystander = grid.session(1);
+        bystander.batch("CREATE TABLE t (v text) DUPLICATE; SET application_name = 'still here'").await.unwrap();
+        let lost = grid.status().await.unwrap().elements[0].number;
+        delete(&grid.instance(1).data().join("elements").join(lost.to_string())).await;
+        let insert = format!("INSERT INTO t SELECT repeat('x', 5000) FROM generate_series(1, {rows})");
+        eventually("that element alone has failed", SETTLE, async || {
+            let written = grid.session(1).batch(&insert).await;
+            let elements = grid.status().await?.elements;
+            let is_right = |number, status: &str| status == if number == lost { "load failed" } else { "opened" };
+            anyhow::ensure!(elements.iter().all(|it| is_right(it.number, &it.status)), "{written:?} {elements:?}");
+            Ok(())
+        })
+        .await;
+        assert_eq!(bystander.value("SHOW application_name").await.unwrap(), "still here");
+        assert!(grid.instance(1).is_running());
+    }
 }
 
 /// Changes a byte in the middle of the largest file of rows of an element, and says which file.

@@ -54,11 +54,12 @@ pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
             () = entry.news.notified() => {}
             () = next_tick(&state, &order), if state.element.is_some() || is_waiting(&state, &order) => {
                 let Some(element) = state.element.clone() else { continue };
-                // First: a flush without its directory would end the process.
-                if let Some(missing) = element.missing_files() {
+                let is_given_up = quorate_raft::StateMachine::is_given_up(&*element);
+                let directory = || elements.surroundings.directory.element(order.element);
+                if let Some(missing) = element.missing_files().or_else(|| is_given_up.then(directory)) {
                     let (database, set) = (&order.database_name, order.set);
                     let missing = missing.display();
-                    if give_up_leading(&element, &order).await {
+                    if is_given_up || give_up_leading(&element, &order).await {
                         tracing::error!(database, set, element = order.element, %missing, "the files of a running element are gone");
                         // Closing waits until nobody holds the element.
                         drop((state, element));
