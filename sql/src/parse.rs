@@ -47,7 +47,7 @@ pub use copy::{Copy, CopyRelation};
 pub use data_type::data_type;
 pub use ddl::Ddl;
 pub use insert::Insert;
-pub(crate) use insert::Overriding;
+pub(crate) use insert::{MoreRows, Overriding};
 pub use roles::{RoleStatement, Verifier};
 pub use source::Source;
 pub use statement::{Declare, Explain, Fetch, SetScope, SetValue, Statement, TableName, TransactionModes};

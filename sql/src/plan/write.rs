@@ -26,7 +26,7 @@ use crate::error::{Error, SqlState};
 use crate::format::copy::CopyOptions;
 use crate::parse::ddl::Generated;
 use crate::parse::privileges::Privileges;
-use crate::parse::{Insert, Overriding, TableName, fold, parse_expression};
+use crate::parse::{Insert, MoreRows, Overriding, TableName, fold, parse_expression};
 use crate::storage::RowLock;
 use crate::types::Type;
 use crate::virtual_tables::VirtualTable;
@@ -138,7 +138,10 @@ impl Binder<'_> {
     ///
     /// # Errors
     /// What is wrong with it.
-    pub fn insert(&mut self, Insert { syntax: insert, overriding, arbiter }: &Insert) -> Result<InsertPlan, Error> {
+    pub fn insert(
+        &mut self,
+        Insert { syntax: insert, overriding, arbiter, more_rows }: &Insert,
+    ) -> Result<InsertPlan, Error> {
         let ast::TableObject::TableName(name) = &insert.table else {
             return Err(Error::unsupported("INSERT into anything but a table", ""));
         };
@@ -176,7 +179,7 @@ impl Binder<'_> {
         let source = match &insert.source {
             // DEFAULT VALUES.
             None => InsertSource::Rows(vec![self.defaults(&table, &[])?]),
-            Some(query) => self.insert_source(query, &table, &columns, !named.is_empty(), *overriding)?,
+            Some(query) => self.insert_source(query, more_rows, &table, &columns, !named.is_empty(), *overriding)?,
         };
         let alias = insert.table_alias.as_ref().map(|alias| fold(&alias.alias));
         let upsert = match &insert.on {
@@ -231,6 +234,7 @@ impl Binder<'_> {
     fn insert_source(
         &mut self,
         query: &ast::Query,
+        more_rows: &MoreRows,
         table: &Arc<Table>,
         columns: &[usize],
         explicit: bool,
@@ -244,20 +248,22 @@ impl Binder<'_> {
             self.level = Level::new(None, Clause::Values);
             let mut rows = Vec::with_capacity(values.rows.len());
             let width = values.rows.first().map_or(0, |row| row.content.len());
-            for row in &values.rows {
-                if row.content.len() != width {
+            let first_rows = values.rows.iter().map(|row| Ok(Cow::Borrowed(&row.content[..])));
+            for row in first_rows.chain(more_rows.trees().map(|row| row.map(Cow::Owned))) {
+                let row = row?;
+                if row.len() != width {
                     return Err(Error::syntax("VALUES lists must all be the same length"));
                 }
-                if row.content.len() > columns.len() {
-                    return Err(self.locate(too_many(), &row.content[columns.len()]));
+                if row.len() > columns.len() {
+                    return Err(self.locate(too_many(), &row[columns.len()]));
                 }
                 // Without a list of columns, those left over get their defaults.
-                if explicit && row.content.len() < columns.len() {
+                if explicit && row.len() < columns.len() {
                     return Err(too_few());
                 }
-                let given = &columns[..row.content.len()];
+                let given = &columns[..row.len()];
                 let mut whole = self.defaults(table, given)?;
-                for (value, column) in row.content.iter().zip(given) {
+                for (value, column) in row.iter().zip(given) {
                     let target = &table.columns[*column];
                     whole[*column] = if is_default(value) {
                         self.default_of(table, *column)?

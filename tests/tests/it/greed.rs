@@ -35,9 +35,20 @@ async fn code_of(mut session: Session, statement: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn greedy_statements_fail_alone_and_eight_at_once_within_the_stated_memory() {
-    let config = "memory_limit = '256MiB'\nspill_limit = '64MiB'".to_owned();
+    let config = format!(
+        "memory_limit = '256MiB'\n{}",
+        std::env::var("QUORATE_SPILL").unwrap_or("spill_limit = '64MiB'".to_owned())
+    );
     let mut grid =
         Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, config, ..Options::default() }).await;
+    match grid.instance(1).command_in_file_system(1024) {
+        Some(command) => {
+            grid.kill(1);
+            grid.instance(1).start_as(command);
+            grid.settled().await;
+        }
+        None => eprintln!("on the usual disk: no file system can be mounted here"),
+    }
     let mut modest = grid.session(1);
     modest
         .batch("CREATE TABLE greedy (id int PRIMARY KEY, v text); INSERT INTO greedy VALUES (0, 'here')")
@@ -69,6 +80,39 @@ async fn greedy_statements_fail_alone_and_eight_at_once_within_the_stated_memory
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_insert_of_very_many_values_has_room_and_is_read_like_a_short_one() {
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+    let mut session = grid.session(1);
+    session.batch("CREATE TABLE t (id int PRIMARY KEY, a int DEFAULT 7, b text, c int)").await.unwrap();
+    let insert = |rows: usize, rest: &str| {
+        let rows = Vec::from_iter((1..=rows).map(|id| format!("({id}, 1, 'text', 0)")));
+        format!("INSERT INTO t VALUES {}{rest}", rows.join(", "))
+    };
+    for rest in [", (0, 1 +, '', 0)", ", (0, 1)", ", (0, 'x', '', 0)", ", (0, a, '', 0)", ", ()", ", (0", ", 0", " ON"]
+    {
+        let mut refusals = Vec::new();
+        for sql in [insert(2, rest), insert(5000, rest)] {
+            let error = session.client().await.unwrap().batch_execute(&sql).await.unwrap_err();
+            let error = error.as_db_error().unwrap();
+            let before_the_end = error.position().map(|position| match position {
+                tokio_postgres::error::ErrorPosition::Original(at) => sql.len() as i64 - i64::from(*at),
+                other => panic!("{other:?}"),
+            });
+            refusals.push((error.code().clone(), error.message().to_owned(), before_the_end));
+        }
+        assert_eq!(refusals[0], refusals[1], "{rest}");
+    }
+    assert_eq!(session.rows(&insert(5000, " LIMIT 2 RETURNING id")).await.unwrap().len(), 2);
+    let rest = ", (0, DEFAULT, upper('x'), (SELECT 3)) ON CONFLICT (id) DO NOTHING RETURNING a || b || c";
+    let rows = session.rows(&insert(5000, rest)).await.unwrap();
+    assert_eq!((rows.len(), rows[4998][0].as_deref()), (4999, Some("7X3")));
+    session.batch("TRUNCATE t").await.unwrap();
+    session.batch(&insert(200_000, "")).await.unwrap();
+    assert_eq!(session.number("SELECT sum(a) FROM t").await.unwrap(), 200_000);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn any_gateway_tells_who_waits_for_whom_and_what_statements_have_taken() {
     let grid = Grid::start_with(Options { config: "slow_statement = '1ms'".to_owned(), ..Options::default() }).await;
     let (mut holder, mut waiter) = (grid.session(1), grid.session(2));
@@ -76,8 +120,8 @@ async fn any_gateway_tells_who_waits_for_whom_and_what_statements_have_taken() {
     holder.batch("INSERT INTO t VALUES (1, 0), (2, 0)").await.unwrap();
     let says = async |query: &str, wanted: &str| {
         eventually(query, SETTLE, async || {
-            let given = grid.session(3).value(query).await?;
-            ensure!(given == wanted, "{given}");
+            let given = grid.session(3).rows(query).await?;
+            ensure!(given == [[Some(wanted.to_owned())]], "{given:?}");
             Ok(())
         })
         .await;
