@@ -187,6 +187,17 @@ impl Instance {
         kilobytes << 10
     }
 
+    /// The processor time that the process has taken, to a hundredth of a second.
+    ///
+    /// # Panics
+    /// When it does not run.
+    pub fn processor_time(&self) -> Duration {
+        let pid = self.child.as_ref().expect("only a started instance takes any").id();
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("a running process has statistics");
+        let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+        fields.skip(11).take(2).map(|ticks| Duration::from_millis(10) * ticks.parse().expect("a number of ticks")).sum()
+    }
+
     /// Waits until the process has ended by itself, and says how.
     ///
     /// # Panics

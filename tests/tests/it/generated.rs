@@ -1,5 +1,5 @@
 //! Statements that nobody would write, over all functions of `pg_proc`, all operators and the edges of all types: each gets an answer or a proper error,
-//! and none outlasts its timeout by much.
+//! and none computes for long without looking whether it was cancelled.
 //!
 //! `QUORATE_STATEMENTS=N` or `FIRST..END` says which seeds are run. What one has found goes into `sql/testscripts/queries/edges`.
 
@@ -15,6 +15,9 @@ use rand::{Rng as _, SeedableRng as _};
 const STATEMENTS: u64 = 20_000;
 /// Many times the timeout: the machine may be slow.
 const LIMIT: Duration = Duration::from_secs(10);
+
+/// The most processor time between two looks.
+const DEAF_MAX: Duration = Duration::from_millis(100);
 
 /// Each type with its values, between bars.
 const TYPES: &[(&str, &str)] = &[
@@ -188,9 +191,25 @@ async fn fill(session: &mut Session) {
     }
 }
 
+/// The most processor time that the instance takes for a statement after it was cancelled. It is cancelled at once and then ever later, until it ends before.
+async fn deaf_for(grid: &mut Grid, session: &mut Session, sql: &str) -> Duration {
+    let (client, mut longest) = (&*session.client().await.unwrap(), Duration::ZERO);
+    for patience in (0..).map(|step| Duration::from_millis(5) + DEAF_MAX / 2 * step) {
+        let mut running = std::pin::pin!(client.batch_execute(sql));
+        if tokio::time::timeout(patience, &mut running).await.is_ok() {
+            break;
+        }
+        client.cancel_token().cancel_query(tokio_postgres::NoTls).await.unwrap();
+        let before = grid.instance(1).processor_time();
+        drop(running.await);
+        longest = longest.max(grid.instance(1).processor_time() - before);
+    }
+    longest
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn no_statement_ends_its_session_or_meets_a_bug() {
-    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 2, ..Options::default() }).await;
+    let mut grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 2, ..Options::default() }).await;
     let mut session = grid.session(1);
     fill(&mut session).await;
     session.batch("ALTER DATABASE demo SET statement_timeout = '1s'").await.unwrap();
@@ -204,6 +223,20 @@ async fn no_statement_ends_its_session_or_meets_a_bug() {
     for seed in seeds.clone() {
         let (sql, began) = (Generator::statement(&functions, seed), Instant::now());
         let ended = tokio::time::timeout(LIMIT, session.client().await.unwrap().batch_execute(&sql)).await;
+        if ended.is_ok() && began.elapsed() > DEAF_MAX {
+            // The least of several: other threads of the instance, and a machine that is slow, only add to it.
+            let mut deaf = Duration::MAX;
+            for _ in 0..3 {
+                if deaf > DEAF_MAX {
+                    deaf = deaf.min(deaf_for(&mut grid, &mut session, &sql).await);
+                }
+            }
+            if deaf > DEAF_MAX {
+                found.insert(format!("it goes on for {deaf:?} when it is cancelled"), format!("seed {seed}: {sql}"));
+            }
+            // A cancel request may still be on its way.
+            session.disconnect();
+        }
         let wrong = match ended {
             Ok(Ok(())) => {
                 answered += 1;
