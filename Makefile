@@ -4,7 +4,7 @@
 #   make test     build, then all tests, those with real instances too                      (ARGS="name of a test")
 #   make check    formatting, clippy and docs, warnings denied; reads only
 #   make fix      writes what `make check` would ask for and a tool can do
-#   make bench    pgbench and sysbench on a grid, on PostgreSQL with standbys, on etcd; TLS (ARGS="--short …")
+#   make bench    pgbench and sysbench beside PostgreSQL and etcd; neighbours; TLS          (ARGS="--short …")
 #   make compare  pgbench and TPC-H against this program and another one, in turn           (ARGS="--baseline PROGRAM …")
 #   make bench-indexes  changes of the schema and the build of an index under pgbench       (ARGS="--scale 10 …")
 #   make bench-epochs   durability 0 beside 1, and a GiB backed up and restored             (ARGS="--mib 100 …")
@@ -97,6 +97,7 @@ bench:
 	@scripts/install-prerequisites build bench
 	cargo build $(CARGO_SCOPE) --bins --example etcd_load
 	@bench/run --quorate "$(BIN)/quorate" --etcd-load "$(BIN)/examples/etcd_load" $(ARGS)
+	@bench/neighbours --quorate "$(BIN)/quorate" $(filter --short,$(ARGS))
 	@exec bench/tls --quorate "$(BIN)/quorate" $(filter --short,$(ARGS))
 
 .PHONY: bench-indexes
