@@ -70,7 +70,11 @@ pub(crate) async fn run(
     {
         pace.gives_way.store(true, Ordering::Relaxed);
         let watched = pace.clone();
-        let moved = background.spawn(until(long, account, move || !watched.is_long(account)));
+        let moved = background.spawn(until(long, account, move || {
+            // Else a thread that was woken may wait for the system's next tick, in spite of its priority.
+            std::thread::yield_now();
+            !watched.is_long(account)
+        }));
         match AbortOnDropHandle::new(moved).await {
             Ok(Some(back)) => session = back,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
