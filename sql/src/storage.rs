@@ -126,6 +126,8 @@ pub struct Scan {
     pub limit: Option<u64>,
     /// Done with the rows where they are read ([`crate::program`]), if the implementation can: each page says whether it was.
     pub program: Option<Bytes>,
+    /// A program whose filter a row has to pass to matter to the statement. Changes of other rows need not be conflicts.
+    pub condition: Option<Bytes>,
     /// Few rows are expected: it is validated like a read by key, and worth no snapshot of all replica sets.
     pub short: bool,
     /// As [`ReadMode::Client`].
@@ -258,6 +260,11 @@ pub trait Transaction: Send {
     fn only_reads(&mut self, extent: ReadExtent) {
         let _ = extent;
     }
+    /// Whether the running statement may change rows that it has scanned and not locked. Then it loses against whoever holds one instead of waiting, so it has to be
+    /// one that is repeated unseen, with locks.
+    fn may_skip_locks(&self) -> bool {
+        false
+    }
     /// Says before each statement whether its reads may leave out the rows of replica sets that are down, instead of failing.
     fn allow_partial(&mut self, allowed: bool) {
         let _ = allowed;
@@ -313,7 +320,7 @@ pub trait Transaction: Send {
     }
     /// Reads rows by key, own writes included. The answer has one element per key.
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error>;
-    /// Reads a piece of a range, own writes included; the span read is remembered for validation, whatever a program keeps of it. A program is not
+    /// Reads a piece of a range, own writes included; the span read is remembered for validation, with its condition. A program is not
     /// run over a range in which the transaction has written. An error of a program is that of the statement.
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error>;
     /// Buffers a write; `value` `None` deletes. With `insert` an existing row is an error: 23505, by [`Catalog::duplicate_key`] of its own catalog, at once if the

@@ -517,31 +517,35 @@ impl<'a> Applier<'a> {
             }
             None => self.store.kv().get(Family::Rows, key, &mut keep)?,
         };
-        if exists {
-            let before = VersionHead::decode(&self.old).ok_or_else(|| self.store.malformed(Family::Rows))?;
-            if before.prepare >= head.prepare {
-                if before.txn == head.txn && before.prepare == head.prepare {
-                    return Ok(());
-                }
-                if !self.breaks.any() {
-                    let what = format!(
-                        "a version of {:?} would be prepared at {} after {}",
-                        key, head.prepare, before.prepare
-                    );
-                    return Err(self.invariant(what));
-                }
-            }
-            if !before.deleted && self.replicated.ledger.marked() > 0 {
-                self.replicated.superseded += (key.len() + self.old.len()) as u64;
-            }
-            self.batch.put_with(
-                Family::History,
-                |out| record::put_history_key(out, key, before.prepare),
-                |out| record::put_history_value(out, head.commit, &self.old),
-            );
+        let old = std::mem::take(&mut self.old);
+        if !exists || self.supersede(key, &old, head)? {
+            self.put_version(key, value, head);
         }
-        self.put_version(key, value, head);
+        self.old = old;
         Ok(())
+    }
+
+    /// Puts the old version of a key into history, unless it is the new one: then `false`.
+    fn supersede(&mut self, key: &[u8], old: &[u8], head: VersionHead) -> Result<bool, Fatal> {
+        let before = VersionHead::decode(old).ok_or_else(|| self.store.malformed(Family::Rows))?;
+        if before.prepare >= head.prepare {
+            if before.txn == head.txn && before.prepare == head.prepare {
+                return Ok(false);
+            }
+            if !self.breaks.any() {
+                let (key, new, old) = (key.escape_ascii(), head.prepare, before.prepare);
+                return Err(self.invariant(format!("a version of \"{key}\" would be prepared at {new} after {old}")));
+            }
+        }
+        if !before.deleted && self.replicated.ledger.marked() > 0 {
+            self.replicated.superseded += (key.len() + old.len()) as u64;
+        }
+        self.batch.put_with(
+            Family::History,
+            |out| record::put_history_key(out, key, before.prepare),
+            |out| record::put_history_value(out, head.commit, old),
+        );
+        Ok(true)
     }
 
     /// Writes a version over the one before it.

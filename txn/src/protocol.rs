@@ -7,6 +7,7 @@
 
 mod epoch;
 mod locks;
+mod search;
 
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 pub use epoch::{Change, ChangePage, Epoch, EpochOperation, EpochReply, Hold, Selection, Standing};
 pub use locks::{LockMode, LockRequest, LockedRow, Waiting};
+pub use search::{Recheck, Search};
 
 use crate::clock::Timestamp;
 
@@ -410,6 +412,17 @@ pub enum Operation {
         /// The instance.
         instance: u32,
     },
+    /// Whether no row of a search has changed that meets its condition or has met it (rule 25). Waits for intents. Any time; answered by
+    /// [`Reply::Rechecked`] or refused with [`Refusal::Conflict`].
+    Recheck(Box<Recheck>),
+    /// Has commits of others refused that write into the spans, until the transaction's own is answered or a moment has passed, and waits for those under way.
+    /// Any time; answered by [`Reply::Snapshot`], without proof.
+    Fence {
+        /// The transaction (its id is needed) and its age.
+        patience: Patience,
+        /// The spans.
+        spans: Vec<Span>,
+    },
 }
 
 impl Operation {
@@ -420,7 +433,7 @@ impl Operation {
             Operation::Snapshot { proof: true, .. }
                 | Operation::Read { proof: true, .. }
                 | Operation::Validate { proof: true, .. }
-        )
+        ) || matches!(self, Operation::Recheck(asked) if asked.proof)
     }
 }
 
@@ -614,6 +627,15 @@ pub enum Reply {
     Waits(Vec<Waiting>),
     /// To [`Operation::Silence`]; no longer than this element has led.
     Silence(Duration),
+    /// The search holds up to `resume`.
+    Rechecked {
+        /// What a replica must have applied to read at the snapshot moved to.
+        index: LogIndex,
+        /// Other rows have changed.
+        has_changes: bool,
+        /// From where on it has to be asked again.
+        resume: Option<Bytes>,
+    },
 }
 
 /// Why there is no [`Reply`].

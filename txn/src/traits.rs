@@ -158,6 +158,12 @@ pub trait RowProgram {
     /// What is wrong with the row. Then what came before the row is what comes out.
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Bytes>;
 
+    /// Whether the row makes any difference to what comes out, or may. Takes nothing in.
+    fn meets(&mut self, value: &[u8]) -> bool {
+        let _ = value;
+        true
+    }
+
     /// What comes out of all rows taken in.
     ///
     /// # Errors

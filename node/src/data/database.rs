@@ -300,6 +300,7 @@ impl Inner {
                 rows_max: TABLES_PAGE,
                 bytes_max: 1 << 20,
                 program: None,
+                condition: None,
             };
             let page = txn.scan(set, &range).await.map_err(|error| self.error(error))?;
             rows.extend(page.rows);

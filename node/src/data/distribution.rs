@@ -150,7 +150,15 @@ impl Database {
             map.has_strays(set)
                 && matches!(Placement::of_key(table, key), Ok(Placement::Slot(slot)) if map.owner(slot) != set)
         };
-        let mut range = ScanRange { start, end, reverse: false, rows_max: 4096, bytes_max: 1 << 20, program: None };
+        let mut range = ScanRange {
+            start,
+            end,
+            reverse: false,
+            rows_max: 4096,
+            bytes_max: 1 << 20,
+            program: None,
+            condition: None,
+        };
         loop {
             let page = self.inner.coordinator.begin(Options::default()).scan(set, &range).await?;
             rows += page.rows.iter().filter(|(key, _)| !is_stray(key)).count() as u64;

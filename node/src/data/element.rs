@@ -497,7 +497,7 @@ mod tests {
         let clock = Arc::new(Clock::new(Arc::new(SystemTimeSource::new())));
         let (second, history) = (Duration::from_secs(1), quorate_txn::Options::default().retention);
         let patience = Patience { deadlock_timeout: second, in_doubt: second, history };
-        Element::open(directory, 1, clock, StoreMemory::new(4 << 20, 4 << 20, 1), patience, existed, false)
+        Element::open(directory, 1, clock, StoreMemory::new(4 << 20, 4 << 20), patience, existed, false)
     }
 
     #[tokio::test]

@@ -192,7 +192,6 @@ impl Elements {
             entries.insert(order.element, entry.clone());
             self.tasks.spawn(quorate_raft::vital("the work of an element panicked", life::work(self.clone(), entry)));
         }
-        self.surroundings.memory.set_elements(entries.len());
         // An element that management does not know any more was destroyed long ago.
         let known: BTreeSet<_> = orders.iter().map(|order| order.element).collect();
         entries.retain(|number, entry| known.contains(number) || entry.state.lock().status != Status::Destroyed);

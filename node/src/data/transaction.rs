@@ -76,6 +76,8 @@ pub struct SessionTransaction {
     repeats: bool,
     /// See [`coordinator::Options::queues`].
     queues: bool,
+    /// The running statement is all of it, and its first attempt.
+    is_first_attempt: bool,
     /// A statement has begun.
     has_level: bool,
     /// Unless it is serializable.
@@ -126,6 +128,7 @@ impl SessionTransaction {
             cut: CutAt::None,
             repeats,
             queues,
+            is_first_attempt: false,
             has_level: false,
             weak: None,
             age,
@@ -300,6 +303,7 @@ impl SessionTransaction {
 impl Transaction for SessionTransaction {
     fn begin_statement(&mut self, options: StatementOptions) {
         self.begin_view(options);
+        self.is_first_attempt = options.alone && !options.repeated;
         let otherwise = if self.weak.is_some() { LockLimit::Unbounded } else { LockLimit::Usual };
         self.txn.set_lock_limit(options.lock_timeout.map_or(otherwise, LockLimit::Given));
     }
@@ -331,6 +335,10 @@ impl Transaction for SessionTransaction {
             let any = extent == ReadExtent::Block || self.repeats;
             self.cut = if any { CutAt::Any } else { CutAt::Scan };
         }
+    }
+
+    fn may_skip_locks(&self) -> bool {
+        self.is_first_attempt && self.weak.is_none()
     }
 
     fn allow_partial(&mut self, allowed: bool) {
@@ -490,6 +498,8 @@ impl Transaction for SessionTransaction {
     }
 
     async fn confirm_tables(&mut self) -> Result<(), Error> {
+        // So that a duplicate among its rows is this statement's error.
+        self.txn.await_staging().await.map_err(self.fail())?;
         // Who writes saves a message for each statement by comparing once, at the end.
         if self.wrote_to.is_empty() { self.compare_pending().await } else { Ok(()) }
     }

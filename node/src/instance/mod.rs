@@ -88,11 +88,13 @@ fn consensus_threads() -> usize {
     std::thread::available_parallelism().map_or(2, |cores| cores.get() / 2).clamp(1, 8)
 }
 
-/// Share of `memory_limit` that the stores' block cache takes; and the write buffer of each element.
+/// Share of `memory_limit` that the stores' block cache takes.
 const CACHE_SHARE: u64 = 8;
 /// Share of `memory_limit` that joins, groupings and sorts of all queries take together.
 const QUERY_SHARE: u64 = 6;
-const WRITE_BUFFER: usize = 8 << 20;
+/// Share of the block cache that the write buffers of each element take beside it, and their least and greatest size.
+const WRITE_BUFFER_SHARE: usize = 4;
+const WRITE_BUFFER: (usize, usize) = (8 << 20, 64 << 20);
 
 /// What runs once the instance belongs to a grid.
 pub(crate) struct Running {
@@ -557,7 +559,7 @@ impl Instance {
             raft: raft.clone(),
             raft_runtime: self.consensus.clone(),
             clock: clock.clone(),
-            memory: StoreMemory::new(cache, WRITE_BUFFER, 1)
+            memory: StoreMemory::new(cache, (cache / WRITE_BUFFER_SHARE).clamp(WRITE_BUFFER.0, WRITE_BUFFER.1))
                 .with_open_files(self.descriptors.store)
                 .with_room_to_compact(room_to_compact),
             patience: Patience {

@@ -6,6 +6,7 @@ use super::Run;
 use crate::error::Error;
 use crate::plan::access::Access;
 use crate::plan::expression::Expr;
+use crate::plan::portable;
 use crate::plan::pushdown::{Pushdown, conditions, pushdown};
 use crate::plan::select::{SelectPlan, Source};
 use crate::program::{self, Parts, Wanted};
@@ -29,6 +30,11 @@ impl Pushed {
         Some(Pushed { program, what, keyed: is_keyed(access), width: access.columns.len() })
     }
 
+    /// See [`crate::storage::Scan::condition`].
+    pub(super) fn condition(&self) -> Option<Bytes> {
+        (self.what.conditions > 0).then(|| self.program.clone())
+    }
+
     /// Whether what comes back are groups.
     pub(super) fn groups(&self) -> bool {
         self.what.groups
@@ -43,6 +49,19 @@ impl Pushed {
     pub(super) fn rows(&self, output: &[u8]) -> Result<Vec<Row>, Error> {
         program::rows(output, self.width, &self.what.places, self.keyed)
     }
+}
+
+/// The [condition](crate::storage::Scan::condition) of a scan whose rows are filtered here: as much of the filter as can travel.
+pub(super) fn condition(access: &Access, filter: &Option<Expr>, run: &Run) -> Option<Bytes> {
+    let all = conditions(filter);
+    let filter = &all[..all.iter().take_while(|condition| portable::travels(condition)).count()];
+    if filter.is_empty() {
+        return None;
+    }
+    let output = Wanted::Rows { places: &[], keyed: false };
+    let parts = Parts { codec: &access.codec, ordinals: &access.ordinals, filter, output, limit: None };
+    let scope = run.scope();
+    program::encode(&parts, &mut |expr| expr.eval(&scope, &[]).ok())
 }
 
 /// Whether rows may have to be put in order before they are decoded.

@@ -78,7 +78,7 @@ impl SelectStream {
         let limit = left.map(|left| left.saturating_add(skip));
         let pushed = Pushed::new(plan, run, limit);
         Ok(SelectStream {
-            source: SourceState::new(&plan.source, run, limit, pushed.as_ref().map(|pushed| &pushed.program))?,
+            source: SourceState::new(&plan.source, run, limit, pushed.as_ref())?,
             pushed,
             ready: None,
             moved: false,

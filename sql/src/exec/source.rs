@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::index_reader::IndexReader;
 use super::locking::RowLocker;
+use super::pushdown::Pushed;
 use super::relational::RowSource;
 use super::{BATCH_ROWS, Run, SelectStream};
 use crate::catalog::Distribution;
@@ -78,7 +79,7 @@ impl SourceState {
         source: &Source,
         run: &Run,
         limit: Option<u64>,
-        program: Option<&Bytes>,
+        pushed: Option<&Pushed>,
     ) -> Result<SourceState, Error> {
         Ok(match source {
             Source::OneRow => SourceState::OneRow(true),
@@ -91,7 +92,7 @@ impl SourceState {
                 };
                 SourceState::Rows(rows.into_iter())
             }
-            Source::Table(access) => SourceState::Table(TableReader::new(access, run, limit, program)?),
+            Source::Table(access) => SourceState::Table(TableReader::new(access, run, limit, pushed)?),
             Source::Virtual(table, wanted) => {
                 let pick = |row: Row| wanted.iter().map(|column| row[*column].clone()).collect();
                 let rows: Vec<Row> = run.context.virtual_rows(table)?.into_iter().map(pick).collect();
@@ -208,7 +209,7 @@ impl TableReader {
         access: &Access,
         run: &Run,
         limit: Option<u64>,
-        program: Option<&Bytes>,
+        pushed: Option<&Pushed>,
     ) -> Result<TableReader, Error> {
         if access.lock.is_some() && access.past.is_some() {
             return Err(Error::unsupported("FOR UPDATE with AS OF SYSTEM TIME", "Rows of the past cannot change."));
@@ -240,7 +241,8 @@ impl TableReader {
                         ordered,
                         reverse,
                         limit,
-                        program: program.cloned(),
+                        program: pushed.map(|pushed| pushed.program.clone()),
+                        condition: pushed.and_then(Pushed::condition),
                         short: false,
                         client: true,
                     };

@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::locking::lock_seen;
+use super::pushdown::condition;
 use super::row_writer::{KeyCheck, RowWriter};
 use super::select::keep;
 use super::source::{Found, KEYS_MAX, TableReader, lock};
@@ -19,6 +20,9 @@ use crate::plan::target::Target;
 use crate::plan::write::{ChangePlan, InsertPlan, InsertSource, Returning};
 use crate::storage::{Placement, RowLock, Scan, Transaction};
 use crate::value::{Row, Value, row_memory};
+
+/// A statement that scans locks so many rows at least. Further locks would cost a large change more than all the rest.
+const LOCKED_ROWS: u64 = 4096;
 
 /// What a row change did.
 #[derive(Debug, Default)]
@@ -178,12 +182,15 @@ async fn change_locked(
             }
         };
     }
-    let search = plan.search.as_ref().filter(|_| reader.needs_locking(&plan.access));
-    let first = search.map_or(&plan.access, |search| &search.access);
-    while let Some(mut found) = reader.next(first, run, transaction).await? {
+    if let TableReader::Scan { scan, .. } = &mut reader {
+        scan.condition = condition(&plan.access, &plan.filter, run);
+    }
+    let mut search = plan.search.as_ref().filter(|_| reader.needs_locking(&plan.access));
+    while let Some(mut found) = reader.next(search.map_or(&plan.access, |it| &it.access), run, transaction).await? {
         if let Some(search) = search {
             found = lock(&plan.access, filtered(found, &search.filter)?, transaction).await?;
         }
+        search.take_if(|_| changes.written.count + found.len() as u64 >= LOCKED_ROWS && transaction.may_skip_locks());
         for old in filtered(found, &plan.filter)? {
             let new = plan.new_row.as_ref().map(|new| evaluate(new, run, &old.row)).transpose()?;
             changes.make(Some(old), new, Row::new(), transaction).await?;

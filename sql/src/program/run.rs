@@ -115,19 +115,27 @@ impl Runner {
         })
     }
 
+    /// Whether a row passes the filter.
+    ///
+    /// # Errors
+    /// What the gateway would report for this row.
+    #[inline]
+    pub fn passes(&mut self, value: &[u8]) -> Result<bool, Error> {
+        self.codec.decode_into(value, &self.first, &mut self.row)?;
+        let scope = Scope { context: &self.session, parameters: &[], slots: &[] };
+        self.filter.as_ref().map_or(Ok(true), |filter| filter.holds(&scope, &self.row))
+    }
+
     /// Takes a row in, and says whether the page has to end with it.
     ///
     /// # Errors
     /// What the gateway would report for this row. What came before it stays as it is.
     pub fn take(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Error> {
-        let Runner { codec, first, then, filter, limit, work, row, session, passed } = self;
-        codec.decode_into(value, first, row)?;
-        let scope = Scope { context: session, parameters: &[], slots: &[] };
-        if let Some(filter) = filter
-            && !filter.holds(&scope, row)?
-        {
+        if !self.passes(value)? {
             return Ok(false);
         }
+        let Runner { codec, then, limit, work, row, session, passed, .. } = self;
+        let scope = Scope { context: session, parameters: &[], slots: &[] };
         codec.decode_into(value, then, row)?;
         let full = match work {
             Work::Rows { places, keyed: true, out, scratch } => {

@@ -16,6 +16,7 @@ impl Scan {
             reverse: false,
             limit: None,
             program: None,
+            condition: None,
             short: false,
             client: false,
         }

@@ -53,6 +53,7 @@ mod refusals;
 mod savepoints;
 mod schema_races;
 mod screens;
+mod searches;
 mod sql_basics;
 mod staged;
 mod supervision;

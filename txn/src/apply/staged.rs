@@ -25,6 +25,13 @@ pub(super) const CHUNK_WRITES: usize = 8192;
 /// Every read goes through the list, so with so many transactions in the backlog one has to leave before another comes.
 const BACKLOG_MAX: usize = 32;
 
+/// One that is about to be installed.
+struct Version<'a> {
+    key: Bytes,
+    value: Option<&'a [u8]>,
+    head: VersionHead,
+}
+
 impl Applier<'_> {
     pub(super) fn stage(&mut self, txn: TxnId, batch: u32, writes: Vec<LoggedWrite>) -> Result<Applied, Fatal> {
         if let Some(settled) = self.settled(txn)? {
@@ -40,9 +47,10 @@ impl Applier<'_> {
         let first = writes.iter().map(|write| &write.key).min().expect("there is at least one write").clone();
         let last = writes.iter().map(|write| &write.key).max().expect("there is at least one write").clone();
         let (first, last) = (Bytes::copy_from_slice(&first), Bytes::copy_from_slice(&last));
-        for write in writes {
-            self.install_uninstalled(&write.key)?;
-            self.batch.put(Family::Staged, write.key, record::encode_staged(txn, write.value.as_deref()));
+        self.make_way_for(&writes)?;
+        for LoggedWrite { key, value } in &writes {
+            let entry = |out: &mut Vec<u8>| record::put_staged(out, txn, value.as_deref());
+            self.batch.put_with(Family::Staged, |out| out.extend_from_slice(key), entry);
         }
         let staged = match self.replicated.staged.get(&txn) {
             None => StagedRecord { batches: 1, first, last },
@@ -159,9 +167,45 @@ impl Applier<'_> {
         self.install(key, (!head.deleted).then_some(value), head)
     }
 
+    /// Installs what the backlog has of keys that are about to be staged anew.
+    fn make_way_for(&mut self, writes: &[LoggedWrite]) -> Result<(), Fatal> {
+        if self.replicated.backlog.is_empty() || self.breaks.backlog {
+            return Ok(());
+        }
+        let keys: Vec<&[u8]> = writes.iter().map(|write| &write.key[..]).collect();
+        let uninstalled = self.store.uninstalled_among(&self.replicated.backlog, &keys)?;
+        // The store does not show what this batch has done.
+        let due = uninstalled.iter().filter(|(at, _)| !self.rows.contains_key(keys[*at])).map(|(at, version)| {
+            let (head, value) = VersionHead::split(version).expect("it was encoded just now");
+            Version { key: writes[*at].key.clone(), value: (!head.deleted).then_some(value), head }
+        });
+        self.install_many(&due.collect::<Vec<_>>())
+    }
+
+    /// [`Applier::install`] for keys that this batch has not written.
+    fn install_many(&mut self, versions: &[Version<'_>]) -> Result<(), Fatal> {
+        let keys: Vec<&[u8]> = versions.iter().map(|version| &version.key[..]).collect();
+        let (store, mut are_new, mut failed) = (self.store, vec![true; keys.len()], None);
+        store.kv().get_many(
+            Family::Rows,
+            &keys,
+            &mut |at, old| match self.supersede(keys[at], old, versions[at].head) {
+                Ok(is_new) => are_new[at] = is_new,
+                Err(fatal) => failed = Some(fatal),
+            },
+        )?;
+        self.rows.reserve(keys.len());
+        for (version, _) in versions.iter().zip(are_new).filter(|(_, is_new)| *is_new) {
+            self.put_version(&version.key, version.value, version.head);
+        }
+        failed.map_or(Ok(()), Err)
+    }
+
     /// Installs or drops what a transaction has among the first `most` staged writes of what is left of it, and moves the start of that.
     fn work_off(&mut self, txn: TxnId, left: &mut Leftover, most: usize) -> Result<(), Fatal> {
-        let (mut writes, mut next, mut met, mut bytes) = (Vec::new(), left.end.clone(), 0, 0);
+        let (mut next, mut met, mut bytes) = (left.end.clone(), 0, 0);
+        // The keys and values of its own writes in one buffer, and where each lies.
+        let (mut buffer, mut places) = (Vec::new(), Vec::new());
         let range = KeyRange { start: Some(&left.start), end: Some(&left.end), reverse: false };
         self.store.kv().scan(Family::Staged, range, &mut |key, entry| {
             if bytes >= CHUNK_BYTES || met >= most {
@@ -171,24 +215,29 @@ impl Applier<'_> {
             (met, bytes) = (met + 1, bytes + key.len() + entry.len());
             let (owner, value) = record::decode_staged(entry).map_err(|_| self.store.malformed(Family::Staged))?;
             if owner == txn {
-                writes.push(LoggedWrite { key: Bytes::copy_from_slice(key), value: value.map(Bytes::copy_from_slice) });
+                let mut put = |bytes: &[u8]| {
+                    buffer.extend_from_slice(bytes);
+                    buffer.len() - bytes.len()..buffer.len()
+                };
+                places.push((put(key), value.map(put)));
             }
             Ok(ControlFlow::Continue(()))
         })?;
+        let buffer = Bytes::from(buffer);
         if self.has_others_within(txn, &left.start, &next) {
-            writes.iter().for_each(|write| self.batch.delete(Family::Staged, &write.key));
+            places.iter().for_each(|(key, _)| self.batch.delete(Family::Staged, &buffer[key.clone()]));
         } else {
             self.batch.delete_range(Family::Staged, &left.start, &next);
         }
-        self.rows.reserve(writes.len());
+        let versions = places.into_iter().filter_map(|(key, value)| {
+            let head = left.head(txn, value.is_none())?;
+            Some(Version { key: buffer.slice(key), value: value.map(|value| &buffer[value]), head })
+        });
         // Readers know the thresholds: the batch was cut after they last rose.
-        let is_blind = left.has_no_past(self.replicated.ledger.readable_from(self.replicated.garbage));
-        for LoggedWrite { key, value } in &writes {
-            match left.head(txn, value.is_none()) {
-                Some(head) if is_blind => self.put_version(key, value.as_deref(), head),
-                Some(head) => self.install(key, value.as_deref(), head)?,
-                None => {}
-            }
+        if left.has_no_past(self.replicated.ledger.readable_from(self.replicated.garbage)) {
+            versions.for_each(|Version { key, value, head }| self.put_version(&key, value, head));
+        } else {
+            self.install_many(&versions.collect::<Vec<_>>())?;
         }
         left.start = next;
         self.effects.push(Effect::Installed(met));

@@ -65,6 +65,8 @@ pub struct Breaks {
     pub locked: bool,
     /// Never find a deadlock (rule 13).
     pub deadlocks: bool,
+    /// Forget that a key was read once it is staged, without validating it then (rule 26).
+    pub staged_reads: bool,
 }
 
 impl Default for Config {

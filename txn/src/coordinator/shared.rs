@@ -154,6 +154,7 @@ impl Shared {
         let waits = match &operation {
             Operation::Read { patience, .. } | Operation::ReadCut { patience, .. } => patience.limit_ms,
             Operation::Lock { patience, .. } | Operation::LockShared { patience, .. } => patience.limit_ms,
+            Operation::Recheck(asked) => asked.patience.limit_ms,
             Operation::LockRows(request) => request.patience.limit_ms,
             _ => 0,
         };

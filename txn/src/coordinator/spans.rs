@@ -1,15 +1,19 @@
 //! What a transaction has read in one replica set: the spans that its commit validates.
 //!
 //! Spans are appended as they come and put in order now and then, so that a point read costs one push and a scan of a
-//! million pages keeps one span. Beyond [`SPANS_MAX`] neighbours are joined: more conflicts, never fewer.
+//! million pages keeps one span. Beyond [`SPANS_MAX`] neighbours are joined: more conflicts, never fewer. Searches are kept apart, as long as they are few.
 
 use bytes::Bytes;
 
 use crate::apply::next_key;
-use crate::protocol::{COMMIT_BYTES_MAX, Span};
+use crate::protocol::{COMMIT_BYTES_MAX, Search, Span};
 
 /// Spans that one transaction keeps for one replica set.
 pub(crate) const SPANS_MAX: usize = 16_384;
+/// So many more are kept for keys that are locked: most will be staged, and leave then.
+const LOCKED_MAX: usize = 1 << 19;
+/// Each search is a message of its own; further ones are plain spans.
+const SEARCHES_MAX: usize = 16;
 /// Bytes of their keys in a message, which has room for writes too.
 const SPAN_BYTES_MAX: usize = COMMIT_BYTES_MAX / 2;
 
@@ -18,15 +22,53 @@ pub(crate) struct SpanSet {
     spans: Vec<Span>,
     /// Length after the last tidying: the next one happens at twice that.
     tidy: usize,
+    /// About how many of the spans are locked keys.
+    locked: usize,
+    searches: Vec<Search>,
 }
 
 impl SpanSet {
     pub(crate) fn is_empty(&self) -> bool {
-        self.spans.is_empty()
+        self.spans.is_empty() && self.searches.is_empty()
     }
 
     pub(crate) fn point(&mut self, key: Bytes) {
         self.push(Span::key(key));
+    }
+
+    /// A key that was read under a lock.
+    pub(crate) fn locked(&mut self, key: Bytes) {
+        self.locked = LOCKED_MAX.min(self.locked + 1);
+        self.point(key);
+    }
+
+    pub(crate) fn search(&mut self, new: Search) {
+        if new.start >= new.end {
+            return;
+        }
+        let (is_full, mut searches) = (self.searches.len() == SEARCHES_MAX, self.searches.iter_mut());
+        match searches.find(|old| old.start <= new.end && new.start <= old.end && old.condition == new.condition) {
+            Some(old) => (old.start, old.end) = (new.start.min(old.start.clone()), new.end.max(old.end.clone())),
+            None if is_full => self.range(new.start, new.end),
+            None => self.searches.push(new),
+        }
+    }
+
+    pub(crate) fn searches(&self) -> &[Search] {
+        &self.searches
+    }
+
+    /// Takes the single keys out that are among these, which ascend.
+    pub(crate) fn take_points<'k>(&mut self, keys: impl Iterator<Item = &'k Bytes>) -> Vec<Span> {
+        self.tidy();
+        let mut keys = keys.peekable();
+        let is_among = |span: &mut Span| {
+            while keys.next_if(|key| **key < span.start).is_some() {}
+            span.end.is_none() && keys.peek() == Some(&&span.start)
+        };
+        let points: Vec<Span> = self.spans.extract_if(.., is_among).collect();
+        (self.tidy, self.locked) = (self.spans.len(), self.locked.saturating_sub(points.len()));
+        points
     }
 
     /// Keys of `[start, end)`; nothing if the range is empty.
@@ -50,26 +92,35 @@ impl SpanSet {
         self.spans.push(span);
         if self.spans.len() >= 64 && self.spans.len() >= 2 * self.tidy {
             self.tidy();
-            while self.spans.len() > SPANS_MAX {
+            while self.spans.len() > SPANS_MAX + self.locked {
                 self.coarsen();
             }
-            self.tidy = self.spans.len();
         }
     }
 
-    /// The spans in order, none inside another.
+    /// The spans that have no condition, in order, none inside another.
+    pub(crate) fn plain(&mut self) -> Vec<Span> {
+        self.tidy();
+        self.spans.clone()
+    }
+
+    /// All of them, for one message and for good: searches lose their conditions.
     pub(crate) fn tidied(&mut self) -> Vec<Span> {
-        if self.spans.len() > 1 {
-            self.tidy();
-        }
+        self.spans.extend(self.searches.drain(..).map(|search| search.span()));
+        self.tidy();
         let bytes = |span: &Span| span.start.len() + span.end.as_ref().map_or(0, Bytes::len);
-        while self.spans.len() > 1 && self.spans.iter().map(bytes).sum::<usize>() > SPAN_BYTES_MAX {
+        while self.spans.len() > 2 * SPANS_MAX
+            || (self.spans.len() > 1 && self.spans.iter().map(bytes).sum::<usize>() > SPAN_BYTES_MAX)
+        {
             self.coarsen();
         }
         self.spans.clone()
     }
 
     fn tidy(&mut self) {
+        if self.spans.len() == self.tidy {
+            return;
+        }
         // Of two that start alike the longer comes first; `None` is the single key.
         self.spans.sort_unstable_by(|a, b| a.start.cmp(&b.start).then_with(|| b.end.cmp(&a.end)));
         self.spans.dedup_by(|next, kept| match &mut kept.end {
@@ -86,6 +137,7 @@ impl SpanSet {
             }
             Some(_) => false,
         });
+        self.tidy = self.spans.len();
     }
 
     /// Joins each two neighbours into one range.
@@ -99,6 +151,7 @@ impl SpanSet {
                 _ => pair[0].clone(),
             })
             .collect();
+        self.tidy = self.spans.len();
     }
 }
 

@@ -194,24 +194,29 @@ impl WriteBuffer {
         }
     }
 
-    /// Takes writes that no savepoint takes back, in key order, until they are about `most` bytes.
-    pub(crate) fn take(&mut self, most: usize) -> Vec<Write> {
-        let (mut keys, mut sum) = (Vec::new(), 0);
-        for (key, pending) in self.writes.iter().filter(|(_, pending)| pending.guard != self.epoch) {
-            let size = weight(key, pending);
-            if !keys.is_empty() && sum + size > most {
-                break;
+    /// Takes all writes that no savepoint takes back, in key order and in batches of about `most` bytes.
+    pub(crate) fn take(&mut self, most: usize) -> Vec<Vec<Write>> {
+        let (mut batches, mut guarded, mut sum) = (Vec::<Vec<Write>>::new(), Vec::new(), 0);
+        for (key, pending) in std::mem::take(&mut self.writes) {
+            if pending.guard == self.epoch {
+                guarded.push((key, pending));
+                continue;
             }
-            sum += size;
-            keys.push(key.clone());
-        }
-        let mut taken = Vec::with_capacity(keys.len());
-        for key in keys {
-            if let Some(pending) = self.replace(&key, None) {
-                taken.push(Write { key, value: pending.value, insert: pending.insert });
+            let size = weight(&key, &pending);
+            let write = Write { key, value: pending.value, insert: pending.insert };
+            match batches.last_mut().filter(|_| sum + size <= most) {
+                Some(batch) => {
+                    batch.push(write);
+                    sum += size;
+                }
+                None => {
+                    batches.push(vec![write]);
+                    sum = size;
+                }
             }
         }
-        taken
+        (self.writes, self.bytes) = (guarded.into_iter().collect(), self.guarded);
+        batches
     }
 
     /// All writes in key order, left in place.
@@ -352,13 +357,13 @@ mod tests {
         put(&mut w, "c", Some("1"), false);
         w.put(b("b"), Some(b("2")), false, Some(1)).expect("no own duplicate");
         w.put(b("c"), Some(b("2")), false, Some(1)).expect("no own duplicate");
-        assert_eq!(w.take(usize::MAX), [Write { key: b("a"), value: Some(b("1")), insert: false }]);
+        assert_eq!(w.take(usize::MAX).concat(), [Write { key: b("a"), value: Some(b("1")), insert: false }]);
         assert_eq!((w.take(usize::MAX), w.settled()), (Vec::new(), 0));
         w.roll_back_to(1);
-        assert_eq!(w.take(usize::MAX), [Write { key: b("c"), value: Some(b("1")), insert: false }]);
+        assert_eq!(w.take(usize::MAX).concat(), [Write { key: b("c"), value: Some(b("1")), insert: false }]);
         w.put(b("d"), None, false, Some(1)).expect("no own duplicate");
         w.settle();
-        assert_eq!(w.take(usize::MAX).len(), 1);
+        assert_eq!(w.take(usize::MAX).concat().len(), 1);
         assert_eq!((w.is_empty(), w.bytes()), (true, 0));
     }
 
@@ -399,7 +404,7 @@ mod tests {
                         assert_eq!(w.to_vec(), before);
                     }
                     _ => {
-                        for write in w.take(500) {
+                        for write in w.take(500).concat() {
                             for (_, copy) in &mut copies {
                                 assert!(copy.contains(&write), "no savepoint brings back another value of it");
                                 copy.retain(|other| other.key != write.key);
@@ -424,8 +429,7 @@ mod tests {
             w.put(Bytes::from(vec![i]), Some(Bytes::from(vec![0; 1000])), false, None).expect("no own duplicate");
         }
         let mut seen = 0;
-        while !w.is_empty() {
-            let piece = w.take(10_000);
+        for piece in w.take(10_000) {
             assert!((1..=9).contains(&piece.len()), "{}", piece.len());
             seen += piece.len();
         }

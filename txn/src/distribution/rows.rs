@@ -27,7 +27,7 @@ pub(super) fn youngest() -> Options {
 }
 
 pub(super) fn pages((start, end): (Bytes, Bytes)) -> ScanRange {
-    ScanRange { start, end, reverse: false, rows_max: PAGE_ROWS, bytes_max: PAGE_BYTES, program: None }
+    ScanRange { start, end, reverse: false, rows_max: PAGE_ROWS, bytes_max: PAGE_BYTES, program: None, condition: None }
 }
 
 /// Whether what has failed so may be done again as it is. All that a mover does can be done twice, but not by an outdated map.

@@ -79,6 +79,11 @@ impl Claims {
         self.owners.get(&txn).map(|claim| claim.at)
     }
 
+    /// Another transaction that is about to write the key.
+    pub(crate) fn writer_of(&self, key: &Bytes, except: TxnId) -> Option<Owned> {
+        self.writes.get(key).filter(|txn| **txn != except).map(|txn| self.owned(key, *txn))
+    }
+
     /// A key of the span that another transaction is about to write.
     pub(crate) fn writer_in(&self, span: &Span, except: Option<TxnId>) -> Option<Owned> {
         self.writers_in(span).find(|owned| Some(owned.txn) != except)

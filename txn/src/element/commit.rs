@@ -287,6 +287,7 @@ impl Working<'_> {
         let mut state = self.set.state.lock();
         let Some(leader) = state.leader.as_mut().filter(|leader| leader.term == self.term) else { return };
         leader.closing.remove(&self.txn);
+        leader.fences.remove(self.txn);
         for other in leader.taken.remove(&self.txn).unwrap_or_default() {
             // The sender of the duplicate may have gone.
             let _ = other.send(result.clone());
@@ -361,7 +362,7 @@ pub(super) fn bytes_of(writes: &[Write]) -> usize {
 }
 
 pub(super) fn check_distinct(writes: &[Write]) -> Result<(), Failure> {
-    let distinct = writes.len() < 2 || {
+    let distinct = writes.is_sorted_by(|a, b| a.key < b.key) || {
         let mut keys = BTreeSet::new();
         writes.iter().all(|write| keys.insert(&write.key))
     };

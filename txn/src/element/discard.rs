@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::ReplicaSet;
+use super::state::State;
 use crate::clock::Timestamp;
 use crate::command::{Applied, Command};
 use crate::protocol::{Failure, Standing};
@@ -16,10 +17,13 @@ use crate::store::kv::{Family, KeyRange, Reclaim};
 use crate::store::record;
 use crate::store::{LEVEL_OF_EPOCHS, StoreError};
 
+/// So much of staged writes that are over may stay on disk.
+const SPENT_BYTES_MAX: u64 = 1 << 20;
+
 /// What a compaction on request is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reclaiming {
-    /// The rows that were discarded since the last one.
+    /// The rows that were discarded since the last one, and what large transactions have left.
     Discarded,
     /// Those, and all garbage: it writes the whole store anew.
     Everything,
@@ -40,7 +44,7 @@ impl ReplicaSet {
     pub fn first_key(&self, start: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let mut first = None;
         let range = KeyRange { start: Some(start), ..KeyRange::default() };
-        self.store.scan_newest(self.store.backlog().as_deref(), range, &mut |key, _| {
+        self.store.scan_newest(self.store.backlog().as_deref(), range, Timestamp::ZERO, &mut |key, _| {
             first = Some(Bytes::copy_from_slice(key));
             Ok(ControlFlow::Break(()))
         })?;
@@ -66,9 +70,23 @@ impl ReplicaSet {
         if has_staged { self.store.kv().bytes_on_disk(Family::Staged) } else { 0 }
     }
 
-    /// Whether rows were discarded whose room has not been reclaimed. A restart forgets them: they go when the store compacts by itself.
+    /// Whether there is anything for [`Reclaiming::Discarded`]. A restart forgets discarded rows: they go when the store compacts by itself.
     pub fn has_discarded(&self) -> bool {
-        !self.state.lock().discarded.is_empty()
+        self.has_spent_staged() || !self.state.lock().discarded.is_empty()
+    }
+
+    /// Whether all staged writes are installed or dropped, and their files worth a compaction.
+    fn has_spent_staged(&self) -> bool {
+        let is_over = |state: &mut State| {
+            state.staged.is_empty() && self.store.backlog().is_none() && std::mem::take(&mut state.has_staged)
+        };
+        let is_due = is_over(&mut self.state.lock());
+        // Not under the mutex: RocksDB may have to wait for its own.
+        let is_spent = is_due && self.store.kv().bytes_on_disk(Family::Staged) > SPENT_BYTES_MAX;
+        if is_spent {
+            self.state.lock().has_staged = true;
+        }
+        is_spent
     }
 
     /// Compacts the store in steps. `has_room` is asked before each whether so many bytes may be written; one that may not is left out, and still
@@ -102,6 +120,8 @@ impl ReplicaSet {
         }
         if what == Reclaiming::Everything {
             done = done.and_then(|()| Family::ALL.into_iter().try_for_each(|family| compact(family, None)));
+        } else if self.has_spent_staged() {
+            done = done.and_then(|()| compact(Family::Staged, None));
         }
         if let Err(error) = done {
             self.fatal(error);

@@ -179,12 +179,12 @@ impl ReplicaSet {
     }
 }
 
-fn owner(patience: &Patience) -> Result<TxnId, Failure> {
+pub(super) fn owner(patience: &Patience) -> Result<TxnId, Failure> {
     patience.txn.ok_or_else(|| Failure::Refused(Refusal::Limit("a lock needs a transaction id".to_owned())))
 }
 
 /// A transaction that has ended here gets no more locks: the message that ended it may have overtaken this one.
-fn check_may_lock(state: &mut State, txn: TxnId) -> Result<(), Failure> {
+pub(super) fn check_may_lock(state: &mut State, txn: TxnId) -> Result<(), Failure> {
     if let Some(refusal) = state.is_late(txn) {
         return Err(Failure::Refused(refusal));
     }

@@ -205,6 +205,19 @@ impl LockTable {
         self.grant_spans(now, |span| owner.keys.iter().any(|key| span.contains(key)));
     }
 
+    /// Drops the locks on keys that their holder has staged, unless somebody waits for them, or they hold back those who use a table.
+    pub(crate) fn release_staged<'k>(&mut self, txn: TxnId, keys: impl Iterator<Item = &'k Bytes>) {
+        let Some(owner) = self.owners.get_mut(&txn) else { return };
+        if self.spans.iter().any(|lock| lock.waiting.is_some()) {
+            return;
+        }
+        for key in keys.filter(|key| !is_system_key(key) && !self.queued.contains(*key)) {
+            if owner.keys.remove(key) {
+                self.keys.remove(key);
+            }
+        }
+    }
+
     /// Transactions with locks, of one gateway process or of all, in order.
     pub(crate) fn owners(&self) -> impl Iterator<Item = TxnId> + '_ {
         self.owners.keys().copied()

@@ -79,7 +79,7 @@ impl ReplicaSet {
             Remains { until: state.logged, released: state.released, rows: BTreeMap::new(), range, prepared }
         };
         let range = KeyRange { start: Some(&remains.range.start), end: Some(&remains.range.end), reverse: false };
-        self.store.scan_newest(self.store.backlog().as_deref(), range, &mut |key, version| {
+        self.store.scan_newest(self.store.backlog().as_deref(), range, Timestamp::ZERO, &mut |key, version| {
             let (head, value) = VersionHead::split(version).ok_or_else(|| self.store.malformed(Family::Rows))?;
             if !head.deleted {
                 remains.rows.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));

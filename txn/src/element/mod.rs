@@ -23,6 +23,7 @@ mod loss;
 mod proof;
 mod read;
 mod recent;
+mod search;
 mod seen;
 mod stage;
 mod state;
@@ -179,6 +180,10 @@ pub struct Breaks {
     pub discard: bool,
     /// Write to a key without installing the version that it has in the backlog (rule 24).
     pub backlog: bool,
+    /// Ask only the newest version of a row whether it meets the condition of a search (rule 25).
+    pub search_history: bool,
+    /// Let a search hold without waiting for intents in it (rule 25).
+    pub search_intents: bool,
 }
 
 impl Breaks {
@@ -492,6 +497,8 @@ impl ReplicaSet {
             Operation::Validate { txn, snapshot, spans, raise_to, proof } => {
                 Box::pin(self.validate(txn, snapshot, &spans, raise_to, asked(proof))).await
             }
+            Operation::Recheck(search) => Box::pin(self.recheck(&search, asked(search.proof))).await,
+            Operation::Fence { patience, spans } => Box::pin(self.fence(&patience, spans)).await,
             Operation::Checkpoint { nonce } => Box::pin(self.mark_checkpoint(nonce)).await,
             Operation::InquireAfterLoss { txn, view } => self.inquire_after_loss(txn, view),
             Operation::Undecided { view } => Box::pin(self.undecided(view)).await,

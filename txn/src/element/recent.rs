@@ -75,6 +75,12 @@ impl Recent {
         }
     }
 
+    /// All keys of the span that were committed after the snapshot, each as often as it was. `None` below the floor.
+    pub(crate) fn keys_since(&self, span: &Span, snapshot: Timestamp) -> Option<Vec<Bytes>> {
+        let newer = self.order.iter().rev().take_while(|(at, ..)| *at > snapshot).map(|(.., key)| key);
+        (snapshot >= self.floor).then(|| newer.filter(|key| span.contains(key)).cloned().collect())
+    }
+
     /// Has `keys` cover all commits from a place of `order` on.
     fn index_from(&mut self, first: usize) {
         if first > self.indexed.end {

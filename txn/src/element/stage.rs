@@ -2,9 +2,9 @@
 //!
 //! A staged key is exclusive to its transaction from the moment its batch is validated: other writers are refused as if it
 //! were locked, readers are not, since the transaction will be stamped when it prepares. So a prepare needs to look
-//! only at what others have read meanwhile.
+//! only at what others have read meanwhile, and the key's lock can go: else the end of the transaction would hold everybody up while it drops them all.
 
-use bytes::Bytes;
+use std::sync::Arc;
 
 use super::ReplicaSet;
 use super::commit::{Ends, answer, bytes_of, check_distinct};
@@ -25,7 +25,7 @@ impl ReplicaSet {
         term: Term,
         txn: TxnId,
         batch: u32,
-        writes: Vec<Write>,
+        mut writes: Vec<Write>,
     ) -> Result<Reply, Failure> {
         let bytes = bytes_of(&writes);
         if bytes > STAGED_BATCH_BYTES_MAX || writes.is_empty() {
@@ -34,7 +34,9 @@ impl ReplicaSet {
             );
             return Err(Failure::Refused(Refusal::Limit(refusal)));
         }
+        writes.sort_unstable_by(|a, b| a.key.cmp(&b.key));
         check_distinct(&writes)?;
+        let writes = Arc::new(writes);
         let staged = self.leading_state()?.staged.get(&txn).map_or(0, |staged| staged.batches);
         if batch < staged {
             return Ok(Reply::Done);
@@ -51,15 +53,19 @@ impl ReplicaSet {
             let log = self.log()?;
             let leader = leader(state);
             let at = leader.assign(&self.clock, Timestamp::ZERO);
-            let keys = writes.iter().map(|write| Bytes::copy_from_slice(&write.key)).collect();
             let logged = writes.iter().map(|write| LoggedWrite { key: write.key.clone(), value: write.value.clone() });
             let command = Command::Stage { txn, batch, writes: logged.collect() };
-            leader.flight_staged.add(txn, at, keys, &[]);
+            leader.flight_staged.insert(txn, Arc::clone(&writes));
             Ok((at, leader.propose(log, at, command, Some(txn))))
         });
         match proposal {
             Ok((at, proposal)) => {
                 let applied = self.applied_claim(term, txn, at, proposal).await?;
+                if applied == Applied::Done
+                    && let Some(leader) = &mut self.state.lock().leader
+                {
+                    leader.locks.release_staged(txn, writes.iter().map(|write| &write.key));
+                }
                 crate::failpoint::hit("element.after_stage");
                 answer(applied)
             }
@@ -83,7 +89,7 @@ impl ReplicaSet {
             let now = self.now();
             let leader = leader(&mut state);
             // A batch on its way is refused behind itself in the log; left there, it would stand in the way of the transaction's repetition.
-            let staging = leader.flight_staged.claims(txn);
+            let staging = leader.flight_staged.contains_key(&txn);
             if leader.flight_claims.claims(txn) {
                 return Ok(Reply::Done);
             }
@@ -93,6 +99,7 @@ impl ReplicaSet {
             }
             leader.seen.insert(txn);
             leader.locks.release(now, txn);
+            leader.fences.remove(txn);
             (staged || staging).then(|| {
                 let at = leader.assign(&self.clock, Timestamp::ZERO);
                 self.log().map(|log| leader.propose(log, at, Command::Refuse { txn }, None))

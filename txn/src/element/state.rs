@@ -15,12 +15,15 @@ use super::cut::Freezes;
 use super::journal::Journal;
 use super::locks::LockTable;
 use super::recent::Recent;
+use super::search::Fences;
 use super::seen::Seen;
 use super::{Breaks, Options};
 use crate::apply::Effect;
 use crate::clock::{Clock, Timestamp};
 use crate::command::{Command, Logged, Upkeep};
-use crate::protocol::{Failure, GatewayId, LogIndex, Outcome, Refusal, Reply, SetId, Span, Succession, Term, TxnId};
+use crate::protocol::{
+    Failure, GatewayId, LogIndex, Outcome, Refusal, Reply, SetId, Span, Succession, Term, TxnId, Write,
+};
 use crate::store::Replicated;
 use crate::store::ledger::Ledger;
 use crate::store::record::{PrepareRecord, StagedRecord};
@@ -55,6 +58,8 @@ pub(crate) struct State {
     pub(crate) written: Timestamp,
     /// Rows that were discarded, and still take room.
     pub(crate) discarded: Vec<std::ops::Range<Bytes>>,
+    /// Staged writes have come or gone since their room was last looked at.
+    pub(crate) has_staged: bool,
     // What only this element knows.
     /// While a hold is followed.
     pub(crate) journal: Option<Journal>,
@@ -83,13 +88,14 @@ pub(crate) struct Leader {
     /// Proposals not yet applied, by their timestamps; those of transactions have claims.
     pub(crate) flight: BTreeMap<Timestamp, Option<TxnId>>,
     pub(crate) flight_claims: Claims,
-    /// Keys of staged batches in flight.
-    pub(crate) flight_staged: Claims,
+    /// Staged batches in flight, each in the order of its keys.
+    pub(crate) flight_staged: BTreeMap<TxnId, Arc<Vec<Write>>>,
     /// Proposed prepares with staged writes, which are no claims: they are looked up in the store like those of applied ones.
     pub(crate) staged_flight: BTreeMap<TxnId, Timestamp>,
     /// Transactions with staged writes whose prepare is being validated. Nobody new commits on the ground of their keys.
     pub(crate) closing: BTreeSet<TxnId>,
     pub(crate) locks: LockTable,
+    pub(crate) fences: Fences,
     pub(crate) freezes: Freezes,
     /// Commits, prepares and stages that are being worked on, with those who have sent the same again.
     pub(crate) taken: BTreeMap<TxnId, Vec<oneshot::Sender<Result<Reply, Failure>>>>,
@@ -191,6 +197,7 @@ impl State {
             recent: Recent::new(replicated.logged, options.recent_commits_max),
             written: replicated.logged,
             discarded: Vec::new(),
+            has_staged: true,
             leader: None,
             waiters: Vec::new(),
             closed: false,
@@ -238,6 +245,7 @@ impl State {
                 Effect::Staged => {
                     self.staged.clone_from(&replicated.staged);
                     self.staged_changes += 1;
+                    self.has_staged = true;
                 }
                 Effect::Thresholds => {
                     self.level = replicated.level;
@@ -263,7 +271,7 @@ impl State {
             }
             if let Some(txn) = entry.remove() {
                 leader.flight_claims.remove(txn);
-                leader.flight_staged.remove(txn);
+                leader.flight_staged.remove(&txn);
             }
         }
     }
@@ -301,10 +309,11 @@ impl State {
             last,
             flight: BTreeMap::new(),
             flight_claims: Claims::default(),
-            flight_staged: Claims::default(),
+            flight_staged: BTreeMap::new(),
             staged_flight: BTreeMap::new(),
             closing: BTreeSet::new(),
             locks: LockTable::default(),
+            fences: Fences::default(),
             freezes: Freezes::default(),
             taken: BTreeMap::new(),
             seen: Seen::default(),
@@ -501,7 +510,7 @@ impl Leader {
         self.flight.remove(&at);
         if !self.flight.values().any(|owner| *owner == Some(txn)) {
             self.flight_claims.remove(txn);
-            self.flight_staged.remove(txn);
+            self.flight_staged.remove(&txn);
             self.staged_flight.remove(&txn);
         }
     }

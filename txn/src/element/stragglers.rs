@@ -54,7 +54,7 @@ impl ReplicaSet {
     }
 
     /// Waits until `other` is neither in flight nor prepared.
-    async fn await_outcome(&self, txn: TxnId, other: TxnId, until: Duration) -> Result<Woken, Failure> {
+    pub(super) async fn await_outcome(&self, txn: TxnId, other: TxnId, until: Duration) -> Result<Woken, Failure> {
         let proposed = self.leading()?.flight_claims.since(other);
         if let Some(at) = proposed
             && self.wait(Wait::Settled(at), until).await? == Woken::Late

@@ -55,6 +55,7 @@ impl ReplicaSet {
     /// Drops locks and staged writes of gateways that are silent or have ended; prepared transactions keep theirs.
     fn drop_silent(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) {
         let State { leader: Some(leader), prepared, staged, started, .. } = state else { return };
+        leader.fences.expire(now);
         let in_flight = &leader.flight_claims;
         let decided = |txn| prepared.contains_key(&txn) || in_flight.claims(txn);
         leader.locks.expire(now, self.options.deadlock_timeout, &decided);

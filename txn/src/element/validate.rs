@@ -15,6 +15,7 @@ use super::read::{Obstacle, check_reasonable, leader};
 use super::state::{State, Wait, Woken};
 use crate::clock::Timestamp;
 use crate::protocol::{Failure, Patience, Refusal, Reply, Span, Term, TxnId, Write, is_system_key};
+use crate::store::StoreError;
 
 /// How often facts from the store are gathered again because memory has moved on meanwhile.
 const ROUNDS_MAX: usize = 16;
@@ -95,13 +96,12 @@ impl ReplicaSet {
             }
             facts.read_until = facts.logged;
         }
+        let mut own = Vec::new();
         if staged_open {
-            for write in claim.writes {
-                if let Some((by, _)) = self.store.staged(&write.key).map_err(failed)?
-                    && Some(by) != claim.txn
-                {
-                    return Err(Ok(conflict(write.key.clone(), by)));
-                }
+            let keys: Vec<&[u8]> = claim.writes.iter().map(|write| &write.key[..]).collect();
+            own = self.store.staged_among(&keys).map_err(failed)?;
+            if let Some((at, by, _)) = own.iter().find(|(_, by, _)| Some(*by) != claim.txn) {
+                return Err(Ok(conflict(claim.writes[*at].key.clone(), *by)));
             }
             if facts.staged_prepares.iter().any(|txn| Some(*txn) != claim.txn) {
                 let others = |txn: TxnId| Some(txn) != claim.txn && facts.staged_prepares.contains(&txn);
@@ -118,24 +118,18 @@ impl ReplicaSet {
                 }
             }
         }
-        for write in claim.writes.iter().filter(|write| write.insert) {
-            if self.exists(claim.txn, &write.key, staged_open).map_err(failed)? {
-                facts.duplicate = Some(write.key.clone());
-                break;
-            }
-        }
+        facts.duplicate = self.first_duplicate(claim.writes, &own).map_err(failed)?;
         Ok(facts)
     }
 
-    /// Whether there is a row under a key, as the transaction sees it that has perhaps staged a write there.
-    fn exists(&self, txn: Option<TxnId>, key: &Bytes, staged_open: bool) -> Result<bool, crate::store::StoreError> {
-        if staged_open
-            && let Some((by, value)) = self.store.staged(key)?
-            && Some(by) == txn
-        {
-            return Ok(value.is_some());
-        }
-        Ok(self.store.newest_head(key)?.is_some_and(|head| !head.deleted))
+    /// The first inserted key under which there is a row, as the transaction sees it: at the places in `own` it has staged a write.
+    fn first_duplicate(&self, writes: &[Write], own: &[(usize, TxnId, bool)]) -> Result<Option<Bytes>, StoreError> {
+        let inserts = || writes.iter().enumerate().filter(|(_, write)| write.insert);
+        let keys: Vec<&[u8]> = inserts().map(|(_, write)| &write.key[..]).collect();
+        let staged = |at| own.binary_search_by_key(&at, |(at, ..)| *at).ok().map(|found| own[found].2);
+        let duplicate =
+            inserts().zip(self.store.exist(&keys)?).find(|((at, _), exists)| staged(*at).unwrap_or(*exists));
+        Ok(duplicate.map(|((_, write), _)| write.key.clone()))
     }
 
     /// Judges under the mutex, by the facts and by memory. `look_up`: and by the store, for writes that others may have staged since.
@@ -348,15 +342,18 @@ fn claimed_by_others(state: &mut State, claim: &Claim<'_>) -> Option<Refusal> {
     }
 
     for write in claim.writes {
-        let span = Span::key(write.key.clone());
-        for claims in [&state.intents, &leader.flight_claims, &leader.flight_staged] {
-            let reader = || if claim.purpose == Purpose::Staging { None } else { claims.reader_of(&write.key, txn) };
-            if let Some(owned) = claims.writer_in(&span, except).or_else(reader) {
+        let key = &write.key;
+        for claims in [&state.intents, &leader.flight_claims] {
+            let reader = || if claim.purpose == Purpose::Staging { None } else { claims.reader_of(key, txn) };
+            if let Some(owned) = claims.writer_of(key, txn).or_else(reader) {
                 return Some(conflict(owned.key, owned.txn));
             }
         }
-        if let Some(by) = leader.locks.forbids(&write.key, txn) {
-            return Some(conflict(write.key.clone(), by));
+        let mut batches = leader.flight_staged.iter().filter(|(other, _)| **other != txn);
+        let stager = batches.find(|(_, batch)| batch.binary_search_by_key(&key, |write| &write.key).is_ok());
+        let fence = || if claim.purpose == Purpose::Staging { None } else { leader.fences.forbids(key, txn) };
+        if let Some(by) = stager.map(|(other, _)| *other).or_else(|| leader.locks.forbids(key, txn)).or_else(fence) {
+            return Some(conflict(key.clone(), by));
         }
     }
     None

@@ -30,14 +30,23 @@ pub(crate) struct Record {
     pub(crate) reads: BTreeMap<Key, Value>,
     /// Keys it was told to exist (23505).
     pub(crate) exists: BTreeSet<Key>,
+    /// Keys of which a search has told it only that they do not [meet](meets) the condition.
+    pub(crate) unmet: BTreeSet<Key>,
     pub(crate) writes: BTreeMap<Key, Value>,
+}
+
+/// The condition of all searches.
+pub(crate) fn meets(value: Value) -> bool {
+    value.is_some_and(|writer| writer % 2 == 1)
 }
 
 impl Record {
     /// Whether a state explains everything it was told.
     fn fits(&self, state: &[Value]) -> bool {
         self.told != Told::Committed
-            || (self.reads.iter().all(|(&k, v)| state[k] == *v) && self.exists.iter().all(|&k| state[k].is_some()))
+            || (self.reads.iter().all(|(&k, v)| state[k] == *v)
+                && self.exists.iter().all(|&k| state[k].is_some())
+                && !self.unmet.iter().any(|&k| meets(state[k])))
     }
 }
 
@@ -120,6 +129,7 @@ mod tests {
             told,
             reads: reads.iter().copied().collect(),
             exists: BTreeSet::new(),
+            unmet: BTreeSet::new(),
             writes: writes.iter().copied().collect(),
         }
     }

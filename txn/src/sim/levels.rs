@@ -140,7 +140,15 @@ impl Look {
                 session.txn.get_in(&mut self.view, set, &[bytes]).await?.remove(0)
             } else {
                 let (start, end) = (place(key - key % KEYS_A_SET).1, Bytes::from(vec![b'k', set as u8]));
-                let range = ScanRange { start, end, reverse: false, rows_max: 9, bytes_max: 1 << 20, program: None };
+                let range = ScanRange {
+                    start,
+                    end,
+                    reverse: false,
+                    rows_max: 9,
+                    bytes_max: 1 << 20,
+                    program: None,
+                    condition: None,
+                };
                 let page = session.txn.scan_in(&mut self.view, set, &range).await?;
                 page.rows.into_iter().find(|(found, _)| *found == bytes).map(|(_, value)| value)
             };

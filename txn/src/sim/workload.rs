@@ -5,11 +5,35 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::history::{Key, Told, Value};
+use super::history::{Key, Told, Value, meets};
 use super::levels;
 use super::world::{Feature, KEYS_A_SET, World, begun, writer_of};
 use crate::coordinator::{Options, RetryCause, ScanRange, Transaction, TxnError};
 use crate::protocol::SetId;
+use crate::traits::{Programs, RowProgram};
+
+/// The one program that there is: the condition of searches.
+pub(super) struct Condition;
+
+impl Programs for Condition {
+    fn begin(&self, _: &[u8]) -> Result<Box<dyn RowProgram>, Bytes> {
+        Ok(Box::new(Condition))
+    }
+}
+
+impl RowProgram for Condition {
+    fn meets(&mut self, value: &[u8]) -> bool {
+        meets(writer_of(Some(&Bytes::copy_from_slice(value))))
+    }
+
+    fn row(&mut self, _: &[u8], _: &[u8]) -> Result<bool, Bytes> {
+        Err(Bytes::from_static(b"it is only a condition"))
+    }
+
+    fn finish(self: Box<Self>) -> Result<Bytes, Bytes> {
+        Ok(Bytes::new())
+    }
+}
 
 pub(crate) fn place(key: Key) -> (SetId, Bytes) {
     let (set, number) = (key / KEYS_A_SET, key % KEYS_A_SET);
@@ -99,7 +123,8 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
         reads = rng.sample(&world.keys(), world.keys().len());
     }
     let locks = world.has(Feature::Locks);
-    let queues = world.has(Feature::Levels) && rng.chance(50);
+    let searches = world.has(Feature::Searches);
+    let queues = searches || (world.has(Feature::Levels) && rng.chance(50));
     let options = Options { shared_locks: locks && !cut && rng.chance(10), queues, ..Options::default() };
     let mut session = Session::begin(world, gateway, options);
     let mut ended = if cut { session.take_cut().await } else { Ok(()) };
@@ -112,6 +137,7 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
         }
         ended = match rng.below(10) {
             0 | 1 => session.scan(key).await,
+            6..=8 if searches => session.scan(key).await,
             _ if cut => session.read(key).await,
             2..=5 if locks && !read_only => session.lock(key).await,
             2 if locks => session.lock(key).await,
@@ -196,7 +222,8 @@ impl Session {
         let (start, end) = (place(first).1, Bytes::from(vec![b'k', set as u8]));
         let reverse = self.world.rng.chance(50);
         let rows_max = self.world.rng.within(1, 3) as u32;
-        let mut range = ScanRange { start, end, reverse, rows_max, bytes_max: 1 << 20, program: None };
+        let condition = (self.world.has(Feature::Searches) && self.world.rng.chance(90)).then(Bytes::new);
+        let mut range = ScanRange { start, end, reverse, rows_max, bytes_max: 1 << 20, program: None, condition };
         let mut rows = Vec::new();
         loop {
             let page = self.txn.scan(set, &range).await?;
@@ -208,8 +235,12 @@ impl Session {
             }
         }
         for key in first..first + KEYS_A_SET {
-            let found = rows.iter().find(|(k, _)| *k == place(key).1);
-            self.saw(key, writer_of(found.map(|(_, v)| v)));
+            let found = writer_of(rows.iter().find(|(k, _)| *k == place(key).1).map(|(_, v)| v));
+            if range.condition.is_some() && !meets(found) {
+                self.world.history.lock()[self.at].unmet.insert(key);
+            } else {
+                self.saw(key, found);
+            }
         }
         Ok(())
     }

@@ -61,10 +61,12 @@ pub(crate) enum Feature {
     Epochs,
     /// Transactions queue for their locks, and some read in views.
     Levels,
+    /// Scans want the rows of odd transactions only.
+    Searches,
 }
 
 impl Feature {
-    pub(crate) const ALL: [Feature; 16] = [
+    pub(crate) const ALL: [Feature; 17] = [
         Feature::Slow,
         Feature::Lossy,
         Feature::Twice,
@@ -81,6 +83,7 @@ impl Feature {
         Feature::Cuts,
         Feature::Epochs,
         Feature::Levels,
+        Feature::Searches,
     ];
 }
 
@@ -243,6 +246,7 @@ impl World {
         }
         options.freeze_max = Duration::from_millis(*rng.pick(&[5, 150, 3000]));
         options.recent_commits_max = *rng.pick(&[1, 4, 65_536]);
+        options.programs = Arc::new(workload::Condition);
         options.install_writes = (seed % 3) as u32;
         let mut seats = Vec::new();
         for (number, set) in sets.iter().enumerate() {
@@ -604,6 +608,7 @@ pub(crate) fn begun(txn: u32, invoke: u64) -> Record {
         told: Told::Unknown,
         reads: BTreeMap::new(),
         exists: BTreeSet::new(),
+        unmet: BTreeSet::new(),
         writes: BTreeMap::new(),
     }
 }

@@ -44,6 +44,11 @@ impl Leftover {
         self.start < end && start < self.end
     }
 
+    /// Whether a version of the key may be in it.
+    fn may_have(&self, key: &[u8]) -> bool {
+        self.committed.is_some() && self.start <= key && key < self.end
+    }
+
     /// Whether nobody can read the versions that it supersedes, if nothing before `readable_from` can be read.
     pub(crate) fn has_no_past(&self, readable_from: Timestamp) -> bool {
         self.committed.is_none_or(|[_, commit, _]| commit <= readable_from)
@@ -89,10 +94,26 @@ impl Store {
     /// The version of a key that is committed and not installed, encoded.
     pub(crate) fn uninstalled(&self, backlog: &Backlog, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let mut version = Ok(None);
-        if backlog.values().any(|left| left.committed.is_some() && left.start <= key && key < left.end) {
+        if backlog.values().any(|left| left.may_have(key)) {
             self.kv.get(Family::Staged, key, &mut |entry| version = self.version_of(backlog, entry))?;
         }
         version
+    }
+
+    /// [`Store::uninstalled`] for many keys: the places of those that have one, each with it.
+    pub(crate) fn uninstalled_among(
+        &self,
+        backlog: &Backlog,
+        keys: &[&[u8]],
+    ) -> Result<Vec<(usize, Vec<u8>)>, StoreError> {
+        let mut versions = Vec::new();
+        let may_have = |key: &&[u8]| backlog.values().any(|left| left.may_have(key));
+        if let Some(first) = keys.iter().position(may_have) {
+            self.kv.get_many(Family::Staged, &keys[first..], &mut |at, entry| {
+                versions.extend(self.version_of(backlog, entry).transpose().map(|version| Ok((first + at, version?))));
+            })?;
+        }
+        versions.into_iter().collect()
     }
 
     fn version_of(&self, backlog: &Backlog, entry: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
@@ -100,21 +121,23 @@ impl Store {
         Ok(backlog.get(&txn).and_then(|left| left.head(txn, value.is_none())).map(|head| head.encode(value)))
     }
 
-    /// Visits the newest version of each key of a range, installed or not. One that comes meanwhile may or may not be seen.
+    /// Visits the newest version of each key of a range, installed or not. One that comes meanwhile may or may not be seen, and so may a deletion
+    /// that is visible at the snapshot.
     pub(crate) fn scan_newest(
         &self,
         backlog: Option<&Backlog>,
         range: KeyRange<'_>,
+        snapshot: Timestamp,
         visit: Visitor<'_>,
     ) -> Result<(), StoreError> {
-        let Some(backlog) = backlog else { return self.kv.scan(Family::Rows, range, visit) };
+        let Some(backlog) = backlog else { return self.gaps.scan(&*self.kv, range, snapshot, visit) };
         let (reverse, mut most, mut from) = (range.reverse, AHEAD.0, None::<Bytes>);
         loop {
             let rest = from.as_deref().map_or(range, |from| range.split(from).1);
             let Ahead { versions, resume } = self.read_ahead(backlog, rest, most)?;
             let (mut ahead, mut flow) = (versions.iter().peekable(), ControlFlow::Continue(()));
             let piece = resume.as_deref().map_or(rest, |resume| rest.split(resume).0);
-            self.kv.scan(Family::Rows, piece, &mut |key, installed| {
+            self.gaps.scan(&*self.kv, piece, snapshot, &mut |key, installed| {
                 let is_due = |other: &[u8]| if reverse { other >= key } else { other <= key };
                 while let Some((other, version)) = ahead.next_if(|(other, _)| is_due(other)) {
                     flow = visit(other, version)?;

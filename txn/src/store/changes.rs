@@ -39,7 +39,7 @@ impl<'a> Comparison<'a> {
     pub(crate) fn scan(mut self, start: &[u8], end: &[u8], rest: Option<Bytes>) -> Result<ChangePage, StoreError> {
         let store = self.store;
         let range = KeyRange { start: Some(start), end: Some(end), reverse: false };
-        store.scan_newest(store.backlog().as_deref(), range, &mut |key, version| {
+        store.scan_newest(store.backlog().as_deref(), range, Timestamp::ZERO, &mut |key, version| {
             let (head, value) = VersionHead::split(version).ok_or_else(|| store.malformed(Family::Rows))?;
             match self.since {
                 Some(since) if head.commit <= since => {}

@@ -152,6 +152,9 @@ impl<'a> KeyRange<'a> {
 /// What a scan calls for every entry.
 pub(crate) type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, StoreError>;
 
+/// What [`Kv::get_many`] calls.
+pub(crate) type Found<'a> = &'a mut dyn FnMut(usize, &[u8]);
+
 /// Sees every entry of a snapshot, unless it ends that.
 pub(crate) type EntryVisitor = Box<dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + Send>;
 
@@ -174,6 +177,12 @@ pub(crate) struct Reclaim<'a> {
 pub(crate) trait Kv: Send + Sync {
     /// The value of a key, handed to a closure without being copied. Returns whether the key exists.
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError>;
+
+    /// [`Kv::get`] for many keys: `found` gets the place and the value of each that exists, in their order. Quicker where they ascend and lie close together.
+    fn get_many(&self, family: Family, keys: &[&[u8]], found: Found<'_>) -> Result<(), StoreError> {
+        let mut places = keys.iter().enumerate();
+        places.try_for_each(|(at, key)| self.get(family, key, &mut |value| found(at, value)).map(drop))
+    }
 
     /// Visits entries in order until the visitor breaks. Entries written meanwhile may or may not be seen.
     /// Of [`Family::History`] a range with a start is certain to show only the versions of the row key in that start.

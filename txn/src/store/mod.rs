@@ -5,10 +5,12 @@
 //! at or below the position that the store itself carries are skipped (see [`Replicated::applied`]).
 //!
 //! [`record`] describes what is written, [`versions`] how rows are read, [`thresholds`] what compaction drops, [`ledger`] which epochs there are,
-//! [`backlog`] what is committed and not installed.
+//! [`backlog`] what is committed and not installed, [`gaps`] what scans may jump over.
 
 pub(crate) mod backlog;
 pub(crate) mod changes;
+pub(crate) mod conditions;
+mod gaps;
 pub(crate) mod kv;
 pub(crate) mod ledger;
 mod page;
@@ -29,6 +31,7 @@ use crate::clock::Timestamp;
 use crate::codec::{self, Malformed, Reader};
 use crate::protocol::{GatewayId, LogIndex, Outcome, Succession, TxnId};
 use backlog::{Backlog, PREFIX_BACKLOG, SharedBacklog};
+use gaps::Gaps;
 use kv::{Batch, Family, Fill, KeyRange, Kv, MemoryDisk, MemoryKv};
 use ledger::Ledger;
 use record::{Decided, PrepareRecord, StagedRecord};
@@ -194,6 +197,7 @@ pub(crate) struct Store {
     path: PathBuf,
     durable: Arc<DurableThresholds>,
     system_rows: SystemRows,
+    gaps: Gaps,
     backlog: SharedBacklog,
 }
 
@@ -223,7 +227,8 @@ impl Store {
                 (Arc::new(kv), PathBuf::from("(memory)"))
             }
         };
-        let store = Store { kv, path, durable, system_rows: SystemRows::default(), backlog: SharedBacklog::default() };
+        let (system_rows, gaps, backlog) = Default::default();
+        let store = Store { kv, path, durable, system_rows, gaps, backlog };
         let level = store.read_format()?;
         let (replicated, prepared) = store.load(level)?;
         store.durable.set(replicated.thresholds());
@@ -323,7 +328,7 @@ impl Store {
     }
 
     pub(crate) fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        self.system_rows.around(batch, |batch| self.kv.write(batch))
+        self.system_rows.around(batch, |batch| self.gaps.around(batch, |batch| self.kv.write(batch)))
     }
 
     /// Hands the newest version of a row to a closure. Whether there is one.

@@ -265,13 +265,11 @@ impl PrepareRecord {
     }
 }
 
-/// Encodes a staged write.
-pub(crate) fn encode_staged(txn: TxnId, value: Option<&[u8]>) -> Vec<u8> {
-    let mut out = Vec::with_capacity(9 + value.map_or(0, <[u8]>::len));
+/// Appends a staged write.
+pub(crate) fn put_staged(out: &mut Vec<u8>, txn: TxnId, value: Option<&[u8]>) {
     out.extend_from_slice(&txn_key(txn));
     out.push(u8::from(value.is_some()));
     out.extend_from_slice(value.unwrap_or_default());
-    out
 }
 
 /// Decodes a staged write.

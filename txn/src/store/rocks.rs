@@ -19,12 +19,12 @@ use rocksdb::compaction_filter::{CompactionFilter, Decision};
 use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
-    CompactOptions, DB, DBCompactionStyle, DBCompressionType, DataBlockIndexType, FlushOptions, LogLevel,
-    MemtableFactory, Options, ReadOptions, SliceTransform, WriteBatch, WriteBufferManager, WriteOptions,
+    CompactOptions, DB, DBCompactionStyle, DBCompressionType, DataBlockIndexType, Env, FlushOptions, LogLevel,
+    MemtableFactory, Options, ReadOptions, SliceTransform, WriteBatch, WriteOptions,
 };
 
 use super::StoreError;
-use super::kv::{Batch, Change, Completion, EntryVisitor, Family, Fill, KeyRange, Kv, Reclaim, Visitor};
+use super::kv::{Batch, Change, Completion, EntryVisitor, Family, Fill, Found, KeyRange, Kv, Reclaim, Visitor};
 use super::record;
 use super::thresholds::{DurableThresholds, Thresholds};
 
@@ -34,14 +34,23 @@ const METADATA_BLOCK: usize = 4 << 10;
 /// The least and the usual size of a file that a compaction makes.
 const FILE_BYTES: (u64, u64) = (4 << 20, 64 << 20);
 
+/// For all stores of the process. A flush mostly waits for the disk, once for each family; behind those of other stores, its own store's writes would have to stop.
+const FLUSH_THREADS: i32 = 4;
+
+/// So many flushes of staged writes are compacted at once; well below the 20 at which RocksDB slows writes down.
+const STAGED_FILES: i32 = 10;
+
 /// Buckets of a write buffer of older versions: about one for two versions when it is full.
-const HISTORY_BUCKETS: usize = 32 << 10;
+const HISTORY_BUCKETS: usize = 64 << 10;
+
+/// So many keys are worth an iterator. It may pass as many that nobody has asked for, and [`WALK_SPARSE`] more for each that was.
+const WALK_LEAST: usize = 32;
+const WALK_SPARSE: usize = 4;
 
 /// Memory that all element stores of a process share, how many files each may keep open, and how large those are.
 #[derive(Clone)]
 pub struct StoreMemory {
     cache: Cache,
-    write_buffers: WriteBufferManager,
     write_buffer_bytes: usize,
     open_files: i32,
     file_bytes: u64,
@@ -55,12 +64,11 @@ impl StoreMemory {
     pub const WRITE_BUFFER_BYTES: usize = 16 << 20;
 
     /// A block cache, index and filter blocks included, of `cache_bytes` for all, and write buffers of about
-    /// `write_buffer_bytes` for each of `elements`.
-    pub fn new(cache_bytes: usize, write_buffer_bytes: usize, elements: usize) -> Self {
+    /// `write_buffer_bytes` for each; up to three times that while they are flushed more slowly than they are filled.
+    pub fn new(cache_bytes: usize, write_buffer_bytes: usize) -> Self {
         StoreMemory {
             // A hit takes no lock and moves nothing in a list. With 0 it finds out by itself how large entries are.
             cache: Cache::new_hyper_clock_cache(cache_bytes, 0),
-            write_buffers: WriteBufferManager::new_write_buffer_manager(write_buffer_bytes * elements.max(1), false),
             write_buffer_bytes,
             open_files: 256,
             file_bytes: FILE_BYTES.1,
@@ -78,16 +86,11 @@ impl StoreMemory {
     pub fn with_room_to_compact(self, bytes: u64) -> Self {
         StoreMemory { file_bytes: (bytes / 16).clamp(FILE_BYTES.0, FILE_BYTES.1), ..self }
     }
-
-    /// Changes the number of elements that the shared write buffers are meant for.
-    pub fn set_elements(&self, elements: usize) {
-        self.write_buffers.set_buffer_size(self.write_buffer_bytes * elements.max(1));
-    }
 }
 
 impl Default for StoreMemory {
     fn default() -> Self {
-        Self::new(Self::CACHE_BYTES, Self::WRITE_BUFFER_BYTES, 3)
+        Self::new(Self::CACHE_BYTES, Self::WRITE_BUFFER_BYTES)
     }
 }
 
@@ -180,8 +183,12 @@ impl RocksKv {
         options.set_paranoid_checks(true);
         // Only apply writes, and hashed write buffers could not take several writers.
         options.set_allow_concurrent_memtable_write(false);
-        options.set_write_buffer_manager(&memory.write_buffers);
+        // Under a bound for all stores together, whichever writes next is flushed, however little it holds.
+        options.set_db_write_buffer_size(memory.write_buffer_bytes);
         options.set_max_background_jobs(2);
+        let mut threads = Env::new().map_err(|e| damaged(path, &e))?;
+        threads.set_high_priority_background_threads(FLUSH_THREADS);
+        options.set_env(&threads);
         options.set_max_open_files(memory.open_files);
         // Shared out among RocksDB's 64 shards, a few files fill one for good, and any further file there is opened anew for each look-up.
         options.set_table_cache_num_shard_bits(0);
@@ -200,6 +207,31 @@ impl RocksKv {
 
     fn family(&self, family: Family) -> &ColumnFamily {
         self.db.cf_handle(family.name()).expect("all column families are opened with the store")
+    }
+
+    /// Walks along ascending keys as long as that is quicker than looking each up, and says how many it has come past.
+    fn walk(&self, family: Family, keys: &[&[u8]], found: Found<'_>) -> usize {
+        let [first, .., last] = keys else { return 0 };
+        let mut options = ReadOptions::default();
+        options.set_iterate_upper_bound(crate::apply::next_key(last));
+        options.set_max_skippable_internal_keys((WALK_SPARSE * keys.len()) as u64);
+        let mut iterator = self.db.raw_iterator_cf_opt(self.family(family), options);
+        let (mut done, mut steps) = (0, 0);
+        iterator.seek(first);
+        while let Some((key, value)) = iterator.item() {
+            done += keys[done..].iter().take_while(|wanted| **wanted < key).count();
+            if keys.get(done) == Some(&key) {
+                found(done, value);
+                done += 1;
+            }
+            steps += 1;
+            if steps > WALK_LEAST + WALK_SPARSE * done {
+                return done;
+            }
+            iterator.next();
+        }
+        // Looking up meets an error again, unless it is that of too many deletions.
+        if iterator.status().is_ok() { keys.len() } else { done }
     }
 
     fn damaged(&self, error: &rocksdb::Error) -> StoreError {
@@ -242,21 +274,25 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
     options.set_block_based_table_factory(&table);
     options.set_compression_type(DBCompressionType::Lz4);
     // A full buffer flushes all families, so none may fill up much before the others do; what all of them use together is bounded
-    // by the write buffer manager. Blocks are small, since most buffers stay nearly empty.
-    options.set_write_buffer_size(memory.write_buffer_bytes / 2);
+    // as well. Blocks are small, since most buffers stay nearly empty.
+    options.set_write_buffer_size(memory.write_buffer_bytes);
     options.set_arena_block_size(128 << 10);
-    options.set_max_write_buffer_number(3);
+    options.set_max_write_buffer_number(5);
     options.set_target_file_size_base(memory.file_bytes);
     options.set_max_bytes_for_level_base(4 * memory.file_bytes);
     if matches!(family, Family::Rows | Family::Outcomes | Family::Prepared) {
         // Most look-ups in these are for keys that are not there: inserts, and transactions never heard of.
-        options.set_memtable_prefix_bloom_ratio(0.1);
+        options.set_memtable_prefix_bloom_ratio(0.025);
         options.set_memtable_whole_key_filtering(true);
     }
     if family == Family::History {
         // Every change writes here and few read, one row's versions at a time: so they are not put in order until the buffer is flushed.
         options.set_prefix_extractor(SliceTransform::create("quorate.history", record::prefix_of_history_key, None));
         options.set_memtable_factory(MemtableFactory::HashLinkList { bucket_count: HISTORY_BUCKETS });
+    }
+    if family == Family::Staged {
+        // What is here leaves soon, and is best merged only with its own deletion.
+        options.set_level_zero_file_num_compaction_trigger(STAGED_FILES);
     }
     if matches!(family, Family::Outcomes | Family::Prepared) {
         // Transaction ids ascend, so files rarely overlap, and leveled compaction would keep each of them with its garbage.
@@ -322,6 +358,12 @@ impl Kv for RocksKv {
             found(value);
         }
         Ok(value.is_some())
+    }
+
+    fn get_many(&self, family: Family, keys: &[&[u8]], found: Found<'_>) -> Result<(), StoreError> {
+        let may_walk = keys.len() >= WALK_LEAST && keys.is_sorted_by(|a, b| a < b);
+        let done = if may_walk { self.walk(family, keys, found) } else { 0 };
+        (done..keys.len()).try_for_each(|at| self.get(family, keys[at], &mut |value| found(at, value)).map(drop))
     }
 
     fn scan(&self, family: Family, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError> {
@@ -492,6 +534,31 @@ mod tests {
             };
             kv.scan(Family::History, KeyRange { start: Some(&start), ..KeyRange::default() }, &mut visit).unwrap();
             assert!(found.into_iter().eq((0..versions(row)).rev().map(|at| key(row, at))), "row {row}");
+        }
+    }
+
+    #[test]
+    fn many_keys_are_found_as_each_is_however_they_lie() {
+        let (folder, random) = (tempfile::tempdir().unwrap(), crate::sim::rng::Rng::new(5));
+        let kv = flushed_often(folder.path(), Family::Staged);
+        let some = |most: usize| {
+            let (first, step) = (random.below(20_000), *random.pick(&[1, 1, 3, 50]));
+            Vec::from_iter((first..).step_by(step).take(random.below(most)).map(usize::to_be_bytes))
+        };
+        for round in 0..200 {
+            let mut batch = Batch::default();
+            some(3000).iter().for_each(|key| batch.put(Family::Staged, key, key));
+            some(3000).iter().for_each(|key| batch.delete(Family::Staged, key));
+            kv.write(batch).unwrap();
+            let mut keys = some(400);
+            if round % 20 == 0 {
+                kv.flush().unwrap();
+                keys.reverse();
+            }
+            let (keys, mut found) = (Vec::from_iter(keys.iter().map(|key| &key[..])), Vec::new());
+            kv.get_many(Family::Staged, &keys, &mut |at, value| found.push((at, value == keys[at]))).unwrap();
+            let there = (0..keys.len()).filter(|at| kv.get(Family::Staged, keys[*at], &mut |_| {}).unwrap());
+            assert_eq!(found, Vec::from_iter(there.map(|at| (at, true))));
         }
     }
 

@@ -173,7 +173,7 @@ impl Store {
             let backlog = self.backlog();
             // The version before one that is not installed has not moved to history yet.
             let older = if backlog.is_some() { Self::installed_row_at } else { Self::older_row_at };
-            self.scan_newest(backlog.as_deref(), range, &mut |key, version| {
+            self.scan_newest(backlog.as_deref(), range, at.snapshot, &mut |key, version| {
                 while let Some((own_key, value)) = own_rows.next_if(|(k, _)| page.before(k, key)) {
                     if page.push(&own_key, value.as_deref()).is_break() {
                         return Ok(ControlFlow::Break(()));
@@ -260,6 +260,16 @@ impl Store {
         head.map(|head| head.ok_or_else(|| self.malformed(Family::Rows))).transpose()
     }
 
+    /// Whether there is a row under each of the keys.
+    pub(crate) fn exist(&self, keys: &[&[u8]]) -> Result<Vec<bool>, StoreError> {
+        let uninstalled = self.backlog().map_or(Ok(Vec::new()), |backlog| self.uninstalled_among(&backlog, keys))?;
+        let mut exist = vec![Some(false); keys.len()];
+        let mut note = |at: usize, version: &[u8]| exist[at] = VersionHead::decode(version).map(|head| !head.deleted);
+        self.kv.get_many(Family::Rows, keys, &mut note)?;
+        uninstalled.iter().for_each(|(at, version)| note(*at, version));
+        exist.into_iter().map(|exists| exists.ok_or_else(|| self.malformed(Family::Rows))).collect()
+    }
+
     /// A key of the span with a version newer than the snapshot, and who wrote it.
     pub(crate) fn changed_since(&self, span: &Span, snapshot: Timestamp) -> Result<Option<(Bytes, TxnId)>, StoreError> {
         let Some(end) = &span.end else {
@@ -269,7 +279,7 @@ impl Store {
         let mut found = None;
         if span.start < *end {
             let range = KeyRange { start: Some(&span.start), end: Some(end), reverse: false };
-            self.scan_newest(self.backlog().as_deref(), range, &mut |key, version| {
+            self.scan_newest(self.backlog().as_deref(), range, snapshot, &mut |key, version| {
                 let head = VersionHead::decode(version).ok_or_else(|| self.malformed(Family::Rows))?;
                 if head.changed() > snapshot {
                     found = Some((Bytes::copy_from_slice(key), head.txn));
@@ -289,6 +299,16 @@ impl Store {
         })?;
         let found = found.transpose().map_err(|_| self.malformed(Family::Staged))?;
         Ok(found.filter(|(txn, _)| backlog.is_none_or(|backlog| !backlog.contains_key(txn))))
+    }
+
+    /// [`Store::staged`] for many keys: the places of those that have one, whose it is, and whether it has a value.
+    pub(crate) fn staged_among(&self, keys: &[&[u8]]) -> Result<Vec<(usize, TxnId, bool)>, StoreError> {
+        let (backlog, mut found) = (self.backlog(), Vec::new());
+        self.kv.get_many(Family::Staged, keys, &mut |at, entry| match record::decode_staged(entry) {
+            Ok((txn, _)) if backlog.as_ref().is_some_and(|backlog| backlog.contains_key(&txn)) => {}
+            staged => found.push(staged.map(|(txn, value)| (at, txn, value.is_some()))),
+        })?;
+        found.into_iter().map(|staged| staged.map_err(|_| self.malformed(Family::Staged))).collect()
     }
 
     /// A key of the span that is staged by a transaction to which the test applies.

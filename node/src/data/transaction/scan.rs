@@ -40,6 +40,7 @@ impl SessionTransaction {
                 rows_max: PROGRAM_ROWS,
                 bytes_max: PROGRAM_BYTES,
             }),
+            condition: scan.condition.clone(),
         };
         let page = match self.weak.as_mut().filter(|_| scan.client) {
             Some(weak) => self.txn.scan_in(&mut weak.sight.view, set, &range).await,

@@ -73,8 +73,13 @@ impl Transaction {
         }
         // Nothing is taken back any more, so all of it can be staged. What is not, is validated and installed while others wait.
         self.parts.iter_mut().for_each(|part| part.writes.settle());
-        let is_large = self.parts.iter().any(|part| part.staged > 0 || part.writes.settled() > UNSTAGED_MAX);
-        self.stage(if is_large { UNSTAGED_REST } else { UNSTAGED_MAX }).await?;
+        if self.parts.iter().any(|part| part.staged > 0 || part.writes.settled() > UNSTAGED_MAX) {
+            Box::pin(self.stage(UNSTAGED_REST)).await?;
+            Box::pin(self.await_staging()).await?;
+        }
+        if self.parts.iter().any(|part| !part.spans.searches().is_empty()) {
+            Box::pin(self.close_searches()).await?;
+        }
         let id = Arc::clone(self.unfinished());
         // Sets where a lock was asked for and nothing read or written.
         self.unlock(|part| !part.involved());

@@ -94,6 +94,9 @@ impl Transaction {
     ) -> Result<(), TxnError> {
         self.writable()?;
         let at = self.part(set);
+        if self.staging.is_some() && self.parts[at].staged > 0 {
+            Box::pin(self.await_staging()).await?;
+        }
         let (safe, index, mut rows) = self.ask_for_keys(at, keys, how).await?;
         self.validated = false;
         self.unproven = true;
@@ -132,7 +135,7 @@ impl Transaction {
                 continue;
             };
             if !self.shared.config.breaks.locked {
-                part.spans.point(key.clone());
+                part.spans.locked(key.clone());
             }
             values.push(Locked::Value(part.writes.get(key).cloned().unwrap_or(row.value)));
         }
@@ -230,6 +233,7 @@ impl Transaction {
 
     /// Rolls back, and waits a moment until the locks are gone: who is told of the end next must not find them.
     pub async fn end(mut self) {
+        self.staging = None;
         self.give_up_locks().await;
     }
 

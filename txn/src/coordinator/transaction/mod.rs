@@ -1,14 +1,15 @@
 //! One transaction, as the session that runs it sees it.
 //!
 //! State is kept per replica set ([`Part`]): spans read, writes buffered, what a replica must have applied to be read at
-//! the snapshot, locks held. Reads are in `read`, those that are not validated at the commit in `view`, locks in `lock`, writes and staging in `write`, savepoints in `savepoint`, the end in `commit`. After
-//! [`TxnError::Duplicate`] from [`Transaction::put`], [`TxnError::Limit`], [`TxnError::Busy`], any error of a view, and an operation that was dropped half way, the
+//! the snapshot, locks held. Reads are in `read`, their validation in `validate`, those that are not validated at the commit in `view`, locks in `lock`, writes and staging in `write`, savepoints in `savepoint`, the end in `commit`. After
+//! [`TxnError::Duplicate`] over a write of its own, [`TxnError::Limit`], [`TxnError::Busy`], any error of a view, and an operation that was dropped half way, the
 //! transaction can go back to a savepoint. Any other error ends it: what is left is to roll back.
 
 mod commit;
 mod lock;
 mod read;
 mod savepoint;
+mod validate;
 mod view;
 mod write;
 
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use tokio::task::JoinSet;
 
 pub use lock::{LockLimit, Locked, Locking};
 pub use read::{Page, ScanProgram, ScanRange};
@@ -64,6 +66,8 @@ pub struct Transaction {
     unproven: bool,
     /// Everything read so far has been validated with proof.
     validated: bool,
+    /// The task that delivers what has left the buffer.
+    staging: Option<JoinSet<Result<(), TxnError>>>,
     /// A batch may have been lost on its way to be staged.
     doomed: bool,
     /// Savepoints by their numbers, the oldest first.
@@ -82,6 +86,8 @@ pub struct Transaction {
 struct Part {
     link: Arc<SetLink>,
     spans: SpanSet,
+    /// Keys that were read, and validated when they were staged (rule 26).
+    staged_reads: SpanSet,
     writes: WriteBuffer,
     /// A replica that has applied this can be read at the transaction's snapshot.
     index: Option<LogIndex>,
@@ -116,6 +122,7 @@ impl Transaction {
             past: false,
             unproven: false,
             validated: true,
+            staging: None,
             doomed: false,
             savepoints: Vec::new(),
             crossed: None,
@@ -190,6 +197,7 @@ impl Transaction {
         self.parts.push(Part {
             link: self.shared.link(set),
             spans: SpanSet::default(),
+            staged_reads: SpanSet::default(),
             writes: WriteBuffer::default(),
             index: None,
             hold: None,

@@ -6,14 +6,13 @@
 //! Futures are as large as their largest branch and are copied at every level, so what a plain read does not come to is boxed.
 
 use bytes::Bytes;
-use futures::stream::{FuturesUnordered, TryStreamExt};
 
 use super::{Part, Transaction, View};
 use crate::clock::Timestamp;
 use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::lane::Want;
 use crate::coordinator::shared::unexpected;
-use crate::protocol::{LogIndex, Operation, ReadAnswer, ReadOp, ReadResult, Reply, SetId, Span};
+use crate::protocol::{LogIndex, Operation, ReadAnswer, ReadOp, ReadResult, Reply, Search, SetId};
 use crate::traits::LocalReads;
 
 /// How often one read moves the snapshot past uncertain versions before it gives up (40001).
@@ -34,6 +33,8 @@ pub struct ScanRange {
     pub bytes_max: u32,
     /// Run over the rows where they are, unless the transaction has written into the range.
     pub program: Option<ScanProgram>,
+    /// Only rows that meet it matter to the reader: see [`Search`]. Heeded from feature level 2 on, and not in views.
+    pub condition: Option<Bytes>,
 }
 
 /// A program for a scan ([`Programs`](crate::traits::Programs)), and the bounds of a page for which it is run.
@@ -105,6 +106,9 @@ impl Transaction {
         let own = &self.parts[at].writes;
         let reads: Vec<ReadOp> =
             keys.iter().filter(|key| own.get(key).is_none()).map(|key| ReadOp::Get { key: key.clone() }).collect();
+        if self.staging.is_some() && self.staged(at, &reads) {
+            Box::pin(self.await_staging()).await?;
+        }
         let (reader, its) = self.reader(view, at);
         let mut results = reader.read(its, &reads).await?.into_iter();
         for read in reads {
@@ -149,9 +153,12 @@ impl Transaction {
             bytes_max: range.bytes_max,
             program: None,
         };
+        let is_staged = self.staged(at, std::slice::from_ref(&read));
+        if is_staged {
+            Box::pin(self.await_staging()).await?;
+        }
         // A program must neither meet a row that an own write hides, nor miss one that it makes.
-        let touched =
-            self.parts[at].writes.touch(&range.start, &range.end) || self.staged(at, std::slice::from_ref(&read));
+        let touched = is_staged || self.parts[at].writes.touch(&range.start, &range.end);
         if let (false, Some(wanted), ReadOp::Scan { rows_max, bytes_max, program, .. }) =
             (touched, &range.program, &mut read)
         {
@@ -168,24 +175,13 @@ impl Transaction {
             (Some(resume), false) => (&range.start, resume),
             (Some(resume), true) => (resume, &range.end),
         };
-        reader.parts[its].spans.range(start.clone(), end.clone());
+        let spans = &mut reader.parts[its].spans;
+        match range.condition.clone().filter(|_| reader.options.queues) {
+            Some(condition) => spans.search(Search { start: start.clone(), end: end.clone(), condition }),
+            None => spans.range(start.clone(), end.clone()),
+        }
         let rows = if output.is_some() { rows } else { self.parts[at].writes.merge(rows, start, end, range.reverse) };
         Ok(Page { rows, output, resume })
-    }
-
-    /// Validates, with proof of leadership in every set, that everything read so far was current at one instant, so that an answer
-    /// which depends on it (an error, the result of a transaction that wrote nothing) may be given. Does nothing if a single
-    /// leader has proved it already.
-    pub async fn validate(&mut self) -> Result<(), TxnError> {
-        let (true, false, Some(snapshot)) = (self.unproven, self.validated, self.snapshot) else { return Ok(()) };
-        if self.shared.config.breaks.validation {
-            return Ok(());
-        }
-        let txn = self.txn();
-        let validate = |spans| Operation::Validate { txn, snapshot, spans, raise_to: None, proof: true };
-        self.validate_parts(validate).await?;
-        self.validated = true;
-        Ok(())
     }
 
     /// Takes a cut through these sets, which are all of the database, as the snapshot: what is read at it needs no validation,
@@ -200,42 +196,6 @@ impl Transaction {
         self.set_snapshot(cut.snapshot);
         self.cut = Some(cut);
         Ok(true)
-    }
-
-    /// Moves the snapshot up if everything read so far is unchanged.
-    pub(super) async fn raise(&mut self, to: Timestamp) -> Result<(), TxnError> {
-        let from = self.moved_from(to)?;
-        let txn = self.txn();
-        let validate = |spans| Operation::Validate { txn, snapshot: from, spans, raise_to: Some(to), proof: false };
-        for part in &mut self.parts {
-            part.index = None;
-        }
-        if !self.shared.config.breaks.raise {
-            self.validate_parts(validate).await?;
-        }
-        self.set_snapshot(to);
-        self.unproven = true;
-        self.validated = false;
-        Ok(())
-    }
-
-    /// Has all sets read from validate, at the same time, and keeps the indexes that they answer with.
-    async fn validate_parts(&mut self, make: impl Fn(Vec<Span>) -> Operation) -> Result<(), TxnError> {
-        let (shared, txn) = (&self.shared, self.txn());
-        let make = &make;
-        self.parts
-            .iter_mut()
-            .filter(|part| !part.spans.is_empty())
-            .map(|part| async move {
-                match shared.ask(&part.link, txn, make(part.spans.tidied())).await? {
-                    Reply::Valid { index } => part.index = Some(index),
-                    other => return Err(unexpected("Valid", &other)),
-                }
-                Ok(())
-            })
-            .collect::<FuturesUnordered<_>>()
-            .try_collect::<()>()
-            .await
     }
 
     pub(super) async fn read(&mut self, at: usize, reads: &[ReadOp]) -> Result<Vec<ReadResult>, TxnError> {
@@ -281,7 +241,7 @@ impl Transaction {
         Ok(results)
     }
 
-    fn moved_from(&self, to: Timestamp) -> Result<Timestamp, TxnError> {
+    pub(super) fn moved_from(&self, to: Timestamp) -> Result<Timestamp, TxnError> {
         let below = |from: &Timestamp| *from < to;
         self.snapshot.filter(below).ok_or_else(|| TxnError::Fatal(format!("{:?} was to move to {to}", self.snapshot)))
     }
@@ -289,7 +249,7 @@ impl Transaction {
     /// Moves the snapshot past an uncertain version (rule 3).
     async fn pass(&mut self, to: Timestamp) -> Result<(), TxnError> {
         self.moved_from(to)?;
-        if self.parts.iter().all(|part| part.spans.is_empty()) {
+        if self.staging.is_none() && self.parts.iter().all(|part| part.spans.is_empty()) {
             // Nothing depends on the old one. It still shows all that was acknowledged when the transaction began.
             self.set_snapshot(to);
             for part in &mut self.parts {

@@ -1,22 +1,30 @@
 //! Writes: buffered, and streamed ahead when they grow too large to keep.
+//!
+//! What is streamed travels while the session makes more. It is in neither buffer nor set meanwhile, so whoever may need it first waits for it
+//! ([`Transaction::await_staging`]), and hears then if it has failed.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::stream::{FuturesUnordered, TryStreamExt};
+use futures::future::try_join_all;
+use tokio::task::JoinSet;
 
+use super::validate::Validation;
 use super::{Part, Transaction};
 use crate::coordinator::RetryCause;
 use crate::coordinator::error::TxnError;
-use crate::coordinator::link::Hold;
+use crate::coordinator::link::{Hold, SetLink};
 use crate::coordinator::shared::{Delivered, Shared};
 use crate::failpoint;
-use crate::protocol::{Operation, SetId, TxnId, Write};
+use crate::protocol::{Operation, SetId, Span, TxnId, Write};
 
 /// The longest key and value of one write, together: it must fit into one staged batch.
 const WRITE_BYTES_MAX: usize = crate::protocol::STAGED_BATCH_BYTES_MAX;
 
 impl Transaction {
     /// Buffers a write to one set; `None` deletes. `insert` asks that the key be absent, which is found out at once if this
-    /// transaction wrote it, else when it commits ([`TxnError::Duplicate`]; all that was read then held too). Above `transaction_memory` this waits until what is buffered has been staged.
+    /// transaction wrote it, else when it commits ([`TxnError::Duplicate`]; all that was read then held too). Above `transaction_memory` what is buffered is staged; if that
+    /// fails, a later call of any kind says so.
     pub async fn put(&mut self, set: SetId, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), TxnError> {
         self.writable()?;
         let size = key.len() + value.as_ref().map_or(0, Bytes::len);
@@ -24,18 +32,20 @@ impl Transaction {
             return Err(TxnError::Limit(format!("a row of {size} bytes is above {WRITE_BYTES_MAX} bytes")));
         }
         let (at, savepoint) = (self.part(set), self.within());
-        let put = if self.parts[at].writes.put(key.clone(), value, insert, savepoint).is_err() {
-            Err(TxnError::Duplicate { key })
-        } else {
-            self.relieve().await
-        };
-        if let Err(TxnError::Duplicate { .. }) = &put {
-            // "Exists" is an answer, and it is newer than the snapshot: what was read must hold up to now (rule 11).
-            self.unproven = true;
-            self.validated = false;
-            self.validate().await?;
+        if self.parts[at].writes.put(key.clone(), value, insert, savepoint).is_err() {
+            return Err(Box::pin(self.answer(TxnError::Duplicate { key })).await);
         }
-        put
+        self.relieve().await
+    }
+
+    /// "Exists" is an answer, and it is newer than the snapshot: what was read must hold up to now (rule 11).
+    async fn answer(&mut self, error: TxnError) -> TxnError {
+        if !matches!(error, TxnError::Duplicate { .. }) {
+            return error;
+        }
+        self.unproven = true;
+        self.validated = false;
+        self.validate().await.err().unwrap_or(error)
     }
 
     /// Streams what is buffered to its sets when it has become too much: first what no savepoint takes back. If that does not
@@ -48,11 +58,11 @@ impl Transaction {
             if streaming { most.min(4 * self.shared.config.staged_batch * self.parts.len()) } else { most };
         let settled: usize = self.parts.iter().map(|part| part.writes.settled()).sum();
         if settled > settled_most || (settled > 0 && self.buffered() > most) {
-            self.stage(0).await?;
+            Box::pin(self.stage(0)).await?;
         }
         if self.buffered() > most {
             self.cross();
-            self.stage(0).await?;
+            Box::pin(self.stage(0)).await?;
         }
         Ok(())
     }
@@ -61,37 +71,72 @@ impl Transaction {
         self.parts.iter().map(|part| part.writes.bytes()).sum()
     }
 
-    /// Stages what is buffered, and no savepoint takes back, in every set that has more than `above` bytes of it; all sets at the same time, the batches
-    /// of one set one after the other.
+    /// Begins to stage what is buffered, and no savepoint takes back, in every set that has more than `above` bytes of it, once all before it is staged.
     pub(super) async fn stage(&mut self, above: usize) -> Result<(), TxnError> {
-        let txn = self.unfinished().txn();
-        // A batch that failed has left the buffer; so has one whose statement was cancelled, when nobody gets to the end of this.
-        let doomed = std::mem::replace(&mut self.doomed, true);
-        let shared = &self.shared;
-        let staged = self
-            .parts
-            .iter_mut()
-            .filter(|part| part.writes.settled() > above)
-            .map(|part| part.stage(shared, txn))
-            .collect::<FuturesUnordered<_>>()
-            .try_collect::<()>()
-            .await;
-        self.doomed = doomed || staged.is_err();
-        staged
+        self.await_staging().await?;
+        let (txn, shared, snapshot) = (self.unfinished().txn(), Arc::clone(&self.shared), self.snapshot);
+        let due = self.parts.iter_mut().filter(|part| part.writes.settled() > above);
+        let shipments: Vec<Shipment> = due.map(|part| part.ship(shared.config.staged_batch)).collect();
+        self.staging.insert(JoinSet::new()).spawn(async move {
+            let shared = &*shared;
+            let validation = snapshot.map(|snapshot| Validation { shared, txn: Some(txn), snapshot, raise_to: None });
+            try_join_all(shipments.into_iter().map(|shipment| shipment.deliver(shared, txn, validation)))
+                .await
+                .map(drop)
+        });
+        Ok(())
+    }
+
+    /// Waits until the sets have all that has left the buffer. After an error the transaction can only be rolled back.
+    pub async fn await_staging(&mut self) -> Result<(), TxnError> {
+        let Some(staging) = &mut self.staging else { return Ok(()) };
+        let staged = staging.join_next().await;
+        self.staging = None;
+        let error = match staged {
+            None | Some(Ok(Ok(()))) => return Ok(()),
+            Some(Ok(Err(error))) => error,
+            Some(Err(ended)) => TxnError::Fatal(format!("staging has ended: {ended}")),
+        };
+        self.doomed = true;
+        Err(Box::pin(self.answer(error)).await)
     }
 }
 
+/// What is on its way to one set.
+struct Shipment {
+    link: Arc<SetLink>,
+    /// The number of the first batch.
+    first: u32,
+    batches: Vec<Vec<Write>>,
+    /// Those of their keys that were read. They are validated once they are staged, and for good: nobody else writes them any more (rule 26).
+    reads: Vec<Span>,
+}
+
 impl Part {
-    async fn stage(&mut self, shared: &Shared, txn: TxnId) -> Result<(), TxnError> {
+    /// Takes the settled writes out of the buffer. From now on they count as staged, for reads and for the end.
+    fn ship(&mut self, batch_bytes: usize) -> Shipment {
         if self.hold.is_none() {
             self.hold = Some(Hold::new(&self.link));
         }
-        while self.writes.settled() > 0 {
-            let writes = self.writes.take(shared.config.staged_batch);
-            self.widen(&writes);
-            let batch = self.staged;
-            // Counted before it is sent: a batch on its way is staged, for reads and for the end.
-            self.staged += 1;
+        let (first, batches) = (self.staged, self.writes.take(batch_bytes));
+        let keys = || batches.iter().flatten().map(|write| &write.key);
+        self.staged += batches.len() as u32;
+        if let (Some(low), Some(high)) = (keys().next().cloned(), keys().next_back().cloned()) {
+            self.staged_keys = Some(match self.staged_keys.take() {
+                None => (low, high),
+                Some((a, b)) => (a.min(low), b.max(high)),
+            });
+        }
+        let reads = self.spans.take_points(keys());
+        reads.iter().for_each(|span| self.staged_reads.point(span.start.clone()));
+        Shipment { link: Arc::clone(&self.link), first, batches, reads }
+    }
+}
+
+impl Shipment {
+    /// One batch after the other.
+    async fn deliver(self, shared: &Shared, txn: TxnId, validation: Option<Validation<'_>>) -> Result<(), TxnError> {
+        for (batch, writes) in (self.first..).zip(self.batches) {
             let stage = |term| Operation::Stage { term, txn, batch, writes: writes.clone() };
             match shared.deliver(&self.link, stage).await? {
                 Delivered::Done => failpoint::hit("gateway.after_stage"),
@@ -102,15 +147,9 @@ impl Part {
                 Delivered::At(at) => return Err(TxnError::Fatal(format!("a batch was committed at {at}"))),
             }
         }
-        Ok(())
-    }
-
-    fn widen(&mut self, writes: &[Write]) {
-        let (Some(low), Some(high)) = (writes.first(), writes.last()) else { return };
-        let (low, high) = (low.key.clone(), high.key.clone());
-        self.staged_keys = Some(match self.staged_keys.take() {
-            None => (low, high),
-            Some((a, b)) => (a.min(low), b.max(high)),
-        });
+        match validation.filter(|_| !shared.config.breaks.staged_reads) {
+            Some(validation) => validation.of_spans(&self.link, &self.reads).await.map(drop),
+            None => Ok(()),
+        }
     }
 }

@@ -14,7 +14,7 @@ use crate::store::{Store, StoreError};
 use crate::traits::NoPrograms;
 
 fn location(path: &std::path::Path, create: bool) -> StoreLocation {
-    let memory = StoreMemory::new(4 << 20, 4 << 20, 1);
+    let memory = StoreMemory::new(4 << 20, 4 << 20);
     StoreLocation::Directory { path: path.to_owned(), memory, create }
 }
 

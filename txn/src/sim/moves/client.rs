@@ -163,7 +163,15 @@ impl Session {
         for set in known.map.complete() {
             self.visits(set);
             let (start, end) = (Bytes::from_static(b"k"), Bytes::from_static(b"l"));
-            let range = ScanRange { start, end, reverse: false, rows_max: 100, bytes_max: 1 << 20, program: None };
+            let range = ScanRange {
+                start,
+                end,
+                reverse: false,
+                rows_max: 100,
+                bytes_max: 1 << 20,
+                program: None,
+                condition: None,
+            };
             let sifts = known.map.has_strays(set) && !self.grid.world.broken.strays;
             for (key, value) in self.txn.scan(set, &range).await?.rows {
                 let key = usize::from(key[1]);
