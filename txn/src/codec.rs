@@ -1,7 +1,7 @@
 //! The few primitives of the encodings on disk and in the log: integers big-endian or as varints, byte strings with their length in
 //! front. Decoding slices the input instead of copying it, and never panics on damaged input.
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 
 use crate::clock::Timestamp;
 
@@ -62,12 +62,11 @@ impl Reader {
     }
 
     pub(crate) fn byte(&mut self) -> Result<u8, Malformed> {
-        Ok(self.take(1)?[0])
+        self.rest.try_get_u8().map_err(|_| Malformed)
     }
 
     pub(crate) fn u64(&mut self) -> Result<u64, Malformed> {
-        let bytes = self.take(8)?;
-        Ok(u64::from_be_bytes(bytes.as_ref().try_into().map_err(|_| Malformed)?))
+        self.rest.try_get_u64().map_err(|_| Malformed)
     }
 
     pub(crate) fn timestamp(&mut self) -> Result<Timestamp, Malformed> {
