@@ -11,7 +11,7 @@
 #   make bench-neighbours  what others notice of a million rows in one transaction          (ARGS="--rows 100000 …")
 #   make bench-instructions  instructions of one statement on the hot paths, by callgrind   (ARGS="--baseline PROGRAM")
 #   make torture  every fault of docs/testing.md for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
-#   make soak     a million generated statements, for bugs and panics
+#   make soak     greedy statements on a small disk, and a million generated ones
 #   make package  a Debian package and a tar archive, for any x86-64 Linux since glibc 2.28, in dist/
 #   make build    the programs quorate, quorate-admin and quorate-torture
 
@@ -77,6 +77,7 @@ torture: build
 
 .PHONY: soak
 soak: build
+	QUORATE_SPILL= cargo test $(CARGO_SCOPE) --test it greed::greedy
 	QUORATE_STATEMENTS=1000000 cargo test $(CARGO_SCOPE) --test it generated::
 
 .PHONY: check

@@ -12,7 +12,11 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     ("quorate-proto", &[], "the contract with operators' tools stands alone"),
     ("quorate-tls", &[], "certificates and handshakes know nothing of what is said behind them"),
     ("quorate-raft", &["quorate-tls"], "replication carries bytes: it knows no SQL, no rows and no transactions"),
-    ("quorate-txn", &[], "transactions know keys and values as bytes: no consensus library, no network, no SQL"),
+    (
+        "quorate-txn",
+        &["quorate-budget"],
+        "transactions know keys and values as bytes: no consensus library, no network, no SQL",
+    ),
     (
         "quorate-sql",
         &["quorate-budget"],

@@ -35,6 +35,7 @@ async fn code_of(mut session: Session, statement: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn greedy_statements_fail_alone_and_eight_at_once_within_the_stated_memory() {
+    // `make soak` lets queries spill until the disk has no room for it.
     let config = format!(
         "memory_limit = '256MiB'\n{}",
         std::env::var("QUORATE_SPILL").unwrap_or("spill_limit = '64MiB'".to_owned())

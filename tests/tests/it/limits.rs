@@ -164,6 +164,17 @@ async fn a_statement_over_its_time_is_cancelled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_may_write_several_times_the_memory_of_its_instance() {
+    let config = "memory_limit = '128MiB'\ntransaction_memory = '8MiB'".to_owned();
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, config, ..Options::default() }).await;
+    let mut session = grid.session(1);
+    session.batch("CREATE TABLE t (id bigint PRIMARY KEY, v text)").await.unwrap();
+    let fill = "INSERT INTO t SELECT i, repeat('x', 4000) FROM generate_series(1, 120000) AS g(i)";
+    session.batch(&format!("BEGIN; {fill}; ROLLBACK")).await.unwrap();
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_above_its_memory_is_staged_and_stays_atomic() {
     let grid =
         Grid::start_with(Options { config: "transaction_memory = \"1MiB\"".to_owned(), ..Options::default() }).await;

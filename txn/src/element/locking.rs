@@ -51,7 +51,7 @@ impl ReplicaSet {
         if request.at.is_some_and(|at| at > safe.snapshot) {
             safe = self.safe_snapshot(request.at).await?;
         }
-        let has_staged = self.state.lock().staged.contains_key(&txn);
+        let staged = self.state.lock().staged.get(&txn).map(|staged| staged.first.clone()..=staged.last.clone());
         let mut rows = Vec::with_capacity(request.keys.len());
         let mut bytes = 0;
         for key in &request.keys {
@@ -59,7 +59,8 @@ impl ReplicaSet {
                 break;
             }
             let is_locked = !request.skip || locked.binary_search(key).is_ok();
-            let row = is_locked.then(|| self.locked_row(has_staged.then_some(txn), key)).transpose()?;
+            let stager = staged.as_ref().filter(|staged| staged.contains(key)).map(|_| txn);
+            let row = is_locked.then(|| self.locked_row(stager, key)).transpose()?;
             bytes += row.as_ref().and_then(|row| row.value.as_ref()).map_or(0, Bytes::len);
             rows.push(row);
         }
@@ -81,19 +82,30 @@ impl ReplicaSet {
     ) -> Result<(), Failure> {
         let (patience, since) = (&request.patience, self.now());
         // Whoever has locked a key as well as staged it is waited for in the key's queue.
-        let unlocked: Vec<Span> = {
+        let (unlocked, staged): (Vec<Span>, _) = {
             let mut state = self.leading_state()?;
             let locks = &leader(&mut state).locks;
-            keys.iter().filter(|key| locks.forbids(key, txn).is_none()).cloned().map(Span::key).collect()
+            (
+                keys.iter().filter(|key| locks.forbids(key, txn).is_none()).cloned().map(Span::key).collect(),
+                locks.staged,
+            )
         };
         self.wait_for_stagers(txn, &unlocked, patience).await?;
         let mut waiting = *patience;
         for key in keys {
-            waiting.limit_ms = self.left_of(patience, since);
-            let acquired = {
-                let mut state = self.leading_state()?;
-                check_may_lock(&mut state, txn)?;
-                leader(&mut state).locks.lock_key(self.now(), txn, &waiting, key, request.mode == LockMode::Shared)
+            let mut looked_at = staged;
+            let acquired = loop {
+                waiting.limit_ms = self.left_of(patience, since);
+                {
+                    let mut state = self.leading_state()?;
+                    check_may_lock(&mut state, txn)?;
+                    let locks = &mut leader(&mut state).locks;
+                    // Else it may be free only because its holder has staged it meanwhile.
+                    if std::mem::replace(&mut looked_at, locks.staged) == locks.staged || locks.holder(key).is_some() {
+                        break locks.lock_key(self.now(), txn, &waiting, key, request.mode == LockMode::Shared);
+                    }
+                }
+                Box::pin(self.wait_for_stagers(txn, &[Span::key(key.clone())], &waiting)).await?;
             };
             self.acquired(acquired, key).await?;
             waiting.holds_locks |= gives_way;

@@ -40,6 +40,8 @@ pub(crate) struct LockTable {
     spans: Vec<SpanLock>,
     owners: BTreeMap<TxnId, Owner>,
     arrivals: u64,
+    /// Counts the locks that were dropped because their keys are staged.
+    pub(crate) staged: u64,
 }
 
 #[derive(Debug, Default)]
@@ -214,6 +216,7 @@ impl LockTable {
         for key in keys.filter(|key| !is_system_key(key) && !self.queued.contains(*key)) {
             if owner.keys.remove(key) {
                 self.keys.remove(key);
+                self.staged += 1;
             }
         }
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use quorate_budget::Charge;
 use tokio::task::JoinSet;
 
 use super::validate::Validation;
@@ -77,13 +78,15 @@ impl Transaction {
         let (txn, shared, snapshot) = (self.unfinished().txn(), Arc::clone(&self.shared), self.snapshot);
         let due = self.parts.iter_mut().filter(|part| part.writes.settled() > above);
         let shipments: Vec<Shipment> = due.map(|part| part.ship(shared.config.staged_batch)).collect();
-        self.staging.insert(JoinSet::new()).spawn(async move {
+        let delivery = async move {
             let shared = &*shared;
             let validation = snapshot.map(|snapshot| Validation { shared, txn: Some(txn), snapshot, raise_to: None });
             try_join_all(shipments.into_iter().map(|shipment| shipment.deliver(shared, txn, validation)))
                 .await
                 .map(drop)
-        });
+        };
+        // Memory is given back to the account that frees it.
+        self.staging.insert(JoinSet::new()).spawn(Charge::current().drive(delivery));
         Ok(())
     }
 

@@ -213,3 +213,39 @@ async fn the_holder_of_a_system_key_waits_for_the_reader_of_another_but_not_for_
         assert_eq!(is_conflict(&holder.await.unwrap().result), is_like);
     }
 }
+
+#[tokio::test]
+async fn a_key_that_is_staged_while_others_are_waited_for_is_not_taken_from_its_transaction() {
+    let set = TestSet::new();
+    set.ask(lock(1, &["a"])).await.unwrap();
+    set.ask(lock(2, &["b"])).await.unwrap();
+    let waiting = set.send(lock(3, &["a", "b"]));
+    set.settle().await;
+    let stage = |batch| Operation::Stage { term: 1, txn: id(2), batch, writes: writes(&[("b", Some("large"))]) };
+    set.ask(stage(0)).await.unwrap();
+    set.ask(Operation::Unlock { txn: id(1) }).await.unwrap();
+    set.settle().await;
+    assert_eq!(set.ask(stage(1)).await, Ok(Reply::Done));
+    assert!(!waiting.is_finished());
+    set.ask(Operation::Unlock { txn: id(2) }).await.unwrap();
+    assert!(matches!(waiting.await.unwrap().result, Ok(Reply::Locked { .. })));
+}
+
+#[tokio::test]
+async fn a_fence_keeps_writers_out_of_its_range_until_its_commit_and_not_for_long() {
+    let set = TestSet::new();
+    let fence = |txn| Operation::Fence { patience: patience(Some(txn)), spans: vec![Span::range(b("a"), b("m"))] };
+    let write = |txn, key| commit(1, txn, Timestamp::ZERO, &[], &[(key, Some("v"))]);
+    for txn in [1, 2] {
+        set.ask(fence(txn)).await.unwrap();
+    }
+    assert!(is_conflict(&set.ask(write(3, "b")).await));
+    set.ask(write(4, "x")).await.unwrap();
+    set.ask(write(1, "b")).await.expect("the older of two passes");
+    set.ask(write(2, "c")).await.unwrap();
+    set.ask(write(5, "b")).await.unwrap();
+    set.ask(fence(6)).await.unwrap();
+    set.advance(500);
+    set.element.tick();
+    set.ask(write(7, "b")).await.expect("its gateway has gone");
+}
