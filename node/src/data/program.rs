@@ -16,7 +16,7 @@ const ROWS_AT_A_STRETCH: usize = 512;
 #[derive(Clone, Copy, Debug)]
 pub struct SqlPrograms;
 
-/// A program at work; `None` once a panic has left it in a state that nobody knows. Programs come from any session, so a panic is an error of the
+/// A program at work, without its runner once a panic has left it in a state that nobody knows. Programs come from any session, so a panic is an error of the
 /// statement (XX000), and nobody else's.
 struct Running {
     runner: Option<Runner>,
