@@ -339,7 +339,7 @@ impl Session {
         let reply = self.grid.call(Kind::Change, LIMIT, send).await?;
         self.began(&reply, wait, || format!("Database {} {}\n", reply.database, words[usize::from(reply.already)]))?;
         if let Some(limit) = wait.wait {
-            let progress = |state: &str| note(&format!("  {state}"));
+            let progress = note_progress;
             wait::until_done(&self.grid, &reply, goal, limit, progress).await?;
             if !self.json {
                 let end = match goal {
@@ -358,7 +358,7 @@ impl Session {
         let reply = self.grid.call(Kind::Change, LIMIT, send).await?;
         self.began(&reply, wait, || format!("Database {} disconnect started\n", reply.database))?;
         if let Some(limit) = wait.wait {
-            wait::until_disconnected(&self.grid, &reply, limit, |state| note(&format!("  {state}"))).await?;
+            wait::until_disconnected(&self.grid, &reply, limit, note_progress).await?;
             if !self.json {
                 show(&format!("Database {}: sessions disconnected\n", reply.database))?;
             }
@@ -530,6 +530,10 @@ impl Session {
 /// Writes a line to standard error. Nothing depends on whether somebody reads it, so a closed pipe ends no command.
 fn note(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
+}
+
+fn note_progress(state: &str) {
+    note(&format!("  {state}"));
 }
 
 /// Writes to standard output.

@@ -3,21 +3,19 @@
 //! It asks anew each time, so it survives the death of the instance that it asked, and of the active management instance. A
 //! step that failed ends the wait if the goal cannot be reached without it, unless it is being repeated.
 
+mod watch;
+
 use std::time::Duration;
 
 use quorate_proto::Refused;
 use quorate_proto::admin as pb;
-use tokio::time::Instant;
 
 use crate::client::{Failure, Grid, Kind};
 use crate::plain;
+pub(crate) use watch::Watch;
 
-/// Between two looks.
-pub(crate) const INTERVAL: Duration = Duration::from_millis(150);
 /// How long one look may take.
 const LOOK_LIMIT: Duration = Duration::from_secs(10);
-/// How long nobody may answer before waiting without a limit gives up.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Number of the refusal that says that there is no such database.
 const NO_DATABASE: u32 = 2;
@@ -111,15 +109,13 @@ pub async fn until_done(
     limit: u64,
     mut progress: impl FnMut(&str),
 ) -> Result<(), Failure> {
-    let start = Instant::now();
-    let mut answered = start;
-    let mut last = String::new();
+    let mut watch = Watch::new(limit);
     let mut steps: Vec<String> = Vec::new();
     loop {
         let mut state = "no majority of the management instances answers".to_owned();
         match look(grid, &change.database).await {
             Ok(Some(status)) if status.sequence >= change.sequence => {
-                answered = Instant::now();
+                watch.hear();
                 if judge(&status, change, goal)? {
                     return Ok(());
                 }
@@ -128,10 +124,10 @@ pub async fn until_done(
                 // The others are for when this change is done.
                 steps.retain(|step| !step.starts_with("quorate-admin "));
             }
-            Ok(Some(_)) => answered = Instant::now(),
+            Ok(Some(_)) => watch.hear(),
             Ok(None) => {}
             Err(failure @ Failure::Unreachable { .. }) => {
-                if limit == 0 && answered.elapsed() > PATIENCE {
+                if limit == 0 && watch.is_out_of_patience() {
                     return Err(failure);
                 }
                 "no instance answers".clone_into(&mut state);
@@ -140,17 +136,10 @@ pub async fn until_done(
             Err(Failure::Refused(refused)) if goal == Goal::Destroyed && refused.number == NO_DATABASE => return Ok(()),
             Err(failure) => return Err(failure),
         }
-        if limit != 0 && start.elapsed() >= Duration::from_secs(limit) {
-            let look =
-                format!("The grid goes on with it; see how far it is: quorate-admin dbStatus {} -all", change.database);
-            let steps = steps.iter().map(|step| format!("Next: {}", plain::text(step))).chain([look]);
-            return Err(Failure::TimedOut { seconds: limit, state, hint: steps.collect::<Vec<_>>().join("\n  ") });
-        }
-        if state != last {
-            progress(&state);
-            last = state;
-        }
-        tokio::time::sleep(INTERVAL).await;
+        let look =
+            format!("The grid goes on with it; see how far it is: quorate-admin dbStatus {} -all", change.database);
+        let steps = steps.iter().map(|step| format!("Next: {}", plain::text(step))).chain([look]);
+        watch.pause(&state, &steps.collect::<Vec<_>>().join("\n  "), &mut progress).await?;
     }
 }
 
@@ -244,9 +233,7 @@ pub async fn until_disconnected(
     limit: u64,
     mut progress: impl FnMut(&str),
 ) -> Result<(), Failure> {
-    let start = Instant::now();
-    let mut answered = start;
-    let mut last = String::new();
+    let mut watch = Watch::new(limit);
     loop {
         let state = match disconnect_status(grid, &change.database).await {
             Ok(status) if status.sequence > change.sequence => {
@@ -258,7 +245,7 @@ pub async fn until_disconnected(
             }
             Ok(status) if status.sequence == change.sequence && status.overall == "Complete" => return Ok(()),
             Ok(status) => {
-                answered = Instant::now();
+                watch.hear();
                 let waiting = status.instances.iter().filter(|instance| {
                     // The message says why one is not waited for.
                     instance.status == "Disconnecting" && instance.message.is_empty()
@@ -267,25 +254,18 @@ pub async fn until_disconnected(
                     waiting.map(|instance| format!("{}.{}", instance.host, instance.instance)).collect();
                 format!("not yet reported done by {}", names.join(", "))
             }
-            Err(failure @ Failure::Unreachable { .. }) if limit == 0 && answered.elapsed() > PATIENCE => {
+            Err(failure @ Failure::Unreachable { .. }) if limit == 0 && watch.is_out_of_patience() => {
                 return Err(failure);
             }
             Err(Failure::Unreachable { .. }) => "no instance answers".to_owned(),
             Err(failure) => return Err(failure),
         };
-        if limit != 0 && start.elapsed() >= Duration::from_secs(limit) {
-            let hint = format!(
-                "The grid goes on with it; see how far it is: quorate-admin dbDisconnectStatus {0}; which sessions are left: \
-                 quorate-admin dbStatus {0} -connections",
-                change.database
-            );
-            return Err(Failure::TimedOut { seconds: limit, state, hint });
-        }
-        if state != last {
-            progress(&state);
-            last = state;
-        }
-        tokio::time::sleep(INTERVAL).await;
+        let hint = format!(
+            "The grid goes on with it; see how far it is: quorate-admin dbDisconnectStatus {0}; which sessions are left: \
+             quorate-admin dbStatus {0} -connections",
+            change.database
+        );
+        watch.pause(&state, &hint, &mut progress).await?;
     }
 }
 

@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use quorate_proto::admin as pb;
-use tokio::time::Instant;
 
-use super::distribution::{PROGRESS, refused};
-use super::{Session, note};
+use super::distribution::refused;
+use super::{Session, note, note_progress};
 use crate::cli::{BackupArgs, RestoreArgs, Transfer};
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
-use crate::wait::{INTERVAL, PATIENCE};
+use crate::wait::Watch;
 use crate::zone::Zone;
 use crate::{Exit, plain};
 
@@ -125,23 +124,17 @@ impl Session {
             "The grid goes on with it; see how far it is: quorate-admin dbBackup {}",
             plain::text(&now.database)
         );
-        let start = Instant::now();
-        let (mut answered, mut quiet_until, mut said) = (start, start + PROGRESS, String::new());
+        let mut watch = Watch::paced(transfer.wait.unwrap_or(0));
         while let Some(job) = now.jobs.iter().find(|job| is_awaited(job)) {
-            let state = plain::text(&progress(job)).into_owned();
-            if let Some(seconds) = transfer.wait.filter(|seconds| (1..=start.elapsed().as_secs()).contains(seconds)) {
-                return Err(Failure::TimedOut { seconds, state, hint });
-            }
-            if state != said && Instant::now() >= quiet_until {
-                note(&format!("  {state}"));
-                (said, quiet_until) = (state, Instant::now() + PROGRESS);
-            }
-            tokio::time::sleep(INTERVAL).await;
+            watch.pause(&progress(job), &hint, note_progress).await?;
             match self.grid.call(Kind::Question, super::LIMIT, look).await {
-                Ok(reply) => (now, answered) = (reply, Instant::now()),
+                Ok(reply) => {
+                    now = reply;
+                    watch.hear();
+                }
                 // It has a number if it is about the database, which may have been destroyed.
                 Err(Failure::Refused(refusal)) if refusal.number != 0 => return Err(Failure::Refused(refusal)),
-                Err(failure) if answered.elapsed() > PATIENCE => return Err(failure),
+                Err(failure) if watch.is_out_of_patience() => return Err(failure),
                 Err(_) => {}
             }
         }

@@ -7,20 +7,17 @@ use std::time::Duration;
 
 use quorate_proto::Refused;
 use quorate_proto::admin as pb;
-use tokio::time::Instant;
 
-use super::{Session, VERIFY_LIMIT, note, show};
+use super::{Session, VERIFY_LIMIT, note, note_progress, show};
 use crate::cli::{DistributeArgs, Manner};
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
-use crate::wait::{INTERVAL, PATIENCE};
+use crate::wait::Watch;
 use crate::zone::Zone;
 use crate::{Exit, plain};
 
 /// How long one request may take: rows are counted for some, and logs gone through.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Between two lines of progress at least.
-pub(super) const PROGRESS: Duration = Duration::from_secs(1);
 
 const LOST_SIGHT: &str = "Distribution failed, error message lost due to process failure";
 
@@ -155,26 +152,18 @@ impl Session {
         let request = pb::DbDistributeRequest { database: now.database.clone(), ..Default::default() };
         let name = plain::text(&request.database);
         let look = async |mut client: pb::AdminClient<_>| client.db_distribute(request.clone()).await;
-        let start = Instant::now();
-        let (mut answered, mut quiet_until, mut said) = (start, start + PROGRESS, String::new());
-        let goal = now.goal;
+        let hint = format!("The grid goes on with it; see how far it is: quorate-admin dbDistribute {name} -list");
+        let (goal, mut watch) = (now.goal, Watch::paced(seconds));
         while now.goal != 0 && now.version < goal {
-            let state = plain::text(&progress(&now)).into_owned();
-            if seconds != 0 && start.elapsed().as_secs() >= seconds {
-                let hint =
-                    format!("The grid goes on with it; see how far it is: quorate-admin dbDistribute {name} -list");
-                return Err(Failure::TimedOut { seconds, state, hint });
-            }
-            if state != said && Instant::now() >= quiet_until {
-                note(&format!("  {state}"));
-                (said, quiet_until) = (state, Instant::now() + PROGRESS);
-            }
-            tokio::time::sleep(INTERVAL).await;
+            watch.pause(&progress(&now), &hint, note_progress).await?;
             match self.grid.call(Kind::Question, super::LIMIT, look).await {
-                Ok(reply) => (now, answered) = (reply, Instant::now()),
+                Ok(reply) => {
+                    now = reply;
+                    watch.hear();
+                }
                 // It has a number if it is about the database, which may have been destroyed.
                 Err(Failure::Refused(refusal)) if refusal.number != 0 => return Err(Failure::Refused(refusal)),
-                Err(_) if answered.elapsed() > PATIENCE => {
+                Err(_) if watch.is_out_of_patience() => {
                     let hint =
                         format!("It goes on when management is back. Then: quorate-admin dbDistribute {name} -resync");
                     return Err(refused(LOST_SIGHT, hint));

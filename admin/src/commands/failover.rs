@@ -1,13 +1,12 @@
 //! The commands about leaders and what keeps them from failing over: `failoverLog`, `dbSwitch` and `configCheck`.
 
 use quorate_proto::{Refused, admin as pb};
-use tokio::time::Instant;
 
 use super::{LIMIT, Session};
 use crate::Exit;
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
-use crate::wait::INTERVAL;
+use crate::wait::Watch;
 use crate::zone::Zone;
 
 /// The number of the refusal of a configuration.
@@ -67,7 +66,8 @@ impl Session {
         let send = async |mut client: pb::AdminClient<_>| client.db_switch(request.clone()).await;
         // Said twice, it is the same.
         let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
-        let (start, question) = (Instant::now(), pb::DbStatusRequest { database: Some(reply.database.clone()) });
+        let (mut watch, question) =
+            (Watch::new(seconds), pb::DbStatusRequest { database: Some(reply.database.clone()) });
         let look = async |mut client: pb::AdminClient<_>| client.db_status(question.clone()).await;
         loop {
             let status = self.grid.call(Kind::Question, LIMIT, look).await?;
@@ -79,15 +79,12 @@ impl Session {
                 self.print(&reply, || led.iter().map(line).collect())?;
                 return Ok(Exit::Done);
             }
-            if seconds != 0 && start.elapsed().as_secs() >= seconds {
-                let state = format!("{} leads {} of {} replica sets", reply.instance, led.len(), reply.elements.len());
-                let hint = format!(
-                    "Leaders hand over once it can take it, and their large transactions have ended: quorate-admin dbStatus {} -details",
-                    reply.database
-                );
-                return Err(Failure::TimedOut { seconds, state, hint });
-            }
-            tokio::time::sleep(INTERVAL).await;
+            let state = format!("{} leads {} of {} replica sets", reply.instance, led.len(), reply.elements.len());
+            let hint = format!(
+                "Leaders hand over once it can take it, and their large transactions have ended: quorate-admin dbStatus {} -details",
+                reply.database
+            );
+            watch.pause(&state, &hint, |_| {}).await?;
         }
     }
 

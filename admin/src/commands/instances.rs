@@ -1,15 +1,12 @@
 //! The commands for whole instances.
 
-use std::time::Duration;
-
 use quorate_proto::admin as pb;
-use tokio::time::Instant;
 
 use super::{LIMIT, Session, show};
 use crate::Exit;
 use crate::cli::WaitArgs;
 use crate::client::{Failure, Kind};
-use crate::wait::INTERVAL;
+use crate::wait::Watch;
 
 impl Session {
     pub(super) async fn instance_stop(
@@ -26,7 +23,7 @@ impl Session {
         })?;
         let Some(seconds) = wait.wait.filter(|_| before.up) else { return Ok(Exit::Done) };
         // The operator may know no other instance than the one that stops.
-        let (grid, start) = (self.grid.with(&reply.others), Instant::now());
+        let (grid, mut watch) = (self.grid.with(&reply.others), Watch::new(seconds));
         let look = async |mut client: pb::AdminClient<_>| client.grid_display(pb::GridDisplayRequest {}).await;
         // Whoever supervises it may have started it again between two looks.
         let still_runs = |now: &pb::Instance| now.up && (now.number, now.since_ms) == (before.number, before.since_ms);
@@ -37,12 +34,8 @@ impl Session {
                 Ok(_) | Err(Failure::Unreachable { .. }) => break,
                 Err(failure) => return Err(failure),
             }
-            if seconds != 0 && start.elapsed() >= Duration::from_secs(seconds) {
-                let hint =
-                    format!("It stops after its drain_timeout, or at once with: quorate-admin instanceStop {name}");
-                return Err(Failure::TimedOut { seconds, state: format!("instance {name} still runs"), hint });
-            }
-            tokio::time::sleep(INTERVAL).await;
+            let hint = format!("It stops after its drain_timeout, or at once with: quorate-admin instanceStop {name}");
+            watch.pause(&format!("instance {name} still runs"), &hint, |_| {}).await?;
         }
         if !self.json {
             show(&format!("Instance {name} is stopped\n"))?;

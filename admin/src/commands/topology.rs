@@ -1,19 +1,13 @@
 //! The commands by which instances come and go, and their screens. Waiting only looks: the grid goes on without this program.
 
-use std::time::Duration;
-
 use quorate_proto::admin as pb;
-use tokio::time::Instant;
 
-use super::{LIMIT, Session, note, show};
+use super::{LIMIT, Session, note, note_progress, show};
 use crate::cli::{ApplyArgs, WaitArgs};
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
-use crate::wait::{INTERVAL, PATIENCE};
+use crate::wait::Watch;
 use crate::{Exit, plain};
-
-/// Between two lines of progress at least.
-const PROGRESS: Duration = Duration::from_secs(1);
 
 impl Session {
     pub(super) async fn model_change(&self, what: pb::ModelChangeRequest, how: ApplyArgs) -> Result<Exit, Failure> {
@@ -52,25 +46,19 @@ impl Session {
     ) -> Result<Exit, Failure> {
         let Some(seconds) = limit else { return Ok(Exit::Done) };
         let look = async |mut client: pb::AdminClient<_>| client.grid_balance(pb::GridBalanceRequest::default()).await;
-        let (start, mut now, mut said) = (Instant::now(), began.clone(), String::new());
-        let (mut answered, mut quiet_until) = (start, start + INTERVAL);
+        let hint = "The grid goes on with it; see how far it is: quorate-admin gridBalance";
+        let (mut now, mut watch) = (began.clone(), Watch::paced(seconds));
         while !is_complete(&now) {
-            let state = plain::text(&now.state).into_owned();
-            if seconds != 0 && start.elapsed().as_secs() >= seconds {
-                let hint = "The grid goes on with it; see how far it is: quorate-admin gridBalance".to_owned();
-                return Err(Failure::TimedOut { seconds, state, hint });
-            }
-            if state != said && Instant::now() >= quiet_until {
-                note(&format!("  {state}"));
-                (said, quiet_until) = (state, Instant::now() + PROGRESS);
-            }
-            tokio::time::sleep(INTERVAL).await;
+            watch.pause(&now.state, hint, note_progress).await?;
             // The instance that the operator named may be the one that goes.
             let up = now.instances.iter().filter(|instance| instance.status == "up");
             let grid = self.grid.with(&up.map(|instance| instance.peer_address.clone()).collect::<Vec<_>>());
             match grid.call(Kind::Question, LIMIT, look).await {
-                Ok(reply) => (now, answered) = (reply, Instant::now()),
-                Err(failure) if answered.elapsed() > PATIENCE => return Err(failure),
+                Ok(reply) => {
+                    now = reply;
+                    watch.hear();
+                }
+                Err(failure) if watch.is_out_of_patience() => return Err(failure),
                 Err(_) => "management does not answer".clone_into(&mut now.state),
             }
         }
