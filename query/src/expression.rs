@@ -12,11 +12,11 @@ use datafusion::arrow::array::ListArray;
 use datafusion::arrow::buffer::OffsetBuffer;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::arrow::row::{RowConverter, SortField};
-use datafusion::common::{Result as EngineResult, exec_err};
+use datafusion::common::Result as EngineResult;
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
-use quorate_sql::error::Error;
+use quorate_sql::error::{Error, SqlState};
 use quorate_sql::exec::StatementContext;
 use quorate_sql::plan::expression::{Expr, Scope, Slot};
 use quorate_sql::types::Type;
@@ -111,9 +111,6 @@ impl ScalarUDFImpl for Compiled {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> EngineResult<ColumnarValue> {
-        if self.shared.ended.load(Ordering::Relaxed) {
-            return exec_err!("the query has ended");
-        }
         let evaluate = || -> Result<ColumnarValue, Error> {
             let rows = args.number_rows;
             let columns = readers(&args.args, &self.arguments, rows)?;
@@ -121,6 +118,9 @@ impl ScalarUDFImpl for Compiled {
             let scope = self.shared.scope();
             let mut row = Vec::with_capacity(columns.len());
             for n in 0..rows {
+                if self.shared.ended.load(Ordering::Relaxed) {
+                    return Err(Error::new(SqlState::QUERY_CANCELED, "the query has ended"));
+                }
                 row.clear();
                 for column in &columns {
                     row.push(column.value(n)?);

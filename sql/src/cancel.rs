@@ -1,14 +1,15 @@
 //! Interrupting a statement: cancel requests and `statement_timeout`, both 57014, and the end of its memory.
 //!
 //! The running statement's future is polled inside [`interruptible`], which looks at the cancel flag and the deadline at each
-//! wake-up, without allocating. A commit is never interrupted: its outcome would be unknown.
+//! wake-up, without allocating. Expressions cannot wait, and look by [`CancelHandle::is_due`]. A commit is never interrupted: its outcome would be unknown.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use chrono::{DateTime, Utc};
 use futures::future::{BoxFuture, Either, select};
@@ -39,6 +40,28 @@ struct Shared {
     waker: AtomicWaker,
 }
 
+/// What the expressions of a statement are to know while it is polled.
+#[derive(Clone, Copy)]
+struct Polled {
+    deadline: Option<Instant>,
+    /// One of them was told to give up.
+    has_struck: bool,
+}
+
+thread_local! {
+    /// By thread and not by session: the query engine's threads may work for another cursor of it meanwhile.
+    static POLLED: Cell<Option<Polled>> = const { Cell::new(None) };
+}
+
+/// Ends a poll, also by a panic.
+struct Poller;
+
+impl Drop for Poller {
+    fn drop(&mut self) {
+        POLLED.set(None);
+    }
+}
+
 /// Cancels the statement that a session is running. Cheap to clone; usable from any thread.
 #[derive(Clone, Debug, Default)]
 pub struct CancelHandle(Arc<Shared>);
@@ -53,6 +76,16 @@ impl CancelHandle {
     /// Whether a cancel request has come since the statement began.
     pub(crate) fn is_cancelled(&self) -> bool {
         self.0.cancelled.load(Ordering::Relaxed)
+    }
+
+    /// Whether the statement that this thread is polling has to end. If so it ends with that interrupt, whatever its caller makes of the answer.
+    pub(crate) fn is_due(&self) -> bool {
+        let Some(Polled { deadline, .. }) = POLLED.get() else { return false };
+        let is_due = self.is_cancelled() || deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        if is_due {
+            POLLED.set(Some(Polled { deadline, has_struck: true }));
+        }
+        is_due
     }
 
     /// Forgets a request that came before a statement began.
@@ -75,16 +108,20 @@ pub(crate) enum Interrupt {
 }
 
 /// The moment at which a statement or a transaction has to end.
-pub(crate) struct Deadline(Mutex<BoxFuture<'static, ()>>);
+pub(crate) struct Deadline {
+    at: Instant,
+    /// The mutex is never locked; it makes streams that hold a deadline `Sync`.
+    sleep: Mutex<BoxFuture<'static, ()>>,
+}
 
 impl Deadline {
-    /// When `sleep` completes. The mutex is never locked; it makes streams that hold a deadline `Sync`.
-    pub(crate) fn new(sleep: BoxFuture<'static, ()>) -> Deadline {
-        Deadline(Mutex::new(sleep))
+    /// After `timeout` from now.
+    pub(crate) fn new(timer: &dyn Timer, timeout: Duration) -> Deadline {
+        Deadline { at: Instant::now() + timeout, sleep: Mutex::new(timer.sleep(timeout)) }
     }
 
     fn has_come(&mut self, context: &mut Context<'_>) -> bool {
-        self.0.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(context).is_ready()
+        self.sleep.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(context).is_ready()
     }
 }
 
@@ -97,8 +134,17 @@ pub(crate) fn interruptible<F: Future>(
     mut transaction: Option<&mut Deadline>,
     mut work: Pin<&mut F>,
 ) -> impl Future<Output = Result<F::Output, Interrupt>> {
+    let deadlines = [(&statement, Interrupt::StatementTimedOut), (&transaction, Interrupt::TransactionTimedOut)];
+    let first = deadlines.into_iter().filter_map(|(deadline, why)| Some((deadline.as_ref()?.at, why)));
+    let (deadline, why) = first.min_by_key(|(at, _)| *at).unzip();
     std::future::poll_fn(move |context| {
-        if let Poll::Ready(output) = work.as_mut().poll(context) {
+        let _poller = Poller;
+        POLLED.set(Some(Polled { deadline, has_struck: false }));
+        let polled = work.as_mut().poll(context);
+        if POLLED.get().is_some_and(|polled| polled.has_struck) {
+            return Poll::Ready(Err(why.filter(|_| !cancel.is_cancelled()).unwrap_or(Interrupt::Cancelled)));
+        }
+        if let Poll::Ready(output) = polled {
             return Poll::Ready(Ok(output));
         }
         // Register before looking, else a request between the two would be lost.

@@ -36,7 +36,6 @@ pub use select::{SelectStream, compare_values as order_of};
 pub use verify::IndexReport;
 pub use write::{Written, change, insert};
 
-use crate::cancel::CancelHandle;
 use crate::error::{Error, SqlState};
 use crate::plan::Plan;
 use crate::plan::binder::Prerequisite;
@@ -62,8 +61,6 @@ pub struct Run {
     pub work_memory: usize,
     /// Whether it can be left to the commit to find keys that are taken: that is part of the statement, and is repeated if it loses.
     pub commits: bool,
-    /// Looked at between batches.
-    pub cancel: CancelHandle,
     /// Runs what the stages of a compiled plan cannot.
     pub engine: Arc<dyn relational::Engine>,
 }

@@ -7,6 +7,7 @@ use futures::FutureExt as _;
 
 use super::Build;
 use super::deferred::Deferred;
+use crate::cancel::CancelHandle;
 use crate::catalog::{Catalog, PUBLIC, Rights, Table, oids};
 use crate::context::{EvalContext, SequenceCall, SessionCall};
 use crate::coordination::{Coordination, Lock, Mark};
@@ -44,6 +45,7 @@ pub struct StatementContext {
     /// The database, which knows of others.
     pub database: Arc<dyn Database>,
     pub(crate) read_only: bool,
+    pub(crate) cancel: CancelHandle,
     pub(crate) remembered: Arc<Remembered>,
 }
 
@@ -110,6 +112,10 @@ impl Identity {
 }
 
 impl EvalContext for StatementContext {
+    fn check_interrupt(&self) -> Result<(), Error> {
+        if self.cancel.is_due() { Err(Error::new(SqlState::QUERY_CANCELED, "canceling statement")) } else { Ok(()) }
+    }
+
     fn transaction_timestamp(&self) -> i64 {
         self.transaction_timestamp
     }

@@ -289,7 +289,7 @@ impl TableReader {
                     };
                     found.push(Found { placement, row: decode(access, &stored.value)?, key: stored.key });
                 }
-                if run.cancel.is_cancelled() || found.len() > BATCH_ROWS {
+                if run.context.cancel.is_cancelled() || found.len() > BATCH_ROWS {
                     // Pages may come from memory without a wait; let interrupts be seen.
                     crate::cancel::yield_now().await;
                 }

@@ -93,10 +93,12 @@ fn parse(pattern: &str) -> Vec<Item<'_>> {
 }
 
 fn keyword(text: &str) -> Option<&'static str> {
+    let first = text.bytes().next().filter(u8::is_ascii_alphabetic)?;
+    let near = || KEYWORDS.iter().filter(move |key| key.as_bytes()[0].eq_ignore_ascii_case(&first));
     // Exactly as written first, so that Month, MONTH and month differ; then in any case for what has digits only.
-    KEYWORDS.iter().find(|key| text.starts_with(**key)).copied().or_else(|| {
+    near().find(|key| text.starts_with(**key)).copied().or_else(|| {
         let matches = |key: &&&str| text.get(..key.len()).is_some_and(|head| head.eq_ignore_ascii_case(key));
-        KEYWORDS.iter().filter(matches).max_by_key(|key| key.len()).copied()
+        near().filter(matches).max_by_key(|key| key.len()).copied()
     })
 }
 
@@ -138,6 +140,7 @@ pub(super) fn to_char_timestamp(context: Context<'_>, a: &[Value]) -> Result<Val
         match item {
             Item::Text(text) => out.push_str(text),
             Item::Key { key, plain, ordinal: ending } => {
+                context.check_interrupt()?;
                 let written = write_key(key, plain, &moment)?;
                 if let Some(capitals) = ending {
                     let ending = ordinal(&written);

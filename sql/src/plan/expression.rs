@@ -34,6 +34,16 @@ impl<'a> Scope<'a> {
     }
 }
 
+/// Looks for an interrupt before an operator or a cast whose work grows with its operand: a batch of rows may take minutes.
+fn check_before(operand: &Value, scope: &Scope<'_>) -> Result<(), Error> {
+    match operand {
+        Value::Text(_) | Value::Char(_) | Value::Bytes(_) | Value::Array(_) | Value::Numeric(_) => {
+            scope.context.check_interrupt()
+        }
+        _ => Ok(()),
+    }
+}
+
 /// What working out something before the first row has come to.
 #[derive(Clone, Debug)]
 pub enum Slot {
@@ -263,6 +273,7 @@ impl Expr {
             Expr::Binary(binary) => {
                 let (op, left, right) = &**binary;
                 let left = left.value(scope, row)?;
+                check_before(&left, scope)?;
                 if op.op == BinaryOp::Concat && matches!(op.result, Type::Array(_)) {
                     // What NULL means there, these operators say themselves.
                     return (op.eval)(scope.context, &left, &*right.value(scope, row)?).map(Cow::Owned);
@@ -277,6 +288,7 @@ impl Expr {
                     arguments.iter().map(|argument| argument.eval(scope, row)).collect::<Result<_, _>>()?;
                 // To measure an array takes as long as to go through it: functions that do that ask themselves.
                 arguments.iter().filter(|value| !matches!(value, Value::Array(_))).try_for_each(Value::admit_copy)?;
+                scope.context.check_interrupt()?;
                 function.call(scope.context, &arguments)?
             }
             Expr::Cast(cast) => {
@@ -284,6 +296,7 @@ impl Expr {
                 if !matches!((&operand, &cast.0.to), (Value::Array(_), Type::Array(_))) {
                     operand.admit_copy()?;
                 }
+                check_before(&operand, scope)?;
                 cast.0.apply(scope.context, operand)?
             }
             Expr::And(operands) => {

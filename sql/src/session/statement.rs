@@ -84,6 +84,7 @@ impl Surroundings {
             identity: self.identity.clone(),
             catalog: catalog.clone(),
             read_only: self.read_only,
+            cancel: self.cancel.clone(),
             remembered: self.remembered.clone(),
             database: self.database.clone(),
         }
@@ -140,7 +141,7 @@ impl Session {
 
     /// The deadline of a statement that begins now.
     pub(super) fn deadline(&self) -> Option<Deadline> {
-        self.settings.statement_timeout().map(|timeout| Deadline::new(self.environment.timer.sleep(timeout)))
+        self.settings.statement_timeout().map(|timeout| Deadline::new(&*self.environment.timer, timeout))
     }
 
     /// Runs one statement. An error has failed or ended the transaction when it comes out.
@@ -484,7 +485,6 @@ pub(super) async fn plan(
                 work_memory: surroundings.work_memory,
                 engine: surroundings.engine.clone(),
                 commits: surroundings.commits && !repeated && (alone || isolation == Isolation::Serializable),
-                cancel: surroundings.cancel.clone(),
             }));
         }
     }

@@ -97,7 +97,7 @@ impl Session {
             deadline: self
                 .settings
                 .transaction_timeout()
-                .map(|timeout| Deadline::new(self.environment.timer.sleep(timeout))),
+                .map(|timeout| Deadline::new(&*self.environment.timer, timeout)),
         })
     }
 

@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
-const STATEMENTS: u64 = 20_000;
+const STATEMENTS: u64 = 50_000;
 /// Many times the timeout: the machine may be slow.
 const LIMIT: Duration = Duration::from_secs(10);
 
