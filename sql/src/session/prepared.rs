@@ -1,9 +1,10 @@
 //! Statements that are parsed, planned and kept.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use quorate_budget::Kept;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::answer::Column;
 use crate::catalog::Catalog;
@@ -17,6 +18,10 @@ use crate::types::Type;
 
 /// Texts kept a session.
 const TEXTS_MAX: usize = 256;
+/// So many take less than every session may hold.
+const TEXTS_SPARED: usize = 16;
+/// Of so many it knows that they have come before.
+const SEEN_MAX: usize = 4 * TEXTS_MAX;
 /// Longer texts are not kept: they hold data and come once.
 const TEXT_BYTES_MAX: usize = 16 << 10;
 
@@ -158,11 +163,14 @@ type CompiledScript = Arc<[Arc<Compiled>]>;
 /// Those that the client gave.
 type ParameterTypes = Vec<Option<Type>>;
 
-/// Texts that were parsed already. The least lately used go first.
+/// Texts that were parsed already, and have come twice: those with their data in them would fill it, and a session that holds much is refused when memory is short.
+/// The least lately used go first.
 #[derive(Default)]
 pub(super) struct Cache {
     scripts: HashMap<Arc<str>, Entry<CompiledScript>>,
     prepared: HashMap<Arc<str>, Entry<(ParameterTypes, Arc<Prepared>)>>,
+    /// Hashes of texts.
+    seen: HashSet<u64>,
     clock: u64,
 }
 
@@ -177,6 +185,7 @@ impl Cache {
     /// # Errors
     /// What parsing reports.
     pub(super) fn script(&mut self, sql: &str) -> Result<Arc<[Arc<Compiled>]>, Error> {
+        self.give_way();
         self.clock += 1;
         if let Some(entry) = self.scripts.get_mut(sql) {
             entry.used = self.clock;
@@ -184,12 +193,15 @@ impl Cache {
         }
         let statements: Arc<[Arc<Compiled>]> =
             parse(sql)?.into_iter().map(|parsed| Arc::new(Compiled::new(parsed, &[]))).collect();
-        keep(&mut self.scripts, sql, self.clock, statements.clone());
+        if self.admits(sql) {
+            keep(&mut self.scripts, sql, self.clock, statements.clone());
+        }
         Ok(statements)
     }
 
     /// A statement prepared before, from the same text with the same types.
     pub(super) fn prepared(&mut self, sql: &str, types: &[Option<Type>]) -> Option<Arc<Prepared>> {
+        self.give_way();
         self.clock += 1;
         let entry = self.prepared.get_mut(sql).filter(|entry| entry.value.0 == types)?;
         entry.used = self.clock;
@@ -198,7 +210,24 @@ impl Cache {
 
     /// Keeps a prepared statement.
     pub(super) fn keep_prepared(&mut self, sql: &str, types: &[Option<Type>], prepared: &Arc<Prepared>) {
-        keep(&mut self.prepared, sql, self.clock, (types.to_vec(), prepared.clone()));
+        if self.admits(sql) {
+            keep(&mut self.prepared, sql, self.clock, (types.to_vec(), prepared.clone()));
+        }
+    }
+
+    fn admits(&mut self, sql: &str) -> bool {
+        if self.seen.len() >= SEEN_MAX {
+            self.seen.clear();
+        }
+        sql.len() <= TEXT_BYTES_MAX && !self.seen.insert(xxh3_64(sql.as_bytes()))
+    }
+
+    /// Forgets everything if its session is not far from being refused memory. To be called before a text is looked up.
+    fn give_way(&mut self) {
+        let holds_much = self.scripts.len() + self.prepared.len() > TEXTS_SPARED;
+        if holds_much && quorate_budget::admit(quorate_budget::limit() / 8).is_err() {
+            self.clear();
+        }
     }
 
     /// Forgets everything: DISCARD PLANS.
@@ -209,9 +238,6 @@ impl Cache {
 }
 
 fn keep<T>(entries: &mut HashMap<Arc<str>, Entry<T>>, sql: &str, clock: u64, value: T) {
-    if sql.len() > TEXT_BYTES_MAX {
-        return;
-    }
     if entries.len() >= TEXTS_MAX {
         // Half of them at once, so that looking for the oldest is rare.
         let mut ages: Vec<u64> = entries.values().map(|entry| entry.used).collect();
@@ -244,11 +270,16 @@ mod tests {
         let mut cache = Cache::default();
         for n in 0..TEXTS_MAX * 3 {
             cache.script("select 1").expect("parses");
-            cache.script(&format!("select {n} + 1")).expect("parses");
+            for _ in 0..2 {
+                cache.script(&format!("select {n} + 1")).expect("parses");
+            }
             assert!(cache.scripts.len() <= TEXTS_MAX);
         }
-        assert!(cache.scripts.contains_key("select 1"));
-        cache.script(&format!("select '{}'", "x".repeat(TEXT_BYTES_MAX))).expect("parses");
+        cache.script("select 2").expect("parses");
+        assert!(cache.scripts.contains_key("select 1") && !cache.scripts.contains_key("select 2"));
+        for _ in 0..2 {
+            cache.script(&format!("select '{}'", "x".repeat(TEXT_BYTES_MAX))).expect("parses");
+        }
         assert!(cache.scripts.keys().all(|text| text.len() <= TEXT_BYTES_MAX));
     }
 }
