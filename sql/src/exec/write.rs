@@ -108,7 +108,7 @@ pub async fn insert(plan: &InsertPlan, run: &Run, transaction: &mut dyn Transact
         }
         InsertSource::Query(query, whole) => {
             let filled = |rows: &[Row]| rows.iter().map(|row| evaluate(whole, run, row)).collect::<Result<_, _>>();
-            let from_itself = reads(query, plan.target.table.id);
+            let from_itself = plan.reads_itself && goes_on_reading(query, plan.target.table.id);
             let mut kept: Vec<Row> = Vec::new();
             let mut kept_bytes = 0;
             let mut stream = SelectStream::new(query, run)?;
@@ -132,12 +132,12 @@ pub async fn insert(plan: &InsertPlan, run: &Run, transaction: &mut dyn Transact
     changes.finish(transaction).await
 }
 
-/// Whether a query's rows come from this table.
-fn reads(query: &SelectPlan, table: u32) -> bool {
+/// Whether a query may read a table that it names after its first row has come out. Plain subqueries of expressions are worked out before.
+fn goes_on_reading(query: &SelectPlan, table: u32) -> bool {
     match &query.source {
         Source::Table(access) => access.table.id == table,
-        Source::Subquery(inner, _) => reads(inner, table),
-        // Which of its leaves are still read when the first row comes out, only the engine knows.
+        Source::Subquery(inner, _) => goes_on_reading(inner, table),
+        // Which of its leaves are still read then, only the engine knows.
         Source::Relational(_) | Source::Locked(_) => true,
         _ => false,
     }

@@ -79,6 +79,11 @@ impl Binder<'_> {
         self.need(table, privileges, On::Columns(named));
     }
 
+    /// Whether anything that is bound so far reads a table.
+    pub(super) fn reads(&self, table: &Table) -> bool {
+        self.needs.iter().any(|need| need.table.id == table.id && need.privileges == Privileges::SELECT)
+    }
+
     /// The relation of a table that is read: `on` says whether SELECT is needed even if no column is named.
     pub(super) fn reading(&mut self, table: &Arc<Table>, alias: Option<String>, on: fn(Named) -> On) -> Relation {
         let named = Named::default();

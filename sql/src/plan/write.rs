@@ -47,6 +47,8 @@ pub struct InsertPlan {
     pub target: Arc<Target>,
     /// Where rows come from.
     pub source: InsertSource,
+    /// Whether the source reads the table that gets its rows.
+    pub reads_itself: bool,
     /// ON CONFLICT.
     pub upsert: Option<Upsert>,
     /// RETURNING.
@@ -181,6 +183,7 @@ impl Binder<'_> {
             None => InsertSource::Rows(vec![self.defaults(&table, &[])?]),
             Some(query) => self.insert_source(query, more_rows, &table, &columns, !named.is_empty(), *overriding)?,
         };
+        let reads_itself = self.reads(&table);
         let alias = insert.table_alias.as_ref().map(|alias| fold(&alias.alias));
         let upsert = match &insert.on {
             Some(ast::OnInsert::OnConflict(conflict)) => {
@@ -190,7 +193,7 @@ impl Binder<'_> {
             None => None,
         };
         let returning = insert.returning.as_ref().map(|items| self.over_row(&table, alias, items)).transpose()?;
-        Ok(InsertPlan { target: self.target(table)?, source, upsert, returning })
+        Ok(InsertPlan { target: self.target(table)?, source, reads_itself, upsert, returning })
     }
 
     /// What INSERT puts into a column for which it has a `value`.

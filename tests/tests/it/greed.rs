@@ -1,10 +1,16 @@
 //! No statement takes an instance's memory, and what sessions take can be seen in SQL.
 
+use std::cell::Cell;
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
 use anyhow::ensure;
-use futures::{StreamExt as _, TryStreamExt as _};
+use bytes::Bytes;
+use futures::{SinkExt as _, StreamExt as _, TryStreamExt as _};
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::sql::Session;
 use quorate_tests::wait::eventually;
+use tokio_postgres::Client;
 
 /// The statements of `tests/greedy.sql`, each with its SQLSTATE.
 fn greedy() -> Vec<(&'static str, String)> {
@@ -21,11 +27,72 @@ fn is_like(given: &str, code: &str) -> bool {
     given == code || (given, code) == ("53100", "53200")
 }
 
+/// A statement that begins with the name of a way in brackets is sent in that way.
+async fn send(client: &Client, statement: &str) -> Result<(), tokio_postgres::Error> {
+    let megabyte = "x".repeat(1 << 20);
+    let (way, statement) =
+        statement.strip_prefix('[').and_then(|rest| rest.split_once("] ")).unwrap_or(("", statement));
+    match way {
+        "" => client.batch_execute(statement).await,
+        "copy out" => client.copy_out(statement).await?.try_for_each(async |_| Ok(())).await,
+        "line without end" => {
+            let (mut sink, piece) = (pin!(client.copy_in(statement).await?), Bytes::from(megabyte).slice(..1 << 16));
+            for _ in 0..12_000 {
+                sink.send(piece.clone()).await?;
+            }
+            sink.finish().await.map(drop)
+        }
+        "long parameter" => client.execute(statement, &[&megabyte.repeat(15)]).await.map(drop),
+        "prepared without end" => {
+            let mut kept = Vec::new();
+            loop {
+                kept.push(client.prepare(statement).await?);
+            }
+        }
+        "cursors without end" => {
+            client.batch_execute("BEGIN").await?;
+            for number in 0_u64.. {
+                client.execute(&format!("DECLARE c{number} CURSOR FOR {statement}"), &[&megabyte]).await?;
+            }
+            Ok(())
+        }
+        "slow reader" => {
+            client.batch_execute("SET statement_timeout = 300").await?;
+            let (mut rows, began) = (pin!(client.simple_query_raw(statement).await?), Instant::now());
+            while rows.try_next().await?.is_some() {
+                if began.elapsed() < Duration::from_secs(1) {
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+            }
+            Ok(())
+        }
+        other => panic!("no way is called {other}"),
+    }
+}
+
+async fn bind_without_end(client: &mut Client, statement: &str) -> Result<(), tokio_postgres::Error> {
+    let (block, megabyte, mut kept) = (client.transaction().await?, "x".repeat(1 << 20), Vec::new());
+    let statement = block.prepare(statement).await?;
+    loop {
+        kept.push(block.bind(&statement, &[&megabyte]).await?);
+    }
+}
+
+/// Reads and writes a row without any error, until it is dropped.
+async fn stand_by(mut session: Session, rounds: &Cell<u64>) {
+    loop {
+        let round = rounds.get().to_string();
+        session.batch(&format!("UPDATE greedy SET v = '{round}' WHERE id = 0")).await.unwrap();
+        assert_eq!(session.value("SELECT v FROM greedy WHERE id = 0").await.unwrap(), round);
+        rounds.set(rounds.get() + 1);
+    }
+}
+
 async fn code_of(mut session: Session, statement: &str) -> String {
     let client = session.client().await.unwrap();
-    let ended = match statement.starts_with("COPY") {
-        true => async { client.copy_out(statement).await?.try_for_each(async |_| Ok(())).await }.await,
-        false => client.batch_execute(statement).await,
+    let ended = match statement.strip_prefix("[portals without end] ") {
+        Some(statement) => bind_without_end(client, statement).await,
+        None => send(client, statement).await,
     };
     ended.map_or_else(
         |error| error.code().map_or_else(|| error.to_string(), |code| code.code().to_owned()),
@@ -55,19 +122,30 @@ async fn greedy_statements_fail_alone_and_eight_at_once_within_the_stated_memory
         .batch("CREATE TABLE greedy (id int PRIMARY KEY, v text); INSERT INTO greedy VALUES (0, 'here')")
         .await
         .unwrap();
-    let bound = (2 * 256 + 256) << 20;
-    for (code, statement) in greedy() {
-        let (given, peak) = (code_of(grid.session(1), &statement).await, grid.instance(1).peak_memory());
-        println!("{} MiB after {statement:.60}", peak >> 20);
-        assert!(is_like(&given, code) && peak < bound, "{statement:.200}: {given}, {} MiB", peak >> 20);
-    }
-    let gateways = grid.gateways();
-    let beside_others = async |(code, statement): (&str, String)| {
-        let given = code_of(gateways.only(0), &statement).await;
-        assert!(is_like(&given, code) || given == "53200", "{statement:.200}: {given}");
-        assert_eq!(gateways.only(0).value("SELECT v FROM greedy WHERE id = 0").await.unwrap(), "here");
+    let (bound, gateways, rounds) = ((2 * 256 + 256) << 20, grid.gateways(), Cell::new(0));
+    let greed = async {
+        for (code, statement) in greedy() {
+            let (before, began) = (rounds.get(), Instant::now());
+            let (given, peak) = (code_of(gateways.only(0), &statement).await, grid.instance(1).peak_memory());
+            println!(
+                "{} MiB, {} rounds of another in {:?}: {statement:.60}",
+                peak >> 20,
+                rounds.get() - before,
+                began.elapsed()
+            );
+            assert!(is_like(&given, code) && peak < bound, "{statement:.200}: {given}, {} MiB", peak >> 20);
+            assert!(rounds.get() > before || began.elapsed() < SETTLE / 10, "{statement:.200} has held up another");
+        }
+        let beside_others = async |(code, statement): (&str, String)| {
+            let given = code_of(gateways.only(0), &statement).await;
+            assert!(is_like(&given, code) || given == "53200", "{statement:.200}: {given}");
+        };
+        futures::stream::iter(greedy()).for_each_concurrent(8, beside_others).await;
     };
-    futures::stream::iter(greedy()).for_each_concurrent(8, beside_others).await;
+    tokio::select! {
+        () = greed => assert!(rounds.get() > 100),
+        () = stand_by(gateways.only(0), &rounds) => {}
+    }
     let peak = grid.instance(1).peak_memory();
     assert!(peak < bound, "{} MiB", peak >> 20);
     // A wide value has other queries begin anew with smaller batches.
@@ -107,6 +185,12 @@ async fn an_insert_of_very_many_values_has_room_and_is_read_like_a_short_one() {
     let rest = ", (0, DEFAULT, upper('x'), (SELECT 3)) ON CONFLICT (id) DO NOTHING RETURNING a || b || c";
     let rows = session.rows(&insert(5000, rest)).await.unwrap();
     assert_eq!((rows.len(), rows[4998][0].as_deref()), (4999, Some("7X3")));
+    // Only a source that reads the table itself is held.
+    let joined = "INSERT INTO t (id, b) SELECT -g - 1, repeat('x', 300) FROM generate_series(1, 80000) g JOIN generate_series(1, 80000) h ON g = h";
+    session.batch(joined).await.unwrap();
+    let doubled = "WITH w AS (SELECT id FROM t WHERE id > 0) INSERT INTO t (id) SELECT a.id + 5000 FROM w a JOIN generate_series(1, 9000) g ON g = a.id";
+    session.batch(doubled).await.unwrap();
+    assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 90_001);
     session.batch("TRUNCATE t").await.unwrap();
     session.batch(&insert(200_000, "")).await.unwrap();
     assert_eq!(session.number("SELECT sum(a) FROM t").await.unwrap(), 200_000);
