@@ -110,10 +110,11 @@ def maker(server, workload, seconds, protocol, logs):
     return Sysbench(server, workload, seconds) if workload in SYSBENCH else Pgbench(server, workload, seconds, protocol, logs)
 
 
-def logged(path, throttled=False):
-    """Latencies in milliseconds of a log of pgbench; a failed transaction has a word in its place. If it was `throttled`, without the wait to begin."""
+def logged(path, throttled=False, scripts=None):
+    """Latencies in milliseconds of a log of pgbench, of all its `scripts` or those with these numbers; a failed transaction has a word in its place. If it was
+    `throttled`, without the wait to begin."""
     with open(path, encoding="utf-8") as file:
         for line in file:
             fields = line.split()
-            if len(fields) > 2 and fields[2].isdigit():
+            if len(fields) > 2 and fields[2].isdigit() and (scripts is None or int(fields[3]) in scripts):
                 yield (int(fields[2]) - (int(fields[6]) if throttled else 0)) / 1000

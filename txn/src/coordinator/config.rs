@@ -24,7 +24,7 @@ pub struct Config {
     pub heartbeat: Duration,
     /// Between two signs of life to every other set; they carry the watermark and the oldest snapshot.
     pub heartbeat_idle: Duration,
-    /// Writes that one transaction buffers, in bytes; above it they stream to their sets as staged batches.
+    /// The most that one transaction buffers, in bytes; then even what a savepoint takes back streams to its sets as staged batches.
     pub transaction_memory: usize,
     /// Bytes of one staged batch, at most [`STAGED_BATCH_BYTES_MAX`](crate::protocol::STAGED_BATCH_BYTES_MAX).
     pub staged_batch: usize,

@@ -119,6 +119,7 @@ impl ReplicaSet {
         let mut taken = Vec::with_capacity(keys.len());
         for key in keys {
             loop {
+                let looked_at = self.leading()?.locks.staged;
                 let stager = self.staged_by_others(txn, &[Span::key(key.clone())])?.map(|staged| staged.txn);
                 let prepared = {
                     let mut state = self.leading_state()?;
@@ -126,6 +127,10 @@ impl ReplicaSet {
                     let locks = &mut leader(&mut state).locks;
                     let Some(holder) = stager.or_else(|| locks.in_the_way(txn, &key, request.mode == LockMode::Shared))
                     else {
+                        // Else it may be free only because its holder has staged it meanwhile.
+                        if locks.staged != looked_at {
+                            continue;
+                        }
                         locks.lock_key(self.now(), txn, &request.patience, &key, request.mode == LockMode::Shared);
                         taken.push(key);
                         break;

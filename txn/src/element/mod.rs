@@ -91,6 +91,8 @@ pub struct Options {
     pub recent_commits_max: usize,
     /// The most staged writes that are installed with one tick; with 0 only those that are in somebody's way.
     pub install_writes: u32,
+    /// How long after its commit a transaction that is alone in the backlog is left there: what it has written is still being flushed, and is often read next.
+    pub install_rest: Duration,
     /// Understands the programs of scans.
     pub programs: Arc<dyn Programs>,
     /// Called when this element can no longer be trusted: the process must end.
@@ -114,6 +116,7 @@ impl Default for Options {
             watermark_interval: Duration::from_secs(1),
             recent_commits_max: 32_768,
             install_writes: 8192,
+            install_rest: Duration::from_secs(2),
             programs: Arc::new(NoPrograms),
             on_fatal: Arc::new(|fatal| tracing::error!(%fatal, "an element can no longer be trusted")),
             breaks: Breaks {
@@ -348,6 +351,11 @@ impl ReplicaSet {
     /// Position of the last entry applied; at the start it may be ahead of the raft state.
     pub fn applied(&self) -> LogIndex {
         self.state.lock().applied
+    }
+
+    /// How many transactions have ended here since it was opened; one over several sets counts by its share.
+    pub fn transactions_ended(&self) -> f64 {
+        self.state.lock().ended
     }
 
     /// Makes all that was applied before the call durable, and returns the raft state that is then on disk: the log up to

@@ -56,6 +56,10 @@ pub(crate) struct State {
     pub(crate) recent: Recent,
     /// When rows were last written.
     pub(crate) written: Timestamp,
+    /// Transactions that have ended since the element was opened; one over several sets counts by its share.
+    pub(crate) ended: f64,
+    /// When the last one with staged writes was committed, by the monotonic clock.
+    pub(crate) backlog_grew: Duration,
     /// Rows that were discarded, and still take room.
     pub(crate) discarded: Vec<std::ops::Range<Bytes>>,
     /// Staged writes have come or gone since their room was last looked at.
@@ -196,6 +200,8 @@ impl State {
             intents: Claims::default(),
             recent: Recent::new(replicated.logged, options.recent_commits_max),
             written: replicated.logged,
+            ended: 0.0,
+            backlog_grew: Duration::ZERO,
             discarded: Vec::new(),
             has_staged: true,
             leader: None,
@@ -277,8 +283,11 @@ impl State {
     }
 
     fn end(&mut self, txn: TxnId, outcome: Outcome, at: Timestamp, keys: Vec<Bytes>, staged: bool, now: Duration) {
-        self.prepared.remove(&txn);
+        self.ended += 1.0 / self.prepared.remove(&txn).map_or(1, |prepared| prepared.participants.len().max(1)) as f64;
         self.intents.remove(txn);
+        if staged {
+            self.backlog_grew = now;
+        }
         if matches!(outcome, Outcome::Committed(_)) {
             self.written = self.written.max(at);
             // Only a leader validates; a new one asks the store about what came before its time.

@@ -42,7 +42,7 @@ impl ReplicaSet {
                 self.drop_silent(&mut state, log, now);
                 self.propose_upkeep(&mut state, log, now);
                 self.propose_level(&mut state, log, now);
-                self.propose_install(&mut state, log);
+                self.propose_install(&mut state, log, now);
                 // Until the log knows of a loss, the answers of the others may be taken for more than they say.
                 if self.propose_view(&mut state, log, now) { Vec::new() } else { self.in_doubt(&state, now) }
             }
@@ -167,8 +167,11 @@ impl ReplicaSet {
     }
 
     /// One chunk at a time, so that nobody waits behind more; a larger one when the backlog grows.
-    fn propose_install(&self, state: &mut State, log: &Arc<dyn ReplicaLog>) {
+    fn propose_install(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) {
         let (Some(leader), Some(backlog)) = (&mut state.leader, self.store.backlog()) else { return };
+        if backlog.len() == 1 && now < state.backlog_grew + self.options.install_rest {
+            return;
+        }
         let pace = self.install_pace.load(Ordering::Relaxed).max(INSTALL_WRITES_LEAST);
         let writes = pace.saturating_mul(backlog.len().min(HURRY_MAX) as u32).min(self.options.install_writes);
         // Without room for the older versions of its rows, a transaction waits until nobody can ask for them.

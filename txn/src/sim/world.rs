@@ -248,6 +248,7 @@ impl World {
         options.recent_commits_max = *rng.pick(&[1, 4, 65_536]);
         options.programs = Arc::new(workload::Condition);
         options.install_writes = (seed % 3) as u32;
+        options.install_rest = Duration::from_millis(seed % 2 * 20);
         let mut seats = Vec::new();
         for (number, set) in sets.iter().enumerate() {
             let ahead = if straddle && number == 0 && rng.chance(70) { 100_000 } else { 0 };

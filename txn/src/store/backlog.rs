@@ -71,8 +71,11 @@ pub(super) struct SharedBacklog {
 }
 
 /// Versions that a scan has read ahead.
+#[derive(Default)]
 struct Ahead {
-    versions: Vec<(Bytes, Vec<u8>)>,
+    bytes: Vec<u8>,
+    /// Where each key begins, where its version does, and where that ends.
+    places: Vec<[usize; 3]>,
     /// Where it goes on, unless these are all.
     resume: Option<Bytes>,
 }
@@ -134,8 +137,9 @@ impl Store {
         let (reverse, mut most, mut from) = (range.reverse, AHEAD.0, None::<Bytes>);
         loop {
             let rest = from.as_deref().map_or(range, |from| range.split(from).1);
-            let Ahead { versions, resume } = self.read_ahead(backlog, rest, most)?;
-            let (mut ahead, mut flow) = (versions.iter().peekable(), ControlFlow::Continue(()));
+            let Ahead { bytes, places, resume } = self.read_ahead(backlog, rest, most)?;
+            let versions = places.iter().map(|[key, version, end]| (&bytes[*key..*version], &bytes[*version..*end]));
+            let (mut ahead, mut flow) = (versions.peekable(), ControlFlow::Continue(()));
             let piece = resume.as_deref().map_or(rest, |resume| rest.split(resume).0);
             self.gaps.scan(&*self.kv, piece, snapshot, &mut |key, installed| {
                 let is_due = |other: &[u8]| if reverse { other >= key } else { other <= key };
@@ -160,7 +164,7 @@ impl Store {
 
     /// The uninstalled versions among the first staged writes of a range.
     fn read_ahead(&self, backlog: &Backlog, range: KeyRange<'_>, most: usize) -> Result<Ahead, StoreError> {
-        let mut ahead = Ahead { versions: Vec::new(), resume: None };
+        let mut ahead = Ahead::default();
         let clipped = backlog.values().filter(|left| left.committed.is_some()).filter_map(|left| {
             let start = range.start.map_or(&*left.start, |start| start.max(&left.start));
             let end = range.end.map_or(&*left.end, |end| end.min(&left.end));
@@ -169,9 +173,13 @@ impl Store {
         let Some((start, end)) = clipped.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1))) else { return Ok(ahead) };
         let (mut met, mut bytes) = (0, 0);
         self.kv.scan(Family::Staged, KeyRange { start: Some(start), end: Some(end), ..range }, &mut |key, entry| {
-            ahead
-                .versions
-                .extend(self.version_of(backlog, entry)?.map(|version| (Bytes::copy_from_slice(key), version)));
+            let (txn, value) = record::decode_staged(entry).map_err(|_| self.malformed(Family::Staged))?;
+            if let Some(head) = backlog.get(&txn).and_then(|left| left.head(txn, value.is_none())) {
+                let start = ahead.bytes.len();
+                ahead.bytes.extend_from_slice(key);
+                head.encode_to(value, &mut ahead.bytes);
+                ahead.places.push([start, start + key.len(), ahead.bytes.len()]);
+            }
             (met, bytes) = (met + 1, bytes + entry.len());
             if met < most && bytes < AHEAD_BYTES {
                 return Ok(ControlFlow::Continue(()));

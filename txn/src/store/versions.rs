@@ -18,6 +18,9 @@ use crate::clock::Timestamp;
 use crate::protocol::{ANSWER_BYTES, LockedRow, ReadAnswer, ReadOp, ReadResult, Span, TxnId};
 use crate::traits::Programs;
 
+/// A page ends behind so many staged writes of others: else each would go through all that are left.
+pub(crate) const FOREIGN_STAGED_MAX: usize = 2048;
+
 /// A snapshot, and how to read at it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadAt {
@@ -218,16 +221,17 @@ impl Store {
     /// The transaction's own staged writes in a range, as many as a page may hold.
     fn staged_page(&self, own: TxnId, start: &Bytes, end: &Bytes, page: &Page) -> Result<StagedPage, StoreError> {
         let mut staged = StagedPage::default();
-        let mut bytes = 0;
+        let (mut bytes, mut foreign) = (0, 0);
         let range = KeyRange { start: Some(start), end: Some(end), reverse: page.reverse };
         self.kv.scan(Family::Staged, range, &mut |key, entry| {
             let (txn, value) = record::decode_staged(entry).map_err(|_| self.malformed(Family::Staged))?;
-            if txn != own {
-                return Ok(ControlFlow::Continue(()));
+            if txn == own {
+                bytes += key.len() + value.map_or(0, <[u8]>::len);
+                staged.rows.push((Bytes::copy_from_slice(key), value.map(Bytes::copy_from_slice)));
+            } else {
+                foreign += 1;
             }
-            bytes += key.len() + value.map_or(0, <[u8]>::len);
-            staged.rows.push((Bytes::copy_from_slice(key), value.map(Bytes::copy_from_slice)));
-            if staged.rows.len() >= page.rows_max || bytes >= page.bytes_max {
+            if staged.rows.len() >= page.rows_max || bytes >= page.bytes_max || foreign >= FOREIGN_STAGED_MAX {
                 staged.resume = Some(after(key, page.reverse));
                 return Ok(ControlFlow::Break(()));
             }

@@ -22,9 +22,12 @@ use crate::protocol::{Operation, SetId, Span, TxnId, Write};
 /// The longest key and value of one write, together: it must fit into one staged batch.
 const WRITE_BYTES_MAX: usize = crate::protocol::STAGED_BATCH_BYTES_MAX;
 
+/// For each set, of writes that no savepoint takes back.
+const BATCHES_BUFFERED: usize = 4;
+
 impl Transaction {
     /// Buffers a write to one set; `None` deletes. `insert` asks that the key be absent, which is found out at once if this
-    /// transaction wrote it, else when it commits ([`TxnError::Duplicate`]; all that was read then held too). Above `transaction_memory` what is buffered is staged; if that
+    /// transaction wrote it, else when it commits ([`TxnError::Duplicate`]; all that was read then held too). What is buffered is staged when it is much; if that
     /// fails, a later call of any kind says so.
     pub async fn put(&mut self, set: SetId, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), TxnError> {
         self.writable()?;
@@ -52,11 +55,9 @@ impl Transaction {
     /// Streams what is buffered to its sets when it has become too much: first what no savepoint takes back. If that does not
     /// help, the rest too, and there is no way back to the savepoints that there are.
     async fn relieve(&mut self) -> Result<(), TxnError> {
-        // Once streaming, a few batches a set are enough.
-        let streaming = self.parts.iter().any(|part| part.staged > 0);
         let most = self.shared.config.transaction_memory;
-        let settled_most =
-            if streaming { most.min(4 * self.shared.config.staged_batch * self.parts.len()) } else { most };
+        // So much would be staged at the commit anyway, and travels better while more is made.
+        let settled_most = most.min(BATCHES_BUFFERED * self.shared.config.staged_batch * self.parts.len());
         let settled: usize = self.parts.iter().map(|part| part.writes.settled()).sum();
         if settled > settled_most || (settled > 0 && self.buffered() > most) {
             Box::pin(self.stage(0)).await?;

@@ -176,3 +176,24 @@ async fn without_room_rows_are_installed_only_when_they_leave_no_older_versions(
     let (history, all) = (crate::store::kv::Family::History, crate::store::kv::KeyRange::default());
     set.element.store.kv().scan(history, all, &mut |key, _| panic!("{key:?} was kept")).unwrap();
 }
+
+#[tokio::test]
+async fn a_page_of_a_transaction_that_has_staged_does_not_go_through_all_the_backlog() {
+    let (set, many) = (TestSet::with_backlog(0).await, 3 * crate::store::versions::FOREIGN_STAGED_MAX);
+    let rows = (0..many).map(|number| Write { key: key(number), value: Some(b("large")), insert: true });
+    set.ask(Operation::Stage { term: 1, txn: id(1), batch: 0, writes: rows.collect() }).await.unwrap();
+    set.commit_staged(1, 1, Vec::new()).await;
+    set.ask(Operation::Stage { term: 1, txn: id(2), batch: 0, writes: vec![insert("k99999", "own")] }).await.unwrap();
+    let (mut from, mut pages) = (Some(b("k")), Vec::new());
+    while let Some(start) = from {
+        let scan =
+            ReadOp::Scan { start, end: b("l"), reverse: false, rows_max: u32::MAX, bytes_max: 1 << 20, program: None };
+        let read =
+            set.ask(Operation::Read { at: None, proof: false, patience: patience(Some(2)), reads: vec![scan] }).await;
+        let Ok(Reply::Read { mut results, .. }) = read else { panic!("{read:?}") };
+        let ReadResult::Page { rows, resume } = results.remove(0) else { panic!("no page") };
+        pages.push(rows.len());
+        from = resume;
+    }
+    assert_eq!(pages, [many / 3, many / 3, many / 3, 1]);
+}

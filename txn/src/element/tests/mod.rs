@@ -141,7 +141,7 @@ impl Sets for TestSets {
 }
 
 pub(super) fn options() -> Options {
-    Options { on_fatal: Arc::new(|fatal| panic!("{fatal}")), ..Options::default() }
+    Options { on_fatal: Arc::new(|fatal| panic!("{fatal}")), install_rest: Duration::ZERO, ..Options::default() }
 }
 
 impl TestSet {
