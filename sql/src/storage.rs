@@ -188,6 +188,10 @@ pub trait Database: Send + Sync {
         let _ = feature;
         Ok(())
     }
+    /// Rises with the transactions that write, through whichever gateway: by one at most for each.
+    fn write_count(&self) -> u64 {
+        0
+    }
     /// The settings that the database was created with.
     fn first_settings(&self) -> Vec<(String, String)> {
         Vec::new()

@@ -347,6 +347,10 @@ impl storage::Database for Database {
         self.inner.require_level_2(feature)
     }
 
+    fn write_count(&self) -> u64 {
+        self.inner.router.transactions_ended()
+    }
+
     fn first_settings(&self) -> Vec<(String, String)> {
         let setting = |level: Isolation| ("default_transaction_isolation".to_owned(), level.words().to_owned());
         self.inner.isolation.map(setting).into_iter().collect()

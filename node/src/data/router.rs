@@ -159,6 +159,13 @@ impl Router {
         self.element(set).filter(|element| element.group().is_some_and(|group| group.term().is_some()))
     }
 
+    /// About how many transactions have ended in this instance's own elements since they were loaded.
+    pub fn transactions_ended(&self) -> u64 {
+        let sets: Vec<SetId> = self.sets.read().keys().copied().collect();
+        let ended = sets.into_iter().filter_map(|set| Some(self.element(set)?.replica().transactions_ended()));
+        ended.sum::<f64>() as u64
+    }
+
     fn element(&self, set: SetId) -> Option<Arc<Element>> {
         self.elements.upgrade()?.serving(self.database, set)
     }

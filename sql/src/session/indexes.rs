@@ -22,6 +22,8 @@ const STEP: Duration = Duration::from_millis(100);
 const PAGES_OF_A_SNAPSHOT: usize = 64;
 /// Also within a page, so that a slow build is not taken for one that stands still.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
+/// So many transactions during one step show that others are writing. The builder then rests for as long as it has worked.
+const BUSY: u64 = 5;
 /// Before a step that has lost a race is repeated.
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -144,6 +146,7 @@ async fn step<'a>(
     timer: &dyn Timer,
 ) -> Result<&'a [(Placement, Bytes)], Error> {
     let ((some, rest), began) = (rows.split_at(rows.len().min(*at_once)), Instant::now());
+    let written = context.database.write_count();
     match build.add(some, context).await {
         Ok(()) if began.elapsed() < STEP => *at_once = (*at_once * 2).min(ROWS_AT_ONCE),
         Ok(()) => *at_once = (*at_once / 2).max(ROWS_AT_FIRST),
@@ -154,6 +157,9 @@ async fn step<'a>(
             return Ok(rows);
         }
         Err(error) => return Err(error),
+    }
+    if context.database.write_count() >= written + BUSY {
+        timer.sleep(began.elapsed().min(STEP)).await;
     }
     Ok(rest)
 }
