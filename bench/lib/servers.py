@@ -107,7 +107,8 @@ class Quorate(Server):
 
     name, user, database, steps = "quorate", "quorate", "demo", "dtpg"
 
-    def __init__(self, program, folder, instances, replica_sets):
+    def __init__(self, program, folder, instances, replica_sets, options=()):
+        self.options = options
         self.program, self.folder, self.instances, self.replica_sets = program, folder, instances, replica_sets
         self.process = None
 
@@ -116,7 +117,7 @@ class Quorate(Server):
         base = self.ports[0] if self.ports else free_ports(20)
         self.ports = list(range(base, base + self.instances))
         command = [*under, self.program, "demo", "--no-shell", "--data", self.folder, "--base-port", str(base),
-                   "--instances", str(self.instances), "--replica-sets", str(self.replica_sets)]
+                   "--instances", str(self.instances), "--replica-sets", str(self.replica_sets), *self.options]
         self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
         self.roots = [self.process.pid]
         for line in self.process.stdout:

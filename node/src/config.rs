@@ -122,7 +122,7 @@ pub struct Config {
     pub transaction_memory: u64,
     /// Sessions at a time.
     pub max_connections: usize,
-    /// Whether leaders answer reads on the strength of a lease: faster, but it trusts the rates of clocks.
+    /// Whether elements answer reads by themselves on the strength of a lease: faster, but it trusts the rates of clocks.
     pub read_lease: bool,
     /// How long an operation waits for a replica set without a leader.
     pub replica_set_timeout: Duration,
@@ -391,11 +391,6 @@ impl Config {
                 "{} is not available here, only 1: for a database there is quorate-admin dbDurability",
                 self.durability
             ),
-        );
-        rule(
-            "read_lease",
-            !self.read_lease,
-            "not available yet, only off: a leader proves that it leads by asking a majority for its votes, which trusts no clock".to_owned(),
         );
         rule("memory_limit", self.memory_limit >= MEMORY_LIMIT_MIN, "at least 128MiB".to_owned());
         rule(

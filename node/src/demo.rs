@@ -43,6 +43,9 @@ pub struct DemoArgs {
     /// Number of replica sets over which rows are spread [default: the number of instances]
     #[arg(long, value_name = "N")]
     pub replica_sets: Option<u32>,
+    /// Read by leases, for this run: faster, but it trusts the rates of clocks
+    #[arg(long)]
+    pub read_lease: bool,
     /// Stay in the foreground without a SQL prompt, until Ctrl-C
     #[arg(long)]
     pub no_shell: bool,

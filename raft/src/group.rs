@@ -27,6 +27,7 @@ use tokio_util::task::TaskTracker;
 use crate::failover::{Trigger, Witnessed};
 use crate::host::RaftHost;
 use crate::leadership::Leadership;
+use crate::lease::Leases;
 use crate::log::GroupLog;
 use crate::machine::{self, Adapter, Durable, StateMachine};
 use crate::network::Network;
@@ -98,6 +99,8 @@ pub(crate) struct Inner {
     pub(crate) timer: Timer,
     pub(crate) witnessed: Witnessed,
     pub(crate) acknowledged: Acknowledged,
+    /// `None` unless the instance has them switched on.
+    pub(crate) leases: Option<Arc<Leases>>,
     demands: Arc<Demands>,
     durable: Durable,
     /// Held by the one flush that is under way.
@@ -108,7 +111,7 @@ pub(crate) struct Inner {
     leader: watch::Sender<Option<ElementId>>,
     /// What there was when a leader was first heard in this run.
     first_heard: OnceLock<FirstHeard>,
-    stop: CancellationToken,
+    pub(crate) stop: CancellationToken,
     tasks: TaskTracker,
 }
 
@@ -149,12 +152,14 @@ impl Group {
         let adapter = Adapter::open(machine.clone(), leadership.clone(), outgoing.clone(), tasks.token())?;
         let durable = adapter.durable.clone();
         let demands = Arc::<Demands>::default();
+        let leases = host.log().has_leases().then(Arc::<Leases>::default);
         let network = Network {
             peers: host.peers().clone(),
             group: id,
             machine: machine.clone(),
             outgoing: outgoing.clone(),
             demands: demands.clone(),
+            leases: leases.clone(),
             scratch: scratch.join("outgoing"),
             tasks: tasks.clone(),
         };
@@ -176,6 +181,7 @@ impl Group {
             timer: Timer::default(),
             witnessed: Witnessed::default(),
             acknowledged: Acknowledged::default(),
+            leases: leases.clone(),
             demands,
             durable,
             purging: tokio::sync::Mutex::default(),
@@ -190,7 +196,14 @@ impl Group {
         inner.tasks.spawn(follow(inner.clone()));
         let heartbeat = Duration::from_millis(inner.raft.config().heartbeat_interval);
         inner.tasks.spawn(inner.stop.clone().run_until_cancelled_owned(pulse::keep(inner.clone(), heartbeat)));
-        Ok(Self { inner })
+        let group = Self { inner };
+        if let Some(leases) = leases {
+            group
+                .inner
+                .tasks
+                .spawn(group.inner.stop.clone().run_until_cancelled_owned(group.clone().renew_leases(leases)));
+        }
+        Ok(group)
     }
 
     /// The group.
@@ -378,6 +391,7 @@ impl Group {
         if has + slack < metrics.last_log_index.map_or(0, |index| index + 1) {
             return refuse_as(ErrorKind::WouldBlock, "it is not up to date");
         }
+        self.let_leases_end().await;
         self.inner.witnessed.expect(Trigger::Handover);
         raft.trigger().transfer_leader(to).await.map_err(|e| std::io::Error::other(e.to_string()))
     }
@@ -401,7 +415,9 @@ impl Group {
         left.rotate_left(first);
         left.sort_by_key(|voter| self.knows_as_witness(*voter));
         let Some(turn) = left.iter().position(|voter| voter == element) else { return };
-        tokio::time::sleep(SUCCESSION_TURN * turn as u32).await;
+        // Nobody can stand while it keeps its vote for a lease, so turns begin behind that.
+        let free = self.inner.log.vote_kept_until().map_or(Duration::ZERO, |until| until - tokio::time::Instant::now());
+        tokio::time::sleep(free + SUCCESSION_TURN * turn as u32).await;
         let metrics = raft.metrics().borrow_watched().clone();
         if metrics.current_leader.is_some_and(|leader| is_left(&leader)) {
             return;
@@ -507,9 +523,14 @@ impl Inner {
         self.first_heard.get_or_init(|| FirstHeard { committed, held: self.log.last_index().unwrap_or(0) });
     }
 
+    /// The newest membership in the log.
+    pub(crate) fn membership(&self) -> Arc<StoredMembership> {
+        self.raft.server_metrics().borrow_watched().membership_config.clone()
+    }
+
     /// The voters as openraft itself sees them now: proofs must not count on an older membership.
     fn voters(&self) -> Arc<Voters> {
-        let newest = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let newest = self.membership();
         let mut known = self.voters.lock();
         if let Some((membership, voters)) = &*known
             && Arc::ptr_eq(membership, &newest)

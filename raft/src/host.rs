@@ -96,9 +96,15 @@ impl RaftHost {
         peers.run_on(tokio::runtime::Handle::current());
         let groups = Arc::new(Groups::default());
         let prover = Prover::start(&peers, groups.clone());
-        for kind in
-            [service::APPEND, service::VOTE, service::PRE_VOTE, service::TRANSFER, service::SNAPSHOT, service::HELD]
-        {
+        for kind in [
+            service::APPEND,
+            service::VOTE,
+            service::PRE_VOTE,
+            service::TRANSFER,
+            service::SNAPSHOT,
+            service::HELD,
+            service::LEASE,
+        ] {
             peers.register(kind, Arc::new(Receiver { kind, groups: groups.clone() }));
         }
         let retiring = Arc::<Retiring>::default();
@@ -226,6 +232,7 @@ impl Service for Receiver {
             service::PRE_VOTE => Box::pin(vote(group, message, true)),
             service::TRANSFER => Box::pin(transfer(group, message)),
             service::HELD => Box::pin(std::future::ready(Ok(codec::to_bytes(&group.held())))),
+            service::LEASE => Box::pin(std::future::ready(group.promise(&message))),
             _ => Box::pin(install(group, message)),
         }
     }

@@ -55,6 +55,10 @@ impl Leadership {
         self.log.issued_vote().map(|vote| (vote.leader, vote.term))
     }
 
+    pub(crate) fn last_applied(&self) -> u64 {
+        *self.applied.borrow()
+    }
+
     pub(crate) fn watch_applied(&self) -> watch::Receiver<u64> {
         self.applied.subscribe()
     }

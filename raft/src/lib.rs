@@ -3,7 +3,7 @@
 //! One [`RaftHost`] an instance holds the shared [`log`], the [`peers`] and a [`Group`] for each element. Elements are [`StateMachine`]s over
 //! opaque commands; this crate knows nothing of SQL or transactions.
 //!
-//! It relies on nobody's clock: reads are proved by asking a quorum ([`Group::prove`]), timeouts only decide when to try something.
+//! Unless leases are asked for, it relies on nobody's clock: reads are proved by asking a quorum ([`Group::prove`]), timeouts only decide when to try something.
 //! What can no longer be trusted ends the process ([`fatal`]); its supervisor starts it again.
 
 use std::io::Write as _;
@@ -16,6 +16,7 @@ mod failover;
 mod group;
 mod host;
 mod leadership;
+mod lease;
 pub mod log;
 mod machine;
 mod members;

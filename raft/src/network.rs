@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -19,11 +20,12 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
-use openraft::{AnyError, OptionalSend};
+use openraft::{AnyError, EntryPayload, OptionalSend};
 use serde::{Deserialize, Serialize};
 use tokio_util::task::TaskTracker;
 
 use crate::codec::{self, AppendAnswer, LogIdForm, VoteAnswer, VoteAsk, VoteForm};
+use crate::lease::Leases;
 use crate::machine::{SnapshotData, StateMachine};
 use crate::notices::{Demands, Notices};
 use crate::peers::{Call, CallError, Class, Peers};
@@ -40,6 +42,7 @@ pub(crate) mod service {
     pub const PROBE: u8 = 5;
     pub const SNAPSHOT: u8 = 6;
     pub const HELD: u8 = 7;
+    pub const LEASE: u8 = 9;
 }
 
 /// The first service number that users of this crate may take.
@@ -61,6 +64,7 @@ pub(crate) struct Network {
     pub machine: Arc<dyn StateMachine>,
     pub outgoing: Arc<snapshot::Outgoing>,
     pub demands: Arc<Demands>,
+    pub leases: Option<Arc<Leases>>,
     /// Where checkpoints for others are made.
     pub scratch: std::path::PathBuf,
     /// What uses the machine holds a token, so that the element's end can wait for it.
@@ -71,7 +75,7 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Client;
 
     async fn new_client(&mut self, target: ElementId, node: &Member) -> Client {
-        Client { network: self.clone(), target, instance: node.instance }
+        Client { network: self.clone(), target, instance: node.instance, term: AtomicU64::new(0) }
     }
 }
 
@@ -80,6 +84,8 @@ pub(crate) struct Client {
     network: Network,
     target: ElementId,
     instance: u32,
+    /// That of its appends: a client serves one leader.
+    term: AtomicU64,
 }
 
 /// Begins a message to an element: group, element; the body follows.
@@ -112,10 +118,26 @@ impl Client {
 
     /// Sends an append; answers with the length of its message too.
     fn send_append(&self, request: &AppendEntriesRequest<Types>) -> (Call, usize) {
+        if let Some(leases) = &self.network.leases {
+            let term = request.vote.leader_id.term;
+            let change = request.entries.iter().rfind(|entry| {
+                matches!(&entry.payload, EntryPayload::Membership(members) if members.get_joint_config().len() > 1)
+            });
+            let committed = request.leader_commit.as_ref().map_or(0, |id| id.index);
+            self.term.store(term, Ordering::Relaxed);
+            leases.gate.note_sent(term, committed, change.map(|entry| entry.log_id.index));
+        }
         let mut message = begin(self.network.group, self.target, 0);
         codec::put_append(request, self.network.peers.marks().own(), &mut message);
         let bytes = message.len();
         (self.network.peers.send(self.instance, Class::Consensus, service::APPEND, message.freeze()), bytes)
+    }
+
+    /// Waits until openraft may hear that the target has the log up to an entry.
+    async fn pass(&self, has: Option<RaftLogId>) {
+        if let (Some(leases), Some(has)) = (&self.network.leases, has) {
+            leases.gate.pass(self.target, self.term.load(Ordering::Relaxed), has.index).await;
+        }
     }
 
     async fn call<Q: Serialize, A: for<'de> Deserialize<'de>>(
@@ -234,8 +256,12 @@ impl RaftNetworkV2<Types> for Client {
             .await
             .map_err(|e| network(&e))?
             .map_err(|e| unreachable(&e))?;
-        let answer: AppendAnswer = self.decode(&bytes)?;
-        Ok(answer.into())
+        let answer: AppendEntriesResponse<Types> = self.decode::<AppendAnswer>(&bytes)?.into();
+        if !matches!(answer, AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_)) {
+            let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+            self.pass(if let AppendEntriesResponse::PartialSuccess(has) = &answer { *has } else { last }).await;
+        }
+        Ok(answer)
     }
 
     fn stream_append<'s, S>(
@@ -253,9 +279,19 @@ impl RaftNetworkV2<Types> for Client {
         if !self.network.machine.may_lag() {
             demand.raise(u64::MAX);
         }
+        let client: &'s Client = self;
         let mut pipeline =
-            Pipeline { client: self, input: Some(input), notices: Notices::new(demand), sent: VecDeque::new() };
-        let stream: BoxStream<'s, _> = Box::pin(futures::stream::poll_fn(move |context| pipeline.poll_next(context)));
+            Pipeline { client, input: Some(input), notices: Notices::new(demand), sent: VecDeque::new() };
+        let answers = futures::stream::poll_fn(move |context| pipeline.poll_next(context));
+        let stream: BoxStream<'s, _> = match client.network.leases {
+            None => Box::pin(answers),
+            Some(_) => Box::pin(answers.then(move |answer| async move {
+                if let Ok(Ok(has)) = &answer {
+                    client.pass(*has).await;
+                }
+                answer
+            })),
+        };
         Box::pin(futures::future::ready(Ok(stream)))
     }
 

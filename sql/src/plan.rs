@@ -83,6 +83,8 @@ pub struct Plan {
     pub locks: bool,
     /// Whether it may wait for an advisory lock.
     pub may_wait: bool,
+    /// Whether it signals other sessions, which cannot be taken back.
+    pub signals: bool,
     /// The privileges that it takes.
     pub needs: Vec<needs::Need>,
 }
@@ -184,6 +186,7 @@ impl Plan {
             shows_catalog: binder.shows_catalog,
             locks: binder.locking > 0,
             may_wait: binder.may_wait,
+            signals: binder.signals,
             needs: std::mem::take(&mut binder.needs),
         })
     }

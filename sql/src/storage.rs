@@ -264,6 +264,8 @@ pub trait Transaction: Send {
     fn only_reads(&mut self, extent: ReadExtent) {
         let _ = extent;
     }
+    /// Declares that the running statement locks rows only to change them. If it is repeated unseen when it loses, it may be tried without waiting for those locks.
+    fn only_changes(&mut self) {}
     /// Whether the running statement may change rows that it has scanned and not locked. Then it loses against whoever holds one instead of waiting, so it has to be
     /// one that is repeated unseen, with locks.
     fn may_skip_locks(&self) -> bool {

@@ -130,6 +130,14 @@ pub trait LocalReads: Send + Sync {
     /// The last log index applied.
     fn applied(&self) -> LogIndex;
 
+    /// The newest snapshot that it can be read at without a word of the leader, and the index that covers it.
+    fn newest_snapshot(&self) -> (Timestamp, LogIndex);
+
+    /// Whether a lease says that it has applied all that was committed when the call began (rule 27).
+    fn is_current(&self) -> bool {
+        false
+    }
+
     /// Waits until `index` is applied; `false` if that takes longer than `limit`, or never comes.
     async fn reached(&self, index: LogIndex, limit: Duration) -> bool;
 

@@ -244,7 +244,7 @@ pub const KEYS: &[Key] = &[
         flag: "read-lease",
         value: "BOOLEAN",
         default: Some("off"),
-        help: "Leaders answer reads on the strength of a lease: faster, but trusts the rates of clocks",
+        help: "Reads by key are answered from this instance's own copies on the strength of a lease: faster, but trusts the rates of clocks",
         set: |draft, value| value.boolean().map(|on| draft.read_lease = on),
     },
     Key {

@@ -62,7 +62,7 @@ fn every_key_can_be_given() {
         memory_limit = 268435456
         transaction_memory = '2MiB'
         max_connections = 7
-        read_lease = 'off'
+        read_lease = 'on'
         replica_set_timeout = '2s'
         deadlock_timeout = '50ms'
         in_doubt_patience = '1s'
@@ -100,7 +100,7 @@ fn every_key_can_be_given() {
     assert_eq!(config.peer_listen.to_string(), "[::1]:1002");
     assert_eq!((config.memory_limit, config.transaction_memory), (256 << 20, 2 << 20));
     assert_eq!((config.heartbeat, config.log_retention_time), (Duration::from_millis(50), Duration::from_secs(600)));
-    assert!(!config.without_passwords && !config.read_lease && config.single_host);
+    assert!(!config.without_passwords && config.read_lease && config.single_host);
 }
 
 #[test]
@@ -113,12 +113,6 @@ fn s09_the_keys_of_supervision_have_their_defaults_and_ranges() {
     let complaints = complaints(&format!("{MINIMAL}{wrong}"));
     let keys: Vec<_> = complaints.iter().filter_map(|line| line.split(':').next()).collect();
     assert_eq!(keys, ["http_listen", "probe_interval", "probe_timeout", "restart_window", "soft_stop_pct"]);
-}
-
-#[test]
-fn read_leases_are_refused_by_name() {
-    let error = read(&format!("{MINIMAL}read_lease = true")).expect_err("refused").to_string();
-    assert!(error.contains("read_lease: not available yet"), "{error}");
 }
 
 #[test]

@@ -26,6 +26,7 @@ use super::catalog::{Known, VersionRow, table_range};
 use super::durability::Durability;
 use super::errors::session_error;
 use super::held_tables::HeldTables;
+use super::optimism::Optimism;
 use super::roles::KnownRoles;
 use super::router::Router;
 use super::transaction::SessionTransaction;
@@ -67,6 +68,7 @@ pub(super) struct Inner {
     level: AtomicU32,
     loaded: AtomicBool,
     pub(super) held: HeldTables,
+    pub(super) optimism: Optimism,
     pub(super) maker: epochs::Maker,
     pub(super) durability: Durability,
     pub(super) board: Board,
@@ -135,6 +137,7 @@ impl Database {
             level: AtomicU32::new(level),
             loaded: AtomicBool::new(directory.loaded),
             held: HeldTables::default(),
+            optimism: Optimism::default(),
             maker: epochs::Maker::default(),
             durability: Durability::default(),
             board: Board::default(),

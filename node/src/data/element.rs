@@ -19,7 +19,7 @@ use quorate_raft::{Committed, Group, MachineFailed, StateMachine};
 use quorate_txn::clock::{Clock, Timestamp};
 use quorate_txn::element::{Fatal, Options, ReplicaSet};
 use quorate_txn::failpoint;
-use quorate_txn::protocol::{LogIndex, ReadAnswer, ReadOp, SetId, Term, Voucher};
+use quorate_txn::protocol::{LogIndex, ReadAnswer, ReadOp, Request, Response, SetId, Term, Voucher};
 use quorate_txn::store::{StoreError, StoreLocation, StoreMemory};
 use quorate_txn::traits::{LocalReads, Proposal, ReplicaLog, Sets};
 use tokio::sync::watch;
@@ -169,6 +169,18 @@ impl Element {
     /// The element's transactions. After a copy was installed it is another one.
     pub fn replica(&self) -> Arc<ReplicaSet> {
         self.replica.read().clone()
+    }
+
+    /// Answers a message to the leader. It holds the store, and not the element, which may be closed meanwhile.
+    pub(super) fn serve(&self, request: Request) -> impl Future<Output = Response> + use<> {
+        self.activity.note(&request.operation);
+        let (behind, replica) = (self.group.read().as_ref().and_then(Group::apply_what_is_told), self.replica());
+        async move {
+            if let Some(behind) = behind {
+                behind.await;
+            }
+            replica.serve(request).await
+        }
     }
 
     /// The running group.
@@ -471,6 +483,14 @@ impl ReplicaLog for Log {
 impl LocalReads for Element {
     fn applied(&self) -> LogIndex {
         self.replica().applied()
+    }
+
+    fn newest_snapshot(&self) -> (Timestamp, LogIndex) {
+        self.replica.read().newest_snapshot()
+    }
+
+    fn is_current(&self) -> bool {
+        self.group.read().as_ref().is_some_and(Group::is_current)
     }
 
     async fn reached(&self, index: LogIndex, limit: Duration) -> bool {

@@ -17,6 +17,7 @@ pub mod gateways;
 mod held_tables;
 mod indexes;
 mod membership;
+mod optimism;
 mod outcomes;
 mod program;
 mod retention;

@@ -196,16 +196,14 @@ impl Router {
     async fn ask(&self, to: InstanceId, set: SetId, request: &Request) -> Result<Response, Miss> {
         if to == self.own {
             let element = self.element(set).ok_or(Miss::Elsewhere)?;
-            element.activity.note(&request.operation);
-            let (replica, request) = (element.replica(), request.clone());
+            let serving = element.serve(request.clone());
             if matches!(
                 request.operation,
                 Operation::Heartbeat | Operation::Snapshot { .. } | Operation::Read { .. } | Operation::ReadCut { .. }
             ) {
-                return Ok(vital(SERVING, replica.serve(request)).await);
+                return Ok(vital(SERVING, serving).await);
             }
             // Driven to its end even if whoever asked has gone: the messages of a transaction are executed only once.
-            let serving = async move { replica.serve(request).await };
             return tokio::spawn(vital(SERVING, serving)).await.map_err(|_| Miss::Lost);
         }
         let message = encode(self.database, set, request);
@@ -346,12 +344,11 @@ fn decode(message: &[u8]) -> Result<Request, String> {
 }
 
 async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String> {
-    element.activity.note(&request.operation);
     let asker = match &request.sender {
         Sender::Gateway(status) => Some(status.gateway.instance()),
         Sender::Set(_) => None,
     };
-    let response = vital(SERVING, element.replica().serve(request)).await;
+    let response = vital(SERVING, element.serve(request)).await;
     // The asker goes on to read from its own element, once that has applied so much.
     if let Ok(
         Reply::Snapshot { index, .. }

@@ -32,6 +32,7 @@ use super::catalog::{Known, MAP, VersionRow, table_key, transaction_key};
 use super::database::{Access, Inner};
 use super::errors::{moved, session_error};
 use isolation::{Weak, changed_catalog};
+use keys::Shortcut;
 use routing::Partial;
 
 /// How long a transaction that may hold locks waits for a table: whoever holds that may be waiting for those.
@@ -78,6 +79,8 @@ pub struct SessionTransaction {
     queues: bool,
     /// The running statement is all of it, and its first attempt.
     is_first_attempt: bool,
+    /// How its first read by key may do without the leader.
+    shortcut: Option<Shortcut>,
     /// A statement has begun.
     has_level: bool,
     /// Unless it is serializable.
@@ -129,6 +132,7 @@ impl SessionTransaction {
             repeats,
             queues,
             is_first_attempt: false,
+            shortcut: None,
             has_level: false,
             weak: None,
             age,
@@ -303,7 +307,10 @@ impl SessionTransaction {
 impl Transaction for SessionTransaction {
     fn begin_statement(&mut self, options: StatementOptions) {
         self.begin_view(options);
-        self.is_first_attempt = options.alone && !options.repeated;
+        if options.alone && options.repeated {
+            self.database.optimism.note_loss();
+        }
+        (self.is_first_attempt, self.shortcut) = (options.alone && !options.repeated, None);
         let otherwise = if self.weak.is_some() { LockLimit::Unbounded } else { LockLimit::Usual };
         self.txn.set_lock_limit(options.lock_timeout.map_or(otherwise, LockLimit::Given));
     }
@@ -334,7 +341,12 @@ impl Transaction for SessionTransaction {
             // A READ ONLY block is to see one snapshot however long it takes; a statement that lost once shall not lose again.
             let any = extent == ReadExtent::Block || self.repeats;
             self.cut = if any { CutAt::Any } else { CutAt::Scan };
+            self.shortcut = (self.is_first_attempt && !any).then_some(Shortcut::Lease);
         }
+    }
+
+    fn only_changes(&mut self) {
+        self.shortcut = self.may_skip_locks().then_some(Shortcut::Optimism);
     }
 
     fn may_skip_locks(&self) -> bool {

@@ -83,6 +83,7 @@ pub struct Layout {
     record: Record,
     /// By instance, where its port for HTTP was free: a demo does without.
     consoles: Vec<(u16, String)>,
+    read_lease: bool,
     _lock: File,
 }
 
@@ -124,7 +125,7 @@ impl Layout {
             TcpListener::bind(&address).ok().map(|_| (number, address))
         };
         let consoles = (1..=record.instances).filter_map(console).collect();
-        let layout = Layout { folder, record, consoles, _lock: lock };
+        let layout = Layout { folder, record, consoles, read_lease: args.read_lease, _lock: lock };
         layout.check_ports()?;
         layout.record.write(&layout.folder)?;
         Ok(layout)
@@ -244,6 +245,7 @@ impl Layout {
                 .iter()
                 .filter(|(of, _)| *of == instance.number)
                 .map(|(_, at)| ("http_listen".to_owned(), at.as_str().into()))
+                .chain(self.read_lease.then(|| ("read_lease".to_owned(), true.into())))
                 .collect(),
         };
         std::fs::write(&instance.config, config.to_toml()).map_err(about("write", &instance.config))
@@ -377,6 +379,7 @@ mod tests {
             base_port: Some(base_port),
             instances: None,
             replica_sets: None,
+            read_lease: false,
             no_shell: true,
         }
     }

@@ -495,6 +495,7 @@ impl Instance {
             skips_sync: failpoint::breaks("rule.fsync"),
             is_relaxable: quorate_txn::is_relaxable,
             boot: quorate_raft::log::boot_id(),
+            leases: self.config.read_lease,
             ..LogOptions::default()
         };
         let log = tokio::task::spawn_blocking(move || LogStore::open(&path, options)).await??;

@@ -13,11 +13,12 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::store::{LogStore, entry_key, purged_key, vote_key};
 use super::writer::{Lane, Operation};
 use crate::codec::{self, LogIdForm, VoteForm};
-use crate::types::{GroupId, RaftEntry, RaftLogId, RaftVote, Types};
+use crate::types::{ElementId, GroupId, RaftEntry, RaftLogId, RaftVote, Types};
 
 /// Most bytes that one read for replication or for applying returns (one entry may exceed it); more follow in the next.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -29,7 +30,19 @@ pub(super) const PURGE_STEP: u64 = 1024;
 pub(super) struct GroupState {
     tail: Mutex<Tail>,
     /// Apart from the tail, since proofs ask for it all the time.
-    vote: Mutex<Option<VoteForm>>,
+    vote: Mutex<Vote>,
+}
+
+struct Vote {
+    issued: Option<VoteForm>,
+    /// No vote for anybody else, or in another term, is answered before.
+    kept_until: Option<Instant>,
+}
+
+impl Vote {
+    fn is_for(&self, (leader, term): (ElementId, u64)) -> bool {
+        self.issued.is_some_and(|vote| (vote.leader, vote.term) == (leader, term))
+    }
 }
 
 /// The end of a group's log in memory.
@@ -85,7 +98,7 @@ impl GroupState {
         let flushed = last.as_ref().map(|id| id.index);
         let first = purged.as_ref().map_or(0, |id| id.index + 1);
         let tail = Tail { purged, first, last, entries: VecDeque::new(), bytes: 0, flushed };
-        Self { tail: Mutex::new(tail), vote: Mutex::new(vote) }
+        Self { tail: Mutex::new(tail), vote: Mutex::new(Vote { issued: vote, kept_until: None }) }
     }
 }
 
@@ -130,7 +143,22 @@ impl GroupLog {
     /// The vote that this element holds, as it was last issued, durable or not. Never older than what any peer was told, so it can prove
     /// leadership (see `proof`).
     pub(crate) fn issued_vote(&self) -> Option<VoteForm> {
-        *self.state.vote.lock()
+        self.state.vote.lock().issued
+    }
+
+    /// Promises to answer no other vote before `until`, if the one that it holds is for this leader and term.
+    pub(crate) fn keep_vote(&self, of: (ElementId, u64), until: Instant) -> bool {
+        let mut vote = self.state.vote.lock();
+        let holds = vote.is_for(of);
+        if holds {
+            vote.kept_until = vote.kept_until.max(Some(until));
+        }
+        holds
+    }
+
+    /// When its last promise ends, or has ended.
+    pub(crate) fn vote_kept_until(&self) -> Option<Instant> {
+        self.state.vote.lock().kept_until
     }
 
     /// Writes and waits until it is durable.
@@ -254,7 +282,15 @@ impl RaftLogStorage<Types> for GroupLog {
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
         let form = VoteForm::from(vote);
         // Visible before it is durable and before any peer hears of it, so that a leadership proof can only err on the safe side.
-        *self.state.vote.lock() = Some(form);
+        let kept_until = {
+            let mut vote = self.state.vote.lock();
+            let changes = !vote.is_for((form.leader, form.term));
+            vote.issued = Some(form);
+            vote.kept_until.filter(|until| changes && Instant::now() < *until)
+        };
+        if let Some(until) = kept_until {
+            tokio::time::sleep_until(until).await;
+        }
         self.write(vec![(vote_key(self.id), codec::to_bytes(&form))], Vec::new()).await
     }
 

@@ -13,6 +13,8 @@
 //! [`crate::fatal`]: a replica in doubt about its log must not go on.
 
 mod group;
+mod promises;
+mod room;
 mod store;
 mod tail;
 #[cfg(test)]

@@ -19,7 +19,7 @@ use rocksdb::{
 
 use super::group::{GroupLog, GroupState};
 use super::writer::{Lane, Operation, Writer};
-use super::{tail, unsynced};
+use super::{promises, tail, unsynced};
 use crate::codec::{self, LogIdForm, VoteForm};
 use crate::types::{GroupId, RaftEntry, RaftLogId};
 
@@ -57,6 +57,8 @@ pub struct LogOptions {
     pub is_relaxable: fn(&Bytes) -> bool,
     /// See [`boot_id`](super::boot_id). Without one no group is ever relaxed.
     pub boot: Option<String>,
+    /// Whether the elements of this log hold and grant read leases ([`Group::is_current`](crate::Group::is_current)).
+    pub leases: bool,
 }
 
 impl Default for LogOptions {
@@ -68,6 +70,7 @@ impl Default for LogOptions {
             skips_sync: false,
             is_relaxable: |_| false,
             boot: None,
+            leases: false,
         }
     }
 }
@@ -99,8 +102,7 @@ impl LogStore {
         db_options.set_max_open_files(OPEN_FILES);
         // With several shards, a file is opened anew for each read once its own shard is full.
         db_options.set_table_cache_num_shard_bits(0);
-        // What the end may lack is looked at before. (This rules out recycling WAL files, which would save the file's growth in each fsync: in a recycled
-        // file the end cannot be told from damage.)
+        // What the end may lack is looked at before. (This rules out recycling WAL files: in a recycled file the end cannot be told from damage.)
         db_options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
         let mut table = BlockBasedOptions::default();
         table.set_block_cache(&Cache::new_lru_cache(8 << 20));
@@ -138,6 +140,7 @@ impl LogStore {
         }
         // Opening has synced whatever was found.
         unsynced::keep(path, "", &BTreeSet::new())?;
+        promises::take_over(path, options.leases)?;
         let db = Arc::new(db);
         let writer = Writer::start(db.clone(), options.before_sync, options.skips_sync)?;
         Ok(Arc::new(Self {
@@ -243,6 +246,10 @@ impl LogStore {
     /// Keeps the marks of other instances with the next write, at no fsync of their own.
     pub(crate) fn keep_marks(&self, marks: Bytes) {
         self.writer.add_to_next(MARKS_KEY, marks);
+    }
+
+    pub(crate) fn has_leases(&self) -> bool {
+        self.options.leases
     }
 
     /// Writes made since the log was opened, each with one fsync.

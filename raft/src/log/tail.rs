@@ -1,12 +1,12 @@
 //! A log that lost power in the middle of a write, and how to tell it from one that was damaged.
 //!
-//! When power fails, a file may end within the last write, or have its new length already while some pages of that write never reached the disk and read
+//! When power fails, a file may end within the last write, or have its length already ([`super::room`]) while some sectors of that write never reached the disk and read
 //! as zeros. Nobody was told that this write had succeeded. Here each write is one record with an fsync of its own, so that only the last record can be
-//! incomplete. It is taken for that if nothing whole begins behind it, and what is wrong in it is missing as an unwritten page or the end of a file is.
+//! incomplete. It is taken for that if nothing whole begins behind it, and what is wrong in it is missing as an unwritten sector or the end of a file is.
 //! Anything else is damage, which must not shorten the log. RocksDB alone does not keep them apart: it takes a damaged length for the end, passes over a
-//! page of zeros in silence, and refuses a log whose last write lacks a page.
+//! sector of zeros in silence, and refuses a log whose last write lacks a sector. Damage to a last record that has a sector of zeros, or ends with zeros in one, cannot be told from a cut.
 //!
-//! While groups were relaxed, any number of writes at the end may be incomplete, and the log ends with the first that lacks a page or its end. Only
+//! While groups were relaxed, any number of writes at the end may be incomplete, and the log ends with the first that lacks a sector or its end. Only
 //! damage that looks just so is taken for it; the marks of the other instances tell if that has cost something that was synced.
 
 use std::io;
@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 const BLOCK: usize = 32 << 10;
 
 /// Before each fragment: a checksum of the rest (4 bytes), the length of its data (2), its kind (1).
-const HEAD: usize = 7;
+pub(super) const HEAD: usize = 7;
 
 /// Kinds of fragments: a whole record, or the first part of one; then the middle parts and the last.
 const WHOLE: u8 = 1;
@@ -24,9 +24,9 @@ const FIRST: u8 = 2;
 const LAST: u8 = 4;
 
 /// What reaches the disk or does not.
-const PAGE: usize = 4096;
+const SECTOR: usize = 512;
 
-/// Fewer zeros at the end of a page may be data.
+/// Fewer zeros at the end of a sector may be data.
 const ZEROS_LEAST: usize = 8;
 
 /// Bytes of a write without operations. RocksDB puts one at the beginning of a new file behind a log whose end was missing.
@@ -61,19 +61,7 @@ impl CutWrite {
 /// # Errors
 /// `InvalidData` with the file and the place if it is damaged; what reading reports.
 pub(super) fn examine(directory: &Path, was_relaxed: bool) -> Result<Option<CutWrite>, io::Error> {
-    let mut files: Vec<PathBuf> = Vec::new();
-    let entries = match std::fs::read_dir(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        entries => entries.map_err(|error| about(directory, &error))?,
-    };
-    for entry in entries {
-        let path = entry.map_err(|error| about(directory, &error))?.path();
-        if path.extension().is_some_and(|extension| extension == "log") {
-            files.push(path);
-        }
-    }
-    // Their names are numbers of the same length.
-    files.sort_unstable();
+    let files = files(directory)?;
     for (n, file) in files.iter().enumerate() {
         let bytes = read(file)?;
         let Some(broken) = broken(&bytes) else { continue };
@@ -88,6 +76,24 @@ pub(super) fn examine(directory: &Path, was_relaxed: bool) -> Result<Option<CutW
         return Err(io::Error::new(io::ErrorKind::InvalidData, damage));
     }
     Ok(None)
+}
+
+/// Those of the write-ahead log in a directory, the oldest first.
+pub(super) fn files(directory: &Path) -> Result<Vec<PathBuf>, io::Error> {
+    let mut files: Vec<PathBuf> = Vec::new();
+    let entries = match std::fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(files),
+        entries => entries.map_err(|error| about(directory, &error))?,
+    };
+    for entry in entries {
+        let path = entry.map_err(|error| about(directory, &error))?.path();
+        if path.extension().is_some_and(|extension| extension == "log") {
+            files.push(path);
+        }
+    }
+    // Their names are numbers, which grow beyond their six digits.
+    files.sort_unstable_by(|a, b| (a.as_os_str().len(), a).cmp(&(b.as_os_str().len(), b)));
+    Ok(files)
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, io::Error> {
@@ -121,19 +127,17 @@ fn is_cut(bytes: &[u8], broken: &Broken) -> bool {
     let next_block = |at: usize| (at / BLOCK + 1) * BLOCK;
     // Its fragments from the first wrong one on: each fills its block, or is the last.
     let mut starts = std::iter::successors(Some(broken.fragment), |at| Some(next_block(*at)));
-    let explained = starts.by_ref().take_while(|start| *start < bytes.len()).all(|start| {
-        let end = next_block(start).min(bytes.len());
-        fragment(bytes, start).is_some() || ends_early(bytes, start) || has_unwritten_page(&bytes[..end], start)
-    });
+    let explained = (starts.by_ref().take_while(|start| *start < bytes.len()))
+        .all(|start| fragment(bytes, start).is_some() || is_unwritten(bytes, start));
     explained && (broken.fragment + 1..bytes.len()).all(|at| !matches!(fragment(bytes, at), Some((WHOLE | FIRST, _))))
 }
 
 /// Whether a part of the fragment that begins there has not reached the disk, whatever comes behind it.
 fn is_unwritten(bytes: &[u8], start: usize) -> bool {
-    let page_end = |at: usize| at.next_multiple_of(PAGE).min(bytes.len());
-    ends_early(bytes, start) || bytes[start..page_end(start + 1)].iter().all(|byte| *byte == 0) || {
+    let sector_end = |at: usize| at.next_multiple_of(SECTOR).min(bytes.len());
+    ends_early(bytes, start) || bytes[start..sector_end(start + 1)].iter().all(|byte| *byte == 0) || {
         let length = usize::from(u16::from_le_bytes([bytes[start + 4], bytes[start + 5]]));
-        has_unwritten_page(&bytes[..page_end(start + HEAD + length)], start)
+        has_unwritten_sector(&bytes[..sector_end(start + HEAD + length)], start)
     }
 }
 
@@ -145,12 +149,12 @@ fn ends_early(bytes: &[u8], start: usize) -> bool {
     }
 }
 
-/// Whether a page, or the part of it from `start` or up to the end, is nothing but zeros.
-fn has_unwritten_page(bytes: &[u8], start: usize) -> bool {
-    let mut pages = std::iter::successors(Some(start), |start| Some((start / PAGE + 1) * PAGE));
-    pages.by_ref().take_while(|start| *start < bytes.len()).any(|start| {
-        let page = &bytes[start..((start / PAGE + 1) * PAGE).min(bytes.len())];
-        page.len() >= ZEROS_LEAST && page.iter().all(|byte| *byte == 0)
+/// Whether a sector, or the part of it from `start` or up to the end, is nothing but zeros.
+fn has_unwritten_sector(bytes: &[u8], start: usize) -> bool {
+    let mut sectors = std::iter::successors(Some(start), |start| Some((start / SECTOR + 1) * SECTOR));
+    sectors.by_ref().take_while(|start| *start < bytes.len()).any(|start| {
+        let sector = &bytes[start..((start / SECTOR + 1) * SECTOR).min(bytes.len())];
+        sector.len() >= ZEROS_LEAST && sector.iter().all(|byte| *byte == 0)
     })
 }
 

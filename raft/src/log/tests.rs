@@ -210,6 +210,55 @@ fn last_wal(path: &Path) -> PathBuf {
     files.filter(|f| f.extension().is_some_and(|e| e == "log")).max().unwrap()
 }
 
+/// What is written in it, without the room behind.
+fn written(wal: &Path) -> Vec<u8> {
+    let mut bytes = std::fs::read(wal).unwrap();
+    bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1);
+    bytes
+}
+
+#[tokio::test]
+async fn small_writes_go_into_room_that_the_file_has_and_the_last_is_told_from_that() {
+    let (guard, path) = temporary();
+    let store = open(&path);
+    let (mut log, mut lengths) = (store.group(ONE).unwrap(), BTreeSet::new());
+    let entries = Vec::from_iter((0..60).map(|index| entry(1, index, 10_000)));
+    for entry in &entries {
+        append(&mut log, vec![entry.clone()]).await;
+        lengths.insert(std::fs::metadata(last_wal(&path)).unwrap().len());
+    }
+    assert!(lengths.len() <= 4, "{lengths:?}");
+    let (whole, end) = (std::fs::read(last_wal(&path)).unwrap(), written(&last_wal(&path)).len());
+    assert!(whole.len() > end + 4096);
+    let left = async |name: &str, change: &dyn Fn(&mut [u8])| {
+        let (copy, mut bytes) = (guard.path().join(name), whole.clone());
+        killed(&path, &copy);
+        change(&mut bytes);
+        std::fs::write(last_wal(&copy), bytes).unwrap();
+        Some(all(&mut LogStore::open(&copy, LogOptions::default()).ok()?.group(ONE).unwrap()).await)
+    };
+    assert_eq!(left("whole", &|_| {}).await.as_deref(), Some(&entries[..]));
+    let sector = (end - 1) / 512 * 512;
+    assert_eq!(left("end", &|bytes| bytes[sector..].fill(0)).await.as_deref(), Some(&entries[..59]));
+    assert_eq!(left("middle", &|bytes| bytes[sector - 512..sector].fill(0)).await.as_deref(), Some(&entries[..59]));
+    assert_eq!(left("damaged", &|bytes| bytes[sector - 100] ^= 0x10).await, None);
+}
+
+#[tokio::test]
+async fn a_vote_changes_only_when_its_promises_are_over_also_those_of_the_last_process() {
+    let (_directory, path) = temporary();
+    let store = LogStore::open(&path, LogOptions { leases: true, ..LogOptions::default() }).unwrap();
+    let (mut log, until) = (store.group(ONE).unwrap(), tokio::time::Instant::now() + crate::lease::PROMISED);
+    log.save_vote(&RaftVote::new(1, 7)).await.unwrap();
+    assert!(!log.keep_vote((8, 1), until) && log.keep_vote((7, 1), until));
+    log.save_vote(&RaftVote::new(2, 8)).await.unwrap();
+    assert!(tokio::time::Instant::now() >= until && !log.keep_vote((7, 1), until));
+    drop((log, store));
+    let began = std::time::Instant::now();
+    drop(open(&path));
+    assert!(began.elapsed() >= crate::lease::PROMISED && !path.join("PROMISES").exists());
+}
+
 #[tokio::test]
 async fn a_torn_end_is_cut_off_and_damage_before_the_end_is_an_error() {
     let (guard, path) = temporary();
@@ -221,7 +270,7 @@ async fn a_torn_end_is_cut_off_and_damage_before_the_end_is_an_error() {
     let torn = guard.path().join("torn");
     killed(&path, &torn);
     let wal = last_wal(&torn);
-    let length = std::fs::metadata(&wal).unwrap().len();
+    let length = written(&wal).len() as u64;
     std::fs::OpenOptions::new().write(true).open(&wal).unwrap().set_len(length - 5).unwrap();
     let twice = guard.path().join("twice");
     killed(&torn, &twice);
@@ -253,7 +302,7 @@ async fn a_torn_end_is_cut_off_and_damage_before_the_end_is_an_error() {
     // A page of the last write that never reached the disk, though the file is as long as it should be.
     append(&mut log, vec![entry(1, 20, 200_000)]).await;
     let whole = std::fs::read(last_wal(&path)).unwrap();
-    let page = whole.len() / 2 / 4096 * 4096;
+    let page = written(&last_wal(&path)).len() / 2 / 4096 * 4096;
     // One page in the middle, or all that did not fit into the first block.
     for (name, missing) in [("page", page..page + 4096), ("rest", 32 << 10..whole.len())] {
         let holed = guard.path().join(name);
@@ -290,7 +339,7 @@ async fn damage_that_looks_like_the_end_is_an_error() {
     for index in 0..200 {
         append(&mut log, vec![entry(1, index, 400)]).await;
     }
-    let whole = std::fs::read(last_wal(&path)).unwrap();
+    let whole = written(&last_wal(&path));
     assert!(whole.len() > 64 << 10, "there are several blocks");
     let second = 7 + usize::from(u16::from_le_bytes([whole[4], whole[5]]));
     let damaged = guard.path().join("damaged");

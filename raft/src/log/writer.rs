@@ -14,6 +14,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rocksdb::{DB, WriteBatch, WriteOptions};
 
+use super::room::Room;
 use super::store::synced;
 use crate::EndOnPanic;
 use crate::types::GroupId;
@@ -133,7 +134,7 @@ fn run(
     before_sync: Option<fn()>,
     progress: &Progress,
 ) {
-    let (mut slow, unsynced) = (VecDeque::new(), WriteOptions::default());
+    let (mut slow, unsynced, mut room) = (VecDeque::new(), WriteOptions::default(), Room::default());
     loop {
         let first = if slow.is_empty() {
             let Ok(first) = operations.recv() else { return };
@@ -173,6 +174,7 @@ fn run(
         if let Some(hook) = before_sync {
             hook();
         }
+        room.make_for(batch.size_in_bytes(), syncs, db.path());
         if let Err(error) = db.write_opt(batch, if syncs { options } else { &unsynced }) {
             crate::fatal(&format!("write the log: {error}"));
         }

@@ -9,15 +9,6 @@ use quorate_raft::{GroupId, Member, RaftTimes};
 
 use crate::support::{APPEND, Grid, Mode, PATIENCE, PROBE, SET, TRANSFER, VOTE, command, element, eventually, until};
 
-/// Cuts or opens all links of an instance, in both directions.
-fn isolate(grid: &Grid, instance: u32, mode: Mode) {
-    for ((from, to), link) in &grid.links {
-        if *from == instance || *to == instance {
-            link.set(mode);
-        }
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_deposed_leader_that_knows_nothing_cannot_prove_itself() {
     for mode in [Mode::Frozen, Mode::Cut] {
@@ -25,7 +16,7 @@ async fn a_deposed_leader_that_knows_nothing_cannot_prove_itself() {
         grid.propose(SET, 1).await;
         let (old, term) = grid.leader(SET).await;
         let group = grid.group(old, SET);
-        isolate(&grid, old, mode);
+        grid.isolate(old, mode);
         let blind = group.propose(term, command(2, b""));
         let (new, new_term) = grid.leader_but(SET, Some(old)).await;
         assert!(new != old && new_term > term);
@@ -36,7 +27,7 @@ async fn a_deposed_leader_that_knows_nothing_cannot_prove_itself() {
         assert_eq!(third.vote(), Some((element(1, new), new_term)), "nor can anybody vouch for it");
         assert!(!grid.group(new, SET).prove(term).await, "nor does a proof hold for another term");
         // Everybody is back: what it was told meanwhile, and never acknowledged, is gone.
-        isolate(&grid, old, Mode::Open);
+        grid.isolate(old, Mode::Open);
         until("it hears of its successor", || group.term().is_none()).await;
         let ended = tokio::time::timeout(PATIENCE, blind).await.expect("the blind proposal ends");
         assert!(ended.is_err());
@@ -161,7 +152,7 @@ async fn a_handover_that_is_cut_off_leaves_a_leader() {
         let hand_over = async || grid.group(old, SET).transfer_leader(element(1, target)).await.ok();
         eventually("a handover begins", hand_over).await;
         until("the handover is cut off", || links().any(|((from, _), link)| carries(*from) && link.has_cut())).await;
-        isolate(&grid, target, Mode::Cut);
+        grid.isolate(target, Mode::Cut);
         let cut = Instant::now();
         // The old leader leads until it is succeeded, but takes nothing any more.
         eventually("a command is applied", async || {
@@ -171,7 +162,7 @@ async fn a_handover_that_is_cut_off_leaves_a_leader() {
         })
         .await;
         assert!(cut.elapsed() < Duration::from_secs(10), "{:?} without a leader after {lost}", cut.elapsed());
-        isolate(&grid, target, Mode::Open);
+        grid.isolate(target, Mode::Open);
         assert_eq!(grid.agreed(SET).await[..2], [1, 2]);
         grid.stop().await;
     }
@@ -212,7 +203,7 @@ async fn a_group_without_a_quorum_does_not_hold_up_the_proofs_of_others() {
         grid.group(1, id).initialize(members.into()).await.unwrap();
         grid.move_leader(id, 1).await;
     }
-    isolate(&grid, 4, Mode::Frozen);
+    grid.isolate(4, Mode::Frozen);
     let (group, stuck) = (grid.group(1, healthy), grid.group(1, halved));
     let (term, stuck_term) = (group.term().unwrap(), stuck.term().unwrap());
     let failing: Vec<_> = (0..20)
@@ -356,12 +347,12 @@ async fn a_follower_that_was_cut_off_disturbs_nobody_when_it_comes_back() {
     let grid = Grid::with_sets(1).await;
     let (leader, term) = grid.leader(SET).await;
     let away = leader % 3 + 1;
-    isolate(&grid, away, Mode::Cut);
+    grid.isolate(away, Mode::Cut);
     grid.propose(SET, 1).await;
     // Long enough to have tried several elections, none of which may raise a term that would depose the leader.
     let began = tokio::time::Instant::now();
     eventually("time passes", async || (began.elapsed() > Duration::from_secs(4)).then_some(())).await;
-    isolate(&grid, away, Mode::Open);
+    grid.isolate(away, Mode::Open);
     until("it catches up", || grid.ledger(away, SET).contains(1)).await;
     assert_eq!(grid.leader(SET).await, (leader, term));
     grid.stop().await;

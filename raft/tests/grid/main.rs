@@ -5,6 +5,7 @@
 mod copies;
 mod elections;
 mod introductions;
+mod leases;
 mod members;
 mod peers;
 mod replication;

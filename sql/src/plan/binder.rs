@@ -93,6 +93,8 @@ pub struct Binder<'a> {
     pub(super) locking: usize,
     /// Whether it may wait for an advisory lock.
     pub(super) may_wait: bool,
+    /// Whether it signals other sessions.
+    pub(super) signals: bool,
     pub(super) needs: Vec<super::needs::Need>,
     /// The level being bound.
     pub level: Level,
@@ -129,6 +131,7 @@ impl<'a> Binder<'a> {
             shows_catalog: false,
             locking: 0,
             may_wait: false,
+            signals: false,
             needs: Vec::new(),
             level: Level::new(None, Clause::From),
             outer: Vec::new(),

@@ -273,6 +273,10 @@ impl Binder<'_> {
                 self.may_wait = true;
                 self.call(name, arguments)
             }
+            ("pg_cancel_backend" | "pg_terminate_backend", _) => {
+                self.signals = true;
+                self.call(name, arguments)
+            }
             ("to_regclass" | "pg_get_serial_sequence" | "pg_get_indexdef" | "pg_get_constraintdef", _) => {
                 self.shows_catalog = true;
                 self.call(name, arguments)

@@ -476,6 +476,8 @@ pub(super) async fn plan(
             open.transaction.allow_partial(surroundings.settings.partial_results() && only_reads(&plan));
             if surroundings.commits && only_reads(&plan) {
                 open.transaction.only_reads(ReadExtent::Statement);
+            } else if is_plain_change(&plan) {
+                open.transaction.only_changes();
             }
             return Ok(Box::new(Run {
                 plan,
@@ -496,6 +498,12 @@ fn only_reads(plan: &Plan) -> bool {
         Body::Select(_) | Body::CopyOut(..) => !plan.locks,
         Body::Insert(_) | Body::Change(_) | Body::CopyIn(_) | Body::Explain(_) | Body::Utility(_) => false,
     }
+}
+
+/// Whether a statement locks rows only to change them, and leaves no trace when it is repeated.
+fn is_plain_change(plan: &Plan) -> bool {
+    let has_effects = plan.locks || plan.may_wait || plan.signals || !plan.sequences.is_empty();
+    matches!(plan.body, Body::Insert(_) | Body::Change(_)) && !has_effects
 }
 
 fn check(plan: &Plan, parameters: &[Value], surroundings: &Surroundings) -> Result<(), Error> {

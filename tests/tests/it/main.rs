@@ -54,6 +54,7 @@ mod savepoints;
 mod schema_races;
 mod screens;
 mod searches;
+mod shortcuts;
 mod sql_basics;
 mod staged;
 mod supervision;

@@ -50,6 +50,12 @@ fn nothing_is_found_in_quorate() {
     assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
 }
 
+#[test]
+fn nothing_is_found_in_reads_by_lease() {
+    let line = "--read-lease --time 12s --fault-time 2s --seed 1 --faults partition,freeze,kill --workloads register";
+    assert!(run(line, &[], &[0]).starts_with("No anomaly found"));
+}
+
 fn without(rule: &str, line: &str, anomaly: &str) {
     hunt(&format!("--failpoint rule.{rule}=break {line}"), &[anomaly]);
 }

@@ -54,6 +54,9 @@ static int sync_by(long call, int fd) {
     if (!is_data(fd, &file)) return syscall(call, fd);
     if (*condition == SLOW) usleep(300 * 1000);
     if (*condition == SYNCS_FAIL) return errno = EIO, -1;
+    // The log has zeros ahead of where it is written.
+    off_t written = lseek(fd, 0, SEEK_CUR);
+    if (written > 0 && (uint64_t)written < file.stx_size) file.stx_size = written;
     if (syscall(call, fd) != 0) return -1;
     uint64_t born = file.stx_mask & STATX_BTIME ? file.stx_btime.tv_sec * 1000000000ull + file.stx_btime.tv_nsec : 0;
     // Four words divide a page, so a kill cannot tear a note.

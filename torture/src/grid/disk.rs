@@ -1,7 +1,7 @@
 //! The disk of an instance, in our hands, without privileges and without the instance's help.
 //!
-//! A preloaded library (`disk.c`) reads its [`Condition`] from a byte that both map, and notes the length of a file at each fsync. Instances only ever
-//! append to files, so a power cut is a matter of shortening them. Names that were made or changed are taken to survive it.
+//! A preloaded library (`disk.c`) reads its [`Condition`] from a byte that both map, and notes how much of a file is written at each fsync. Instances only ever
+//! append to files, or to what is written before the zeros at the end of the log, so a power cut is a matter of shortening them. Names that were made or changed are taken to survive it.
 
 use std::collections::HashMap;
 use std::fs::{self, File, Metadata};
@@ -18,6 +18,11 @@ use rand::seq::IndexedRandom as _;
 pub(super) const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/disk.so"));
 /// Tells the library the folder of its instance.
 pub(super) const VARIABLE: &str = "QUORATE_TORTURE_DISK";
+
+/// What reaches a disk or does not.
+const SECTOR: u64 = 512;
+/// Of RocksDB's write-ahead log.
+const BLOCK: usize = 32 << 10;
 
 /// How a disk behaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,10 +82,17 @@ impl<'a> Disk<'a> {
         let mut lost = 0;
         for (path, file) in files(&self.0.join("data"))? {
             let safe = synced.get(&(file.ino(), birth(&file))).copied().unwrap_or(0);
-            if safe < file.len() {
-                let left = if rng.random() { safe } else { rng.random_range(safe..file.len()) };
-                File::options().write(true).open(path)?.set_len(left)?;
-                lost += file.len() - left;
+            let written = written(&path, &file)?;
+            if safe < written {
+                let mut left = if rng.random() { safe } else { rng.random_range(safe..written) };
+                let keeps_length = written < file.len() && rng.random();
+                if keeps_length {
+                    left = safe.max(left - left % SECTOR);
+                }
+                let cut = File::options().write(true).open(path)?;
+                cut.set_len(left)?;
+                cut.set_len(if keeps_length { file.len() } else { left })?;
+                lost += written - left;
             }
         }
         // The machine is booted anew, which is to say that the log's note of what is unsynced names another boot.
@@ -93,8 +105,8 @@ impl<'a> Disk<'a> {
     /// Counts all that was written so far as synced, as a kernel makes it in time. Fails if a file goes meanwhile.
     pub fn write_back(&self) -> io::Result<()> {
         let mut notes = File::options().append(true).open(self.0.join("synced"))?;
-        files(&self.0.join("data"))?.iter().try_for_each(|(_, file)| {
-            notes.write_all([file.ino(), birth(file), file.len(), 0].map(u64::to_ne_bytes).as_flattened())
+        files(&self.0.join("data"))?.iter().try_for_each(|(path, file)| {
+            notes.write_all([file.ino(), birth(file), written(path, file)?, 0].map(u64::to_ne_bytes).as_flattened())
         })
     }
 
@@ -106,11 +118,30 @@ impl<'a> Disk<'a> {
             file.len() > 0 && (name.ends_with(".sst") || name.ends_with(".log") || name.starts_with("MANIFEST"))
         });
         let (path, metadata) = files.choose(rng).ok_or(io::ErrorKind::NotFound)?;
-        let (file, at, mut byte) =
-            (File::options().read(true).write(true).open(path)?, rng.random_range(0..metadata.len()), [0]);
+        let (file, at, mut byte) = (
+            File::options().read(true).write(true).open(path)?,
+            rng.random_range(0..written(path, metadata)?.max(1)),
+            [0],
+        );
         file.read_exact_at(&mut byte, at)?;
         file.write_all_at(&[byte[0] ^ 1 << rng.random_range(0..8)], at)?;
         Ok(format!("byte {at} of {} in {}", metadata.len(), path.strip_prefix(self.0).unwrap_or(path).display()))
+    }
+}
+
+/// The length of a file, without the room that the log keeps at its end.
+fn written(path: &Path, file: &Metadata) -> io::Result<u64> {
+    if path.extension().is_none_or(|extension| extension != "log") || !path.with_file_name("CURRENT").exists() {
+        return Ok(file.len());
+    }
+    // Of each fragment of RocksDB's: a checksum, its length in two bytes, its kind. None begins in the last six bytes of a block.
+    let (bytes, mut end) = (fs::read(path)?, 0);
+    loop {
+        let start = if BLOCK - end % BLOCK < 7 { end.next_multiple_of(BLOCK) } else { end };
+        match bytes.get(start..start + 7) {
+            Some(&[.., low, high, 1..=u8::MAX]) => end = start + 7 + usize::from(u16::from_le_bytes([low, high])),
+            _ => return Ok(end.min(bytes.len()) as u64),
+        }
     }
 }
 

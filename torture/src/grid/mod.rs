@@ -47,6 +47,9 @@ pub struct Options {
     /// An older quorate, which founds the grid; for the fault `upgrade`
     #[arg(long, value_name = "PROGRAM")]
     pub old_quorate: Option<PathBuf>,
+    /// Instances read by leases
+    #[arg(long, conflicts_with = "old_quorate")]
+    read_lease: bool,
     /// Armed in every instance, such as rule.read_validation=break
     #[arg(long, value_name = "NAME=ACTION")]
     failpoint: Vec<String>,
@@ -110,6 +113,7 @@ impl Grid {
                 peer_listen = (peer.to_string())
                 peer_address = (proxy.to_string())
                 management_peers = (of_managers(2))
+                read_lease = (options.read_lease)
             };
             grid.network.add(number, proxy, peer).await?;
             grid.hosts.push(Host::new(folder, outfit.clone(), &config)?);

@@ -28,6 +28,8 @@ pub(crate) struct SetLink {
     pub(crate) suspect: AtomicBool,
     /// The last call found it unavailable.
     pub(crate) down: AtomicBool,
+    /// When a leader has last answered, in milliseconds of the monotonic clock.
+    pub(crate) answered: AtomicU64,
     /// Until when this instance's own element counts as behind.
     lags_until: Mutex<Option<Instant>>,
     /// New, proven snapshots.
@@ -64,6 +66,7 @@ impl SetLink {
             beating: AtomicBool::new(false),
             suspect: AtomicBool::new(false),
             down: AtomicBool::new(false),
+            answered: AtomicU64::new(0),
             lags_until: Mutex::new(None),
             fresh: Lane::default(),
             moved: Lane::default(),

@@ -125,6 +125,11 @@ impl Shared {
         link
     }
 
+    /// By the monotonic clock.
+    pub(crate) fn milliseconds(&self) -> u64 {
+        self.clock.time().monotonic().as_millis() as u64
+    }
+
     /// Whether a set will never answer again.
     pub(crate) fn has_ended(&self, set: SetId) -> bool {
         any_ended(&self.sets.successions(), &[set])
@@ -177,6 +182,7 @@ impl Shared {
         if let Some(term) = response.term {
             link.saw_term(term);
             link.suspect.store(false, Ordering::Release);
+            link.answered.store(self.milliseconds(), Ordering::Relaxed);
         }
         Ok(response)
     }

@@ -361,6 +361,11 @@ impl LocalReads for ReplicaSet {
         ReplicaSet::applied(self)
     }
 
+    fn newest_snapshot(&self) -> (Timestamp, LogIndex) {
+        let state = self.state.lock();
+        (state.logged, state.covering)
+    }
+
     async fn reached(&self, index: LogIndex, limit: Duration) -> bool {
         self.wait(Wait::Applied(index), self.now() + limit).await == Ok(Woken::Ready)
     }

@@ -71,6 +71,13 @@ fn canaries() -> Vec<Canary> {
         canary("25: intents are waited for", 1, &[Searches, Slow], element(|b| b.search_intents = true)),
         canary("25: a search is rechecked", 1, &[Searches], coordinator(|b| b.raise = true)),
         canary("26: a read is validated when its key is staged", 1, &[Staged], coordinator(|b| b.staged_reads = true)),
+        canary(
+            "27: a holder has all that is committed",
+            1,
+            &[Local],
+            Broken { false_leases: true, ..Broken::default() },
+        ),
+        canary("27: without a lease it is validated", 1, &[Local], coordinator(|b| b.validation = true)),
         canary("13: deadlocks are found", 1, &[Levels], coordinator(|b| b.deadlocks = true)),
         canary("reads are validated", 1, &[], element(|b| b.read_validation = true)),
         canary("reads are locked while prepared", 57, &[Slow], element(|b| b.read_locks = true)),

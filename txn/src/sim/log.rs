@@ -158,6 +158,10 @@ impl SimSet {
         self.state.lock().leader
     }
 
+    pub(crate) fn committed(&self) -> u64 {
+        self.state.lock().log.len() as u64
+    }
+
     pub(crate) fn in_flight(&self) -> usize {
         self.state.lock().flight.len()
     }

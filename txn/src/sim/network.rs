@@ -232,6 +232,7 @@ pub(crate) struct Port {
     pub(crate) local_seat: Option<usize>,
     /// The rule that a follower answers only what its leader's index covers is left out.
     pub(crate) ignore_index: bool,
+    pub(crate) false_leases: bool,
     /// The rule that a vote is read when its request leaves is left out: these were read for the request before.
     pub(crate) early_vouchers: Option<Mutex<BTreeMap<SetId, Voucher>>>,
     /// It has known of so many successions from the start, and hears of later ones so much later.
@@ -249,6 +250,7 @@ impl Port {
             network: Arc::clone(network),
             local_seat: None,
             ignore_index: false,
+            false_leases: false,
             early_vouchers: None,
             informed,
             tardy: false,
@@ -329,19 +331,30 @@ impl Sets for Port {
     fn local(&self, set: SetId) -> Option<Arc<dyn LocalReads>> {
         let set = self.network.set(set)?;
         let process = set.process(self.local_seat? % set.replicas());
-        Some(Arc::new(Local { process, ignore_index: self.ignore_index }))
+        let committed = if self.false_leases { 0 } else { set.committed() };
+        Some(Arc::new(Local { process, ignore_index: self.ignore_index, committed }))
     }
 }
 
 struct Local {
     process: Process,
     ignore_index: bool,
+    /// What a lease would tell it.
+    committed: LogIndex,
 }
 
 #[async_trait]
 impl LocalReads for Local {
     fn applied(&self) -> LogIndex {
         if self.ignore_index { LogIndex::MAX } else { LocalReads::applied(&*self.process.element) }
+    }
+
+    fn newest_snapshot(&self) -> (Timestamp, LogIndex) {
+        self.process.element.newest_snapshot()
+    }
+
+    fn is_current(&self) -> bool {
+        self.process.element.applied() >= self.committed
     }
 
     async fn reached(&self, index: LogIndex, limit: Duration) -> bool {

@@ -128,6 +128,9 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
     let options = Options { shared_locks: locks && !cut && rng.chance(10), queues, ..Options::default() };
     let mut session = Session::begin(world, gateway, options);
     let mut ended = if cut { session.take_cut().await } else { Ok(()) };
+    if let Some((set, _)) = reads.first().copied().map(place).filter(|_| world.has(Feature::Local)) {
+        let _ = if rng.chance(60) { session.txn.begin_by_lease(set) } else { session.txn.begin_optimistically(set) };
+    }
     for key in reads {
         if ended.is_err() {
             break;

@@ -63,10 +63,12 @@ pub(crate) enum Feature {
     Levels,
     /// Scans want the rows of odd transactions only.
     Searches,
+    /// Transactions begin at their gateway's own replica, by a lease or without.
+    Local,
 }
 
 impl Feature {
-    pub(crate) const ALL: [Feature; 17] = [
+    pub(crate) const ALL: [Feature; 18] = [
         Feature::Slow,
         Feature::Lossy,
         Feature::Twice,
@@ -84,6 +86,7 @@ impl Feature {
         Feature::Epochs,
         Feature::Levels,
         Feature::Searches,
+        Feature::Local,
     ];
 }
 
@@ -98,6 +101,8 @@ pub(crate) struct Broken {
     pub(crate) ignore_index: bool,
     /// A request carries a vote that was read before its askers came.
     pub(crate) early_vouchers: bool,
+    /// A replica takes itself for current, though commits do not wait for it.
+    pub(crate) false_leases: bool,
     pub(crate) mover: crate::distribution::Breaks,
     /// Writers leave out the set that a slot moves to.
     pub(crate) single_writes: bool,
@@ -320,11 +325,12 @@ impl World {
     /// A new process of a gateway.
     pub(crate) fn coordinator(&self, at: usize) -> Arc<Coordinator> {
         let incarnation = self.incarnations[at].fetch_add(1, Ordering::Relaxed) as u32 + 1;
-        let local_seat = self.has(Feature::Follower).then_some(at);
+        let local_seat = (self.has(Feature::Follower) || self.has(Feature::Local)).then_some(at);
         let port = Port {
             local_seat,
             tardy: at < 2 && self.has(Feature::Lossy) && !self.spares.is_empty(),
             ignore_index: self.broken.ignore_index,
+            false_leases: self.broken.false_leases,
             early_vouchers: self.broken.early_vouchers.then(Mutex::default),
             ..Port::new(&self.network)
         };

@@ -11,18 +11,32 @@ use quorate_txn::protocol::{LockMode, SetId, is_system_key};
 use super::SessionTransaction;
 use crate::data::errors::not_free;
 
+/// How a statement that is a whole transaction may begin at this instance's own element (rule 27).
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Shortcut {
+    /// It only reads, and asks nobody if the element has a lease.
+    Lease,
+    /// It changes a row without locking it first, so that its commit is its only message.
+    Optimism,
+}
+
 impl SessionTransaction {
     /// See [`quorate_sql::storage::Transaction::get`].
     pub(super) async fn get_keys(
         &mut self,
         keys: &[(Placement, Bytes)],
-        mode: ReadMode,
+        mut mode: ReadMode,
     ) -> Result<Vec<Option<Bytes>>, Error> {
         let in_view = mode == ReadMode::Client && self.weak.is_some();
         if in_view {
             Box::pin(self.take_view_cut(false)).await?;
         } else {
             self.relies_on_map().await;
+        }
+        if let Some(shortcut) = self.shortcut.take()
+            && self.take_shortcut(shortcut, keys, mode)
+        {
+            mode = ReadMode::Snapshot;
         }
         match mode {
             ReadMode::Lock(how) => return Box::pin(self.lock_keys(keys, how, true)).await,
@@ -44,6 +58,24 @@ impl SessionTransaction {
             }
         }
         Ok(values)
+    }
+
+    /// Whether the transaction has begun at the own element of the set that has all the keys.
+    fn take_shortcut(&mut self, shortcut: Shortcut, keys: &[(Placement, Bytes)], mode: ReadMode) -> bool {
+        let mut owners = keys.iter().map(|(placement, _)| match placement {
+            Placement::Slot(slot) if !self.known.map.closed.contains(slot) => Some(self.known.map.owner(*slot)),
+            _ => None,
+        });
+        let Some(set) = owners.next().flatten().filter(|first| owners.all(|owner| owner == Some(*first))) else {
+            return false;
+        };
+        match (shortcut, mode) {
+            (Shortcut::Lease, ReadMode::Client) => !self.partial.allowed && self.txn.begin_by_lease(set),
+            (Shortcut::Optimism, ReadMode::EXCLUSIVE) => {
+                keys.len() == 1 && self.database.optimism.allows() && self.txn.begin_optimistically(set)
+            }
+            _ => false,
+        }
     }
 
     /// The places of the keys that each set is asked for.

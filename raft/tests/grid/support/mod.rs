@@ -91,15 +91,16 @@ pub struct Grid {
     /// For the logs of hosts that are started from now on.
     pub before_sync: Option<fn()>,
     times: RaftTimes,
+    leases: bool,
     _directory: TempDir,
 }
 
 impl Grid {
     pub async fn start(hosts: u32) -> Self {
-        Self::start_with(hosts, times()).await
+        Self::start_with(hosts, times(), false).await
     }
 
-    async fn start_with(hosts: u32, times: RaftTimes) -> Self {
+    async fn start_with(hosts: u32, times: RaftTimes, leases: bool) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let mut links = BTreeMap::new();
         for from in 1..=hosts {
@@ -115,7 +116,8 @@ impl Grid {
             log: Weak::new(),
         };
         let hosts: Vec<Host> = (1..=hosts).map(host).collect();
-        let mut grid = Self { id: Uuid::new_v4(), hosts, links, before_sync: None, times, _directory: directory };
+        let mut grid =
+            Self { id: Uuid::new_v4(), hosts, links, before_sync: None, times, leases, _directory: directory };
         for instance in 1..=grid.hosts.len() as u32 {
             grid.start_host(instance).await;
         }
@@ -129,7 +131,16 @@ impl Grid {
 
     /// The same with other times.
     pub async fn with_sets_and_times(sets: u32, times: RaftTimes) -> Self {
-        let mut grid = Self::start_with(3, times).await;
+        Self::start_with(3, times, false).await.found(sets).await
+    }
+
+    /// Three hosts with leases, and an element of [`SET`] on each.
+    pub async fn with_leases() -> Self {
+        Self::start_with(3, times(), true).await.found(1).await
+    }
+
+    async fn found(self, sets: u32) -> Self {
+        let mut grid = self;
         for set in 1..=sets {
             let id = GroupId { database: 1, set };
             for instance in 1..=3 {
@@ -139,6 +150,15 @@ impl Grid {
             grid.group(1, id).initialize(members).await.unwrap();
         }
         grid
+    }
+
+    /// Cuts or opens all links of an instance, in both directions.
+    pub fn isolate(&self, instance: InstanceId, mode: Mode) {
+        for ((from, to), link) in &self.links {
+            if *from == instance || *to == instance {
+                link.set(mode);
+            }
+        }
     }
 
     /// Leaves the proxies out from now on.
@@ -165,7 +185,7 @@ impl Grid {
     }
 
     pub async fn start_host(&mut self, instance: InstanceId) {
-        let (links, before_sync) = (&self.links, self.before_sync);
+        let (links, before_sync, leases) = (&self.links, self.before_sync, self.leases);
         let host = &mut self.hosts[instance as usize - 1];
         assert!(host.running.is_none());
         host.incarnation += 1;
@@ -187,7 +207,7 @@ impl Grid {
             if host.log.strong_count() > 0 {
                 return None;
             }
-            match LogStore::open(&path, LogOptions { before_sync, ..LogOptions::default() }) {
+            match LogStore::open(&path, LogOptions { before_sync, leases, ..LogOptions::default() }) {
                 Err(error) if error.to_string().contains("lock hold by current process") => None,
                 opened => Some(opened.unwrap()),
             }

@@ -1,11 +1,12 @@
 //! One transaction, as the session that runs it sees it.
 //!
 //! State is kept per replica set ([`Part`]): spans read, writes buffered, what a replica must have applied to be read at
-//! the snapshot, locks held. Reads are in `read`, their validation in `validate`, those that are not validated at the commit in `view`, locks in `lock`, writes and staging in `write`, savepoints in `savepoint`, the end in `commit`. After
+//! the snapshot, locks held. Reads are in `read`, a beginning without messages in `local`, their validation in `validate`, those that are not validated at the commit in `view`, locks in `lock`, writes and staging in `write`, savepoints in `savepoint`, the end in `commit`. After
 //! [`TxnError::Duplicate`] over a write of its own, [`TxnError::Limit`], [`TxnError::Busy`], any error of a view, and an operation that was dropped half way, the
 //! transaction can go back to a savepoint. Any other error ends it: what is left is to roll back.
 
 mod commit;
+mod local;
 mod lock;
 mod read;
 mod savepoint;
@@ -60,6 +61,8 @@ pub struct Transaction {
     origin: Option<SetId>,
     /// The snapshot is this cut through all sets: what is read at it was so at one instant.
     cut: Option<Arc<Cut>>,
+    /// The snapshot comes from this instance's own element, and may be old.
+    is_local: bool,
     /// The snapshot is an epoch: a cut too, of whose sets nothing is known yet.
     past: bool,
     /// Something was read without proof, or elsewhere than where the snapshot comes from, or the snapshot was moved.
@@ -119,6 +122,7 @@ impl Transaction {
             snapshot: None,
             origin: None,
             cut: None,
+            is_local: false,
             past: false,
             unproven: false,
             validated: true,
@@ -237,7 +241,7 @@ impl Transaction {
     }
 
     fn set_snapshot(&mut self, at: Timestamp) {
-        self.cut = None;
+        (self.cut, self.is_local) = (None, false);
         self.shared.open.open(at);
         if let Some(before) = self.snapshot.replace(at) {
             self.shared.open.close(before);

@@ -205,6 +205,9 @@ impl Transaction {
         if self.options.shared_locks {
             Box::pin(self.lock_shared(at, reads)).await?;
         }
+        if self.is_local && self.origin != Some(self.parts[at].link.set) {
+            Box::pin(self.leave_local_snapshot()).await?;
+        }
         self.validated = false;
         let mut results = Vec::with_capacity(reads.len());
         let mut moves = 0;

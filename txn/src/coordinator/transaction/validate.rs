@@ -152,7 +152,7 @@ impl Transaction {
     }
 
     /// The timestamp, unless the snapshot is there already.
-    fn above(&self, at: Timestamp) -> Timestamp {
+    pub(super) fn above(&self, at: Timestamp) -> Timestamp {
         self.snapshot.map_or(at, |snapshot| at.max(snapshot.next()))
     }
 }

@@ -1,0 +1,151 @@
+//! Read leases: for a moment an element knows by itself whether it has all that is committed (rule 27 in `docs/transactions.md`).
+//!
+//! A *holder* asks the leader, and other voters if that is no quorum. Each promises not to change its vote for [`PROMISED`], so no other leader can come; the leader also promises to
+//! commit nothing that the holder lacks ([`Gate`]), and names the end of its log. With promises of a quorum, the leader among them, the holder has a lease
+//! until [`LEASE`] after it *asked*, or until it changes its own vote. This is the one place where clocks are trusted: to run, and at rates that differ by
+//! less than a tenth.
+//!
+//! Leases are asked for only while somebody could use one. Whatever goes wrong, there is none, and readers ask the leader.
+
+mod gate;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::codec;
+use crate::group::Group;
+use crate::network::{address, service};
+use crate::peers::Class;
+use crate::types::ElementId;
+pub(crate) use gate::Gate;
+
+/// How long a holder relies on promises, and how long they are kept.
+const LEASE: Duration = Duration::from_millis(360);
+pub(crate) const PROMISED: Duration = Duration::from_millis(400);
+
+/// Between two requests for one.
+const RENEWAL: Duration = Duration::from_millis(120);
+
+/// What an element of an instance with leases has for them.
+#[derive(Default)]
+pub(crate) struct Leases {
+    held: Mutex<Option<Lease>>,
+    wanted: Notify,
+    pub(crate) gate: Gate,
+}
+
+#[derive(Clone, Copy)]
+struct Lease {
+    /// The leader and its term.
+    vote: (ElementId, u64),
+    /// Later entries are committed only when this element has them.
+    floor: u64,
+    asked: Instant,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    holder: ElementId,
+    vote: (ElementId, u64),
+    /// Among whom the holder looks for a quorum.
+    voters: BTreeSet<ElementId>,
+}
+
+impl Group {
+    /// Whether this element has applied all that was committed when the call began. Asks nobody: without a lease it does not know, and says no.
+    pub fn is_current(&self) -> bool {
+        let Some(leases) = &self.inner.leases else { return false };
+        let (lease, last) = (*leases.held.lock(), self.last_index());
+        let applied = self.inner.leadership.last_applied();
+        if applied < last {
+            return false;
+        }
+        // Only now: the lease must still have held when the log was looked at.
+        let age = lease.filter(|lease| self.vote() == Some(lease.vote)).map(|lease| lease.asked.elapsed());
+        if age.is_none_or(|age| age >= RENEWAL) {
+            leases.wanted.notify_one();
+        }
+        age.is_some_and(|age| age < LEASE) && lease.is_some_and(|lease| applied >= lease.floor)
+    }
+
+    /// What a leader has to wait for before it answers anything: a holder may have shown its readers what is committed and not applied here yet.
+    pub fn apply_what_is_told(&self) -> Option<BoxFuture<'static, ()>> {
+        let told = self.inner.leases.as_ref()?.gate.told();
+        (self.inner.leadership.last_applied() < told).then(|| {
+            let (mut applied, stop) = (self.watch_applied(), self.inner.stop.clone());
+            let is_applied = async move { applied.wait_for(|applied| *applied >= told).await.is_ok() };
+            // One that has stopped leads no more, and answers so.
+            stop.run_until_cancelled_owned(is_applied).map(drop).boxed()
+        })
+    }
+
+    /// Asks for a lease whenever one is wanted.
+    pub(crate) async fn renew_leases(self, leases: Arc<Leases>) {
+        loop {
+            leases.wanted.notified().await;
+            let asked = Instant::now();
+            if let Ok(Some(lease)) = tokio::time::timeout(LEASE, self.ask_for_lease(asked)).await {
+                *leases.held.lock() = Some(lease);
+            }
+            tokio::time::sleep_until(asked + RENEWAL).await;
+        }
+    }
+
+    async fn ask_for_lease(&self, asked: Instant) -> Option<Lease> {
+        let (holder, vote, voters) = (self.element(), self.vote()?, self.voters());
+        let [all] = &voters.configs[..] else { return None };
+        let request = Request { holder, vote, voters: all.contains(&holder).then(|| all.clone())? };
+        let (body, mut promised) = (codec::to_bytes(&request), BTreeSet::from([holder, vote.0]));
+        let ask = |voter: ElementId, instance| {
+            let message = address(self.id(), voter, &body);
+            let answer = self.inner.host.peers().send(instance, Class::Consensus, service::LEASE, message);
+            async move { Some((voter, codec::from_bytes::<Option<u64>>(&answer.await.ok()?, "promise").ok()??)) }
+        };
+        // The leader first: promises to keep the vote for one that is gone would only delay its successor.
+        let floor = match vote.0 {
+            leader if leader == holder => self.grant(&request)?,
+            leader => ask(leader, *voters.instances.get(&leader)?).await?.1,
+        };
+        let others = voters.electorate().filter(|(voter, _)| !promised.contains(voter) && !voters.is_quorum(&promised));
+        let mut answers: FuturesUnordered<_> = others.map(|(voter, instance)| ask(voter, instance)).collect();
+        while !voters.is_quorum(&promised) {
+            promised.extend(answers.next().await?.map(|(voter, _)| voter));
+        }
+        Some(Lease { vote, floor, asked })
+    }
+
+    /// Answers a holder: with the end of this element's log if it promises.
+    pub(crate) fn promise(&self, message: &Bytes) -> Result<Bytes, String> {
+        let request: Request = codec::from_bytes(message, "request for a lease").map_err(|e| e.to_string())?;
+        let end = match request.vote.0 {
+            leader if leader == self.element() => self.grant(&request),
+            _ => self.inner.leases.as_ref().map(|_| self.last_index()),
+        };
+        Ok(codec::to_bytes(&end.filter(|_| self.inner.log.keep_vote(request.vote, Instant::now() + PROMISED))))
+    }
+
+    /// Before a handover: lets all leases run out, while commits still go on, so that the election waits for no promise.
+    pub(crate) async fn let_leases_end(&self) {
+        if let Some(end) = self.inner.leases.as_ref().and_then(|leases| leases.gate.close()) {
+            tokio::time::sleep_until(end).await;
+        }
+    }
+
+    /// The leader's part of a promise.
+    fn grant(&self, Request { holder, vote: (_, term), voters }: &Request) -> Option<u64> {
+        let (gate, membership) = (&self.inner.leases.as_ref()?.gate, self.inner.membership());
+        let agrees = self.term() == Some(*term) && membership.membership().get_joint_config()[..] == [voters.clone()];
+        let since = membership.log_id().as_ref().filter(|_| agrees)?.index;
+        gate.admit(*holder, *holder == self.element(), *term, since, || self.last_index())
+    }
+}

@@ -1,0 +1,167 @@
+//! The leader's side of leases: openraft hears that a follower has an entry only when all holders have it, or their leases have run out. So it commits
+//! nothing that a holder lacks. To Raft, an answer that is held back is late.
+//!
+//! Promises are counted among the voters, so the entry that begins a change of these passes only when no lease is left.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::PROMISED;
+use crate::group::UP_TO_DATE;
+use crate::types::ElementId;
+
+/// Of one element, for the last term in which it has led.
+#[derive(Default)]
+pub(crate) struct Gate {
+    state: Mutex<State>,
+    progress: Notify,
+    told: AtomicU64,
+}
+
+#[derive(Default)]
+struct State {
+    term: u64,
+    members: HashMap<ElementId, Member>,
+    /// The index of the last entry sent that begins a change of voters.
+    change: u64,
+    /// Nobody is admitted before.
+    closed_until: Option<Instant>,
+}
+
+#[derive(Default)]
+struct Member {
+    /// Up to where it has the log.
+    has: u64,
+    grant: Option<Grant>,
+}
+
+#[derive(Clone, Copy)]
+struct Grant {
+    until: Instant,
+    /// Where the log ended.
+    floor: u64,
+    /// The index of the membership by which it was made.
+    membership: u64,
+}
+
+impl State {
+    /// `None` if the term is over: the vote has changed, and so all its promises were kept.
+    fn of(&mut self, term: u64) -> Option<&mut State> {
+        if term > self.term {
+            *self = State { term, ..State::default() };
+        }
+        (term == self.term).then_some(self)
+    }
+
+    /// The end of a lease that keeps an entry from being committed.
+    fn obstacle(&self, index: u64) -> Option<Instant> {
+        let in_the_way = |member: &Member| {
+            let grant = member.grant?;
+            (member.has < index || (grant.membership < self.change && self.change <= index)).then_some(grant.until)
+        };
+        self.members.values().filter_map(in_the_way).max().filter(|until| Instant::now() < *until)
+    }
+}
+
+impl Gate {
+    /// Makes a voter a holder, and gives the `end` of the log, from where on that counts. Not one that does not keep up: it would hold up all commits.
+    pub(super) fn admit(
+        &self,
+        holder: ElementId,
+        is_leader: bool,
+        term: u64,
+        membership: u64,
+        end: impl Fn() -> u64,
+    ) -> Option<u64> {
+        let mut state = self.state.lock();
+        let is_open = |state: &&mut State| state.change <= membership && state.closed_until < Some(Instant::now());
+        let member = state.of(term).filter(is_open)?.members.entry(holder).or_default();
+        if is_leader {
+            member.has = u64::MAX;
+        }
+        // Under the lock: what has passed before lies at or below it.
+        let floor = end();
+        if member.has < floor.saturating_sub(UP_TO_DATE).max(member.grant.map_or(0, |grant| grant.floor)) {
+            return None;
+        }
+        member.grant = Some(Grant { until: Instant::now() + PROMISED, floor, membership });
+        Some(floor)
+    }
+
+    /// Admits nobody for as long as a handover takes, and says when the last lease ends.
+    pub(super) fn close(&self) -> Option<Instant> {
+        let mut state = self.state.lock();
+        state.closed_until = Some(Instant::now() + 3 * PROMISED);
+        state.members.values().filter_map(|member| Some(member.grant?.until)).max()
+    }
+
+    /// To be called before an append is sent, with its commit, and the index of an entry in it that begins a change of voters.
+    pub(crate) fn note_sent(&self, term: u64, committed: u64, change: Option<u64>) {
+        self.told.fetch_max(committed, Ordering::SeqCst);
+        if let Some(change) = change
+            && let Some(state) = self.state.lock().of(term)
+        {
+            state.change = state.change.max(change);
+        }
+    }
+
+    /// The highest commit that any follower may have heard of.
+    pub(super) fn told(&self) -> u64 {
+        self.told.load(Ordering::SeqCst)
+    }
+
+    /// Notes that a follower has the log up to `index`, and waits until openraft may know.
+    pub(crate) async fn pass(&self, follower: ElementId, term: u64, index: u64) {
+        if let Some(state) = self.state.lock().of(term) {
+            let member = state.members.entry(follower).or_default();
+            member.has = member.has.max(index);
+        }
+        self.progress.notify_waiters();
+        loop {
+            let progress = self.progress.notified();
+            let Some(until) = self.state.lock().of(term).and_then(|state| state.obstacle(index)) else { return };
+            drop(tokio::time::timeout_at(until, progress).await);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures::poll;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_entry_passes_when_the_holder_has_it_or_its_lease_is_over() {
+        let gate = Gate::default();
+        assert_eq!(gate.admit(2, false, 1, 0, || 100), None, "it is far behind");
+        gate.pass(2, 1, 100).await;
+        assert_eq!(gate.admit(2, false, 1, 0, || 100), Some(100));
+        let (began, mut waiting) = (Instant::now(), pin!(gate.pass(3, 1, 101)));
+        assert!(poll!(&mut waiting).is_pending());
+        gate.pass(2, 1, 101).await;
+        assert!(poll!(&mut waiting).is_ready());
+        assert_eq!(gate.admit(2, false, 1, 0, || 102), Some(102));
+        assert_eq!(gate.admit(2, false, 1, 0, || 102), None, "it has not come on since");
+        gate.pass(3, 1, 102).await;
+        assert_eq!(began.elapsed().as_millis() / 10, PROMISED.as_millis() / 10);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn voters_change_when_no_lease_is_left() {
+        let (gate, began) = (Gate::default(), Instant::now());
+        assert_eq!(gate.admit(1, true, 1, 0, || 5), Some(5));
+        gate.note_sent(1, 5, Some(7));
+        gate.pass(2, 1, 6).await;
+        assert!(began.elapsed().is_zero() && gate.admit(1, true, 1, 0, || 7).is_none());
+        gate.pass(2, 1, 7).await;
+        assert!(began.elapsed() >= PROMISED);
+        assert_eq!(gate.admit(1, true, 1, 8, || 8), Some(8));
+    }
+}

@@ -1,0 +1,26 @@
+//! The note that a process may have promised to keep its votes ([`crate::lease`]). Promises are in memory, so whoever finds the note waits until all
+//! that could have been made are over. It need not be durable: a machine takes longer to boot.
+
+use std::io;
+use std::path::Path;
+
+use super::tail::about;
+use crate::lease::PROMISED;
+
+const NOTE: &str = "PROMISES";
+
+/// To be called once no other process has the log in `directory`, and before any vote changes.
+#[allow(clippy::disallowed_methods, reason = "opening the log blocks anyway, and here time itself is waited for")]
+pub(super) fn take_over(directory: &Path, will_promise: bool) -> Result<(), io::Error> {
+    let path = directory.join(NOTE);
+    let was_noted = path.try_exists().map_err(|error| about(&path, &error))?;
+    if was_noted {
+        std::thread::sleep(PROMISED);
+    }
+    let noted = match (was_noted, will_promise) {
+        (false, true) => std::fs::write(&path, ""),
+        (true, false) => std::fs::remove_file(&path),
+        _ => Ok(()),
+    };
+    noted.map_err(|error| about(&path, &error))
+}

@@ -1,0 +1,118 @@
+//! Read leases: an element that calls itself current has all that was acknowledged before, whatever happens to links, leaders and members.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
+
+use quorate_raft::Member;
+use tokio::task::JoinSet;
+
+use crate::support::{Grid, Mode, SET, command, element, eventually, until};
+
+/// Three elements, whose readers ask all the time whether they are current, and check it.
+struct Leased {
+    grid: Grid,
+    acknowledged: Arc<AtomicU64>,
+    readers: JoinSet<()>,
+}
+
+impl Leased {
+    async fn start() -> Leased {
+        let grid = Grid::with_leases().await;
+        let (acknowledged, mut readers) = (Arc::new(AtomicU64::new(1)), JoinSet::new());
+        grid.propose(SET, 1).await;
+        for instance in 1..=3 {
+            let (group, ledger, acknowledged) =
+                (grid.group(instance, SET), grid.ledger(instance, SET), acknowledged.clone());
+            readers.spawn(async move {
+                loop {
+                    let before = acknowledged.load(SeqCst);
+                    assert!(!group.is_current() || ledger.contains(before), "{instance} lacks {before}");
+                    tokio::time::sleep(Duration::from_millis(1)).await;
+                }
+            });
+        }
+        Leased { grid, acknowledged, readers }
+    }
+
+    async fn until_current(&self, instance: u32) {
+        until("it has a lease", || self.grid.group(instance, SET).is_current()).await;
+    }
+
+    /// Has a command committed, of which an element that is cut off must not be taken to know.
+    async fn write_without(&self, absent: u32) {
+        let number = self.acknowledged.load(SeqCst) + 1;
+        eventually("it is committed", async || {
+            let (leader, term) = self.grid.leader_but(SET, Some(absent)).await;
+            self.grid.group(leader, SET).propose(term, command(number, b"")).await.ok()
+        })
+        .await;
+        self.acknowledged.store(number, SeqCst);
+        assert!(!self.grid.group(absent, SET).is_current(), "{number} was committed during its lease");
+    }
+
+    async fn stop(mut self) {
+        self.readers.abort_all();
+        while let Some(ended) = self.readers.join_next().await {
+            assert!(ended.is_err_and(|error| error.is_cancelled()), "a reader has seen the past");
+        }
+        self.grid.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn nothing_is_committed_without_a_holder_while_its_lease_lasts() {
+    let leased = Leased::start().await;
+    for mode in [Mode::Frozen, Mode::Cut, Mode::Frozen] {
+        let follower = leased.grid.leader(SET).await.0 % 3 + 1;
+        leased.until_current(follower).await;
+        leased.grid.isolate(follower, mode);
+        leased.write_without(follower).await;
+        leased.grid.isolate(follower, Mode::Open);
+    }
+    leased.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn no_successor_is_elected_while_a_lease_lasts() {
+    let leased = Leased::start().await;
+    for _ in 0..3 {
+        let leader = leased.grid.leader(SET).await.0;
+        let (holder, successor) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        leased.until_current(holder).await;
+        // A handover needs no silence.
+        leased.grid.isolate(holder, Mode::Frozen);
+        leased.grid.move_leader(SET, successor).await;
+        leased.write_without(holder).await;
+        leased.grid.isolate(holder, Mode::Open);
+    }
+    let leader = leased.grid.leader(SET).await.0;
+    leased.until_current(leader).await;
+    leased.grid.isolate(leader, Mode::Frozen);
+    leased.write_without(leader).await;
+    leased.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn who_is_no_voter_any_more_is_not_current() {
+    let leased = Leased::start().await;
+    leased.grid.move_leader(SET, 1).await;
+    leased.until_current(2).await;
+    let alone = BTreeMap::from([(element(1, 1), Member { instance: 1 })]);
+    eventually("one is left", async || leased.grid.group(1, SET).approach(&alone, true).await.ok()?.then_some(()))
+        .await;
+    leased.write_without(2).await;
+    leased.until_current(1).await;
+    leased.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn without_the_option_nobody_is_current() {
+    let grid = Grid::with_sets(1).await;
+    for number in 1..20 {
+        grid.propose(SET, number).await;
+        assert!((1..=3).all(|instance| !grid.group(instance, SET).is_current()));
+    }
+    grid.stop().await;
+}

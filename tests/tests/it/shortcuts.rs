@@ -1,0 +1,79 @@
+//! Statements that begin at their gateway's own copy, by a lease or without their lock, see and keep all that others have done (rule 27).
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use futures::future::join_all;
+use quorate_tests::grid::{Grid, Options, SETTLE};
+use quorate_tests::proxy::Link;
+use quorate_tests::wait::eventually;
+
+const TABLE: &str =
+    "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT g, 0 FROM generate_series(1, 20) g";
+const READ: &str = "SELECT n FROM t WHERE id = 1";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_a_lease_an_instance_answers_by_itself_and_never_from_the_past() {
+    let config = "read_lease = true\nreplica_set_timeout = '1s'".to_owned();
+    let grid = Grid::start_with(Options { proxied: true, replica_sets: 1, config, ..Options::default() }).await;
+    let leader = grid.leader(1).await;
+    let follower = leader % 3 + 1;
+    let (mut writer, mut reader) = (grid.session(leader), grid.session(follower));
+    writer.batch(TABLE).await.unwrap();
+    for round in 1..=100 {
+        writer.batch("UPDATE t SET n = n + 1 WHERE id = 1").await.unwrap();
+        for _ in 0..10 {
+            assert_eq!(reader.number(READ).await.unwrap(), round);
+        }
+    }
+    eventually("a read is answered by an instance that is cut off", SETTLE, async || {
+        grid.link_all(follower, Link::Open(Duration::ZERO));
+        let mut reader = grid.session(follower);
+        for _ in 0..100 {
+            reader.number(READ).await?;
+        }
+        grid.link_all(follower, Link::Refused);
+        for _ in 0..10 {
+            ensure!(reader.number(READ).await? == 100);
+        }
+        Ok(())
+    })
+    .await;
+    writer.batch("UPDATE t SET n = -1 WHERE id = 1").await.unwrap();
+    assert_eq!(reader.refused(READ).await, "58000");
+    grid.link_all(follower, Link::Open(Duration::ZERO));
+    grid.settled().await;
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_of_single_rows_through_all_gateways_lose_nothing_and_wait_for_locks() {
+    let grid = Grid::start().await;
+    let mut holder = grid.session(1);
+    holder.batch(TABLE).await.unwrap();
+    // Alone at first, so that each finds its own copy behind; then all at once.
+    let count = async |gateway: usize| {
+        let mut session = grid.session(gateway);
+        for step in 0..200 {
+            let id = step / 10 + 1;
+            let upsert = format!("INSERT INTO t VALUES ({id}, 1) ON CONFLICT (id) DO UPDATE SET n = t.n + 1");
+            let update = format!("UPDATE t SET n = n + 1 WHERE id = {id}");
+            session.batch(if step % 2 == 0 { &upsert } else { &update }).await.unwrap();
+        }
+    };
+    for gateway in 1..=3 {
+        count(gateway).await;
+    }
+    join_all((1..=3).map(count)).await;
+    assert_eq!(holder.value("SELECT min(n) || ' ' || max(n) FROM t").await.unwrap(), "60 60");
+    let mut waiter = grid.session(2);
+    holder.batch("BEGIN; UPDATE t SET n = 0 WHERE id = 1").await.unwrap();
+    waiter.batch("SET lock_timeout = 20").await.unwrap();
+    for id in 100..200 {
+        // A row that has only just come is found, and one that is held is waited for.
+        grid.session(3).batch(&format!("INSERT INTO t VALUES ({id}, 0)")).await.unwrap();
+        assert_eq!(waiter.rows(&format!("DELETE FROM t WHERE id = {id} RETURNING n")).await.unwrap().len(), 1);
+    }
+    assert_eq!(waiter.refused("UPDATE t SET n = 1 WHERE id = 1").await, "55P03");
+    grid.finish().await;
+}

@@ -1,0 +1,45 @@
+//! A beginning without any message: the snapshot is all that this instance's own element has applied (rule 27).
+//!
+//! That is a safe time, since timestamps rise along the log. Whether it is the newest only a lease can tell; without one, what is read is unproven like
+//! what a deposed leader has given, and the end of the transaction validates it.
+
+use std::sync::atomic::Ordering;
+
+use super::Transaction;
+use crate::coordinator::error::TxnError;
+use crate::protocol::SetId;
+
+/// A leader that has been silent for longer is asked something before a commit is sent to it, whose outcome would be unknown if it is gone.
+const HEARD_WITHIN_MS: u64 = 100;
+
+impl Transaction {
+    /// Takes the snapshot from this instance's element of a set if that has a lease, and is current by it. Whether it did; never once anything was read or written.
+    pub fn begin_by_lease(&mut self, set: SetId) -> bool {
+        self.begin_locally(set, true)
+    }
+
+    /// The same without a lease. The transaction loses if the element lacks a change of what it reads, so it should be one that can be repeated unseen.
+    pub fn begin_optimistically(&mut self, set: SetId) -> bool {
+        let answered = self.shared.link(set).answered.load(Ordering::Relaxed);
+        self.shared.milliseconds() <= answered + HEARD_WITHIN_MS && self.begin_locally(set, false)
+    }
+
+    fn begin_locally(&mut self, set: SetId, by_lease: bool) -> bool {
+        if self.snapshot.is_some() || self.writing() || self.options.shared_locks {
+            return false;
+        }
+        let Some(local) = self.shared.sets.local(set).filter(|local| !by_lease || local.is_current()) else {
+            return false;
+        };
+        let ((snapshot, index), at) = (local.newest_snapshot(), self.part(set));
+        self.set_snapshot(snapshot);
+        (self.origin, self.parts[at].index) = (Some(set), Some(index));
+        (self.is_local, self.unproven) = (true, !by_lease);
+        true
+    }
+
+    /// Such a snapshot is as old as its set's last entry. Other sets may have changed much since, so it moves up before they are read.
+    pub(super) async fn leave_local_snapshot(&mut self) -> Result<(), TxnError> {
+        self.raise(self.above(self.shared.clock.now())).await
+    }
+}
