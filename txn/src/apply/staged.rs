@@ -224,7 +224,8 @@ impl Applier<'_> {
             Ok(ControlFlow::Continue(()))
         })?;
         let buffer = Bytes::from(buffer);
-        if self.has_others_within(txn, &left.start, &next) {
+        // Deletions of single keys would be walked, all in one apply, by the next transaction whose keys lie on both sides of them.
+        if places.len() < met {
             places.iter().for_each(|(key, _)| self.batch.delete(Family::Staged, &buffer[key.clone()]));
         } else {
             self.batch.delete_range(Family::Staged, &left.start, &next);
