@@ -354,11 +354,20 @@ impl Group {
     ///
     /// A refusal is of the kind [`ErrorKind::WouldBlock`] if asking again soon may help, and [`ErrorKind::ResourceBusy`] if the other one is retiring or unfit.
     pub async fn transfer_leader(&self, to: ElementId) -> Result<(), std::io::Error> {
-        let Inner { id, element, raft, .. } = &*self.inner;
-        let refuse = |why: &str| Err(std::io::Error::other(format!("element {to} cannot take over {id}: {why}")));
-        if to == *element {
+        if to == self.inner.element {
             return Ok(());
         }
+        self.check_successor(to).await?;
+        if self.let_leases_end().await {
+            self.check_successor(to).await?;
+        }
+        self.inner.witnessed.expect(Trigger::Handover);
+        self.inner.raft.trigger().transfer_leader(to).await.map_err(|e| std::io::Error::other(e.to_string()))
+    }
+
+    async fn check_successor(&self, to: ElementId) -> Result<(), std::io::Error> {
+        let Inner { id, raft, .. } = &*self.inner;
+        let refuse = |why: &str| Err(std::io::Error::other(format!("element {to} cannot take over {id}: {why}")));
         let metrics = raft.metrics().borrow_watched().clone();
         let (Some(replication), true) = (&metrics.replication, self.term().is_some()) else {
             return refuse("this element does not lead");
@@ -391,9 +400,7 @@ impl Group {
         if has + slack < metrics.last_log_index.map_or(0, |index| index + 1) {
             return refuse_as(ErrorKind::WouldBlock, "it is not up to date");
         }
-        self.let_leases_end().await;
-        self.inner.witnessed.expect(Trigger::Handover);
-        raft.trigger().transfer_leader(to).await.map_err(|e| std::io::Error::other(e.to_string()))
+        Ok(())
     }
 
     /// Stands for election because the leader's instance is among those that are `gone`, as if the leader had handed over to this element: voters

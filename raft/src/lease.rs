@@ -134,11 +134,11 @@ impl Group {
         Ok(codec::to_bytes(&end.filter(|_| self.inner.log.keep_vote(request.vote, Instant::now() + PROMISED))))
     }
 
-    /// Before a handover: lets all leases run out, while commits still go on, so that the election waits for no promise.
-    pub(crate) async fn let_leases_end(&self) {
-        if let Some(end) = self.inner.leases.as_ref().and_then(|leases| leases.gate.close()) {
-            tokio::time::sleep_until(end).await;
-        }
+    /// Before a handover: lets all leases run out, while commits still go on, so that the election waits for no promise. Whether there may have been any.
+    pub(crate) async fn let_leases_end(&self) -> bool {
+        let Some(end) = self.inner.leases.as_ref().and_then(|leases| leases.gate.close()) else { return false };
+        tokio::time::sleep_until(end).await;
+        true
     }
 
     /// The leader's part of a promise.
