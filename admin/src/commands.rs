@@ -339,8 +339,7 @@ impl Session {
         let reply = self.grid.call(Kind::Change, LIMIT, send).await?;
         self.began(&reply, wait, || format!("Database {} {}\n", reply.database, words[usize::from(reply.already)]))?;
         if let Some(limit) = wait.wait {
-            let progress = note_progress;
-            wait::until_done(&self.grid, &reply, goal, limit, progress).await?;
+            wait::until_done(&self.grid, &reply, goal, limit, note_progress).await?;
             if !self.json {
                 let end = match goal {
                     Goal::Cleared => "has nothing there any more but the elements of its replica sets".to_owned(),
