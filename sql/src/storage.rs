@@ -188,7 +188,7 @@ pub trait Database: Send + Sync {
         let _ = feature;
         Ok(())
     }
-    /// Rises with the transactions that write, through whichever gateway: by one at most for each.
+    /// Rises with the transactions that write to copies on this instance, through whichever gateway: by one at most for each.
     fn write_count(&self) -> u64 {
         0
     }

@@ -1,6 +1,6 @@
 //! Room at the end of the write-ahead log, so that small writes go into blocks that the file has already.
 //!
-//! An fsync of a file that has grown writes its inode and the map of blocks too, which takes as long again. So zeros are appended ahead of RocksDB, which writes
+//! An fsync of a file that has grown writes its inode and the map of blocks too, which takes over half as long again. So zeros are appended ahead of RocksDB, which writes
 //! at its own offset and, like [`super::tail`], reads zeros at the end as nothing. They only ever go behind the end of the file: a wrong estimate, a file that RocksDB has
 //! left, or an error costs speed and nothing else.
 
