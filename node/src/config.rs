@@ -118,7 +118,7 @@ pub struct Config {
     pub durability: u32,
     /// Bytes of memory beyond which sessions get no more. Caches and large queries are sized by it.
     pub memory_limit: u64,
-    /// Bytes of writes that one transaction buffers before it streams them ahead.
+    /// The most bytes of writes that one transaction buffers.
     pub transaction_memory: u64,
     /// Sessions at a time.
     pub max_connections: usize,

@@ -228,7 +228,7 @@ pub const KEYS: &[Key] = &[
         flag: "transaction-memory",
         value: "BYTES",
         default: Some("64MiB"),
-        help: "Writes that one transaction buffers before it streams them ahead",
+        help: "The most that one transaction buffers of its writes; the rest is streamed ahead",
         set: |draft, value| value.bytes().map(|bytes| draft.transaction_memory = bytes),
     },
     Key {
