@@ -103,6 +103,15 @@ pub(crate) fn is_call(stored: &str) -> bool {
     matches!(parse_expression(stored), Ok(ast::Expr::Function(_)))
 }
 
+/// Whether it is a string constant alone, which is of whatever type it is read as.
+pub(crate) fn is_bare_literal(stored: &str) -> bool {
+    let Ok(mut expr) = parse_expression(stored) else { return false };
+    while let ast::Expr::Nested(inner) = expr {
+        expr = *inner;
+    }
+    matches!(expr, ast::Expr::Value(literal) if literal.value.clone().into_string().is_some())
+}
+
 fn function_name(call: &ast::Function) -> Option<String> {
     call.name.0.last()?.as_ident().map(fold)
 }

@@ -56,7 +56,7 @@ impl Binder<'_> {
 
 fn constant(value: &Value, ty: &Type) -> Piece {
     let settings = FormatSettings::default();
-    // Times are left as they are written: 'now' is read anew each time.
+    // Times are left as they are stored: a default of an earlier release may be 'now', which is read anew each time.
     let read = value
         .as_str()
         .filter(|_| ty.category() != Category::DateTime)

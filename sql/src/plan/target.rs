@@ -10,7 +10,7 @@ use super::expression::{Comparison, Expr, Scope};
 use super::level::{Level, Relation};
 use super::name_scope::Clause;
 use crate::cast::Cast;
-use crate::catalog::{Index, Table, entry_value};
+use crate::catalog::{Column, Index, Table, entry_value};
 use crate::error::{Error, SqlState};
 use crate::format::{DateOrder, FormatSettings, IntervalStyle, decode_text, to_text};
 use crate::functions::Volatility;
@@ -119,10 +119,29 @@ impl<'a> Binder<'a> {
 
     /// An expression over a table as it is to be stored: without the table's name, and with its times as this session reads them.
     pub(crate) fn to_store(&self, table: &Table, clause: Clause, text: &str) -> Result<String, Error> {
+        let level = self.over(table, clause).level;
+        let fixed = self.with_times_fixed(text, |binder| {
+            binder.level = level;
+            binder.stored(text).map(drop)
+        })?;
+        Ok(stored::unqualified(&fixed))
+    }
+
+    /// The same for the default of a column. Errors as of [`Binder::default_expression`].
+    pub(crate) fn default_to_store(&self, text: &str, column: &Column) -> Result<String, Error> {
+        self.with_times_fixed(text, |binder| binder.default_expression(text, &column.name, &column.ty).map(drop))
+    }
+
+    /// The text with those literals written out that `bind` reads by the session's settings, or by the clock.
+    fn with_times_fixed(
+        &self,
+        text: &str,
+        bind: impl FnOnce(&mut Binder<'_>) -> Result<(), Error>,
+    ) -> Result<String, Error> {
         let positions = Positions::new(text);
         let mut binder = Binder::new(self.catalog, self.context, &positions, &[]);
-        (binder.level, binder.readings) = (self.over(table, clause).level, Some(Vec::new()));
-        if let Err(mut error) = binder.stored(text) {
+        binder.readings = Some(Vec::new());
+        if let Err(mut error) = bind(&mut binder) {
             error.position = None;
             return Err(error);
         }
@@ -134,7 +153,7 @@ impl<'a> Binder<'a> {
                 .find(|(at, _)| *at == place)
                 .map(|(_, value)| to_text(value, &FormatSettings::default()))
         };
-        Ok(stored::unqualified(&stored::with_constants(text, &reading)))
+        Ok(stored::with_constants(text, &reading))
     }
 
     /// Binds stored text, in a binder from [`Binder::over`].
@@ -153,7 +172,7 @@ impl<'a> Binder<'a> {
     }
 
     /// Stored text as the value of a column.
-    pub(crate) fn stored_value(&mut self, text: &str, column: &crate::catalog::Column) -> Result<Expr, Error> {
+    pub(crate) fn stored_value(&mut self, text: &str, column: &Column) -> Result<Expr, Error> {
         let typed = self.stored(text)?;
         self.assign(typed, &column.name, &column.ty)
     }

@@ -107,3 +107,19 @@ SELECT column_name, column_default FROM information_schema.columns WHERE table_n
 CREATE INDEX ON shelf ((label::text))
 CREATE INDEX ON shelf ((CASE WHEN label > 0 THEN 1 END), (label + 1), lower(code))
 SELECT indexrelid::regclass::text FROM pg_index WHERE indrelid = 'shelf'::regclass ORDER BY 1
+
+-- A literal default is read once, as the type that its column has then.
+CREATE TABLE stamp (id int PRIMARY KEY, at timestamptz DEFAULT '2020-01-01 00:00', made timestamp DEFAULT 'now', later timestamptz, n int DEFAULT '007', yes bool DEFAULT 'yes', day date DEFAULT '2020-1-1', code varchar(5) DEFAULT '0', pad char(3) DEFAULT 'ab', small int DEFAULT '08')
+INSERT INTO stamp (id) VALUES (1)
+SET TIME ZONE 'Asia/Tokyo'
+ALTER TABLE stamp ALTER later SET DEFAULT '2020-01-01 09:00'
+INSERT INTO stamp (id) VALUES (2)
+SET TIME ZONE 'UTC'
+INSERT INTO stamp (id) VALUES (3)
+SELECT count(DISTINCT at), count(DISTINCT made), count(*) FILTER (WHERE later = at) FROM stamp
+ALTER TABLE stamp ALTER n TYPE text, ALTER yes TYPE text, ALTER day TYPE text, ALTER pad TYPE text
+ALTER TABLE stamp ALTER small TYPE text
+INSERT INTO stamp (id) VALUES (4) RETURNING n, yes, day, pad, small
+ALTER TABLE stamp ALTER code TYPE int USING code::int
+ALTER TABLE stamp ALTER code DROP DEFAULT, ALTER code TYPE int USING code::int
+SELECT column_name, column_default FROM information_schema.columns WHERE table_name = 'stamp' AND column_name IN ('at', 'later', 'n', 'yes', 'code') ORDER BY 1

@@ -25,7 +25,9 @@ impl Editor<'_> {
         let column = &mut table.columns[position];
         match filling {
             None => {}
-            Some(Filling::Default(text)) => column.default = Some(text.clone()),
+            Some(Filling::Default(text)) => {
+                column.default = Some(self.context.binder().default_to_store(text, column)?)
+            }
             Some(Filling::Stored(text)) => {
                 column.generated = Some(Generated::Stored);
                 table.columns[position].default =
@@ -124,7 +126,10 @@ impl Editor<'_> {
             ColumnChange::Default(_) if was.generated.is_some() => {
                 return Err(column_error(SqlState::SYNTAX_ERROR, &old, name, "is a generated column"));
             }
-            ColumnChange::Default(default) => column.default.clone_from(default),
+            ColumnChange::Default(default) => {
+                column.default =
+                    default.as_ref().map(|text| self.context.binder().default_to_store(text, was)).transpose()?;
+            }
             ColumnChange::NotNull(false) if old.key_columns().contains(&position) => {
                 return Err(Error::new(
                     SqlState::INVALID_TABLE_DEFINITION,

@@ -45,6 +45,8 @@ impl Editor<'_> {
         new.indexes.iter_mut().for_each(|index| index.building = true);
         let (ty, using) = (new.columns[column].ty.clone(), using.to_owned());
         self.edit(new.id, |table| {
+            // It means the same under both types.
+            table.columns[column].default.clone_from(&new.columns[column].default);
             table.successor = Some(Successor { storage_id: new.storage_id, column, ty, using, indexes: new.indexes })
         })?;
         self.begin_build(new.id, new.storage_id).await

@@ -139,7 +139,33 @@ impl Editor<'_> {
                 Err(Error::new(error.code, format!("column \"{name}\" cannot be cast automatically to type {ty}"))
                     .with_hint(format!("You might need to specify \"USING {}::{ty}\".", change.value())))
             }
-            value => Ok((position, value?)),
+            Err(error) => Err(error),
+            Ok(value) => {
+                self.retype_default(&old.columns[position], &mut table.columns[position]).map(|()| (position, value))
+            }
         }
+    }
+
+    /// A default stays a value of the type that it was read as, and is cast like any other.
+    fn retype_default(&self, was: &Column, column: &mut Column) -> Result<(), Error> {
+        let Some(text) = was.default.as_ref().filter(|_| was.generated.is_none() && !was.ty.same_base(&column.ty))
+        else {
+            return Ok(());
+        };
+        // Without its length, `character` means one.
+        let has_length = matches!(was.ty.element().unwrap_or(&was.ty), Type::Char(_));
+        let (Column { name, ty, .. }, old) = (&*column, if has_length { was.ty.clone() } else { was.ty.base() });
+        let text = if stored::is_bare_literal(text) { format!("{text}::{old}") } else { text.clone() };
+        match self.context.binder().default_expression(&text, name, ty) {
+            Err(error) if error.code == SqlState::DATATYPE_MISMATCH => {
+                let message = format!("default for column \"{name}\" cannot be cast automatically to type {ty}");
+                return Err(
+                    Error::new(error.code, message).with_hint("Drop the default first, and set another afterwards.")
+                );
+            }
+            bound => drop(bound?),
+        }
+        column.default = Some(text);
+        Ok(())
     }
 }
