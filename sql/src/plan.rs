@@ -31,6 +31,7 @@ mod calls;
 mod choice;
 mod deparse;
 mod grouping;
+mod implication;
 mod joins;
 mod literals;
 mod operators;

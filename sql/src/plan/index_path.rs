@@ -6,8 +6,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::access::{KeyValues, bound, conjuncts, equal_to, is_fixed, one_of};
+use super::access::{KeyValues, bound, equal_to, is_fixed, one_of};
 use super::expression::{Expr, Scope, Special};
+use super::implication::implies;
 use super::select::{SortKey, same};
 use super::target::BoundIndex;
 use crate::catalog::{IndexKey, Table};
@@ -76,56 +77,6 @@ impl Span {
         let range = key::prefix_range(index.prefix(values)?.into());
         Ok(Span { placement: Placement::of_entries(table, index, values)?, range, single: index.is_exclusive(values) })
     }
-}
-
-/// A condition as "this has one of these values", however it is written: `a IN (1, 2)`, `a = ANY (ARRAY[1, 2])`, `a = true`, `NOT a`.
-fn among(condition: &Expr) -> (&Expr, Vec<Value>) {
-    fn constants(expr: &Expr) -> Option<Vec<Value>> {
-        let is_text = |ty: &Type| matches!(ty.element(), Some(Type::Text | Type::Varchar(None)));
-        match expr {
-            Expr::Constant(Value::Array(array)) => Some(array.values().to_vec()),
-            Expr::Array(_, elements) => elements.iter().map(constant).collect(),
-            Expr::Cast(cast) if is_text(&cast.0.from) && is_text(&cast.0.to) => constants(&cast.1),
-            _ => None,
-        }
-    }
-    fn constant(expr: &Expr) -> Option<Value> {
-        if let Expr::Constant(value) = expr { Some(value.clone()) } else { None }
-    }
-    let (operand, values) = match condition {
-        Expr::Not(operand) => (&**operand, Some(vec![false.into()])),
-        Expr::IsTruth { operand, truth, negated: false } => (&**operand, Some(vec![(*truth).into()])),
-        Expr::Binary(binary) if binary.0.op == BinaryOp::Equal => {
-            (&binary.1, constant(&binary.2).map(|value| vec![value]))
-        }
-        Expr::In { operand, list, negated: false } => {
-            (&**operand, list.iter().map(|item| constant(&item.value).filter(|_| item.cast.is_none())).collect())
-        }
-        Expr::Quantified(any) if any.op.op == BinaryOp::Equal && !any.all && !any.negated => {
-            (&any.operand, constants(&any.array))
-        }
-        _ => (condition, None),
-    };
-    values.map_or((condition, vec![true.into()]), |values| (operand, values))
-}
-
-/// Whether `predicate` holds wherever all `conditions` do, as far as that is plain to see.
-pub(super) fn implies(conditions: &[Expr], predicate: &Option<Expr>) -> bool {
-    fn follows(wanted: &Expr, given: &Expr) -> bool {
-        let ((of_wanted, allowed), (of_given, possible)) = (among(wanted), among(given));
-        (same(of_wanted, of_given) && possible.iter().all(|value| allowed.contains(value)))
-            || match (wanted, given) {
-                (Expr::Or(any), _) => any.iter().any(|wanted| follows(wanted, given)),
-                (Expr::IsNull { operand, negated: true }, Expr::Binary(binary)) => {
-                    binary.0.op.is_comparison() && (same(operand, &binary.1) || same(operand, &binary.2))
-                }
-                (Expr::IsNull { operand, negated: true }, Expr::In { operand: compared, .. }) => {
-                    same(operand, compared)
-                }
-                _ => false,
-            }
-    }
-    conjuncts(predicate.clone()).iter().all(|wanted| conditions.iter().any(|given| follows(wanted, given)))
 }
 
 /// What `condition` says that `key` is equal to.

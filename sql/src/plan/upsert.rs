@@ -7,7 +7,7 @@ use sqlparser::ast;
 use super::access::conjuncts;
 use super::binder::Binder;
 use super::expression::Expr;
-use super::index_path::implies;
+use super::implication::implies;
 use super::level::{Level, Relation};
 use super::name_scope::Clause;
 use super::select::same;

@@ -20,8 +20,20 @@ const KEYS: &[(&str, &[&str])] = &[
     ("c", &["0", "1.50", "2"]),
     ("d", &["true", "false"]),
 ];
-const PREDICATES: &[&str] =
-    &["d", "NOT d", "a IS NOT NULL", "b LIKE 'a%'", "b LIKE 'a\\%_'", "lower(b) LIKE 'a!b%' ESCAPE '!'"];
+const PREDICATES: &[&str] = &[
+    "d",
+    "NOT d",
+    "a IS NOT NULL",
+    "NOT (a IS NULL)",
+    "a > 0",
+    "0 <= a",
+    "c <> 1.5",
+    "part < 3",
+    "b >= 'a'",
+    "b LIKE 'a%'",
+    "b LIKE 'a\\%_'",
+    "lower(b) LIKE 'a!b%' ESCAPE '!'",
+];
 const ORDERS: &[&str] = &["", "", " DESC", " NULLS FIRST", " DESC NULLS LAST"];
 
 fn pick<T: Copy>(rng: &mut StdRng, all: &[T]) -> T {

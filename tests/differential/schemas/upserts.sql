@@ -38,3 +38,15 @@ CREATE UNIQUE INDEX ON dumped USING btree (TRIM(BOTH FROM name)) WHERE (((state)
 INSERT INTO dumped VALUES ('a', 'new', false), (' a', 'old', false) ON CONFLICT (trim(name)) WHERE state IN ('new', 'old') AND NOT gone DO NOTHING RETURNING *
 INSERT INTO dumped VALUES ('a') ON CONFLICT (trim(name)) WHERE state IN ('new', 'other') AND NOT gone DO NOTHING
 INSERT INTO dumped AS d VALUES ('a', 'new', false, 1) ON CONFLICT (trim(name)) WHERE state = 'new' AND NOT gone DO UPDATE SET n = 1 WHERE (d.state, d.n) IS DISTINCT FROM (excluded.state, excluded.n) RETURNING *
+
+-- A partial index is found from any condition that plainly implies its own.
+CREATE TABLE offer (id int PRIMARY KEY, code int, stock int, note text)
+CREATE UNIQUE INDEX ON offer (code) WHERE stock > 0 AND note IS NOT NULL
+INSERT INTO offer VALUES (1, 1, 5, ''), (2, 1, 0, ''), (3, 1, 1, NULL)
+INSERT INTO offer VALUES (4, 1, 5, '') ON CONFLICT (code) WHERE stock > 1 AND NOT (note IS NULL) DO NOTHING
+INSERT INTO offer VALUES (4, 1, 5, '') ON CONFLICT (code) WHERE 0 < stock AND note = '' DO NOTHING
+INSERT INTO offer VALUES (4, 1, 5, '') ON CONFLICT (code) WHERE stock IN (1, 2) AND note IS NOT NULL DO NOTHING
+INSERT INTO offer VALUES (4, 1, 5, '') ON CONFLICT (code) WHERE stock >= 0 AND note IS NOT NULL DO NOTHING
+INSERT INTO offer VALUES (4, 1, 5, '') ON CONFLICT (code) WHERE stock IN (0, 1) AND note IS NOT NULL DO NOTHING
+SELECT id FROM offer WHERE code = 1 AND stock = 5 AND note = ''
+SELECT id FROM offer WHERE code = 1 AND stock >= 0 AND note = '' ORDER BY 1
