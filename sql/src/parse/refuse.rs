@@ -20,6 +20,7 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
     (&["CREATE", "GLOBAL", "TEMP"], "CREATE TEMPORARY TABLE", ONE_TABLE),
     (&["CREATE", "GLOBAL", "TEMPORARY"], "CREATE TEMPORARY TABLE", ONE_TABLE),
     (&["CREATE", "LOCAL"], "CREATE TEMPORARY TABLE", ONE_TABLE),
+    (&["CREATE", "UNLOGGED", "SEQUENCE"], "CREATE UNLOGGED SEQUENCE", "Leave UNLOGGED out."),
     (&["CREATE", "UNLOGGED"], "CREATE UNLOGGED TABLE", "Leave UNLOGGED out."),
     (&["CREATE", "FOREIGN"], "CREATE FOREIGN TABLE", NO_HINT),
     (&["CREATE", "SCHEMA"], "CREATE SCHEMA", "All tables are in the schema \"public\"."),
