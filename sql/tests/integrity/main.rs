@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "in a test a panic is the report")]
 
+mod pace;
 mod races;
 mod shaky;
 mod ways;
@@ -30,8 +31,12 @@ impl Timer for Turns {
 }
 
 fn session(database: impl Database + 'static, engine: impl Engine + 'static) -> Session {
+    session_with(database, engine, Arc::new(Turns))
+}
+
+fn session_with(database: impl Database + 'static, engine: impl Engine + 'static, timer: Arc<dyn Timer>) -> Session {
     let environment = Environment {
-        timer: Arc::new(Turns),
+        timer,
         process_id: 1,
         startup_parameters: Vec::new(),
         work_memory: 64 << 20,

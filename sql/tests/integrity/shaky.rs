@@ -65,6 +65,10 @@ impl Database for Shaky {
         Ok(Box::new(Shaken { inner: self.memory.begin(options)?, gateway: self.clone() }))
     }
 
+    fn write_count(&self) -> u64 {
+        self.commits.load(Ordering::Relaxed)
+    }
+
     fn cached_catalog(&self) -> Arc<Catalog> {
         self.memory.cached_catalog()
     }
