@@ -1,6 +1,7 @@
 //! The note that a process may have promised to keep its votes ([`crate::lease`]). Promises are in memory, so whoever finds the note waits until all
-//! that could have been made are over. It need not be durable: a machine takes longer to boot.
+//! that could have been made are over. It is durable, since a virtual machine may be back sooner.
 
+use std::fs::File;
 use std::io;
 use std::path::Path;
 
@@ -18,7 +19,7 @@ pub(super) fn take_over(directory: &Path, will_promise: bool) -> Result<(), io::
         std::thread::sleep(PROMISED);
     }
     let noted = match (was_noted, will_promise) {
-        (false, true) => std::fs::write(&path, ""),
+        (false, true) => File::create(&path).and_then(|_| File::open(directory)?.sync_all()),
         (true, false) => std::fs::remove_file(&path),
         _ => Ok(()),
     };
