@@ -95,13 +95,19 @@ impl WriteBuffer {
         insert: bool,
         savepoint: Option<u64>,
     ) -> Result<(), OwnDuplicate> {
-        let before = self.writes.get(&key);
-        let insert = match before {
-            None => insert,
-            Some(Pending { value: Some(_), .. }) if insert => return Err(OwnDuplicate),
-            Some(before) => before.insert,
-        };
         let guard = if savepoint.is_some() { self.epoch } else { 0 };
+        let (key, insert) = match self.writes.entry(key) {
+            // Nearly every row of a large transaction: one search, and the key is not shared.
+            Entry::Vacant(place) if savepoint.is_none() => {
+                let pending = Pending { value, insert, guard };
+                self.bytes += weight(place.key(), &pending);
+                place.insert(pending);
+                return Ok(());
+            }
+            Entry::Vacant(place) => (place.into_key(), insert),
+            Entry::Occupied(before) if insert && before.get().value.is_some() => return Err(OwnDuplicate),
+            Entry::Occupied(before) => (before.key().clone(), before.get().insert),
+        };
         let before = self.replace(&key, Some(Pending { value, insert, guard }));
         let Some(savepoint) = savepoint else { return Ok(()) };
         if self.layers.last().is_none_or(|layer| layer.savepoint != savepoint) {
