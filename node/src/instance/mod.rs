@@ -195,6 +195,7 @@ async fn run_in(
         managing: TaskTracker::new(),
     };
     let serving = tokio::runtime::Handle::current();
+    instance.peers.call_bulk_from(serving.clone());
     if failpoint::holds("instance.serving") {
         for _ in 0..serving.metrics().num_workers() {
             serving.spawn(async {

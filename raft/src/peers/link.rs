@@ -58,7 +58,11 @@ impl Link {
         let stop = shared.stop.child_token();
         let hello = Hello { class: Hello::class(class), from: *shared.identity.read(), to };
         let task = Task { to, address, hello, calls: calls.clone(), shared: Arc::downgrade(shared) };
-        shared.spawn(task.run(frames, stop.clone()));
+        let run = task.run(frames, stop.clone());
+        match shared.bulk_runtime.get().filter(|_| class == Class::Bulk) {
+            Some(runtime) => drop(shared.tasks.spawn_on(run, runtime)),
+            None => shared.spawn(run),
+        }
         Self { to, queue, calls, _stop: stop.drop_guard() }
     }
 

@@ -151,6 +151,7 @@ pub(crate) struct Shared {
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
     runtime: OnceLock<tokio::runtime::Handle>,
+    bulk_runtime: OnceLock<tokio::runtime::Handle>,
     /// Peers are called with TLS, by these.
     credentials: OnceLock<Arc<Credentials>>,
 }
@@ -211,6 +212,7 @@ impl Peers {
                 stop: CancellationToken::new(),
                 tasks: TaskTracker::new(),
                 runtime: OnceLock::new(),
+                bulk_runtime: OnceLock::new(),
                 credentials: OnceLock::new(),
             }),
         }
@@ -433,7 +435,13 @@ impl Peers {
         });
     }
 
-    /// Makes all connections run on this runtime, also those that tasks of another one need first.
+    /// Has the calling side of bulk connections run where most of its callers do, so that neither a request nor its answer has to wake another thread;
+    /// before the first call. If all threads there are held up for [`SILENCE_MAX`], those connections break; consensus goes on.
+    pub fn call_bulk_from(&self, runtime: tokio::runtime::Handle) {
+        assert!(self.shared.bulk_runtime.set(runtime).is_ok(), "it is said once");
+    }
+
+    /// Makes all other connections run on this runtime, also those that tasks of another one need first.
     pub(crate) fn run_on(&self, runtime: tokio::runtime::Handle) {
         self.shared.runtime.get_or_init(|| runtime);
     }
