@@ -18,7 +18,7 @@ use crate::clock::Timestamp;
 use crate::codec::Malformed;
 use crate::command::{Applied, Command, Logged, Upkeep};
 use crate::element::Breaks;
-use crate::protocol::{Epoch, LogIndex, Outcome, Span, Succession, Term, TxnId, any_ended};
+use crate::protocol::{Epoch, LogIndex, Outcome, Span, Succession, Term, TxnId, any_ended, is_system_key};
 use crate::store::kv::{Batch, Family, Put};
 use crate::store::ledger::Listed;
 use crate::store::record::{self, Decided, LoggedWrite, PrepareRecord, StagedRecord, VersionHead};
@@ -97,6 +97,19 @@ pub(crate) enum Effect {
     Checkpoint {
         nonce: u64,
     },
+}
+
+impl Effect {
+    /// Whether it may have written a [system key](is_system_key), or made an intent on one.
+    pub(crate) fn may_touch_system_rows(&self) -> bool {
+        match self {
+            Effect::Prepared { record, staged, .. } => {
+                staged.is_some() || record.writes.iter().any(|write| is_system_key(&write.key))
+            }
+            Effect::Ended { keys, span, .. } => span.is_some() || keys.iter().any(|key| is_system_key(key)),
+            _ => false,
+        }
+    }
 }
 
 /// Applies one call's entries.

@@ -622,6 +622,8 @@ pub enum Reply {
         index: LogIndex,
         /// `None` for a key that was passed over.
         rows: Vec<Option<LockedRow>>,
+        /// So much is enough to read [system keys](is_system_key) at it: no later entry up to `index` writes one, or prepares to.
+        system_index: LogIndex,
     },
     /// To [`Operation::Waits`].
     Waits(Vec<Waiting>),

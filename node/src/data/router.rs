@@ -37,8 +37,8 @@ const LOOK_MAX: Duration = Duration::from_secs(1);
 
 /// A set of whose members a majority cannot even be connected to is given up after this long.
 const HOPELESS_AFTER: Duration = Duration::from_millis(700);
-/// Requests for snapshots are no longer than this.
-const BRIEF: usize = 128;
+/// A longer request is not [brief](is_brief), in bytes.
+const BRIEF: usize = 2048;
 
 /// What a panic says here: the state of the element may be half changed.
 const SERVING: &str = "the service of a replica set panicked";
@@ -308,7 +308,7 @@ fn encode_answer(response: Response) -> postcard::Result<Bytes> {
 pub struct Receiver {
     /// The elements.
     pub elements: Weak<Elements>,
-    /// Where requests run that read or write: not beside consensus.
+    /// Where requests run that may take long: not beside consensus.
     pub runtime: tokio::runtime::Handle,
 }
 
@@ -323,15 +323,28 @@ impl Service for Receiver {
             let text = format!("replica set {set} of database {database} is not loaded here");
             return Box::pin(futures::future::ready(Err(text)));
         };
-        // Every reader asks for a snapshot, which touches nothing but memory: the way to another thread and back would cost more.
-        if message.len() <= BRIEF
-            && let Ok(request) = decode(&message)
-            && matches!(request.operation, Operation::Heartbeat | Operation::Snapshot { .. })
-        {
-            return Box::pin(serve(element, request));
-        }
-        let answer = self.runtime.spawn(async move { serve(element, decode(&message)?).await });
+        // A task is driven to its end even if the connection breaks.
+        let answer = match (message.len() <= BRIEF).then(|| decode(&message)) {
+            Some(Ok(request)) if matches!(request.operation, Operation::Heartbeat | Operation::Snapshot { .. }) => {
+                return Box::pin(serve(element, request));
+            }
+            Some(Ok(request)) if is_brief(&request.operation) => tokio::spawn(serve(element, request)),
+            Some(request) => self.runtime.spawn(async move { serve(element, request?).await }),
+            None => self.runtime.spawn(async move { serve(element, decode(&message)?).await }),
+        };
         Box::pin(async move { answer.await.unwrap_or_else(|e| Err(format!("the request failed: {e}"))) })
+    }
+}
+
+/// Whether a short request is served on the thread of consensus where it comes in, which has the log too. It looks up a few keys, as apply does
+/// there: that costs less than the ways to another thread and back. What walks a range, or drops any number of locks, must not hold up heartbeats.
+fn is_brief(operation: &Operation) -> bool {
+    match operation {
+        Operation::LockRows(_) | Operation::Resolve { .. } => true,
+        Operation::Commit { reads, .. }
+        | Operation::Prepare { reads, staged: 0, .. }
+        | Operation::Validate { spans: reads, .. } => reads.iter().all(|span| span.end.is_none()),
+        _ => false,
     }
 }
 
@@ -348,17 +361,20 @@ async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String>
         Sender::Gateway(status) => Some(status.gateway.instance()),
         Sender::Set(_) => None,
     };
+    // Other validations are the last that a reader asks, or those of writers, who do not wait for their element.
+    let moves_reader = matches!(request.operation, Operation::Validate { txn: None, raise_to: Some(_), .. });
     let response = vital(SERVING, element.serve(request)).await;
     // The asker goes on to read from its own element, once that has applied so much.
-    if let Ok(
-        Reply::Snapshot { index, .. }
-        | Reply::Read { index, .. }
-        | Reply::Locked { index, .. }
-        | Reply::Valid { index },
-    ) = &response.result
-        && let Some((asker, group)) = asker.zip(element.group())
+    let wanted = match &response.result {
+        Ok(Reply::Snapshot { index, .. } | Reply::Read { index, .. } | Reply::Locked { index, .. }) => Some(*index),
+        Ok(Reply::LockedRows { system_index, .. }) => Some(*system_index),
+        Ok(Reply::Valid { index }) if moves_reader => Some(*index),
+        _ => None,
+    };
+    if let Some((asker, index)) = asker.zip(wanted)
+        && let Some(group) = element.group()
     {
-        group.tell_committed(asker, *index);
+        group.tell_committed(asker, index);
     }
     encode_answer(response).map_err(|e| e.to_string())
 }
@@ -366,8 +382,32 @@ async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String>
 #[cfg(test)]
 mod tests {
     use quorate_txn::clock::Timestamp;
+    use quorate_txn::protocol::{Span, TxnId};
 
     use super::*;
+
+    #[test]
+    fn nothing_that_walks_a_range_is_served_beside_consensus() {
+        let (txn, snapshot, key) = (TxnId(1), Timestamp::ZERO, Span::key(Bytes::from_static(b"a")));
+        let prepare = |reads, staged| Operation::Prepare {
+            term: 1,
+            txn,
+            snapshot,
+            reads,
+            writes: Vec::new(),
+            staged,
+            participants: vec![1],
+        };
+        let with = |spans: Vec<Span>| {
+            let commit = Operation::Commit { term: 1, txn, snapshot, reads: spans.clone(), writes: Vec::new() };
+            let validate =
+                Operation::Validate { txn: None, snapshot, spans: spans.clone(), raise_to: None, proof: true };
+            [commit, validate, prepare(spans, 0)].each_ref().map(is_brief)
+        };
+        assert_eq!(with(vec![key.clone()]), [true; 3]);
+        assert_eq!(with(vec![key, Span::range(Bytes::from_static(b"b"), Bytes::from_static(b"c"))]), [false; 3]);
+        assert!(!is_brief(&prepare(Vec::new(), 1)), "its staged writes are a range");
+    }
 
     #[test]
     fn a_voucher_arrives_and_is_passed_over_by_who_knows_none() {

@@ -1,6 +1,6 @@
 //! Statements that begin at their gateway's own copy, by a lease or without their lock, see and keep all that others have done (rule 27).
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use futures::future::join_all;
@@ -75,5 +75,32 @@ async fn changes_of_single_rows_through_all_gateways_lose_nothing_and_wait_for_l
         assert_eq!(waiter.rows(&format!("DELETE FROM t WHERE id = {id} RETURNING n")).await.unwrap().len(), 1);
     }
     assert_eq!(waiter.refused("UPDATE t SET n = 1 WHERE id = 1").await, "55P03");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_one_row_takes_one_round_trip_to_its_leader_and_a_block_two() {
+    let grid = Grid::start_with(Options { proxied: true, replica_sets: 1, ..Options::default() }).await;
+    let follower = grid.leader(1).await % 3 + 1;
+    let mut session = grid.session(follower);
+    session.batch(TABLE).await.unwrap();
+    // The leader commits with the third instance, so that only the gateway's own messages are slow.
+    let one_way = Duration::from_millis(75);
+    grid.link_all(follower, Link::Open(one_way));
+    let session = tokio::sync::Mutex::new(session);
+    for (before, after, trips) in [("", "", 1), ("BEGIN;", "; COMMIT", 2)] {
+        eventually("it takes no further round trip", SETTLE, async || {
+            let (mut session, mut least) = (session.lock().await, Duration::MAX);
+            for id in 1..=5 {
+                let began = Instant::now();
+                session.batch(&format!("{before} UPDATE t SET n = n + 1 WHERE id = {id} {after}")).await?;
+                least = least.min(began.elapsed());
+            }
+            ensure!(least.as_millis() / (2 * one_way).as_millis() == trips, "{least:?} for {trips}");
+            Ok(())
+        })
+        .await;
+    }
+    grid.link_all(follower, Link::Open(Duration::ZERO));
     grid.finish().await;
 }

@@ -25,7 +25,9 @@ impl ReplicaSet {
     /// See [`crate::protocol::Operation::LockRows`].
     pub(super) async fn lock_rows(&self, request: &LockRequest) -> Result<Reply, Failure> {
         let (safe, rows) = self.lock_and_read(request, false).await?;
-        Ok(Reply::LockedRows { snapshot: safe.snapshot, index: safe.index, rows })
+        // It only rises, so what it is by now is enough for the snapshot too.
+        let system_index = if self.options.breaks.system_index { 0 } else { self.state.lock().system_index };
+        Ok(Reply::LockedRows { snapshot: safe.snapshot, index: safe.index, rows, system_index })
     }
 
     /// `gives_way`: with its first key the transaction becomes one that holds locks, and gives way to older ones.

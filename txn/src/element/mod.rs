@@ -187,6 +187,8 @@ pub struct Breaks {
     pub search_history: bool,
     /// Let a search hold without waiting for intents in it (rule 25).
     pub search_intents: bool,
+    /// Say that any replica has the system's rows as they are at a lock's snapshot (rule 7).
+    pub system_index: bool,
 }
 
 impl Breaks {

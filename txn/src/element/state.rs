@@ -38,6 +38,8 @@ pub(crate) struct State {
     pub(crate) applied: LogIndex,
     /// Who has applied this has everything that is here: more than `applied` while a large transaction is being installed.
     pub(crate) covering: LogIndex,
+    /// The same for the system's rows and their intents alone, which change seldom.
+    pub(crate) system_index: LogIndex,
     pub(crate) logged: Timestamp,
     pub(crate) horizon: Timestamp,
     pub(crate) garbage: Timestamp,
@@ -183,6 +185,7 @@ impl State {
         let mut state = State {
             applied: replicated.applied,
             covering: replicated.covering(),
+            system_index: replicated.covering(),
             logged: replicated.logged,
             horizon: replicated.horizon,
             garbage: replicated.garbage,
@@ -232,6 +235,9 @@ impl State {
             self.garbage = replicated.garbage;
         }
         for effect in effects {
+            if effect.may_touch_system_rows() {
+                self.system_index = self.covering;
+            }
             match effect {
                 Effect::Logged(at) => self.settle(at),
                 Effect::Prepared { txn, record, staged } => self.add_prepared(txn, &record, staged, now),

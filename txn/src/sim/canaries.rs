@@ -38,6 +38,12 @@ fn canaries() -> Vec<Canary> {
         canary("7: proof of leadership", 26, &[Deposed, Straddle], false_proofs),
         canary("7: a vote is read when its request leaves", 200, &[Follower, Deposed, Straddle], early_vouchers),
         canary("7: the leader's index", 1, &[Follower], ignore_index),
+        canary(
+            "7: the index of the system's rows",
+            1,
+            &[Follower, Locks, Searches],
+            element(|b| b.system_index = true),
+        ),
         canary("8: at most once", 67, &[Twice, Slow], element(|b| b.at_most_once = true)),
         canary("8: the first prepare wins", 4, &[Twice, Slow], element(|b| b.first_prepare = true)),
         canary(

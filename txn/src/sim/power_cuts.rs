@@ -52,7 +52,7 @@ pub(crate) fn go_back(world: &World) -> Option<(Epoch, Vec<(Key, Value)>)> {
         }
         store.flush().expect("flushed");
         // With what is prepared, of which nothing may be left.
-        let left = store.remains(Bytes::from_static(b"k")..Bytes::from_static(b"l")).expect("read").rows;
+        let left = store.remains(Bytes::new()..Bytes::from_static(b"l")).expect("read").rows;
         rows.extend(keys.iter().map(|key| (*key, writer_of(left.get(&place(*key).1)))));
     }
     Some((epoch, rows))

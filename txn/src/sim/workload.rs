@@ -35,9 +35,11 @@ impl RowProgram for Condition {
     }
 }
 
+/// The first key of each set is one of the system's.
 pub(crate) fn place(key: Key) -> (SetId, Bytes) {
     let (set, number) = (key / KEYS_A_SET, key % KEYS_A_SET);
-    (set as SetId + 1, Bytes::from(vec![b'k', set as u8, number as u8]))
+    let bytes = if number == 0 { vec![0, 0, 0, set as u8] } else { vec![b'k', set as u8, number as u8] };
+    (set as SetId + 1, bytes.into())
 }
 
 fn value(txn: u32) -> Bytes {

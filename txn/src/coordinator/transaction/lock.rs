@@ -161,7 +161,10 @@ impl Transaction {
         };
         let fits = |rows: usize| (1..=keys.len()).contains(&rows);
         match self.wait_for_lock(at, request).await? {
-            Reply::LockedRows { snapshot, index, rows } if fits(rows.len()) => Ok((snapshot, index, rows)),
+            Reply::LockedRows { snapshot, index, rows, system_index } if fits(rows.len()) => {
+                self.parts[at].system_index = Some((snapshot, system_index));
+                Ok((snapshot, index, rows))
+            }
             Reply::Locked { snapshot, index, rows } if fits(rows.len()) => {
                 let rows = rows.into_iter().map(|row| {
                     Some(LockedRow { value: row.value, changed: row.changed, committed: row.changed, by: None })

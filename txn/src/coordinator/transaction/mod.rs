@@ -94,6 +94,8 @@ struct Part {
     writes: WriteBuffer,
     /// A replica that has applied this can be read at the transaction's snapshot.
     index: Option<LogIndex>,
+    /// Up to this snapshot, one that has applied so much has the system's rows.
+    system_index: Option<(Timestamp, LogIndex)>,
     /// It holds locks or staged writes there, or may.
     hold: Option<Hold>,
     /// Batches staged.
@@ -204,6 +206,7 @@ impl Transaction {
             staged_reads: SpanSet::default(),
             writes: WriteBuffer::default(),
             index: None,
+            system_index: None,
             hold: None,
             staged: 0,
             staged_keys: None,

@@ -1,7 +1,8 @@
 //! Reads at the transaction's snapshot, or at that of one of its views.
 //!
 //! A mere reader asks the leader what a replica must have applied, together with all other sessions, and reads at this
-//! instance's own element. Whoever writes anyway asks the leader for the rows at once, without proof: commit validates.
+//! instance's own element. Whoever writes anyway waits for no element: unless its own is known to have the rows, it asks the leader for them, without
+//! proof, since commit validates.
 //!
 //! Futures are as large as their largest branch and are copied at every level, so what a plain read does not come to is boxed.
 
@@ -12,7 +13,7 @@ use crate::clock::Timestamp;
 use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::lane::Want;
 use crate::coordinator::shared::unexpected;
-use crate::protocol::{LogIndex, Operation, ReadAnswer, ReadOp, ReadResult, Reply, Search, SetId};
+use crate::protocol::{LogIndex, Operation, ReadAnswer, ReadOp, ReadResult, Reply, Search, SetId, is_system_key};
 use crate::traits::LocalReads;
 
 /// How often one read moves the snapshot past uncertain versions before it gives up (40001).
@@ -280,18 +281,26 @@ impl Transaction {
         if !writing {
             self.ask_index(at).await?;
         }
-        let (Some(snapshot), Some(index)) = (self.snapshot, self.parts[at].index) else {
+        let (Some(snapshot), Some(index)) = (self.snapshot, self.index_for(at, reads)) else {
             return Box::pin(self.read_at_leader(at, reads, writing)).await;
         };
         if self.origin != Some(self.parts[at].link.set) {
             self.unproven = true;
         }
-        if self.reaches(at, &*local, index).await
-            && let Some(answer) = local.read(snapshot, false, reads)
-        {
+        let has_rows = if writing { local.applied() >= index } else { self.reaches(at, &*local, index).await };
+        if has_rows && let Some(answer) = local.read(snapshot, false, reads) {
             return Ok(answer);
         }
         Box::pin(self.read_at_leader(at, reads, writing)).await
+    }
+
+    /// What a replica must have applied to answer these reads at the snapshot, if that is known.
+    fn index_for(&self, at: usize, reads: &[ReadOp]) -> Option<LogIndex> {
+        let is_of_system = |read: &ReadOp| matches!(read, ReadOp::Get { key } if is_system_key(key));
+        let part = &self.parts[at];
+        let enough =
+            part.system_index.filter(|(up_to, _)| self.snapshot <= Some(*up_to) && reads.iter().all(is_of_system));
+        enough.map(|(_, index)| index).or(part.index)
     }
 
     /// Whether this instance's own element has applied an entry, or does so in a moment. One that did not is not waited for again for a while: it
@@ -382,7 +391,8 @@ impl Transaction {
                     self.origin = Some(self.parts[at].link.set);
                     self.set_snapshot(snapshot);
                 }
-                self.parts[at].index = Some(index);
+                // An earlier one covers the snapshot too, and the own element may never catch up with the newest.
+                self.parts[at].index.get_or_insert(index);
                 Ok(ReadAnswer::Rows(results))
             }
             Reply::Uncertain(to) => Ok(ReadAnswer::Uncertain(to)),

@@ -1,7 +1,7 @@
 //! Locks through the leader: newest values, silent gateways, ends of transactions.
 
 use super::*;
-use crate::protocol::Outcome;
+use crate::protocol::{LockMode, LockRequest, Outcome};
 
 const SYSTEM: &str = "\0\0\0table";
 
@@ -248,4 +248,31 @@ async fn a_fence_keeps_writers_out_of_its_range_until_its_commit_and_not_for_lon
     set.advance(500);
     set.element.tick();
     set.ask(write(7, "b")).await.expect("its gateway has gone");
+}
+
+#[tokio::test]
+async fn a_lock_tells_how_little_a_replica_needs_to_read_the_rows_of_the_system() {
+    let mut set = TestSet::new();
+    let indexes = async |set: &TestSet| {
+        let (patience, keys) = (patience(Some(99)), vec![b("own")]);
+        let request = LockRequest { patience, keys, mode: LockMode::Exclusive, skip: false, at: None };
+        match set.ask(Operation::LockRows(Box::new(request))).await {
+            Ok(Reply::LockedRows { index, system_index, .. }) => (index, system_index),
+            other => panic!("{other:?}"),
+        }
+    };
+    let (before, _) = indexes(&set).await;
+    set.put(1, SYSTEM, "1").await;
+    let (_, written) = indexes(&set).await;
+    assert!(written > before);
+    set.put(2, "k", "1").await;
+    set.ask(prepare(1, 3, Timestamp::ZERO, &[], &[("l", Some("1"))])).await.unwrap();
+    let (index, unmoved) = indexes(&set).await;
+    assert_eq!(unmoved, written, "other rows do not count");
+    set.ask(prepare(1, 4, Timestamp::ZERO, &[], &[(SYSTEM, Some("2"))])).await.unwrap();
+    let (_, prepared) = indexes(&set).await;
+    assert!(prepared > index, "an intent does");
+    set.crash(2);
+    set.settle().await;
+    assert!(indexes(&set).await.1 >= prepared, "also for the next leader");
 }
