@@ -109,38 +109,48 @@ impl RowCodec {
                 values.len()
             )));
         }
+        let row = match self.encode_with(values, false)? {
+            None => self.encode_with(values, true)?,
+            narrow => narrow,
+        };
+        row.ok_or_else(|| Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "row is too big"))
+    }
+
+    /// `None` if the offsets are too narrow for it.
+    fn encode_with(&self, values: &[Value], wide: bool) -> Result<Option<Bytes>, Error> {
         let (fixed, varying) = self.prefixes[values.len()];
-        let mut nulls = vec![0u8; values.len().div_ceil(8)];
-        let mut fixed_part = vec![0u8; fixed as usize];
-        let mut ends: Vec<u32> = Vec::with_capacity(varying as usize);
-        let mut data = Vec::new();
-        for (i, (column, value)) in self.columns.iter().zip(values).enumerate() {
-            if value.is_null() {
-                nulls[i / 8] |= 1 << (i % 8);
-            } else if let Some(width) = column.width {
-                let at = column.place as usize;
-                write_fixed(&column.ty, value, &mut fixed_part[at..at + usize::from(width)])?;
-            } else {
-                write_varying(&column.ty, value, &mut data)?;
-            }
-            if column.width.is_none() {
-                let end = u32::try_from(data.len());
-                ends.push(end.map_err(|_| Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "row is too big"))?);
-            }
+        let (offset_width, data_max) = if wide { (4, u32::MAX as usize) } else { (2, usize::from(u16::MAX)) };
+        let fixed_at = HEADER + values.len().div_ceil(8);
+        let ends_at = fixed_at + fixed as usize;
+        let data_at = ends_at + varying as usize * offset_width;
+        let known: usize = values.iter().map(known_length).sum();
+        if known > data_max {
+            return Ok(None);
         }
-        let wide = data.len() > usize::from(u16::MAX);
-        let offset_width = if wide { 4 } else { 2 };
-        let mut out =
-            Vec::with_capacity(HEADER + nulls.len() + fixed_part.len() + ends.len() * offset_width + data.len());
+        let mut out = Vec::with_capacity(data_at + known);
         out.push(VERSION | if wide { WIDE } else { 0 });
         out.extend_from_slice(&(values.len() as u16).to_le_bytes());
-        out.extend_from_slice(&nulls);
-        out.extend_from_slice(&fixed_part);
-        for end in ends {
-            out.extend_from_slice(&end.to_le_bytes()[..offset_width]);
+        out.resize(data_at, 0);
+        for (i, (column, value)) in self.columns.iter().zip(values).enumerate() {
+            if value.is_null() {
+                out[HEADER + i / 8] |= 1 << (i % 8);
+            } else if let Some(width) = column.width {
+                let at = fixed_at + column.place as usize;
+                write_fixed(&column.ty, value, &mut out[at..at + usize::from(width)])?;
+            } else {
+                write_varying(&column.ty, value, &mut out)?;
+            }
+            if column.width.is_none() {
+                let (at, end) = (ends_at + column.place as usize * offset_width, out.len() - data_at);
+                if end > data_max {
+                    return Ok(None);
+                }
+                out[at..at + offset_width].copy_from_slice(&end.to_le_bytes()[..offset_width]);
+            }
         }
-        out.extend_from_slice(&data);
-        Ok(out.into())
+        // Writes are buffered, and counted by their length.
+        out.shrink_to_fit();
+        Ok(Some(out.into()))
     }
 
     /// All columns of a row.
@@ -301,6 +311,16 @@ fn read_fixed(ty: &Type, bytes: &[u8]) -> Result<Value, Error> {
         }),
         _ => return Err(damaged()),
     })
+}
+
+/// The bytes that [`write_varying`] writes where that is plain to see, else none.
+fn known_length(value: &Value) -> usize {
+    match value {
+        Value::Char(text) => text.trim_end_matches(' ').len(),
+        Value::Text(text) => text.len(),
+        Value::Bytes(bytes) => bytes.len(),
+        _ => 0,
+    }
 }
 
 fn write_varying(ty: &Type, value: &Value, out: &mut Vec<u8>) -> Result<(), Error> {
