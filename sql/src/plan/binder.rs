@@ -311,7 +311,10 @@ impl<'a> Binder<'a> {
                     let cast = resolve_cast(&Type::Unknown, target, context)?;
                     let read = cast.apply(self.context, value.clone()).map_err(|error| self.locate_at(error, at))?;
                     if let (Some(readings), Some(at)) = (&mut self.readings, at)
-                        && target.category() == Category::DateTime
+                        && matches!(
+                            target.element().unwrap_or(target).category(),
+                            Category::DateTime | Category::Timespan
+                        )
                         && !is_unambiguous(&cast, &Expr::Constant(value.clone()))
                     {
                         readings.push((at, read.clone()));

@@ -123,3 +123,13 @@ INSERT INTO stamp (id) VALUES (4) RETURNING n, yes, day, pad, small
 ALTER TABLE stamp ALTER code TYPE int USING code::int
 ALTER TABLE stamp ALTER code DROP DEFAULT, ALTER code TYPE int USING code::int
 SELECT column_name, column_default FROM information_schema.columns WHERE table_name = 'stamp' AND column_name IN ('at', 'later', 'n', 'yes', 'code') ORDER BY 1
+CREATE TABLE stamps (first bigint DEFAULT nextval('stamps_id_seq'), id serial, ats timestamptz[] DEFAULT '{"2020-01-01 00:00"}', span interval DEFAULT '-1 2:03:04', pads char(3)[] DEFAULT '{ab}')
+INSERT INTO stamps DEFAULT VALUES
+SET TIME ZONE 'Asia/Tokyo'
+SET IntervalStyle = sql_standard
+INSERT INTO stamps DEFAULT VALUES
+SET TIME ZONE 'UTC'
+SET IntervalStyle = postgres
+ALTER TABLE stamps ALTER pads TYPE text[]
+INSERT INTO stamps DEFAULT VALUES
+SELECT * FROM stamps ORDER BY id

@@ -6,7 +6,8 @@ use crate::catalog::{Distribution, Index, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
 use crate::parse::ddl::{
-    AlterOperation, ColumnChange, ConstraintDefinition, CreateTable, DistributeBy, RelationKind, Rule, SequenceOptions,
+    AlterOperation, ColumnChange, ConstraintDefinition, CreateTable, DistributeBy, Filling, RelationKind, Rule,
+    SequenceOptions,
 };
 use crate::parse::privileges::{ObjectKind, Privileges};
 
@@ -28,7 +29,10 @@ impl Editor<'_> {
         (self.created, self.alone) = (Some(id), false);
         let mut table = Table { acl: self.new_acl(ObjectKind::Table), ..Table::new(id, &create.name.name) };
         create.columns.iter().try_for_each(|column| table.add_column(column))?;
-        for (position, column) in create.columns.iter().enumerate() {
+        // A default may name the sequence of a later column.
+        let mut columns: Vec<_> = create.columns.iter().enumerate().collect();
+        columns.sort_by_key(|(_, column)| matches!(column.filling, Some(Filling::Default(_))));
+        for (position, column) in columns {
             self.set_filling(&mut table, position, column.filling.as_ref()).await?;
         }
         self.check_fillings(&table)?;

@@ -152,9 +152,7 @@ impl Editor<'_> {
         else {
             return Ok(());
         };
-        // Without its length, `character` means one.
-        let has_length = matches!(was.ty.element().unwrap_or(&was.ty), Type::Char(_));
-        let (Column { name, ty, .. }, old) = (&*column, if has_length { was.ty.clone() } else { was.ty.base() });
+        let (Column { name, ty, .. }, old) = (&*column, was.ty.base());
         let text = if stored::is_bare_literal(text) { format!("{text}::{old}") } else { text.clone() };
         match self.context.binder().default_expression(&text, name, ty) {
             Err(error) if error.code == SqlState::DATATYPE_MISMATCH => {
