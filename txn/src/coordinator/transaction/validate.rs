@@ -71,7 +71,8 @@ impl Validation<'_> {
         }
         let searches = part.spans.searches().iter().map(|search| self.of_search(&part.link, search, patience));
         let (index, searches) = try_join(self.of_spans(&part.link, &spans), try_join_all(searches)).await?;
-        part.index = index.max(searches.iter().map(|(index, _)| *index).max()).or(part.index);
+        // One that is known covers the snapshot too, and the own element is not told of a newer one.
+        part.index = part.index.or(index.max(searches.iter().map(|(index, _)| *index).max()));
         Ok(searches.into_iter().map(|(_, met)| met).collect())
     }
 }
