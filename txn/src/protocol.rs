@@ -11,6 +11,8 @@ mod search;
 
 use std::time::Duration;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -348,8 +350,8 @@ pub enum Operation {
         txn: TxnId,
         /// Number of the batch in this set, from 0 without gaps.
         batch: u32,
-        /// The writes; they replace staged writes of the same keys.
-        writes: Vec<Write>,
+        /// The writes; they replace staged writes of the same keys. Shared, since the sender keeps them for another attempt.
+        writes: Arc<Vec<Write>>,
     },
     /// Tells the outcome. Answered by [`Reply::Resolved`] when it is applied. Any time, until it succeeds.
     Resolve {

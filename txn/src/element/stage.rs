@@ -16,7 +16,13 @@ use crate::protocol::{Failure, Refusal, Reply, STAGED_BATCH_BYTES_MAX, Term, Txn
 use crate::store::record::LoggedWrite;
 
 impl ReplicaSet {
-    pub(super) async fn stage(&self, term: Term, txn: TxnId, batch: u32, writes: Vec<Write>) -> Result<Reply, Failure> {
+    pub(super) async fn stage(
+        &self,
+        term: Term,
+        txn: TxnId,
+        batch: u32,
+        writes: Arc<Vec<Write>>,
+    ) -> Result<Reply, Failure> {
         self.once(term, txn, Ends::WhenRefused, self.validate_and_stage(term, txn, batch, writes)).await
     }
 
@@ -25,7 +31,7 @@ impl ReplicaSet {
         term: Term,
         txn: TxnId,
         batch: u32,
-        mut writes: Vec<Write>,
+        mut writes: Arc<Vec<Write>>,
     ) -> Result<Reply, Failure> {
         let bytes = bytes_of(&writes);
         if bytes > STAGED_BATCH_BYTES_MAX || writes.is_empty() {
@@ -34,9 +40,10 @@ impl ReplicaSet {
             );
             return Err(Failure::Refused(Refusal::Limit(refusal)));
         }
-        writes.sort_unstable_by(|a, b| a.key.cmp(&b.key));
-        check_distinct(&writes)?;
-        let writes = Arc::new(writes);
+        if !writes.is_sorted_by(|a, b| a.key < b.key) {
+            Arc::make_mut(&mut writes).sort_unstable_by(|a, b| a.key.cmp(&b.key));
+            check_distinct(&writes)?;
+        }
         let staged = self.leading_state()?.staged.get(&txn).map_or(0, |staged| staged.batches);
         if batch < staged {
             return Ok(Reply::Done);

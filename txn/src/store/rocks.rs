@@ -397,11 +397,14 @@ impl Kv for RocksKv {
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
         let changes = batch.changes();
         let mut out = WriteBatch::with_capacity_bytes(batch.size() + 16 * changes.len() + 16);
+        // Finding a family takes a search by its name.
+        let mut families = [None; Family::ALL.len()];
         for (change, family, key, rest) in changes {
+            let family = *families[family as usize].get_or_insert_with(|| self.family(family));
             match change {
-                Change::Put => out.put_cf(self.family(family), key, rest),
-                Change::Delete => out.delete_cf(self.family(family), key),
-                Change::DeleteRange => out.delete_range_cf(self.family(family), key, rest),
+                Change::Put => out.put_cf(family, key, rest),
+                Change::Delete => out.delete_cf(family, key),
+                Change::DeleteRange => out.delete_range_cf(family, key, rest),
             }
         }
         let mut options = WriteOptions::default();

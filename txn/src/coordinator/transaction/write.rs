@@ -141,7 +141,8 @@ impl Shipment {
     /// One batch after the other.
     async fn deliver(self, shared: &Shared, txn: TxnId, validation: Option<Validation<'_>>) -> Result<(), TxnError> {
         for (batch, writes) in (self.first..).zip(self.batches) {
-            let stage = |term| Operation::Stage { term, txn, batch, writes: writes.clone() };
+            let writes = Arc::new(writes);
+            let stage = |term| Operation::Stage { term, txn, batch, writes: Arc::clone(&writes) };
             match shared.deliver(&self.link, stage).await? {
                 Delivered::Done => failpoint::hit("gateway.after_stage"),
                 Delivered::Refused(refusal) => return Err(TxnError::refused(refusal, Some(txn))),

@@ -53,7 +53,7 @@ impl TestSet {
 async fn the_outcome_of_a_large_transaction_installs_nothing_and_others_commit_between_its_chunks() {
     let set = TestSet::with_backlog(100).await;
     let rows = (0..1000).map(|number| Write { key: key(number), value: Some(b("large")), insert: true });
-    set.ask(Operation::Stage { term: 1, txn: id(1), batch: 0, writes: rows.collect() }).await.unwrap();
+    set.ask(Operation::Stage { term: 1, txn: id(1), batch: 0, writes: Arc::new(rows.collect()) }).await.unwrap();
     set.commit_staged(1, 1, Vec::new()).await;
     let installed = |number| set.element.store.get(crate::store::kv::Family::Rows, &key(number)).unwrap().is_some();
     assert!(!installed(0) && set.get("k00999").await == Some(b("large")));
@@ -85,7 +85,9 @@ async fn every_snapshot_shows_what_was_committed_however_far_it_is_installed() {
             let writes: Vec<Write> = keys.map(|key| Write { key, value: value(), insert: false }).collect();
             let committed = match rng.below(10) {
                 0..4 if !writes.is_empty() && open.len() < 3 => {
-                    set.ask(Operation::Stage { term, txn: id(txn), batch: 0, writes: writes.clone() }).await.unwrap();
+                    set.ask(Operation::Stage { term, txn: id(txn), batch: 0, writes: Arc::new(writes.clone()) })
+                        .await
+                        .unwrap();
                     open.push((txn, writes));
                     Vec::new()
                 }
@@ -158,7 +160,9 @@ async fn without_room_rows_are_installed_only_when_they_leave_no_older_versions(
     set.put(1, "deleted", "old").await;
     set.element.set_short_of_room(true);
     for (txn, write) in [(2, ("added", Some("new"))), (3, ("deleted", None))] {
-        set.ask(Operation::Stage { term: 1, txn: id(txn), batch: 0, writes: writes(&[write]) }).await.unwrap();
+        set.ask(Operation::Stage { term: 1, txn: id(txn), batch: 0, writes: Arc::new(writes(&[write])) })
+            .await
+            .unwrap();
         set.commit_staged(1, txn, Vec::new()).await;
     }
     set.tick().await;
@@ -181,9 +185,11 @@ async fn without_room_rows_are_installed_only_when_they_leave_no_older_versions(
 async fn a_page_of_a_transaction_that_has_staged_does_not_go_through_all_the_backlog() {
     let (set, many) = (TestSet::with_backlog(0).await, 3 * crate::store::versions::FOREIGN_STAGED_MAX);
     let rows = (0..many).map(|number| Write { key: key(number), value: Some(b("large")), insert: true });
-    set.ask(Operation::Stage { term: 1, txn: id(1), batch: 0, writes: rows.collect() }).await.unwrap();
+    set.ask(Operation::Stage { term: 1, txn: id(1), batch: 0, writes: Arc::new(rows.collect()) }).await.unwrap();
     set.commit_staged(1, 1, Vec::new()).await;
-    set.ask(Operation::Stage { term: 1, txn: id(2), batch: 0, writes: vec![insert("k99999", "own")] }).await.unwrap();
+    set.ask(Operation::Stage { term: 1, txn: id(2), batch: 0, writes: Arc::new(vec![insert("k99999", "own")]) })
+        .await
+        .unwrap();
     let (mut from, mut pages) = (Some(b("k")), Vec::new());
     while let Some(start) = from {
         let scan =

@@ -221,7 +221,8 @@ async fn a_key_that_is_staged_while_others_are_waited_for_is_not_taken_from_its_
     set.ask(lock(2, &["b"])).await.unwrap();
     let waiting = set.send(lock(3, &["a", "b"]));
     set.settle().await;
-    let stage = |batch| Operation::Stage { term: 1, txn: id(2), batch, writes: writes(&[("b", Some("large"))]) };
+    let stage =
+        |batch| Operation::Stage { term: 1, txn: id(2), batch, writes: Arc::new(writes(&[("b", Some("large"))])) };
     set.ask(stage(0)).await.unwrap();
     set.ask(Operation::Unlock { txn: id(1) }).await.unwrap();
     set.settle().await;

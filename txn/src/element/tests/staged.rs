@@ -4,7 +4,7 @@ use super::*;
 use crate::protocol::Outcome;
 
 fn stage(term: Term, txn: u64, batch: u32, writes: Vec<Write>) -> Operation {
-    Operation::Stage { term, txn: id(txn), batch, writes }
+    Operation::Stage { term, txn: id(txn), batch, writes: Arc::new(writes) }
 }
 
 fn close(term: Term, txn: u64, staged: u32) -> Operation {
