@@ -183,6 +183,11 @@ impl Element {
         }
     }
 
+    /// Whether its store may have to wait for the disk, so that consensus should not.
+    pub(super) fn is_strained(&self) -> bool {
+        self.strain.lasts_at(std::time::Instant::now())
+    }
+
     /// The running group.
     pub fn group(&self) -> Option<Group> {
         self.group.read().clone()

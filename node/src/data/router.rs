@@ -17,7 +17,7 @@ use quorate_management::orders::DatabaseDirectory;
 use quorate_raft::peers::{self, Identity, MESSAGE_BYTES_MAX, Peers, Service};
 use quorate_raft::{FIRST_FREE_SERVICE, InstanceId, vital};
 use quorate_txn::protocol::{
-    Failure, Operation, Refusal, Reply, Request, Response, Sender, SetId, Succession, Voucher, any_ended,
+    Failure, Operation, Refusal, Reply, Request, Response, Sender, SetId, Span, Succession, Voucher, any_ended,
 };
 use quorate_txn::traits::{CallError, LocalReads, Sets};
 use tokio::time::Instant;
@@ -39,6 +39,9 @@ const LOOK_MAX: Duration = Duration::from_secs(1);
 const HOPELESS_AFTER: Duration = Duration::from_millis(700);
 /// A longer request is not [brief](is_brief), in bytes.
 const BRIEF: usize = 2048;
+/// Nor is one with more keys, or one whose answer may have more rows: each can be a MiB.
+const BRIEF_KEYS: usize = 16;
+const BRIEF_ROWS: usize = 2;
 
 /// What a panic says here: the state of the element may be half changed.
 const SERVING: &str = "the service of a replica set panicked";
@@ -328,7 +331,9 @@ impl Service for Receiver {
             Some(Ok(request)) if matches!(request.operation, Operation::Heartbeat | Operation::Snapshot { .. }) => {
                 return Box::pin(serve(element, request));
             }
-            Some(Ok(request)) if is_brief(&request.operation) => tokio::spawn(serve(element, request)),
+            Some(Ok(request)) if is_brief(&request.operation) && !element.is_strained() => {
+                tokio::spawn(serve(element, request))
+            }
             Some(request) => self.runtime.spawn(async move { serve(element, request?).await }),
             None => self.runtime.spawn(async move { serve(element, decode(&message)?).await }),
         };
@@ -337,13 +342,18 @@ impl Service for Receiver {
 }
 
 /// Whether a short request is served on the thread of consensus where it comes in, which has the log too. It looks up a few keys, as apply does
-/// there: that costs less than the ways to another thread and back. What walks a range, or drops any number of locks, must not hold up heartbeats.
+/// there: that costs less than the ways to another thread and back. What reads more, or drops any number of locks, must not hold up heartbeats.
 fn is_brief(operation: &Operation) -> bool {
+    let are_few = |reads: &[Span], writes: usize| {
+        reads.len() + writes <= BRIEF_KEYS && reads.iter().all(|span| span.end.is_none())
+    };
     match operation {
-        Operation::LockRows(_) | Operation::Resolve { .. } => true,
-        Operation::Commit { reads, .. }
-        | Operation::Prepare { reads, staged: 0, .. }
-        | Operation::Validate { spans: reads, .. } => reads.iter().all(|span| span.end.is_none()),
+        Operation::Resolve { .. } => true,
+        Operation::LockRows(request) => request.keys.len() <= BRIEF_ROWS,
+        Operation::Validate { spans, .. } => are_few(spans, 0),
+        Operation::Commit { reads, writes, .. } | Operation::Prepare { reads, writes, staged: 0, .. } => {
+            are_few(reads, writes.len())
+        }
         _ => false,
     }
 }
@@ -361,7 +371,7 @@ async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String>
         Sender::Gateway(status) => Some(status.gateway.instance()),
         Sender::Set(_) => None,
     };
-    // Other validations are the last that a reader asks, or those of writers, who do not wait for their element.
+    // Other validations leave the position that is needed as it is, or are those of writers, who do not wait for their element.
     let moves_reader = matches!(request.operation, Operation::Validate { txn: None, raise_to: Some(_), .. });
     let response = vital(SERVING, element.serve(request)).await;
     // The asker goes on to read from its own element, once that has applied so much.
@@ -382,12 +392,12 @@ async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String>
 #[cfg(test)]
 mod tests {
     use quorate_txn::clock::Timestamp;
-    use quorate_txn::protocol::{Span, TxnId};
+    use quorate_txn::protocol::TxnId;
 
     use super::*;
 
     #[test]
-    fn nothing_that_walks_a_range_is_served_beside_consensus() {
+    fn nothing_that_reads_much_is_served_beside_consensus() {
         let (txn, snapshot, key) = (TxnId(1), Timestamp::ZERO, Span::key(Bytes::from_static(b"a")));
         let prepare = |reads, staged| Operation::Prepare {
             term: 1,
@@ -405,6 +415,7 @@ mod tests {
             [commit, validate, prepare(spans, 0)].each_ref().map(is_brief)
         };
         assert_eq!(with(vec![key.clone()]), [true; 3]);
+        assert_eq!(with(vec![key.clone(); BRIEF_KEYS + 1]), [false; 3]);
         assert_eq!(with(vec![key, Span::range(Bytes::from_static(b"b"), Bytes::from_static(b"c"))]), [false; 3]);
         assert!(!is_brief(&prepare(Vec::new(), 1)), "its staged writes are a range");
     }

@@ -23,10 +23,14 @@ pub(super) struct Strain {
 }
 
 impl Strain {
+    pub(super) fn lasts_at(&self, now: Instant) -> bool {
+        Some(now) < *self.until.lock()
+    }
+
     /// Runs an apply of so many bytes, of which the caller may know that it is `long`.
     pub(super) fn run<T>(&self, bytes: usize, long: bool, apply: impl FnOnce() -> T) -> T {
         let (began, large) = (Instant::now(), bytes >= LARGE);
-        let aside = long || large || Some(began) < *self.until.lock();
+        let aside = long || large || self.lasts_at(began);
         let result = if aside { tokio::task::block_in_place(apply) } else { apply() };
         let ended = Instant::now();
         if large || ended - began >= SLOW {

@@ -436,7 +436,7 @@ impl Peers {
     }
 
     /// Has the calling side of bulk connections run where most of its callers do, so that neither a request nor its answer has to wake another thread;
-    /// before the first call. If all threads there are held up for [`SILENCE_MAX`], those connections break; consensus goes on.
+    /// before the first call. If all threads there are held up for [`SILENCE_MAX`], those connections break, with copies and relayed calls under way; consensus goes on.
     pub fn call_bulk_from(&self, runtime: tokio::runtime::Handle) {
         assert!(self.shared.bulk_runtime.set(runtime).is_ok(), "it is said once");
     }
