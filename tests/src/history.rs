@@ -30,6 +30,12 @@ impl<T> Recorder<T> {
         self.operations.lock().expect("no holder panics").push(Operation { what, begin, end, outcome });
     }
 
+    /// How many operations have ended so.
+    pub fn count(&self, outcome: Outcome) -> usize {
+        let operations = self.operations.lock().expect("no holder panics");
+        operations.iter().filter(|operation| operation.outcome == outcome).count()
+    }
+
     /// All operations so far.
     pub fn take(&self) -> Vec<Operation<T>> {
         std::mem::take(&mut self.operations.lock().expect("no holder panics"))

@@ -17,6 +17,8 @@ use tokio_postgres::SimpleQueryMessage;
 const LEVELS: [&str; 3] = ["read committed", "repeatable read", "serializable"];
 const SESSIONS: usize = 3;
 const STEP_MAX: Duration = Duration::from_secs(30);
+/// Within one tick of their clocks, two replica sets may order two steps either way. Both are serializable, but a script says one.
+const CLOCK_TICK: Duration = Duration::from_millis(1);
 const ARROW: &str = " ⇒ ";
 const ELSEWHERE: &str = "   PostgreSQL";
 const SETUP: &str =
@@ -65,6 +67,7 @@ async fn play(gateways: &Gateways, level: &str, steps: &[(usize, &str)]) -> Vec<
     }
     let mut outcomes = vec![String::new(); steps.len()];
     for (at, (number, sql)) in steps.iter().enumerate() {
+        tokio::time::sleep(CLOCK_TICK).await;
         let player = &mut players[number - 1];
         assert!(player.running.is_none(), "{level}: session {number} still waits before {sql}");
         player.running = Some((at, tokio::spawn(outcome(player.session.clone(), (*sql).to_owned()))));

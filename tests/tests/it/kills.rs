@@ -260,26 +260,33 @@ async fn single_rows_stay_strictly_serializable_under_kills_and_pauses() {
             100 + client as u64,
         ));
     }
+    // A fault that follows at once on another meets clients that are still waiting, and shows nothing.
+    let progress = async || {
+        let wanted = recorder.count(Outcome::Ok) + 150;
+        eventually(&format!("{wanted} operations"), SETTLE, async || {
+            anyhow::ensure!(recorder.count(Outcome::Ok) >= wanted, "{}", recorder.count(Outcome::Ok));
+            Ok(())
+        })
+        .await;
+    };
+    progress().await;
     for round in 0..3_u32 {
         let victim = grid.leader(round % 3 + 1).await;
         // A paused leader wakes up believing that it still leads: its answers must not be stale.
         grid.instance(victim).signal("STOP");
         tokio::time::sleep(Duration::from_secs(2)).await;
         grid.instance(victim).signal("CONT");
+        progress().await;
         let victim = grid.leader((round + 1) % 3 + 1).await;
         grid.kill(victim);
         tokio::time::sleep(Duration::from_millis(500)).await;
         grid.restart(victim);
         grid.settled().await;
+        progress().await;
     }
     stop.store(true, Ordering::Relaxed);
     clients.join_all().await;
     let history = recorder.take();
-    assert!(
-        history.iter().filter(|operation| operation.outcome == Outcome::Ok).count() > 500,
-        "only {} operations",
-        history.len()
-    );
     let mut found = Anomalies::default();
     register::check(&history, &mut found);
     let shown: Vec<_> = found.0.iter().flat_map(|anomaly| &anomaly.operations).map(|at| &history[*at]).collect();
