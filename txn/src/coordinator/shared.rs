@@ -38,6 +38,8 @@ pub(crate) struct Shared {
     pub(crate) in_doubt: mpsc::UnboundedSender<background::InDoubt>,
     /// Sessions that want a cut.
     pub(crate) cuts: mpsc::UnboundedSender<cut::Wanted>,
+    /// The highest timestamp of a commit that was acknowledged here.
+    pub(crate) acknowledged: AtomicU64,
     violations: AtomicU64,
 }
 
@@ -89,6 +91,7 @@ impl Shared {
             tasks: Mutex::new(JoinSet::new()),
             in_doubt,
             cuts,
+            acknowledged: AtomicU64::new(0),
             violations: AtomicU64::new(0),
         }
     }

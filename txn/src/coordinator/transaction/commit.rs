@@ -99,7 +99,9 @@ impl Transaction {
         {
             return self.repeat_blindly().await;
         }
-        ended.map(Some)
+        let at = ended?;
+        self.shared.acknowledged.fetch_max(at.0, std::sync::atomic::Ordering::Relaxed);
+        Ok(Some(at))
     }
 
     /// See [`Breaks::read_again`].

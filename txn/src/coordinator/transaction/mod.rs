@@ -57,6 +57,8 @@ pub struct Transaction {
     /// Given when it first locks, stages or commits, and not to mere readers.
     id: Option<Arc<Unfinished>>,
     snapshot: Option<Timestamp>,
+    /// What its gateway had acknowledged when it began is at or below this.
+    acknowledged: Timestamp,
     /// The set whose leader gave the snapshot out.
     origin: Option<SetId>,
     /// The snapshot is this cut through all sets: what is read at it was so at one instant.
@@ -117,6 +119,7 @@ impl Part {
 impl Transaction {
     pub(super) fn new(shared: Arc<Shared>, options: Options) -> Self {
         Transaction {
+            acknowledged: Timestamp(shared.acknowledged.load(Ordering::Relaxed)),
             shared,
             age: options.age_of,
             options,

@@ -67,6 +67,10 @@ fn covers((low, high): &(Bytes, Bytes), read: &ReadOp) -> bool {
     }
 }
 
+fn is_of_system(read: &ReadOp) -> bool {
+    matches!(read, ReadOp::Get { key } if is_system_key(key))
+}
+
 pub(super) fn value_of(result: ReadResult) -> Result<Option<Bytes>, TxnError> {
     match result {
         ReadResult::Value(value) => Ok(value),
@@ -209,6 +213,9 @@ impl Transaction {
         if self.is_local && self.origin != Some(self.parts[at].link.set) {
             Box::pin(self.leave_local_snapshot()).await?;
         }
+        if self.would_miss_acknowledged(at, reads) {
+            Box::pin(self.pass(self.acknowledged)).await?;
+        }
         self.validated = false;
         let mut results = Vec::with_capacity(reads.len());
         let mut moves = 0;
@@ -243,6 +250,15 @@ impl Transaction {
             }
         }
         Ok(results)
+    }
+
+    /// A snapshot stays below what is in flight where it comes from, and so perhaps below what another set has committed since. Validation would
+    /// find that out, but a client must not lose against its own last transaction. The system's rows change too seldom to be worth a message.
+    fn would_miss_acknowledged(&self, at: usize, reads: &[ReadOp]) -> bool {
+        self.snapshot.is_some_and(|snapshot| snapshot < self.acknowledged)
+            && self.origin.is_some_and(|origin| origin != self.parts[at].link.set)
+            && self.cut.is_none()
+            && !reads.iter().all(is_of_system)
     }
 
     pub(super) fn moved_from(&self, to: Timestamp) -> Result<Timestamp, TxnError> {
@@ -296,7 +312,6 @@ impl Transaction {
 
     /// What a replica must have applied to answer these reads at the snapshot, if that is known.
     fn index_for(&self, at: usize, reads: &[ReadOp]) -> Option<LogIndex> {
-        let is_of_system = |read: &ReadOp| matches!(read, ReadOp::Get { key } if is_system_key(key));
         let part = &self.parts[at];
         let enough =
             part.system_index.filter(|(up_to, _)| self.snapshot <= Some(*up_to) && reads.iter().all(is_of_system));
