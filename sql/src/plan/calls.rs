@@ -40,7 +40,7 @@ impl Binder<'_> {
             ast::Expr::Floor { expr, field: ast::CeilFloorKind::DateTimeField(ast::DateTimeField::NoDateTime) } => {
                 self.call_over("floor", &[expr])
             }
-            ast::Expr::Position { expr, r#in } => self.call_over("strpos", &[r#in, expr]),
+            ast::Expr::Position { expr, r#in } => self.call_over("position", &[r#in, expr]),
             ast::Expr::Substring { expr, substring_from, substring_for, .. } => {
                 let one = ast::Expr::value(ast::Value::Number("1".to_owned(), false));
                 let mut arguments: Vec<&ast::Expr> = vec![expr];
