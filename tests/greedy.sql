@@ -15,6 +15,7 @@
 -- Results
 53200 SELECT ⟨900×v, ⟩v FROM (SELECT repeat('x', 1000000) AS v) s
 53200 [copy out] COPY (SELECT ⟨900×v, ⟩v FROM (SELECT repeat('x', 1000000) AS v) s) TO STDOUT
+53200 INSERT INTO greedy SELECT g, repeat(v, 10000) FROM greedy, generate_series(1, 1000000) g
 53200 INSERT INTO greedy SELECT g, repeat('x', 100000) FROM generate_series(1, 100000) g RETURNING v
 -- Aggregates, window functions, subqueries and joins
 53200 SELECT string_agg(repeat('x', 1000000), g::text) FROM generate_series(1, 3000) g

@@ -44,13 +44,49 @@ static ACCOUNTS: [Place; PLACES] = [const {
 
 static LAST_NUMBER: AtomicU32 = AtomicU32::new(0);
 
+/// The part of a piece of work that is not booked yet.
+#[derive(Clone, Copy)]
+struct Piece {
+    began: Instant,
+    /// The thread's own clock then, if that counts.
+    worked: Option<Duration>,
+}
+
 thread_local! {
-    /// When the piece of work began that this thread is doing, or the statement if that was later.
-    static PIECE_BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// Of the work that this thread is doing; it begins anew with every statement.
+    static PIECE: Cell<Option<Piece>> = const { Cell::new(None) };
+}
+
+fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(0)
+}
+
+impl Piece {
+    fn begin(place: &Place) -> Piece {
+        Piece { began: Instant::now(), worked: (place.early.load(Relaxed) >= nanos(LONG)).then(processor_time) }
+    }
+
+    fn book(self, place: &Place) {
+        match self.worked {
+            Some(worked) => place.late.fetch_add(nanos(processor_time().saturating_sub(worked)), Relaxed),
+            None => place.early.fetch_add(nanos(self.began.elapsed()), Relaxed),
+        };
+    }
 }
 
 fn piece_time() -> Duration {
-    PIECE_BEGAN.get().map_or(Duration::ZERO, |began| began.elapsed())
+    PIECE.get().map_or(Duration::ZERO, |piece| piece.began.elapsed())
+}
+
+/// Books what this thread has done of its piece of work, if that has taken so long; whether it has.
+pub(crate) fn book_piece_longer_than(time: Duration) -> bool {
+    let Some((piece, place)) = PIECE.get().zip(Charge::current().place()) else { return false };
+    let is_long = piece.began.elapsed() > time;
+    if is_long {
+        piece.book(place);
+        PIECE.set(Some(Piece::begin(place)));
+    }
+    is_long
 }
 
 /// What a session takes.
@@ -145,15 +181,11 @@ impl Charge {
     pub fn run<T>(self, work: impl FnOnce() -> T) -> T {
         let Some(place) = self.place() else { return work() };
         let _resume = Resume(self.take_thread());
-        let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(0);
-        let outer = PIECE_BEGAN.replace(Some(Instant::now()));
-        let worked = (place.early.load(Relaxed) >= nanos(LONG)).then(processor_time);
+        let outer = PIECE.replace(Some(Piece::begin(place)));
         let output = work();
-        match worked {
-            Some(worked) => place.late.fetch_add(nanos(processor_time().saturating_sub(worked)), Relaxed),
-            None => place.early.fetch_add(nanos(piece_time()), Relaxed),
-        };
-        PIECE_BEGAN.set(outer);
+        if let Some(piece) = PIECE.replace(outer) {
+            piece.book(place);
+        }
         output
     }
 
@@ -176,7 +208,7 @@ impl Charge {
         if let Some(place) = self.place() {
             [&place.early, &place.late, &place.spilled].into_iter().for_each(|count| count.store(0, Relaxed));
             if Charge::current() == self {
-                PIECE_BEGAN.set(Some(Instant::now()));
+                PIECE.set(Some(Piece::begin(place)));
             }
         }
     }
@@ -199,7 +231,7 @@ impl Charge {
         Duration::from_nanos(self.place().map_or(0, |place| place.late.load(Relaxed)))
     }
 
-    /// As of the last piece of work that has ended; asked within a piece, with that one.
+    /// What is booked; asked within a piece of its work, with that one.
     pub fn usage(self) -> Usage {
         let Some(place) = self.place() else { return Usage::default() };
         let running = if Charge::current() == self { piece_time() } else { Duration::ZERO };

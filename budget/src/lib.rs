@@ -11,12 +11,14 @@
 
 mod account;
 mod allocator;
+mod aside;
 mod thread;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 pub use account::{Account, Charge, Kept, Usage};
 pub use allocator::{Counted, in_use};
+pub use aside::{aside, step_aside_if_long};
 pub use thread::lower_priority;
 
 /// Bytes that every account may hold.

@@ -1,6 +1,6 @@
 //! What the system knows of the calling thread, and the standard library does not ask.
 
-#![allow(unsafe_code, reason = "two calls of the C library")]
+#![allow(unsafe_code, reason = "calls of the C library")]
 
 use std::time::Duration;
 
@@ -9,9 +9,18 @@ const NICENESS: i32 = 5;
 
 /// For how long it has had a processor.
 pub(crate) fn processor_time() -> Duration {
+    time_of(libc::CLOCK_THREAD_CPUTIME_ID)
+}
+
+/// A time that moves with the system's tick, every few milliseconds, and is read several times as quickly as the exact one.
+pub(crate) fn coarse_time() -> Duration {
+    time_of(libc::CLOCK_MONOTONIC_COARSE)
+}
+
+fn time_of(clock: libc::clockid_t) -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: it writes to `time`, or fails and leaves it as it is.
-    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
+    unsafe { libc::clock_gettime(clock, &raw mut time) };
     Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
 }
 

@@ -3,7 +3,7 @@
 //! DISTINCT and ORDER BY inside a call are seen to here, over whole rows of arguments: equality and order are then PostgreSQL's for every type. A
 //! state that is passed on (between the halves of a grouping, or to disk) is the saved values of the aggregate, or with DISTINCT or ORDER BY all rows.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::HashSet;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use datafusion::common::{Result as EngineResult, ScalarValue};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature, TypeSignature, Volatility};
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::exec::order_of;
+use quorate_sql::exec::{check_interrupt, order_of};
 use quorate_sql::functions::{Accumulator as State, AggregateSig};
 use quorate_sql::row::RowCodec;
 use quorate_sql::types::Type;
@@ -23,6 +23,7 @@ use quorate_sql::value::{Row, Value, row_memory};
 
 use crate::column::{ColumnReader, data_type, scalar};
 use crate::error::to_engine;
+use crate::sliding::Sliding;
 
 static NUMBER: AtomicU64 = AtomicU64::new(1);
 
@@ -164,8 +165,7 @@ impl AggregateUDFImpl for Aggregate {
         let Function::Of(function) = &self.function else {
             return Err(to_engine(Error::internal("not an aggregate over a window")));
         };
-        let (function, types, result) = (function.clone(), self.types.clone(), self.result.clone());
-        Ok(Box::new(Sliding { function, types, result, rows: VecDeque::new(), held: 0 }))
+        Ok(Box::new(Sliding::new(function.clone(), self.types.clone(), self.result.clone())))
     }
 
     fn state_fields(&self, args: StateFieldsArgs) -> EngineResult<Vec<FieldRef>> {
@@ -175,7 +175,7 @@ impl AggregateUDFImpl for Aggregate {
 }
 
 /// The rows of some argument columns.
-fn rows<'v>(
+pub fn rows<'v>(
     values: &'v [ArrayRef],
     types: &[Type],
 ) -> Result<impl Iterator<Item = Result<Row, Error>> + use<'v>, Error> {
@@ -183,7 +183,13 @@ fn rows<'v>(
     // Without arguments there is one constant column, which only counts.
     let readers: Vec<ColumnReader> =
         values.iter().zip(types).map(|(array, ty)| ColumnReader::new(array.clone(), ty)).collect::<Result<_, _>>()?;
-    Ok((0..count).map(move |n| readers.iter().map(|reader| reader.value(n)).collect()))
+    Ok((0..count).map(move |n| {
+        // The frame of a window may be a whole table.
+        if n.is_multiple_of(crate::BATCH_ROWS) {
+            check_interrupt()?;
+        }
+        readers.iter().map(|reader| reader.value(n)).collect()
+    }))
 }
 
 /// One group's state.
@@ -264,6 +270,7 @@ impl Running {
     fn result(&mut self) -> Result<ScalarValue, Error> {
         let mut kept = std::mem::take(&mut self.kept);
         kept.sort_by(|a, b| {
+            quorate_budget::step_aside_if_long();
             let keys = self.order.iter().enumerate();
             keys.map(|(n, (descending, nulls_first))| {
                 order_of(&a[self.arguments + n], &b[self.arguments + n], *descending, *nulls_first)
@@ -272,6 +279,7 @@ impl Running {
             .unwrap_or(std::cmp::Ordering::Equal)
         });
         for row in kept {
+            check_interrupt()?;
             self.state.update(&row[..self.arguments])?;
         }
         scalar(&self.state.finish()?, &self.result)
@@ -303,67 +311,6 @@ impl Accumulator for Running {
 
     fn merge_batch(&mut self, states: &[ArrayRef]) -> EngineResult<()> {
         self.merge(states).map_err(to_engine)
-    }
-}
-
-/// An aggregate over a frame whose beginning moves: the rows in it are kept, and added up anew for each result.
-struct Sliding {
-    function: AggregateSig,
-    types: Vec<Type>,
-    result: Type,
-    rows: VecDeque<Row>,
-    held: usize,
-}
-
-impl fmt::Debug for Sliding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sliding").finish_non_exhaustive()
-    }
-}
-
-impl Accumulator for Sliding {
-    fn update_batch(&mut self, values: &[ArrayRef]) -> EngineResult<()> {
-        for row in rows(values, &self.types).map_err(to_engine)? {
-            let row = row.map_err(to_engine)?;
-            self.held += row_memory(&row);
-            self.rows.push_back(row);
-        }
-        Ok(())
-    }
-
-    fn retract_batch(&mut self, values: &[ArrayRef]) -> EngineResult<()> {
-        let count = values.first().map_or(0, |array| array.len()).min(self.rows.len());
-        for row in self.rows.drain(..count) {
-            self.held -= row_memory(&row);
-        }
-        Ok(())
-    }
-
-    fn supports_retract_batch(&self) -> bool {
-        true
-    }
-
-    fn evaluate(&mut self) -> EngineResult<ScalarValue> {
-        let result = || -> Result<ScalarValue, Error> {
-            let mut state = self.function.new_state();
-            for row in &self.rows {
-                state.update(row)?;
-            }
-            scalar(&state.finish()?, &self.result)
-        };
-        result().map_err(to_engine)
-    }
-
-    fn size(&self) -> usize {
-        std::mem::size_of::<Self>() + self.held
-    }
-
-    fn state(&mut self) -> EngineResult<Vec<ScalarValue>> {
-        Err(to_engine(Error::internal("a frame is worked out in one place")))
-    }
-
-    fn merge_batch(&mut self, _: &[ArrayRef]) -> EngineResult<()> {
-        Err(to_engine(Error::internal("a frame is worked out in one place")))
     }
 }
 

@@ -4,7 +4,7 @@
 //! ([`translate`]), DataFusion optimises it and runs it, and its leaves read rows of the transaction through [`rows`]. Names, types and the meaning of
 //! expressions were settled before: DataFusion joins, groups, sorts and spills, and the SQL engine's own operators, functions and aggregates work out the
 //! values ([`expression`], [`aggregate`]). So both ways to an answer give the same one.
-//! What DataFusion believes of joins too readily is taken back ([`joins`]), and long ones let others run ([`pace`]).
+//! Set-returning functions are an operator of this crate ([`expand`]). What DataFusion believes of joins too readily is taken back ([`joins`]), and long ones let others run ([`pace`]).
 //!
 //! All queries of an instance share one bound of memory. What sorts and groups beyond it goes to disk; a join that does not fit is begun anew as one that sorts.
 //! What cannot be put on disk fails with 53200, and what the disk has no room for with 53100.
@@ -12,10 +12,12 @@
 mod aggregate;
 mod column;
 mod error;
+mod expand;
 mod expression;
 mod joins;
 mod pace;
 mod rows;
+mod sliding;
 mod translate;
 mod width;
 
@@ -117,6 +119,7 @@ impl Engine {
             let builder = SessionStateBuilder::new()
                 .with_config(config)
                 .with_runtime_env(runtime.clone())
+                .with_query_planner(Arc::new(expand::Planner))
                 .with_physical_optimizer_rules(rules);
             Arc::new(builder.build())
         };

@@ -30,6 +30,7 @@ use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, EmptyRecordBatchStream, ExecutionPlan, ExecutionPlanProperties as _, PlanProperties,
 };
 use futures::{Stream, StreamExt as _, stream};
+use quorate_sql::session::CancelHandle;
 use tokio::runtime::{self, Handle, Runtime};
 use tokio::time::Instant;
 
@@ -168,7 +169,8 @@ impl ExecutionPlan for Paced {
                 Box::pin(RecordBatchStreamAdapter::new(schema, watched(input, *place, long.clone())))
             }
             Pace::Query { long, threads } => {
-                let movable = Movable { rows: input, moved: false, long: long.clone(), threads: threads.clone() };
+                let (long, threads) = (long.clone(), threads.clone());
+                let movable = Movable { rows: input, moved: false, long, threads, dropped: CancelHandle::default() };
                 Box::pin(RecordBatchStreamAdapter::new(schema, movable))
             }
         })
@@ -234,6 +236,14 @@ struct Movable {
     moved: bool,
     long: Arc<AtomicBool>,
     threads: Arc<Threads>,
+    /// Ends a long step of the other threads.
+    dropped: CancelHandle,
+}
+
+impl Drop for Movable {
+    fn drop(&mut self) {
+        self.dropped.cancel();
+    }
 }
 
 impl Stream for Movable {
@@ -244,7 +254,7 @@ impl Stream for Movable {
             if !self.moved && self.long.load(Ordering::Relaxed) {
                 let nothing = Box::pin(EmptyRecordBatchStream::new(self.rows.schema()));
                 let rows = std::mem::replace(&mut self.rows, nothing);
-                self.rows = self.threads.run(rows)?;
+                self.rows = self.threads.run(rows, self.dropped.clone())?;
                 self.moved = true;
             }
             let polled = self.rows.poll_next_unpin(context);
@@ -278,7 +288,11 @@ impl Threads {
     }
 
     /// The same rows, worked out by these threads. To drop them ends the work.
-    fn run(&self, mut rows: SendableRecordBatchStream) -> EngineResult<SendableRecordBatchStream> {
+    fn run(
+        &self,
+        mut rows: SendableRecordBatchStream,
+        dropped: CancelHandle,
+    ) -> EngineResult<SendableRecordBatchStream> {
         let mut receiver = RecordBatchReceiverStream::builder(rows.schema(), 1);
         let output = receiver.tx();
         let work = async move {
@@ -295,7 +309,7 @@ impl Threads {
             }
             Ok(())
         };
-        receiver.spawn_on(quorate_budget::Charge::current().drive(work), self.handle()?);
+        receiver.spawn_on(quorate_budget::Charge::current().drive(dropped.heed(work)), self.handle()?);
         Ok(receiver.build())
     }
 }

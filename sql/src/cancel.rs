@@ -1,9 +1,9 @@
 //! Interrupting a statement: cancel requests and `statement_timeout`, both 57014, and the end of its memory.
 //!
 //! The running statement's future is polled inside [`interruptible`], which looks at the cancel flag and the deadline at each
-//! wake-up, without allocating. Expressions cannot wait, and look by [`CancelHandle::is_due`]. A commit is never interrupted: its outcome would be unknown.
+//! wake-up, without allocating. Expressions cannot wait, and look by [`check_interrupt`]. A commit is never interrupted: its outcome would be unknown.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 use chrono::{DateTime, Utc};
 use futures::future::{BoxFuture, Either, select};
 use futures::task::AtomicWaker;
+
+use crate::error::{Error, SqlState};
 
 /// Time, as the session's host provides it: this crate has no runtime and no timers of its own.
 pub trait Timer: Send + Sync {
@@ -41,8 +43,8 @@ struct Shared {
 }
 
 /// What the expressions of a statement are to know while it is polled.
-#[derive(Clone, Copy)]
 struct Polled {
+    cancel: CancelHandle,
     deadline: Option<Instant>,
     /// One of them was told to give up.
     has_struck: bool,
@@ -50,16 +52,37 @@ struct Polled {
 
 thread_local! {
     /// By thread and not by session: the query engine's threads may work for another cursor of it meanwhile.
-    static POLLED: Cell<Option<Polled>> = const { Cell::new(None) };
+    static POLLED: RefCell<Option<Polled>> = const { RefCell::new(None) };
 }
 
 /// Ends a poll, also by a panic.
 struct Poller;
 
+impl Poller {
+    fn begin(cancel: &CancelHandle, deadline: Option<Instant>) -> Poller {
+        POLLED.set(Some(Polled { cancel: cancel.clone(), deadline, has_struck: false }));
+        Poller
+    }
+}
+
 impl Drop for Poller {
     fn drop(&mut self) {
         POLLED.set(None);
     }
+}
+
+/// To be called before and during anything that may take long and cannot wait. Other sessions then get a thread of their own.
+///
+/// # Errors
+/// 57014 if the statement that this thread is polling has to end. It then ends with that interrupt, whatever the caller makes of the error.
+pub fn check_interrupt() -> Result<(), Error> {
+    quorate_budget::step_aside_if_long();
+    let is_due = POLLED.with_borrow_mut(|polled| {
+        let Some(Polled { cancel, deadline, has_struck }) = polled else { return false };
+        *has_struck |= cancel.is_cancelled() || deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        *has_struck
+    });
+    if is_due { Err(Error::new(SqlState::QUERY_CANCELED, "canceling statement")) } else { Ok(()) }
 }
 
 /// Cancels the statement that a session is running. Cheap to clone; usable from any thread.
@@ -78,14 +101,14 @@ impl CancelHandle {
         self.0.cancelled.load(Ordering::Relaxed)
     }
 
-    /// Whether the statement that this thread is polling has to end. If so it ends with that interrupt, whatever its caller makes of the answer.
-    pub(crate) fn is_due(&self) -> bool {
-        let Some(Polled { deadline, .. }) = POLLED.get() else { return false };
-        let is_due = self.is_cancelled() || deadline.is_some_and(|deadline| Instant::now() >= deadline);
-        if is_due {
-            POLLED.set(Some(Polled { deadline, has_struck: true }));
-        }
-        is_due
+    /// Does work in a task of its own, in which [`check_interrupt`] fails once this is cancelled.
+    pub async fn heed<F: Future>(self, work: F) -> F::Output {
+        let mut work = std::pin::pin!(work);
+        std::future::poll_fn(|context| {
+            let _poller = Poller::begin(&self, None);
+            work.as_mut().poll(context)
+        })
+        .await
     }
 
     /// Forgets a request that came before a statement began.
@@ -138,10 +161,9 @@ pub(crate) fn interruptible<F: Future>(
     let first = deadlines.into_iter().filter_map(|(deadline, why)| Some((deadline.as_ref()?.at, why)));
     let (deadline, why) = first.min_by_key(|(at, _)| *at).unzip();
     std::future::poll_fn(move |context| {
-        let _poller = Poller;
-        POLLED.set(Some(Polled { deadline, has_struck: false }));
+        let _poller = Poller::begin(cancel, deadline);
         let polled = work.as_mut().poll(context);
-        if POLLED.get().is_some_and(|polled| polled.has_struck) {
+        if POLLED.with_borrow(|polled| polled.as_ref().is_some_and(|polled| polled.has_struck)) {
             return Poll::Ready(Err(why.filter(|_| !cancel.is_cancelled()).unwrap_or(Interrupt::Cancelled)));
         }
         if let Poll::Ready(output) = polled {

@@ -61,13 +61,6 @@ pub trait EvalContext: Send + Sync {
     fn clock_timestamp(&self) -> i64 {
         crate::value::timestamp_from_system(std::time::SystemTime::now())
     }
-    /// To be called before anything that may take long.
-    ///
-    /// # Errors
-    /// 57014 if the statement is cancelled, or its time is over.
-    fn check_interrupt(&self) -> Result<(), Error> {
-        Ok(())
-    }
     /// Time zone, date style and the other settings on which text depends.
     fn format(&self) -> &FormatSettings;
     /// The value of a setting, as SHOW prints it; `None` if there is none of that name.

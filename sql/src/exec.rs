@@ -5,6 +5,7 @@
 //! be held (sorting, grouping, DISTINCT) counts against `work_memory`; beyond it the engine takes over, and without one it fails with 53200.
 
 mod aggregate;
+mod collected;
 pub mod context;
 pub mod copy;
 pub(crate) mod ddl;
@@ -28,6 +29,7 @@ mod write;
 
 use std::sync::Arc;
 
+pub use crate::cancel::check_interrupt;
 pub use context::StatementContext;
 pub use index_build::Build;
 pub use orphans::OrphanReport;

@@ -19,10 +19,10 @@ pub use wire::{decode_error, encode_error};
 use crate::error::Error;
 use crate::plan::expression::Expr;
 use crate::plan::level::AggregateCall;
-use crate::plan::portable::{self, Call, Fixed, Form};
+use crate::plan::portable::{self, Call, Fixed, Form, Takes};
 use crate::row::RowCodec;
 use crate::types::Type;
-use crate::value::{Row, Value};
+use crate::value::{Row, TimeZone, Value};
 use wire::{Raw, damaged, put, take};
 
 /// Larger programs are not sent: they go with every page.
@@ -39,6 +39,28 @@ struct Wire {
     output: Output,
     /// Ends the page once so many rows have come out.
     limit: Option<u64>,
+}
+
+/// A time zone as it travels.
+#[derive(Serialize, Deserialize)]
+struct Zone {
+    name: String,
+    /// Seconds east, if that is always the same.
+    offset: Option<i32>,
+}
+
+impl Zone {
+    fn of(zone: &TimeZone) -> Zone {
+        let offset = if let TimeZone::Fixed { offset, .. } = zone { Some(*offset) } else { None };
+        Zone { name: zone.name().to_owned(), offset }
+    }
+
+    fn time_zone(self) -> Result<TimeZone, Error> {
+        match self.offset {
+            Some(offset) => Ok(TimeZone::Fixed { offset, name: self.name }),
+            None => self.name.parse().map(TimeZone::Named).map_err(damaged),
+        }
+    }
 }
 
 /// What comes out of a program.
@@ -58,6 +80,8 @@ pub(crate) struct Parts<'a> {
     pub(crate) filter: &'a [Expr],
     pub(crate) output: Wanted<'a>,
     pub(crate) limit: Option<u64>,
+    /// Travels behind the rest. Only for conditions of searches: an instance of feature level 1 would not look there.
+    pub(crate) time_zone: Option<&'a TimeZone>,
 }
 
 /// What is to come out of it.
@@ -69,9 +93,10 @@ pub(crate) enum Wanted<'a> {
 
 /// The program as bytes; `None` if it cannot travel.
 pub(crate) fn encode(parts: &Parts<'_>, fixed: Fixed<'_>) -> Option<Bytes> {
+    let takes = if parts.time_zone.is_some() { Takes::TimeZone } else { Takes::Nothing };
     let mut filter = Vec::with_capacity(parts.filter.len());
     for condition in parts.filter {
-        filter.push(portable::of(condition, fixed)?);
+        filter.push(portable::of(condition, takes, fixed)?);
     }
     let filter = if filter.len() > 1 { Some(Form::And(filter)) } else { filter.pop() };
     let output = match parts.output {
@@ -79,7 +104,7 @@ pub(crate) fn encode(parts: &Parts<'_>, fixed: Fixed<'_>) -> Option<Bytes> {
         Wanted::Groups { keys, calls } => {
             let mut forms = Vec::with_capacity(keys.len());
             for key in keys {
-                forms.push(portable::of(key, fixed)?);
+                forms.push(portable::of(key, takes, fixed)?);
             }
             let mut begun = Vec::with_capacity(calls.len());
             for call in calls {
@@ -95,8 +120,11 @@ pub(crate) fn encode(parts: &Parts<'_>, fixed: Fixed<'_>) -> Option<Bytes> {
         output,
         limit: parts.limit,
     };
-    let bytes = postcard::to_allocvec(&wire).ok().filter(|bytes| bytes.len() <= PROGRAM_BYTES_MAX)?;
-    Some(bytes.into())
+    let mut bytes = postcard::to_allocvec(&wire).ok()?;
+    if let Some(zone) = parts.time_zone {
+        put(&Zone::of(zone), &mut bytes).ok()?;
+    }
+    (bytes.len() <= PROGRAM_BYTES_MAX).then(|| bytes.into())
 }
 
 /// Rows with their keys, as a program with keys gives them; the rows are still encoded.

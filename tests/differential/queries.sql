@@ -250,3 +250,13 @@ SELECT g, sum(s) OVER (ORDER BY g ROWS BETWEEN CURRENT ROW AND 2 FOLLOWING) FROM
 SELECT a.g FROM generate_series(1, 2) AS a(g) LEFT JOIN generate_series(1, 2) AS b(g) ON a.g = b.g ORDER BY a.g LIMIT 9223372036854775807 OFFSET 1
 DROP TABLE orm
 SELECT g FROM generate_series(8, 11) AS g WHERE g::text COLLATE "C" < '9' ORDER BY g::text COLLATE "C" DESC
+-- Frames that are long enough to be put together of states, and that grow and shrink.
+SELECT g, sum(v) OVER w, avg(v) OVER w, min(v::text) OVER w, max(v) OVER w, bit_or(g) OVER w, bool_and(v > 1) OVER w, sum(v * interval '1 hour') OVER w FROM (SELECT g, nullif(g * 37 % 11, 3) AS v FROM generate_series(1, 150) g) s WINDOW w AS (ORDER BY g ROWS BETWEEN 20 PRECEDING AND 3 FOLLOWING) ORDER BY g
+SELECT g, sum(round(g / 7.0, g % 4)) OVER (PARTITION BY g % 2 ORDER BY g ROWS BETWEEN 2 FOLLOWING AND UNBOUNDED FOLLOWING) FROM generate_series(1, 150) g ORDER BY g
+SELECT g, sum(g) FILTER (WHERE g % 50 < 30) OVER (ORDER BY round(sqrt(g * (g % 3) + 1.0)) GROUPS BETWEEN 2 PRECEDING AND CURRENT ROW), min(CASE WHEN g > 60 THEN g END) OVER (ORDER BY g ROWS 25 PRECEDING) FROM generate_series(1, 150) g ORDER BY g
+-- Sets side by side, over the ends of batches.
+SELECT count(*), count(a), count(b), count(c), sum(a * g), sum(b), sum(a - b) FROM (SELECT g, generate_series(1, g * 256) a, generate_series(1.0, 2048 - g * 300) b, unnest(CASE WHEN g % 2 = 0 THEN ARRAY['x', NULL, 'y'] END) c FROM generate_series(0, 9) g) s
+SELECT g, generate_series(4, g) AS n FROM generate_series(1, 9) g ORDER BY g, n LIMIT 3
+SELECT * FROM (SELECT g, generate_series(g, 1, -1) AS n, generate_series(timestamp '2024-01-31', '2024-03-01', g * interval '15 days') AS d FROM generate_series(1, 3) g) s WHERE n < 3 AND g > 1
+SELECT generate_series(1, 10000000000) AS a, generate_series(1, 2) AS b LIMIT 3
+SELECT translate('abcabc', 'aab', 'xy'), btrim('xyaxbyx', 'yx'), position(''::bytea IN 'ab'), position('b'::bytea IN 'ab'), position('abc'::bytea IN 'ab'), regexp_replace('abcabc', '(b)(c)', '<\2\1\&$>', 'g'), regexp_replace('abc', 'x*', '-', 'g'), regexp_replace('abab', 'b', '')

@@ -8,12 +8,13 @@
 //! The price is that the relation around is read once more for the domain. What the engine can turn into a join by itself is left to it
 //! ([`engine_takes`]).
 
-use datafusion::common::{NullHandling, UnnestOptions};
 use datafusion::functions_aggregate::bool_and_or::bool_or_udaf;
 use datafusion::logical_expr::when;
+use quorate_sql::plan::series::SeriesPlan;
 
 use super::*;
-use crate::expression::{Elements, Identity};
+use crate::expand::{Set, expand};
+use crate::expression::Identity;
 
 /// How a subquery gets at the rows around it.
 pub(super) enum Frame {
@@ -327,19 +328,36 @@ impl Translator {
     /// Set-returning functions: a row for each element.
     pub(super) fn expanded(&mut self, input: Relation, arrays: &[(Expr, Type)]) -> Result<Relation, Error> {
         let input = self.within_domain(input, arrays.iter().map(|(array, _)| array))?;
-        let (lists, input) = self.over(input, |this| {
-            let list = |(array, element): &(Expr, Type)| {
-                let array = this.expression(array, &Type::Array(Box::new(element.clone())))?;
-                let list = ScalarFunction::new_udf(Elements::function(element), vec![array]);
-                Ok((EngineExpr::ScalarFunction(list), element.clone()))
-            };
-            arrays.iter().map(list).collect::<Result<Vec<_>, Error>>()
+        let (mut sets, mut arguments) = (Vec::new(), Vec::new());
+        let ((), input) = self.over(input, |this| {
+            for (array, element) in arrays {
+                let (given, series) = match array {
+                    Expr::Series(series) => {
+                        let SeriesPlan { start, stop, step, add, ty } = &**series;
+                        let given = vec![(start, ty.clone()), (stop, ty.clone()), (step, add.right.clone())];
+                        let [start, stop, step] = [0, 1, 2].map(Expr::Column);
+                        (given, Some(SeriesPlan { start, stop, step, add: add.clone(), ty: ty.clone() }))
+                    }
+                    _ => (vec![(array, Type::Array(Box::new(element.clone())))], None),
+                };
+                let mut set = Set { arguments: Vec::new(), series, element: element.clone() };
+                for (expr, ty) in given {
+                    let name = this.name();
+                    arguments.push(this.expression(expr, &ty)?.alias(&name));
+                    set.arguments.push((name, ty));
+                }
+                sets.push(set);
+            }
+            Ok(())
         })?;
-        let (relation, names) = self.extended(input, lists)?;
-        let columns = names.iter().map(Column::new_unqualified).collect();
-        let options = UnnestOptions { null_handling: NullHandling::Drop, ..UnnestOptions::default() };
-        let plan = build(start(relation.plan).unnest_columns_with_options(columns, options))?;
-        Ok(Relation { plan, ..relation })
+        let Relation { plan, mut columns, mut types, domain } = input;
+        let shown = columns.iter().chain(&domain).map(|name| column(name)).chain(arguments);
+        let plan = build(start(plan).project(shown))?;
+        columns.extend(sets.iter().map(|set| set.column().to_owned()));
+        types.extend(sets.iter().map(|set| set.element.clone()));
+        let plan = expand(plan, sets, self.shared.clone()).map_err(from_engine)?;
+        let shown = columns.iter().chain(&domain).map(|name| column(name));
+        Ok(Relation { plan: build(start(plan).project(shown))?, columns, types, domain })
     }
 
     /// The value of a subquery for each row at hand, as a further column of them.

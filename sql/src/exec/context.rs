@@ -112,10 +112,6 @@ impl Identity {
 }
 
 impl EvalContext for StatementContext {
-    fn check_interrupt(&self) -> Result<(), Error> {
-        if self.cancel.is_due() { Err(Error::new(SqlState::QUERY_CANCELED, "canceling statement")) } else { Ok(()) }
-    }
-
     fn transaction_timestamp(&self) -> i64 {
         self.transaction_timestamp
     }

@@ -6,7 +6,7 @@ use super::Run;
 use crate::error::Error;
 use crate::plan::access::Access;
 use crate::plan::expression::Expr;
-use crate::plan::portable;
+use crate::plan::portable::{self, Takes};
 use crate::plan::pushdown::{Pushdown, conditions, pushdown};
 use crate::plan::select::{SelectPlan, Source};
 use crate::program::{self, Parts, Wanted};
@@ -54,12 +54,13 @@ impl Pushed {
 /// The [condition](crate::storage::Scan::condition) of a scan whose rows are filtered here: as much of the filter as can travel.
 pub(super) fn condition(access: &Access, filter: &Option<Expr>, run: &Run) -> Option<Bytes> {
     let all = conditions(filter);
-    let filter = &all[..all.iter().take_while(|condition| portable::travels(condition)).count()];
+    let filter = &all[..all.iter().take_while(|condition| portable::travels(condition, Takes::TimeZone)).count()];
     if filter.is_empty() {
         return None;
     }
     let output = Wanted::Rows { places: &[], keyed: false };
-    let parts = Parts { codec: &access.codec, ordinals: &access.ordinals, filter, output, limit: None };
+    let time_zone = Some(&run.context.format.time_zone);
+    let parts = Parts { codec: &access.codec, ordinals: &access.ordinals, filter, output, limit: None, time_zone };
     let scope = run.scope();
     program::encode(&parts, &mut |expr| expr.eval(&scope, &[]).ok())
 }
@@ -77,8 +78,14 @@ fn encode(plan: &SelectPlan, access: &Access, what: &Pushdown, run: &Run, limit:
     };
     // Every row that comes is a row of the answer only if nothing is asked of it any more.
     let limit = limit.filter(|_| plan.streams() && what.conditions == all.len());
-    let parts =
-        Parts { codec: &access.codec, ordinals: &access.ordinals, filter: &all[..what.conditions], output, limit };
+    let parts = Parts {
+        codec: &access.codec,
+        ordinals: &access.ordinals,
+        filter: &all[..what.conditions],
+        output,
+        limit,
+        time_zone: None,
+    };
     let scope = run.scope();
     program::encode(&parts, &mut |expr| expr.eval(&scope, &[]).ok())
 }

@@ -1,18 +1,19 @@
 //! INSERT, UPDATE and DELETE: which rows change and into what. [`RowWriter`] changes them.
 //!
-//! A statement never reads what it has written itself. What it holds for that, and for RETURNING, counts against `work_memory` (53200).
+//! A statement never reads what it has written itself. Rows that it has to know first for that are [`Collected`]; what it holds for RETURNING counts against `work_memory` (53200).
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use super::collected::Collected;
 use super::locking::lock_seen;
 use super::pushdown::condition;
 use super::row_writer::{KeyCheck, RowWriter};
 use super::select::keep;
 use super::source::{Found, KEYS_MAX, TableReader, lock};
 use super::upsert::Upserter;
-use super::{BATCH_ROWS, Run, SelectStream, memory};
-use crate::cancel::yield_now;
+use super::{BATCH_ROWS, Run, SelectStream};
+use crate::cancel::{check_interrupt, yield_now};
 use crate::error::Error;
 use crate::plan::expression::Expr;
 use crate::plan::select::{SelectPlan, Source};
@@ -109,23 +110,23 @@ pub async fn insert(plan: &InsertPlan, run: &Run, transaction: &mut dyn Transact
         InsertSource::Query(query, whole) => {
             let filled = |rows: &[Row]| rows.iter().map(|row| evaluate(whole, run, row)).collect::<Result<_, _>>();
             let from_itself = plan.reads_itself && goes_on_reading(query, plan.target.table.id);
-            let mut kept: Vec<Row> = Vec::new();
-            let mut kept_bytes = 0;
+            let mut kept = Collected::default();
             let mut stream = SelectStream::new(query, run)?;
             while let Some(rows) = stream.next(query, run, transaction).await? {
                 if from_itself {
-                    kept_bytes += memory(&rows);
-                    run.check_memory(kept_bytes)?;
-                    kept.extend(rows);
-                    continue;
-                }
-                for rows in rows.chunks(at_once) {
-                    changes.insert(filled(rows)?, &mut upserter, transaction).await?;
+                    rows.into_iter().try_for_each(|row| kept.push(row, run))?;
+                } else {
+                    for rows in rows.chunks(at_once) {
+                        changes.insert(filled(rows)?, &mut upserter, transaction).await?;
+                    }
                 }
                 yield_now().await;
             }
-            for rows in kept.chunks(at_once) {
-                changes.insert(filled(rows)?, &mut upserter, transaction).await?;
+            for part in kept.into_parts()? {
+                for rows in part.rows()?.chunks(at_once) {
+                    check_interrupt()?;
+                    changes.insert(filled(rows)?, &mut upserter, transaction).await?;
+                }
             }
         }
     }
@@ -209,28 +210,33 @@ async fn change_found(
 ) -> Result<(), Error> {
     let (table, run) = (&plan.access.table, changes.run);
     let width = table.columns.len();
-    let mut found = Vec::new();
-    let mut seen = HashSet::new();
-    let mut held = 0;
+    let (mut found, mut seen) = (Collected::default(), HashSet::new());
     let mut stream = SelectStream::new(query, run)?;
     while let Some(rows) = stream.next(query, run, transaction).await? {
-        for mut row in rows {
-            let key = table.key_of(&row)?;
-            if !seen.insert(key.clone()) {
-                continue;
+        for row in rows {
+            if seen.insert(table.key_of(&row)?) {
+                found.push(row, run)?;
             }
-            held += row_memory(&row) + 2 * (size_of::<Row>() + key.len());
-            run.check_memory(held)?;
-            let beside = row.split_off(if plan.is_update() { 2 * width } else { width });
-            let new = plan.is_update().then(|| row.split_off(width));
-            found.push((Found { placement: Placement::of_key(table, &key)?, key, row }, new, beside));
         }
         yield_now().await;
     }
-    let seen: Vec<&[Value]> = found.iter().map(|(old, ..)| &old.row[..]).collect();
-    let is_there = lock_seen(&plan.access, RowLock::EXCLUSIVE, &seen, run, transaction).await?;
-    for ((old, new, beside), _) in found.into_iter().zip(is_there).filter(|(_, is_there)| *is_there) {
-        changes.make(Some(old), new, beside, transaction).await?;
+    drop((stream, seen));
+    // All are locked before the first is changed, too: a foreign key's action may reach a later one.
+    let (parts, mut are_there) = (found.into_parts()?, Vec::new());
+    for part in &parts {
+        let rows = part.rows()?;
+        let seen: Vec<&[Value]> = rows.iter().map(|row| &row[..width]).collect();
+        are_there.push(lock_seen(&plan.access, RowLock::EXCLUSIVE, &seen, run, transaction).await?);
+    }
+    for (part, is_there) in parts.into_iter().zip(are_there) {
+        for (mut row, _) in part.rows()?.into_iter().zip(is_there).filter(|(_, is_there)| *is_there) {
+            check_interrupt()?;
+            let key = table.key_of(&row)?;
+            let beside = row.split_off(if plan.is_update() { 2 * width } else { width });
+            let new = plan.is_update().then(|| row.split_off(width));
+            let old = Found { placement: Placement::of_key(table, &key)?, key, row };
+            changes.make(Some(old), new, beside, transaction).await?;
+        }
     }
     Ok(())
 }

@@ -67,6 +67,19 @@ impl AggregateSig {
         (self.make)(&self.arguments)
     }
 
+    /// Whether states that are merged give what one state would, bit by bit, and do not grow with their rows. A sum of `numeric` or `interval` at the edge
+    /// of its type may be refused in parts and not as a whole, which the order of rows decides in one state too.
+    pub fn merges_exactly(&self) -> bool {
+        match (self.name.as_str(), &self.result) {
+            // Sums of floating point numbers depend on their order.
+            ("sum" | "avg", Type::Float4 | Type::Float8) => false,
+            (name, _) => matches!(
+                name,
+                "count" | "sum" | "avg" | "min" | "max" | "bool_and" | "bool_or" | "every" | "bit_and" | "bit_or"
+            ),
+        }
+    }
+
     /// The types of what [`Accumulator::save`] gives.
     pub fn state_types(&self) -> Vec<Type> {
         let argument = self.arguments.first().cloned().unwrap_or(Type::Bool);

@@ -8,6 +8,7 @@ use std::cell::RefCell;
 use regex::{Regex, RegexBuilder};
 
 use super::strings::lower_case;
+use crate::cancel::check_interrupt;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::value::{Value, mismatch};
@@ -21,16 +22,28 @@ const CACHED: usize = 16;
 /// The most memory of a compiled expression. `\w` alone takes 45 KB, for all the world's letters, and `\w{3,30}` thirty times that.
 const COMPILED_BYTES_MAX: usize = 8 << 20;
 
+/// Steps of LIKE between two looks for an interrupt: it may take one for each pair of characters of text and pattern.
+const STEPS: u64 = 1 << 16;
+
+/// One search cannot be interrupted, and may take a step for each byte of the subject and each of the pattern, or more with counted repetitions. From so many
+/// steps on it is kept from holding up other sessions at least; a pattern counts as no shorter than the second.
+const LONG_SEARCH: (usize, usize) = (1 << 20, 64);
+
 /// Whether `text` matches a LIKE pattern: `%` any characters, `_` one; `escape` (if any) takes the meaning off the next.
 ///
 /// # Errors
-/// 22025 for a pattern that ends with the escape.
+/// 22025 for a pattern that ends with the escape; 57014.
 pub fn like(text: &str, pattern: &str, escape: Option<char>) -> Result<bool> {
     let bad_end = || Error::new(SqlState::INVALID_ESCAPE_SEQUENCE, "LIKE pattern must not end with escape character");
     let (mut text, mut pattern) = (text.chars(), pattern.chars());
     // Where to go on when a later part fails: the last % seen and the text it has swallowed so far.
     let mut retry: Option<(std::str::Chars<'_>, std::str::Chars<'_>)> = None;
+    let mut steps = 0_u64;
     loop {
+        if steps.is_multiple_of(STEPS) {
+            check_interrupt()?;
+        }
+        steps += 1;
         let mut rest = pattern.clone();
         let matched = match rest.next() {
             Some('%') if escape != Some('%') => {
@@ -73,11 +86,11 @@ pub fn like_insensitive(text: &str, pattern: &str, escape: Option<char>) -> Resu
 /// # Errors
 /// 2201B for an expression that cannot be compiled.
 pub fn regex_matches(text: &str, pattern: &str, insensitive: bool) -> Result<bool> {
-    with_regex(pattern, insensitive, |regex| regex.is_match(text))
+    with_regex(text, pattern, insensitive, |regex| regex.is_match(text))
 }
 
-/// Calls `f` with the compiled expression; each thread keeps those used last.
-pub(super) fn with_regex<T>(pattern: &str, insensitive: bool, f: impl FnOnce(&Regex) -> T) -> Result<T> {
+/// Calls `f`, which searches `subject`, with the compiled expression; each thread keeps those used last.
+pub(super) fn with_regex<T>(subject: &str, pattern: &str, insensitive: bool, f: impl FnOnce(&Regex) -> T) -> Result<T> {
     thread_local! {
         static CACHE: RefCell<Vec<(String, bool, Regex)>> = const { RefCell::new(Vec::new()) };
     }
@@ -90,7 +103,11 @@ pub(super) fn with_regex<T>(pattern: &str, insensitive: bool, f: impl FnOnce(&Re
             cache.truncate(CACHED - 1);
             cache.insert(0, (pattern.to_owned(), insensitive, regex));
         }
-        Ok(f(&cache[0].2))
+        let search = || f(&cache[0].2);
+        let steps = subject.len().saturating_mul(pattern.len().max(LONG_SEARCH.1));
+        let found = if steps < LONG_SEARCH.0 { search() } else { quorate_budget::aside(search) };
+        // Whoever was interrupted between two searches has found only a part.
+        check_interrupt().map(|()| found)
     })
 }
 

@@ -2,6 +2,7 @@
 
 use regex::{Captures, Match, Regex};
 
+use crate::cancel::check_interrupt;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::functions::pattern::with_regex;
@@ -34,7 +35,7 @@ fn flags(pattern: &str, flags: &str) -> Result<(bool, bool, String)> {
 /// `substring(text from pattern)`: the first group of a regular expression, or all it matches.
 pub(super) fn substring_pattern(_: Context<'_>, a: &[Value]) -> Result<Value> {
     let (subject, pattern) = (text(&a[0])?, text(&a[1])?);
-    let found = with_regex(pattern, false, |regex| {
+    let found = with_regex(subject, pattern, false, |regex| {
         regex.captures(subject).and_then(|captures| {
             let group = if regex.captures_len() > 1 { captures.get(1) } else { captures.get(0) };
             group.map(|found| found.as_str().to_owned())
@@ -61,25 +62,27 @@ pub(super) fn regexp_replace(_: Context<'_>, a: &[Value]) -> Result<Value> {
             c => replacement.push(c),
         }
     }
-    with_regex(&pattern, insensitive, |regex| {
-        // Each match gives the replacement, with as much of the subject as it refers to.
-        let matches = if all { regex.find_iter(subject).count() } else { 1 };
+    with_regex(subject, &pattern, insensitive, |regex| {
+        // Each match gives the replacement, with as much of itself as that refers to.
         let referred = replacement.matches("${").count();
-        let most = matches.saturating_mul(replacement.len()).saturating_add(subject.len().saturating_mul(referred + 1));
-        bounded(most)?;
-        let replaced = if all {
-            regex.replace_all(subject, replacement.as_str())
-        } else {
-            regex.replace(subject, replacement.as_str())
-        };
-        Ok(Value::text(replaced.as_ref()))
+        let (mut replaced, mut done) = (String::new(), 0);
+        for captures in regex.captures_iter(subject).take(if all { usize::MAX } else { 1 }) {
+            check_interrupt()?;
+            let found = captures.get_match();
+            let more = found.len().saturating_mul(referred).saturating_add(replacement.len());
+            bounded(more.saturating_add(replaced.len() + subject.len() - done))?;
+            replaced.push_str(&subject[done..found.start()]);
+            captures.expand(&replacement, &mut replaced);
+            done = found.end();
+        }
+        Ok(Value::text(replaced + &subject[done..]))
     })?
 }
 
 pub(super) fn regexp_match(_: Context<'_>, a: &[Value]) -> Result<Value> {
     let subject = text(&a[0])?;
     let (_, insensitive, pattern) = flags(text(&a[1])?, a.get(2).map_or(Ok(""), text)?)?;
-    with_regex(&pattern, insensitive, |regex| match regex.captures(subject) {
+    with_regex(subject, &pattern, insensitive, |regex| match regex.captures(subject) {
         None => Value::Null,
         Some(captures) => {
             let first = usize::from(captures.len() > 1);
@@ -122,9 +125,12 @@ fn cardinal(name: &str, a: &[Value], at: usize) -> Result<usize> {
 }
 
 /// All matches from a character on; `first` is counted from one. Unlike the crate's own iterator, one may be empty right behind another.
+///
+/// Each search may go through all that is left. An interrupt ends them early, and with them the statement.
 fn matches<'r, 's: 'r>(regex: &'r Regex, subject: &'s str, first: usize) -> impl Iterator<Item = Captures<'s>> + 'r {
     let mut next = byte_of(subject, first - 1);
     std::iter::from_fn(move || {
+        check_interrupt().ok()?;
         let captures = regex.captures_at(subject, next?)?;
         let found = captures.get(0)?;
         next = if found.is_empty() {
@@ -150,14 +156,14 @@ fn byte_of(subject: &str, character: usize) -> Option<usize> {
 pub(super) fn regexp_like(_: Context<'_>, a: &[Value]) -> Result<Value> {
     let subject = text(&a[0])?;
     let (insensitive, pattern) = flags_without_global("regexp_like", text(&a[1])?, a.get(2))?;
-    with_regex(&pattern, insensitive, |regex| Value::Bool(regex.is_match(subject)))
+    with_regex(subject, &pattern, insensitive, |regex| Value::Bool(regex.is_match(subject)))
 }
 
 /// `regexp_count(string, pattern, start, flags)`
 pub(super) fn regexp_count(_: Context<'_>, a: &[Value]) -> Result<Value> {
     let (subject, start) = (text(&a[0])?, ordinal("start", a, 2)?);
     let (insensitive, pattern) = flags_without_global("regexp_count", text(&a[1])?, a.get(3))?;
-    with_regex(&pattern, insensitive, |regex| count(matches(regex, subject, start).count()))
+    with_regex(subject, &pattern, insensitive, |regex| count(matches(regex, subject, start).count()))
 }
 
 /// `regexp_instr(string, pattern, start, N, endoption, flags, subexpr)`
@@ -170,7 +176,7 @@ pub(super) fn regexp_instr(_: Context<'_>, a: &[Value]) -> Result<Value> {
     };
     let (insensitive, pattern) = flags_without_global("regexp_instr", text(&a[1])?, a.get(5))?;
     let group = cardinal("subexpr", a, 6)?;
-    with_regex(&pattern, insensitive, |regex| {
+    with_regex(subject, &pattern, insensitive, |regex| {
         let found = matches(regex, subject, start).nth(n - 1).and_then(|captures| group_of(regex, &captures, group));
         let at = |byte: usize| subject[..byte].chars().count() + 1;
         count(found.map_or(0, |found| at(if behind { found.end() } else { found.start() })))
@@ -182,7 +188,7 @@ pub(super) fn regexp_substr(_: Context<'_>, a: &[Value]) -> Result<Value> {
     let (subject, start, n) = (text(&a[0])?, ordinal("start", a, 2)?, ordinal("n", a, 3)?);
     let (insensitive, pattern) = flags_without_global("regexp_substr", text(&a[1])?, a.get(4))?;
     let group = cardinal("subexpr", a, 5)?;
-    with_regex(&pattern, insensitive, |regex| {
+    with_regex(subject, &pattern, insensitive, |regex| {
         let found = matches(regex, subject, start).nth(n - 1).and_then(|captures| group_of(regex, &captures, group));
         found.map_or(Value::Null, |found| Value::text(found.as_str()))
     })

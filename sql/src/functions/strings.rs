@@ -1,5 +1,7 @@
 //! Functions on strings and byte strings. Positions and lengths count characters, unless the name says otherwise.
 
+use std::collections::BTreeMap;
+
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::to_text;
@@ -189,32 +191,36 @@ pub(super) fn right(_: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(Value::text(substring_of(subject, skipped + 1, None)?))
 }
 
-fn trim_set(a: &[Value]) -> Result<(&str, Vec<char>)> {
-    let set = match a.get(1) {
+/// The subject, and whether a character is one to be taken off.
+fn trim_set(a: &[Value]) -> Result<(&str, impl Fn(char) -> bool)> {
+    let mut set: Vec<char> = match a.get(1) {
         Some(set) => text(set)?.chars().collect(),
         None => vec![' '],
     };
-    Ok((text(&a[0])?, set))
+    set.sort_unstable();
+    Ok((text(&a[0])?, move |c| set.binary_search(&c).is_ok()))
 }
 
 pub(super) fn btrim(_: Context<'_>, a: &[Value]) -> Result<Value> {
     let (subject, set) = trim_set(a)?;
-    Ok(Value::text(subject.trim_matches(set.as_slice())))
+    Ok(Value::text(subject.trim_matches(set)))
 }
 
 pub(super) fn ltrim(_: Context<'_>, a: &[Value]) -> Result<Value> {
     let (subject, set) = trim_set(a)?;
-    Ok(Value::text(subject.trim_start_matches(set.as_slice())))
+    Ok(Value::text(subject.trim_start_matches(set)))
 }
 
 pub(super) fn rtrim(_: Context<'_>, a: &[Value]) -> Result<Value> {
     let (subject, set) = trim_set(a)?;
-    Ok(Value::text(subject.trim_end_matches(set.as_slice())))
+    Ok(Value::text(subject.trim_end_matches(set)))
 }
 
 pub(super) fn btrim_bytes(_: Context<'_>, a: &[Value]) -> Result<Value> {
     let (subject, set) = (bytes(&a[0])?, bytes(&a[1])?);
-    let keep = |byte: &u8| !set.contains(byte);
+    let mut is_in_set = [false; 256];
+    set.iter().for_each(|byte| is_in_set[usize::from(*byte)] = true);
+    let keep = |byte: &u8| !is_in_set[usize::from(*byte)];
     let from = subject.iter().position(keep).unwrap_or(subject.len());
     let to = subject.iter().rposition(keep).map_or(from, |last| last + 1);
     Ok(Value::bytes(&subject[from..to]))
@@ -266,15 +272,11 @@ pub(super) fn replace(_: Context<'_>, a: &[Value]) -> Result<Value> {
 }
 
 pub(super) fn translate(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    let from: Vec<char> = text(&a[1])?.chars().collect();
-    let to: Vec<char> = text(&a[2])?.chars().collect();
-    let translated: String = text(&a[0])?
-        .chars()
-        .filter_map(|c| match from.iter().position(|f| *f == c) {
-            Some(at) => to.get(at).copied(),
-            None => Some(c),
-        })
-        .collect();
+    let (mut table, mut to) = (BTreeMap::new(), text(&a[2])?.chars());
+    for from in text(&a[1])?.chars() {
+        table.entry(from).or_insert(to.next());
+    }
+    let translated: String = text(&a[0])?.chars().filter_map(|c| table.get(&c).copied().unwrap_or(Some(c))).collect();
     Ok(Value::text(translated))
 }
 
@@ -289,8 +291,7 @@ pub(super) fn strpos(_: Context<'_>, a: &[Value]) -> Result<Value> {
 
 pub(super) fn bytes_position(_: Context<'_>, a: &[Value]) -> Result<Value> {
     let (subject, part) = (bytes(&a[0])?, bytes(&a[1])?);
-    let at = (0..=subject.len().saturating_sub(part.len())).find(|at| subject[*at..].starts_with(part));
-    Ok(at.map_or(Value::Int32(0), |at| count(at + 1)))
+    Ok(memchr::memmem::find(subject, part).map_or(Value::Int32(0), |at| count(at + 1)))
 }
 
 pub(super) fn split_part(_: Context<'_>, a: &[Value]) -> Result<Value> {

@@ -140,7 +140,7 @@ pub(super) fn to_char_timestamp(context: Context<'_>, a: &[Value]) -> Result<Val
         match item {
             Item::Text(text) => out.push_str(text),
             Item::Key { key, plain, ordinal: ending } => {
-                context.check_interrupt()?;
+                crate::cancel::check_interrupt()?;
                 let written = write_key(key, plain, &moment)?;
                 if let Some(capitals) = ending {
                     let ending = ordinal(&written);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::relational::Subquery;
 use super::series::SeriesPlan;
+use crate::cancel::check_interrupt;
 use crate::cast::Cast;
 use crate::context::EvalContext;
 use crate::error::Error;
@@ -35,11 +36,9 @@ impl<'a> Scope<'a> {
 }
 
 /// Looks for an interrupt before an operator or a cast whose work grows with its operand: a batch of rows may take minutes.
-fn check_before(operand: &Value, scope: &Scope<'_>) -> Result<(), Error> {
+fn check_before(operand: &Value) -> Result<(), Error> {
     match operand {
-        Value::Text(_) | Value::Char(_) | Value::Bytes(_) | Value::Array(_) | Value::Numeric(_) => {
-            scope.context.check_interrupt()
-        }
+        Value::Text(_) | Value::Char(_) | Value::Bytes(_) | Value::Array(_) | Value::Numeric(_) => check_interrupt(),
         _ => Ok(()),
     }
 }
@@ -273,7 +272,7 @@ impl Expr {
             Expr::Binary(binary) => {
                 let (op, left, right) = &**binary;
                 let left = left.value(scope, row)?;
-                check_before(&left, scope)?;
+                check_before(&left)?;
                 if op.op == BinaryOp::Concat && matches!(op.result, Type::Array(_)) {
                     // What NULL means there, these operators say themselves.
                     return (op.eval)(scope.context, &left, &*right.value(scope, row)?).map(Cow::Owned);
@@ -288,7 +287,7 @@ impl Expr {
                     arguments.iter().map(|argument| argument.eval(scope, row)).collect::<Result<_, _>>()?;
                 // To measure an array takes as long as to go through it: functions that do that ask themselves.
                 arguments.iter().filter(|value| !matches!(value, Value::Array(_))).try_for_each(Value::admit_copy)?;
-                scope.context.check_interrupt()?;
+                check_interrupt()?;
                 function.call(scope.context, &arguments)?
             }
             Expr::Cast(cast) => {
@@ -296,7 +295,7 @@ impl Expr {
                 if !matches!((&operand, &cast.0.to), (Value::Array(_), Type::Array(_))) {
                     operand.admit_copy()?;
                 }
-                check_before(&operand, scope)?;
+                check_before(&operand)?;
                 cast.0.apply(scope.context, operand)?
             }
             Expr::And(operands) => {
@@ -570,6 +569,7 @@ impl Expr {
 impl Comparison {
     fn holds(&self, scope: &Scope<'_>, row: &[Value], operand: &Value) -> Result<Option<bool>, Error> {
         let value = self.value.value(scope, row)?;
+        check_before(operand)?;
         match &self.cast {
             None => self.op.call(scope.context, operand, &value)?.as_bool(),
             Some(cast) => self.op.call(scope.context, &cast.apply(scope.context, operand.clone())?, &value)?.as_bool(),
@@ -580,6 +580,7 @@ impl Comparison {
 impl Quantified {
     fn holds(&self, scope: &Scope<'_>, row: &[Value]) -> Result<Option<bool>, Error> {
         let operand = self.operand.value(scope, row)?;
+        check_interrupt()?;
         match &*self.array.value(scope, row)? {
             Value::Null => Ok(None),
             Value::Array(array) if self.all => logic::all(scope.context, &self.op, &operand, array),

@@ -3,6 +3,7 @@
 //! Operators, functions, casts and aggregates travel by name and types, and are found again as the binder finds them. [`of`] makes sure that they are: what
 //! would come back as something else does not travel. What depends on nothing but constants, parameters and the session is worked out before;
 //! what depends on the row *and* on the session (time zone, date style, settings, clock, catalog) does not travel at all, so the other end needs no session.
+//! The one exception is a program that takes the time zone along ([`Takes::TimeZone`]).
 
 use serde::{Deserialize, Serialize};
 
@@ -74,9 +75,16 @@ pub(crate) struct Call {
 /// Works out what is the same for all rows; `None` if that fails, and then the rows shall say so, if there are any.
 pub(crate) type Fixed<'f> = &'f mut dyn FnMut(&Expr) -> Option<Value>;
 
+/// What a program takes along of its session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Takes {
+    Nothing,
+    TimeZone,
+}
+
 /// Whether an expression can be part of a program.
-pub(crate) fn travels(expr: &Expr) -> bool {
-    of(expr, &mut |_| Some(Value::Null)).is_some()
+pub(crate) fn travels(expr: &Expr, takes: Takes) -> bool {
+    of(expr, takes, &mut |_| Some(Value::Null)).is_some()
 }
 
 /// Whether an aggregate can be begun by a program.
@@ -85,32 +93,21 @@ pub(crate) fn call_travels(call: &AggregateCall) -> bool {
 }
 
 /// The expression as data; `None` if it cannot travel.
-pub(crate) fn of(expr: &Expr, fixed: Fixed<'_>) -> Option<Form> {
-    Maker { fixed, depth: 0 }.form(expr)
+pub(crate) fn of(expr: &Expr, takes: Takes, fixed: Fixed<'_>) -> Option<Form> {
+    Maker { fixed, takes, depth: 0 }.form(expr)
 }
 
-/// The call as data; `None` if it cannot travel, or states of it cannot be put together to what one state would give, bit by bit. A sum of `numeric` or `interval` at the
-/// edge of its type may be refused in parts and not as a whole, which the order of rows decides in one state too.
+/// The call as data; `None` if it cannot travel, or states of it cannot be merged.
 pub(crate) fn of_call(call: &AggregateCall, fixed: Fixed<'_>) -> Option<Call> {
     let function = &call.function;
-    let merges = match (function.name.as_str(), &function.result) {
-        // Sums of floating point numbers depend on their order.
-        ("sum" | "avg", Type::Float4 | Type::Float8) => false,
-        (name, _) => {
-            matches!(
-                name,
-                "count" | "sum" | "avg" | "min" | "max" | "bool_and" | "bool_or" | "every" | "bit_and" | "bit_or"
-            )
-        }
-    };
-    if !merges || call.distinct || !call.order_by.is_empty() {
+    if !function.merges_exactly() || call.distinct || !call.order_by.is_empty() {
         return None;
     }
     let found = resolve_aggregate(&function.name, &function.arguments).ok()?;
     if found.arguments != function.arguments || found.result != function.result {
         return None;
     }
-    let mut maker = Maker { fixed, depth: 0 };
+    let mut maker = Maker { fixed, takes: Takes::Nothing, depth: 0 };
     Some(Call {
         name: function.name.clone(),
         types: function.arguments.clone(),
@@ -124,6 +121,7 @@ pub(crate) fn of_call(call: &AggregateCall, fixed: Fixed<'_>) -> Option<Call> {
 
 struct Maker<'f, 'g> {
     fixed: &'f mut (dyn FnMut(&Expr) -> Option<Value> + 'g),
+    takes: Takes,
     depth: usize,
 }
 
@@ -142,10 +140,10 @@ impl Maker<'_, '_> {
 
     fn test(&mut self, comparison: &Comparison) -> Option<Test> {
         let cast = match &comparison.cast {
-            Some(cast) => Some(conversion(cast)?),
+            Some(cast) => Some(self.conversion(cast)?),
             None => None,
         };
-        Some(Test { op: operator(&comparison.op)?, cast, value: self.form(&comparison.value)? })
+        Some(Test { op: self.operator(&comparison.op)?, cast, value: self.form(&comparison.value)? })
     }
 
     fn form(&mut self, expr: &Expr) -> Option<Form> {
@@ -172,12 +170,12 @@ impl Maker<'_, '_> {
                 resolve_unary(op, argument).ok().filter(|found| found.argument == *argument)?;
                 Form::Unary(op, argument.clone(), self.boxed(&unary.1)?)
             }
-            Expr::Binary(binary) => Form::Binary(operator(&binary.0)?, self.pair(&binary.1, &binary.2)?),
+            Expr::Binary(binary) => Form::Binary(self.operator(&binary.0)?, self.pair(&binary.1, &binary.2)?),
             Expr::Function(function, arguments) => {
-                function_travels(function)?;
+                self.function_travels(function)?;
                 Form::Function(function.name.clone(), function.arguments.clone(), self.all(arguments)?)
             }
-            Expr::Cast(cast) => Form::Cast(conversion(&cast.0)?, self.boxed(&cast.1)?),
+            Expr::Cast(cast) => Form::Cast(self.conversion(&cast.0)?, self.boxed(&cast.1)?),
             Expr::And(operands) => Form::And(self.all(operands)?),
             Expr::Or(operands) => Form::Or(self.all(operands)?),
             Expr::Not(operand) => Form::Not(self.boxed(operand)?),
@@ -208,7 +206,7 @@ impl Maker<'_, '_> {
                 Form::In(operand, list, *negated)
             }
             Expr::Quantified(any) => Form::Quantified {
-                op: operator(&any.op)?,
+                op: self.operator(&any.op)?,
                 sides: self.pair(&any.operand, &any.array)?,
                 all: any.all,
                 negated: any.negated,
@@ -232,32 +230,47 @@ impl Maker<'_, '_> {
             | Expr::Subquery(_) => return None,
         })
     }
-}
 
-fn operator(op: &BinaryFn) -> Option<Operator> {
-    let found = resolve_binary(op.op, &op.left, &op.right).ok()?;
-    let same = found.left == op.left && found.right == op.right && found.result == op.result;
-    (same && op.volatility == Volatility::Immutable).then(|| Operator(op.op, op.left.clone(), op.right.clone()))
-}
-
-fn function_travels(function: &FunctionSig) -> Option<()> {
-    if function.volatility != Volatility::Immutable {
-        return None;
+    fn operator(&self, op: &BinaryFn) -> Option<Operator> {
+        let found = resolve_binary(op.op, &op.left, &op.right).ok()?;
+        let same = found.left == op.left && found.right == op.right && found.result == op.result;
+        let is_known = op.volatility == Volatility::Immutable || self.knows_times(&op.left, &op.right);
+        (same && is_known).then(|| Operator(op.op, op.left.clone(), op.right.clone()))
     }
-    let found = resolve_function(&function.name, &function.arguments).ok()?;
-    let same = found.arguments == function.arguments
-        && found.result == function.result
-        && found.strict == function.strict
-        && found.is_cast() == function.is_cast();
-    // A cast in the shape of a function depends on what a cast depends on.
-    let plain = !function.is_cast() || is_plain(function.arguments.first()?, &function.result);
-    (same && plain).then_some(())
+
+    fn function_travels(&self, function: &FunctionSig) -> Option<()> {
+        let is_known = if function.is_cast() {
+            // A cast in the shape of a function depends on what a cast depends on.
+            let (from, to) = (function.arguments.first()?, &function.result);
+            (function.volatility == Volatility::Immutable && is_plain(from, to)) || self.knows_times(from, to)
+        } else {
+            let is_of_time = matches!(&function.name[..], "date_trunc" | "date_part" | "extract" | "to_char")
+                && function.arguments.iter().any(|ty| self.knows_times(ty, ty));
+            function.volatility == Volatility::Immutable || is_of_time
+        };
+        let found = resolve_function(&function.name, &function.arguments).ok().filter(|_| is_known)?;
+        let same = found.arguments == function.arguments
+            && found.result == function.result
+            && found.strict == function.strict
+            && found.is_cast() == function.is_cast();
+        same.then_some(())
+    }
+
+    fn conversion(&self, cast: &Cast) -> Option<Conversion> {
+        let form = Conversion(cast.from.clone(), cast.to.clone(), cast.is_explicit());
+        let same = form.cast().is_ok_and(|found| found == *cast);
+        let is_known = cast.is_identity() || is_plain(&cast.from, &cast.to) || self.knows_times(&cast.from, &cast.to);
+        (same && is_known).then_some(form)
+    }
+
+    /// Whether both are types of times, among which nothing but the time zone is asked of the session, and the program has that.
+    fn knows_times(&self, a: &Type, b: &Type) -> bool {
+        self.takes == Takes::TimeZone && [a, b].into_iter().all(|ty| is_clock(ty) || matches!(ty, Type::TimestampTz(_)))
+    }
 }
 
-fn conversion(cast: &Cast) -> Option<Conversion> {
-    let form = Conversion(cast.from.clone(), cast.to.clone(), cast.is_explicit());
-    let same = form.cast().is_ok_and(|found| found == *cast);
-    (same && (cast.is_identity() || is_plain(&cast.from, &cast.to))).then_some(form)
+fn is_clock(ty: &Type) -> bool {
+    matches!(ty, Type::Date | Type::Time(_) | Type::Timestamp(_) | Type::Interval)
 }
 
 /// Whether a conversion is the same in every session, whatever its settings.
@@ -271,10 +284,9 @@ fn is_plain(from: &Type, to: &Type) -> bool {
     let text = |ty: &Type| matches!(ty, Type::Text | Type::Varchar(_) | Type::Char(_) | Type::Name);
     let exact =
         |ty: &Type| matches!(ty, Type::Int16 | Type::Int32 | Type::Int64 | Type::Numeric(_) | Type::Bool | Type::Uuid);
-    let clock = |ty: &Type| matches!(ty, Type::Date | Type::Time(_) | Type::Timestamp(_) | Type::Interval);
     from.same_base(to)
         || (number(from) && number(to))
-        || (clock(from) && clock(to))
+        || (is_clock(from) && is_clock(to))
         || (text(from) && (text(to) || number(to) || exact(to)))
         || (exact(from) && text(to))
 }

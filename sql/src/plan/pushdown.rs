@@ -6,7 +6,7 @@
 
 use super::access::{Access, Path};
 use super::expression::Expr;
-use super::portable;
+use super::portable::{self, Takes};
 use super::select::{SelectPlan, Source};
 use crate::types::Type;
 
@@ -42,7 +42,7 @@ pub fn pushdown(plan: &SelectPlan) -> Option<Pushdown> {
         return None;
     }
     let all = conditions(&plan.filter);
-    let pushed = all.iter().take_while(|condition| portable::travels(condition)).count();
+    let pushed = all.iter().take_while(|condition| portable::travels(condition, Takes::Nothing)).count();
     let mut used = vec![false; access.columns.len()];
     for condition in &all[pushed..] {
         note(condition, &mut used);
@@ -54,7 +54,7 @@ pub fn pushdown(plan: &SelectPlan) -> Option<Pushdown> {
             groups = pushed == all.len()
                 && grouping.sets.is_none()
                 && grouping.groupings.is_empty()
-                && grouping.keys.iter().all(portable::travels)
+                && grouping.keys.iter().all(|key| portable::travels(key, Takes::Nothing))
                 && grouping.aggregates.iter().all(portable::call_travels);
             if !groups {
                 grouping.keys.iter().for_each(|expr| note(expr, &mut used));

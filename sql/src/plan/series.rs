@@ -1,4 +1,4 @@
-//! generate_series(): its values one after the other, or all of them as an array.
+//! generate_series(): its values one after the other, or all of them as an array, to be counted for WITH ORDINALITY.
 
 use super::expression::{Expr, Scope};
 use crate::context::EvalContext;
@@ -58,9 +58,11 @@ impl SeriesPlan {
         if let Some(mut series) = self.start(scope, row)? {
             while series.take(self, scope.context, STEP, &mut values)? {
                 quorate_budget::check()?;
+                crate::cancel::check_interrupt()?;
                 if values.len() > HELD_MAX {
-                    let message = format!("a series of more than {HELD_MAX} values can only stand alone in FROM");
-                    return Err(Error::new(SqlState::OUT_OF_MEMORY, message));
+                    let message = format!("a series WITH ORDINALITY may have {HELD_MAX} values at most");
+                    let hint = "Number its rows with row_number() OVER ().";
+                    return Err(Error::new(SqlState::OUT_OF_MEMORY, message).with_hint(hint));
                 }
             }
         }

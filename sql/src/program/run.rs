@@ -64,6 +64,10 @@ impl Runner {
     pub fn new(program: &[u8]) -> Result<Runner, Error> {
         let mut rest = program;
         let Wire { layout, ordinals, filter, output, limit } = take(&mut rest)?;
+        let mut session = Nobody::default();
+        if !rest.is_empty() {
+            session.0.time_zone = take::<super::Zone>(&mut rest)?.time_zone()?;
+        }
         let mut codec = RowCodec::new(layout.iter().map(|(ty, _)| ty.clone()));
         for (ordinal, (_, missing)) in layout.into_iter().enumerate() {
             codec = codec.with_missing(ordinal, missing);
@@ -110,7 +114,7 @@ impl Runner {
             limit: limit.unwrap_or(u64::MAX),
             work,
             row: vec![Value::Null; width],
-            session: Nobody::default(),
+            session,
             passed: 0,
         })
     }
@@ -282,7 +286,7 @@ pub fn over(program: &[u8], rows: &[(Bytes, Bytes)]) -> Result<(Bytes, Option<St
     Ok((runner.finish()?, stopped))
 }
 
-/// The session of programs: there is none, and nothing that travels asks for it.
+/// The session of programs: there is none, and nothing that travels asks for more of it than the time zone that it has brought.
 #[derive(Default)]
 struct Nobody(FormatSettings);
 

@@ -39,7 +39,7 @@ fn stored(count: i32) -> Vec<(Bytes, Bytes)> {
 }
 
 fn program(filter: &[Expr], output: Wanted<'_>, limit: Option<u64>) -> Bytes {
-    let parts = Parts { codec: &codec(), ordinals: &[0, 1, 2, 3], filter, output, limit };
+    let parts = Parts { codec: &codec(), ordinals: &[0, 1, 2, 3], filter, output, limit, time_zone: None };
     encode(&parts, &mut |expr| {
         let context = test_context();
         expr.eval(&Scope { context: &context, parameters: &[], slots: &[] }, &[]).ok()
@@ -93,6 +93,7 @@ fn an_error_comes_back_whole() {
 
 #[test]
 fn what_depends_on_the_session_and_the_row_stays() {
+    let travels = |expr: &Expr| travels(expr, Takes::Nothing);
     let lower = resolve_function("lower", &[Type::Text]).unwrap();
     assert!(travels(&Expr::Function(Box::new(lower), vec![Expr::Column(1)])));
     let now = resolve_function("now", &[]).unwrap();

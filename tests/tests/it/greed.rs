@@ -191,6 +191,11 @@ async fn an_insert_of_very_many_values_has_room_and_is_read_like_a_short_one() {
     let doubled = "WITH w AS (SELECT id FROM t WHERE id > 0) INSERT INTO t (id) SELECT a.id + 5000 FROM w a JOIN generate_series(1, 9000) g ON g = a.id";
     session.batch(doubled).await.unwrap();
     assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 90_001);
+    // Also where it is more than a stage may hold; and so with the rows that a join finds to change.
+    session.batch("INSERT INTO t (id, b) SELECT id - 100000, b FROM t WHERE id < 0").await.unwrap();
+    let backfill = "UPDATE t SET c = length(u.b) + t.a FROM t u WHERE t.id = u.id - 100000 AND u.id < 0";
+    session.batch(backfill).await.unwrap();
+    assert_eq!(session.number("SELECT count(*) FROM t WHERE c = 307").await.unwrap(), 80_000);
     session.batch("TRUNCATE t").await.unwrap();
     session.batch(&insert(200_000, "")).await.unwrap();
     assert_eq!(session.number("SELECT sum(a) FROM t").await.unwrap(), 200_000);

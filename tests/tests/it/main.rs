@@ -38,6 +38,7 @@ mod levels;
 mod lifecycle;
 mod limits;
 mod links;
+mod long_steps;
 mod losses;
 mod management;
 mod memory;

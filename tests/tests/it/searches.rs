@@ -33,11 +33,43 @@ async fn only_rows_that_meet_the_condition_or_have_met_it_are_conflicts() {
         ("DELETE FROM t WHERE made < 0", "INSERT INTO t VALUES (3, 3)", None),
         ("DELETE FROM t WHERE made < 0", "INSERT INTO t VALUES (3, -3)", Some("40001")),
     ] {
-        other.batch("DELETE FROM t; DELETE FROM archive; INSERT INTO t VALUES (1, 1), (2, 20)").await.unwrap();
+        // One by one, for a block may lose against what another gateway has only just committed.
+        for setup in ["DELETE FROM t", "DELETE FROM archive", "INSERT INTO t VALUES (1, 1), (2, 20)"] {
+            searcher.batch(setup).await.unwrap();
+        }
         searcher.batch(&format!("BEGIN; {search}")).await.unwrap();
         other.batch(change).await.unwrap();
         let ended = searcher.batch("COMMIT").await.err();
         assert_eq!(ended.as_ref().and_then(|failure| failure.code()), code, "{search} beside {change}");
+    }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_condition_over_times_is_asked_in_the_time_zone_of_its_session() {
+    let grid = Grid::start().await;
+    grid.leaders_spread().await;
+    let (mut searcher, mut other) = (grid.session(1), grid.session(2));
+    other.batch("CREATE TABLE t (id int PRIMARY KEY, made timestamptz)").await.unwrap();
+    for condition in [
+        "made::date < '2024-03-01'",
+        "date(made) < '2024-03-01'",
+        "made < date '2024-03-01'",
+        "made + interval '1 month' < '2024-03-30'",
+        "date_trunc('month', made) < '2024-02-15'",
+        "extract(month FROM made) < 3",
+        "to_char(made, 'YYYY-MM') < '2024-03'",
+    ] {
+        // It is March there, and February in Greenwich.
+        for (zone, code) in [("'Asia/Tokyo'", None), ("9", None), ("'UTC'", Some("40001"))] {
+            searcher.batch("DELETE FROM t").await.unwrap();
+            searcher.batch("INSERT INTO t VALUES (1, '2024-01-15')").await.unwrap();
+            searcher.batch(&format!("SET TIME ZONE {zone}")).await.unwrap();
+            searcher.batch(&format!("BEGIN; DELETE FROM t WHERE {condition}")).await.unwrap();
+            other.batch("INSERT INTO t VALUES (2, '2024-02-29 20:00+00')").await.unwrap();
+            let ended = searcher.batch("COMMIT").await.err();
+            assert_eq!(ended.as_ref().and_then(|failure| failure.code()), code, "{condition} in {zone}");
+        }
     }
     grid.finish().await;
 }
