@@ -62,7 +62,7 @@ struct Session {
 }
 
 enum Doing {
-    Nothing(Transaction),
+    Nothing(Box<Transaction>),
     Step(Running),
 }
 
@@ -188,14 +188,14 @@ impl Script {
             };
             let _guard = self.runtime.enter();
             let txn = self.gateways[gateway - 1].1.begin(options);
-            self.sessions.insert(name.to_owned(), Session { gateway, state: Doing::Nothing(txn) });
+            self.sessions.insert(name.to_owned(), Session { gateway, state: Doing::Nothing(Box::new(txn)) });
             return Ok(String::new());
         }
         let Some(Session { gateway, state: Doing::Nothing(txn) }) = self.sessions.remove(name) else {
             return Err("it is not idle".into());
         };
         let step = Step::parse(command)?;
-        let running = self.runtime.spawn(step.run(txn));
+        let running = self.runtime.spawn(step.run(*txn));
         self.answer(name, gateway, running, 50)
     }
 
@@ -209,7 +209,7 @@ impl Script {
                 if let Some(at) = committed {
                     self.committed.insert(name.to_owned(), at);
                 }
-                (txn.map(Doing::Nothing), text)
+                (txn.map(Box::new).map(Doing::Nothing), text)
             }
             Err(_) => (Some(Doing::Step(running)), "waits".into()),
         };
