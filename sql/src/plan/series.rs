@@ -31,12 +31,20 @@ impl SeriesPlan {
     /// The series for a row; `None` if an argument is NULL.
     ///
     /// # Errors
-    /// 22023 for a step of zero; what the arguments report.
+    /// 22023 for a step of zero and for numbers that are not finite; what the arguments report.
     pub fn start(&self, scope: &Scope<'_>, row: &[Value]) -> Result<Option<Series>, Error> {
         let (next, stop, step) =
             (self.start.eval(scope, row)?, self.stop.eval(scope, row)?, self.step.eval(scope, row)?);
         if next.is_null() || stop.is_null() || step.is_null() {
             return Ok(None);
+        }
+        for (name, value) in [("start value", &next), ("stop value", &stop), ("step size", &step)] {
+            if let Value::Numeric(number) = value
+                && !number.is_finite()
+            {
+                let message = format!("{name} cannot be {}", if number.is_nan() { "NaN" } else { "infinity" });
+                return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            }
         }
         let sign = match &step {
             Value::Numeric(step) => step.signum(),
