@@ -250,14 +250,22 @@ impl ExecutionPlan for ExpandExec {
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> EngineResult<SendableRecordBatchStream> {
         let (sets, schema, rows_max) = (self.sets.clone(), self.schema(), context.session_config().batch_size());
         let expanded = self.input.execute(partition, context)?.map_ok(move |input| {
-            let expansion =
-                Expansion { input, sets: sets.clone(), schema: schema.clone(), rows_max, row: 0, running: Vec::new() };
+            let expansion = Expansion {
+                input,
+                sets: sets.clone(),
+                schema: schema.clone(),
+                rows_max,
+                unpaused: 0,
+                row: 0,
+                running: Vec::new(),
+            };
             stream::try_unfold(expansion, |mut expansion| async move {
-                let batch = expansion.next_batch().map_err(to_engine)?;
-                if expansion.row < expansion.input.num_rows() {
-                    // It waits for nothing, and may have thousands of millions of values.
+                // It waits for nothing, and may have thousands of millions of values.
+                if expansion.unpaused >= crate::BATCH_ROWS {
+                    expansion.unpaused = 0;
                     tokio::task::yield_now().await;
                 }
+                let batch = expansion.next_batch().map_err(to_engine)?;
                 EngineResult::Ok(batch.map(|batch| (batch, expansion)))
             })
         });
@@ -306,6 +314,8 @@ struct Expansion {
     sets: Sets,
     schema: SchemaRef,
     rows_max: usize,
+    /// Rows that were made since others could run. Beside wide values a batch has very few.
+    unpaused: usize,
     /// The row at hand, and its sets once they are begun.
     row: usize,
     running: Vec<Values>,
@@ -344,6 +354,7 @@ impl Expansion {
         if origins.is_empty() {
             return Ok(None);
         }
+        self.unpaused += origins.len();
         let origins = UInt32Array::from(origins);
         let made: Vec<_> = made.into_iter().map(ColumnBuilder::finish).collect();
         let columns = self.schema.fields().iter().zip(self.input.columns()).map(|(field, column)| {

@@ -47,6 +47,7 @@ use crate::rows::{Leaf, Request};
 /// More rows than there can be. The engine adds up what LIMIT and OFFSET say, as numbers with a sign.
 const ROWS_MAX: usize = 1 << 60;
 
+mod beside;
 mod dependent;
 mod expressions;
 mod recursive;
@@ -143,6 +144,12 @@ impl Translator {
                 self.join(left, right, *kind, on)
             }
             Node::Lateral { left, right, kind, on } => {
+                if *kind == JoinKind::Inner
+                    && let Some(both) = beside::beside(left, right)
+                {
+                    let both = self.node(&both)?;
+                    return self.filtered(both, on);
+                }
                 let left = self.node(left)?;
                 self.lateral(left, right, *kind, on)
             }

@@ -260,3 +260,12 @@ SELECT g, generate_series(4, g) AS n FROM generate_series(1, 9) g ORDER BY g, n 
 SELECT * FROM (SELECT g, generate_series(g, 1, -1) AS n, generate_series(timestamp '2024-01-31', '2024-03-01', g * interval '15 days') AS d FROM generate_series(1, 3) g) s WHERE n < 3 AND g > 1
 SELECT generate_series(1, 10000000000) AS a, generate_series(1, 2) AS b LIMIT 3
 SELECT translate('abcabc', 'aab', 'xy'), btrim('xyaxbyx', 'yx'), position(''::bytea IN 'ab'), position('b'::bytea IN 'ab'), position('abc'::bytea IN 'ab'), regexp_replace('abcabc', '(b)(c)', '<\2\1\&$>', 'g'), regexp_replace('abc', 'x*', '-', 'g'), regexp_replace('abab', 'b', '')
+SELECT generate_series(1, 'NaN'::numeric) LIMIT 3
+SELECT * FROM generate_series('-Infinity'::numeric, 1) LIMIT 3
+-- Functions in FROM that expand the rows on their left.
+SELECT g, x, n FROM generate_series(0, 3) g, unnest(CASE WHEN g > 0 THEN ARRAY[g, NULL, 7] END) WITH ORDINALITY u (x, n) WHERE n > 1
+SELECT g, a, b FROM (VALUES (1), (2), (2)) v (g) JOIN LATERAL generate_series(g, 3) a ON a <> 2, generate_series(a, g + 2) b
+SELECT g, (SELECT sum(a * b) FROM generate_series(1, g) a, generate_series(a, g + 1) b) FROM generate_series(0, 4) g
+SELECT g, y FROM generate_series(1, 3) g, LATERAL (SELECT g * generate_series(1, g) AS y) s WHERE y > g
+SELECT g, y FROM generate_series(1, 3) g, LATERAL (SELECT generate_series(1, g) AS y WHERE false) s
+SELECT count(*) FROM generate_series(1, 3) g, generate_series(1, g)

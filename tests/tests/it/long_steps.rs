@@ -45,6 +45,8 @@ async fn a_timeout_ends_what_would_take_minutes_and_the_rest_answers() {
         ("SELECT sum(a + b) FROM (SELECT generate_series(1, 10000000000) a, generate_series(1, 2) b LIMIT 3) s", 6),
         ("SELECT sum(g) FROM (SELECT generate_series(1, 10000000000) + id AS g FROM t LIMIT 3) s", 9),
         (&format!("SELECT max(s) FROM (SELECT sum(g::numeric) {frame}) w"), 5_000_050_000),
+        ("SELECT sum(g) FROM (SELECT g FROM t, generate_series(id, 10000000000) g LIMIT 3) s", 6),
+        ("SELECT count(x) FROM (SELECT array_agg(g) a FROM generate_series(1, 200000) g) s, unnest(a) x", 200_000),
         ("SELECT length(translate(v, repeat('b', 500000), 'c')) FROM t", 500_000),
         ("SELECT length(btrim(v, repeat('b', 500000) || 'a')) FROM t", 0),
         ("SELECT position(decode(v || 'b', 'escape') IN decode(repeat(v, 8), 'escape')) FROM t", 0),
