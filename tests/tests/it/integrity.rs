@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate_tests::grid::{Grid, SETTLE};
+use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::sql::{Failure, Session};
 use quorate_tests::wait::eventually;
 use rand::rngs::StdRng;
@@ -236,5 +236,19 @@ async fn an_index_over_a_million_rows_is_built_under_load_though_its_instance_is
     load.finish().await;
     let plan = format!("{:?}", other.rows("EXPLAIN SELECT id FROM t WHERE n IN (7, -7)").await);
     assert!(plan.contains("Index only scan on t using by_n"), "{plan}");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn very_many_children_get_their_numbers_in_one_statement() {
+    // In one set the counter lies among all that the statement reads.
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+    let mut session = grid.session(1);
+    let tables =
+        "CREATE TABLE parent (id int PRIMARY KEY); CREATE TABLE child (id serial PRIMARY KEY, p int REFERENCES parent)";
+    session.batch(tables).await.unwrap();
+    session.batch("INSERT INTO parent SELECT generate_series(1, 100000)").await.unwrap();
+    session.batch("INSERT INTO child (p) SELECT id FROM parent").await.unwrap();
+    assert_eq!(session.number("SELECT count(*) FROM child").await.unwrap(), 100_000);
     grid.finish().await;
 }

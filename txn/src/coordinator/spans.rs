@@ -140,17 +140,20 @@ impl SpanSet {
         self.tidy = self.spans.len();
     }
 
-    /// Joins each two neighbours into one range.
+    /// Joins pairs of neighbours into ranges: among at least two spans, those that begin most alike. Between keys that have little in common lie other
+    /// tables and the system's rows, such as the counter of a sequence that this very transaction draws from.
     fn coarsen(&mut self) {
-        let last_key = |span: &Span| span.end.clone().unwrap_or_else(|| next_key(&span.start));
-        self.spans = self
-            .spans
-            .chunks(2)
-            .map(|pair| match pair {
-                [a, b] => Span::range(a.start.clone(), last_key(b)),
-                _ => pair[0].clone(),
-            })
-            .collect();
+        let common = |a: &Span, b: &Span| a.start.iter().zip(&b.start).take_while(|(a, b)| a == b).count();
+        let mut lengths: Vec<usize> = self.spans.windows(2).map(|pair| common(&pair[0], &pair[1])).collect();
+        let middle = lengths.len() / 2;
+        let median = *lengths.select_nth_unstable(middle).1;
+        let mut spans = std::mem::take(&mut self.spans).into_iter().peekable();
+        while let Some(mut span) = spans.next() {
+            if let Some(next) = spans.next_if(|next| common(&span, next) >= median) {
+                span.end = Some(next.end.unwrap_or_else(|| next_key(&next.start)));
+            }
+            self.spans.push(span);
+        }
         self.tidy = self.spans.len();
     }
 }
@@ -198,6 +201,19 @@ mod tests {
         let spans = set.tidied();
         let bytes: usize = spans.iter().map(|s| s.start.len() + s.end.as_ref().map_or(0, Bytes::len)).sum();
         assert!(bytes <= SPAN_BYTES_MAX && spans.len() > 1000, "{bytes} bytes in {} spans", spans.len());
+    }
+
+    #[test]
+    fn what_lies_between_tables_stays_out() {
+        let mut set = SpanSet::default();
+        let key = |table: u32, row: u32| Bytes::from([table.to_be_bytes(), row.to_be_bytes()].concat());
+        for (table, rows) in [(2, 1), (17, 1), (1000, 100_001), (1002, 100_000)] {
+            (0..rows).for_each(|row| set.point(key(table, row)));
+        }
+        let spans = set.tidied();
+        let covers = |key: Bytes| spans.iter().any(|span| span.contains(&key));
+        assert!(covers(key(2, 0)) && covers(key(17, 0)) && covers(key(1000, 100_000)) && covers(key(1002, 0)));
+        assert!(!covers(key(16, 0)) && !covers(key(18, 0)) && !covers(key(1001, 0)));
     }
 
     #[test]
