@@ -2,7 +2,7 @@
 //!
 //! A program filters rows, keeps the columns wanted, and perhaps groups them and begins the work of their aggregates. The gateway makes it of a plan
 //! (`exec`), as bytes that only this module reads; an element runs it over the rows of one page ([`Runner`]), without a session, a catalog or a clock:
-//! expressions that would need one of them do not travel ([`portable`]). The gateway reads what comes out with [`rows`] and [`groups`]. Expressions
+//! expressions that would need one of them do not travel ([`portable`]); a search may bring a time zone. The gateway reads what comes out with [`rows`] and [`groups`]. Expressions
 //! and aggregates are the same code at both ends, so values and errors are the same wherever a row is met.
 //!
 //! A row that fails a program fails the scan, with the error that the gateway would have reported.
