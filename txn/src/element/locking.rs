@@ -100,7 +100,7 @@ impl ReplicaSet {
                 waiting.limit_ms = self.left_of(patience, since);
                 {
                     let mut state = self.leading_state()?;
-                    check_may_lock(&mut state, txn)?;
+                    check_may_lock(&mut state, txn, self.now())?;
                     let locks = &mut leader(&mut state).locks;
                     // Else it may be free only because its holder has staged it meanwhile.
                     if std::mem::replace(&mut looked_at, locks.staged) == locks.staged || locks.holder(key).is_some() {
@@ -125,7 +125,7 @@ impl ReplicaSet {
                 let stager = self.staged_by_others(txn, &[Span::key(key.clone())])?.map(|staged| staged.txn);
                 let prepared = {
                     let mut state = self.leading_state()?;
-                    check_may_lock(&mut state, txn)?;
+                    check_may_lock(&mut state, txn, self.now())?;
                     let locks = &mut leader(&mut state).locks;
                     let Some(holder) = stager.or_else(|| locks.in_the_way(txn, &key, request.mode == LockMode::Shared))
                     else {
@@ -172,7 +172,7 @@ impl ReplicaSet {
             waiting.limit_ms = self.left_of(patience, since);
             let acquired = {
                 let mut state = self.leading_state()?;
-                check_may_lock(&mut state, txn)?;
+                check_may_lock(&mut state, txn, self.now())?;
                 leader(&mut state).locks.lock_shared(self.now(), txn, &waiting, span)
             };
             self.acquired(acquired, &span.start).await?;
@@ -203,7 +203,7 @@ pub(super) fn owner(patience: &Patience) -> Result<TxnId, Failure> {
 }
 
 /// A transaction that has ended here gets no more locks: the message that ended it may have overtaken this one.
-pub(super) fn check_may_lock(state: &mut State, txn: TxnId) -> Result<(), Failure> {
+pub(super) fn check_may_lock(state: &mut State, txn: TxnId, now: Duration) -> Result<(), Failure> {
     if let Some(refusal) = state.is_late(txn) {
         return Err(Failure::Refused(refusal));
     }
@@ -211,5 +211,5 @@ pub(super) fn check_may_lock(state: &mut State, txn: TxnId) -> Result<(), Failur
     if prepared || leader(state).seen.contains(txn) {
         return Err(Failure::Refused(Refusal::Aborted));
     }
-    Ok(())
+    if leader(state).admission.admits(txn, now) { Ok(()) } else { Err(Failure::NotLeader { hint: None }) }
 }

@@ -15,6 +15,7 @@ mod discard;
 mod doubt;
 mod epochs;
 mod going_back;
+mod handover;
 pub mod holdings;
 mod journal;
 mod locking;

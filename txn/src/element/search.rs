@@ -109,7 +109,7 @@ impl ReplicaSet {
         let (txn, until) = (super::locking::owner(patience)?, self.now() + FENCE_MAX);
         {
             let mut state = self.leading_state()?;
-            super::locking::check_may_lock(&mut state, txn)?;
+            super::locking::check_may_lock(&mut state, txn, self.now())?;
             leader(&mut state).fences.0.insert(txn, Fence { spans: spans.clone(), age: patience.age, until });
         }
         loop {

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use super::claims::Claims;
 use super::cut::Freezes;
+use super::handover::Admission;
 use super::journal::Journal;
 use super::locks::LockTable;
 use super::recent::Recent;
@@ -101,6 +102,7 @@ pub(crate) struct Leader {
     /// Transactions with staged writes whose prepare is being validated. Nobody new commits on the ground of their keys.
     pub(crate) closing: BTreeSet<TxnId>,
     pub(crate) locks: LockTable,
+    pub(crate) admission: Admission,
     pub(crate) fences: Fences,
     pub(crate) freezes: Freezes,
     /// Commits, prepares and stages that are being worked on, with those who have sent the same again.
@@ -328,6 +330,7 @@ impl State {
             staged_flight: BTreeMap::new(),
             closing: BTreeSet::new(),
             locks: LockTable::default(),
+            admission: Admission::default(),
             fences: Fences::default(),
             freezes: Freezes::default(),
             taken: BTreeMap::new(),

@@ -277,3 +277,21 @@ async fn a_lock_tells_how_little_a_replica_needs_to_read_the_rows_of_the_system(
     set.settle().await;
     assert!(indexes(&set).await.1 >= prepared, "also for the next leader");
 }
+
+#[tokio::test]
+async fn before_a_handover_holders_finish_and_newcomers_are_sent_away_for_a_while() {
+    let (set, time) = (TestSet::new(), Duration::from_millis(100));
+    let is_sent_away = async |txn| set.ask(lock(txn, &["free"])).await == Err(Failure::NotLeader { hint: None });
+    set.ask(lock(3, &["a"])).await.unwrap();
+    assert!(!set.element.drain_locks(time));
+    assert!(is_sent_away(4).await);
+    for (txn, key) in [(2, "b"), (3, "c")] {
+        set.ask(lock(txn, &[key])).await.unwrap();
+        assert!(!set.element.drain_locks(time));
+        set.put(txn, key, "v").await;
+    }
+    assert!(set.element.drain_locks(time));
+    assert!(is_sent_away(1).await);
+    set.advance(100);
+    set.ask(lock(4, &["free"])).await.expect("nobody has taken over");
+}
