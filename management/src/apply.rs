@@ -548,7 +548,8 @@ impl Model {
         }
         let database = self.databases.get_mut(&database).expect("elements belong to databases");
         let set = database.sets.iter_mut().find(|known| known.id == set).expect("the element is in a set");
-        if set.preferred_leader == number {
+        let pins = self.level >= ERAS_LEVEL && self.topology.pinned.insert(number);
+        if set.preferred_leader == number && !pins {
             return Ok(self.already());
         }
         set.preferred_leader = number;

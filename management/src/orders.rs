@@ -259,6 +259,7 @@ pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<ElementOrder> {
                         .filter(|element| model.elements[element].witness)
                         .collect(),
                     departed: model.topology.departed.keys().copied().collect(),
+                    is_pinned: set.is_some_and(|set| model.topology.pinned.contains(&set.preferred_leader)),
                 }),
                 level: model.level,
                 back_to: element.back_to,

@@ -18,7 +18,7 @@ use crate::apply::{check_k, check_name};
 use crate::command::{Refused, Reply};
 use crate::era::ERAS_LEVEL;
 use crate::lifecycle::{Status, Target};
-use crate::model::{Element, Instance, InstanceNumber, InstanceSpec, Millis, Model};
+use crate::model::{Element, ElementNumber, Instance, InstanceNumber, InstanceSpec, Millis, Model};
 use crate::upgrade::require;
 
 /// Instances that are to come and to go, and another k.
@@ -52,6 +52,9 @@ pub struct Topology {
     pub managers: usize,
     /// Elements and leaders are being spread evenly.
     pub balancing: bool,
+    /// Elements that were told to lead since that was last done: as preferred leaders they do not follow the load.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub pinned: BTreeSet<ElementNumber>,
     /// Nothing is begun, and no copy is sent.
     pub paused: bool,
     /// The most bytes a second of a copy that moves an element; 0: any.
@@ -138,9 +141,10 @@ impl Model {
             Change::Moved(outcome) => self.end_move(*outcome),
             Change::WriteOff(instance) => self.write_off(*instance, at),
             Change::Release(instance) => self.release(*instance, at),
-            Change::Balanced => {
-                std::mem::take(&mut self.topology.balancing).then(|| "the work is spread evenly".to_owned())
-            }
+            Change::Balanced => std::mem::take(&mut self.topology.balancing).then(|| {
+                self.topology.pinned.clear();
+                "the work is spread evenly".to_owned()
+            }),
         };
         let Some(text) = text else { return Ok(self.already()) };
         self.version += 1;

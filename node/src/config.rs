@@ -124,6 +124,8 @@ pub struct Config {
     pub max_connections: usize,
     /// Whether elements answer reads by themselves on the strength of a lease: faster, but it trusts the rates of clocks.
     pub read_lease: bool,
+    /// Whether a leader here hands over to an instance that nearly all its requests come from.
+    pub leaders_follow_load: bool,
     /// How long an operation waits for a replica set without a leader.
     pub replica_set_timeout: Duration,
     /// When a younger transaction that holds locks gives up waiting for an older one.
@@ -456,6 +458,7 @@ pub struct Draft {
     transaction_memory: u64,
     max_connections: usize,
     read_lease: bool,
+    leaders_follow_load: bool,
     replica_set_timeout: Duration,
     deadlock_timeout: Duration,
     in_doubt_patience: Duration,
@@ -526,6 +529,7 @@ impl Draft {
             transaction_memory: self.transaction_memory,
             max_connections: self.max_connections,
             read_lease: self.read_lease,
+            leaders_follow_load: self.leaders_follow_load,
             replica_set_timeout: self.replica_set_timeout,
             deadlock_timeout: self.deadlock_timeout,
             in_doubt_patience: self.in_doubt_patience,

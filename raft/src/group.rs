@@ -11,8 +11,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
@@ -354,12 +355,20 @@ impl Group {
     ///
     /// A refusal is of the kind [`ErrorKind::WouldBlock`] if asking again soon may help, and [`ErrorKind::ResourceBusy`] if the other one is retiring or unfit.
     pub async fn transfer_leader(&self, to: ElementId) -> Result<(), std::io::Error> {
+        self.transfer_leader_if(to, std::future::ready(true).boxed()).await
+    }
+
+    /// The same, with a last word of the caller when nothing else stands in the way. Its no is a refusal of the kind [`ErrorKind::Interrupted`].
+    pub async fn transfer_leader_if(&self, to: ElementId, agrees: BoxFuture<'_, bool>) -> Result<(), std::io::Error> {
         if to == self.inner.element {
             return Ok(());
         }
         self.check_successor(to).await?;
         if self.let_leases_end().await {
             self.check_successor(to).await?;
+        }
+        if !agrees.await {
+            return Err(ErrorKind::Interrupted.into());
         }
         self.inner.witnessed.expect(Trigger::Handover);
         self.inner.raft.trigger().transfer_leader(to).await.map_err(|e| std::io::Error::other(e.to_string()))

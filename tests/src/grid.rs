@@ -200,6 +200,10 @@ impl Grid {
         let (number, options) = (self.size() + 1, &self.options);
         let own = self.folder().join(format!("instance{number}"));
         let mut extra: toml::Table = options.config.parse().expect("the test's configuration is TOML");
+        // Tests aim their faults at leaders, which must not move by how busy a machine manages to keep them. Older programs lack the key.
+        if options.program.is_none() {
+            extra.entry("leaders_follow_load").or_insert(false.into());
+        }
         if options.dedicated && managers.contains(&number) {
             extra.insert("roles".to_owned(), vec!["management"].into());
         }

@@ -66,6 +66,9 @@ pub struct Steering {
     /// The elements of the set that keep no rows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub witnesses: Vec<ElementNumber>,
+    /// The preferred leader is to lead wherever the load comes from.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_pinned: bool,
 }
 
 /// What became of a move, by a committed membership.
@@ -88,6 +91,12 @@ impl ElementOrder {
     #[must_use]
     pub fn witnesses(&self) -> &[ElementNumber] {
         self.steering.as_ref().map_or(&[], |steering| &steering.witnesses)
+    }
+
+    /// Whether the lead of its set may go where the load comes from. Not at feature level 1, whose programs would hand it back.
+    #[must_use]
+    pub fn may_follow_load(&self) -> bool {
+        self.steering.as_ref().is_some_and(|steering| !steering.is_pinned)
     }
 
     /// Whether an element of its set could serve the rows in its place.

@@ -248,6 +248,14 @@ pub const KEYS: &[Key] = &[
         set: |draft, value| value.boolean().map(|on| draft.read_lease = on),
     },
     Key {
+        name: "leaders_follow_load",
+        flag: "leaders-follow-load",
+        value: "BOOLEAN",
+        default: Some("on"),
+        help: "A busy replica set is led by the instance that nearly all its requests come from, which spares their messages",
+        set: |draft, value| value.boolean().map(|on| draft.leaders_follow_load = on),
+    },
+    Key {
         name: "replica_set_timeout",
         flag: "replica-set-timeout",
         value: "TIME",

@@ -63,6 +63,7 @@ fn every_key_can_be_given() {
         transaction_memory = '2MiB'
         max_connections = 7
         read_lease = 'on'
+        leaders_follow_load = 'off'
         replica_set_timeout = '2s'
         deadlock_timeout = '50ms'
         in_doubt_patience = '1s'
@@ -100,7 +101,7 @@ fn every_key_can_be_given() {
     assert_eq!(config.peer_listen.to_string(), "[::1]:1002");
     assert_eq!((config.memory_limit, config.transaction_memory), (256 << 20, 2 << 20));
     assert_eq!((config.heartbeat, config.log_retention_time), (Duration::from_millis(50), Duration::from_secs(600)));
-    assert!(!config.without_passwords && config.read_lease && config.single_host);
+    assert!(!config.without_passwords && config.read_lease && !config.leaders_follow_load && config.single_host);
 }
 
 #[test]

@@ -1,11 +1,14 @@
-//! Whether an element is in use, so that one which is not need not look at its timers all the time.
+//! Whether an element is in use, so that one which is not need not look at its timers all the time; and by whom.
 //!
 //! A request is noted before it is served: whoever has found none and then waits is woken before anything can begin to wait for a timer.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use quorate_txn::protocol::{EpochOperation, Operation};
+use parking_lot::Mutex;
+use quorate_txn::protocol::{EpochOperation, Operation, Sender};
 use tokio::sync::Notify;
+
+use super::affinity::Requests;
 
 /// For so many looks a request counts: together longer than a cut lets writers wait, who ask nothing more meanwhile.
 const LOOKS: u8 = 4;
@@ -15,6 +18,7 @@ const LOOKS: u8 = 4;
 pub(super) struct Activity {
     looks_left: AtomicU8,
     news: Notify,
+    requests: Mutex<Requests>,
 }
 
 impl Activity {
@@ -27,6 +31,18 @@ impl Activity {
         if !is_regular && self.looks_left.swap(LOOKS, Ordering::AcqRel) == 0 {
             self.news.notify_one();
         }
+    }
+
+    /// Counts a request for its sender.
+    pub(super) fn count(&self, sender: &Sender) {
+        if let Sender::Gateway(status) = sender {
+            *self.requests.lock().entry(status.gateway.instance()).or_default() += 1;
+        }
+    }
+
+    /// Those that were counted since the last call.
+    pub(super) fn take_requests(&self) -> Requests {
+        std::mem::take(&mut self.requests.lock())
     }
 
     /// Whether there was a request lately.

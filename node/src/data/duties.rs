@@ -1,5 +1,5 @@
-//! What a running element does regularly: its transactions' timers, changes of its replica set's membership, handing leadership to the preferred
-//! leader, flushing, letting go of old log entries, and compacting.
+//! What a running element does regularly: its transactions' timers, changes of its replica set's membership, handing leadership
+//! over, flushing, letting go of old log entries, and compacting.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -16,6 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::compaction::Compaction;
 use super::element::Element;
 use super::elements::Surroundings;
+use super::handover::{self, Handover, STAGED_PATIENCE};
 use super::membership::Membership;
 use super::retention::Retention;
 use super::witness::Holdings;
@@ -23,18 +24,6 @@ use crate::instance::disk::Room;
 
 /// How often what lasts is complained of.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
-
-/// How often leadership is compared with what is preferred.
-const LEADERSHIP_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A leader that has just come to lead keeps leading for a while, so that failures close to each other do not make it wander.
-const LEADERSHIP_REST: Duration = Duration::from_secs(3);
-
-/// So much longer while large transactions are under way here, which would have to begin anew.
-const STAGED_PATIENCE: Duration = Duration::from_secs(300);
-
-/// For so long an instance that leads in the place of another puts off what can wait.
-const STANDING_IN: Duration = Duration::from_secs(600);
 
 /// How often a store is flushed, so that a restart replays little and old log entries can go. More often if log is kept for less.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
@@ -49,9 +38,9 @@ pub(super) struct Duties {
     /// From the first flush on.
     retention: Option<Retention>,
     pub(super) membership: Membership,
-    /// The term in which it leads, and since when that is known.
+    /// The term in which it leads.
     term: Option<u64>,
-    leading_since: Option<Instant>,
+    handover: Option<Handover>,
     /// Since when large transactions keep this element from moving.
     staged_since: Option<Instant>,
     leadership_at: Option<Instant>,
@@ -123,7 +112,7 @@ impl Duties {
     async fn witness(&mut self, group: &Group, surroundings: &Surroundings) {
         let holdings =
             self.holdings.get_or_insert_with(|| Holdings::recall(&surroundings.directory.element(group.element())));
-        if due(&mut self.leadership_at, LEADERSHIP_INTERVAL) {
+        if due(&mut self.leadership_at, handover::INTERVAL) {
             self.asking = Some(AbortOnDropHandle::new(tokio::spawn(holdings.clone().refresh(group.clone()))));
         }
         if group.term().is_some() {
@@ -141,22 +130,17 @@ impl Duties {
         surroundings: &Surroundings,
     ) {
         if std::mem::replace(&mut self.term, group.term()) != self.term {
-            self.leading_since = self.term.map(|_| Instant::now());
+            self.handover = self.term.map(|_| Handover::new(element));
             self.membership.stop();
         }
-        let confirmed = self.term.filter(|_| confirmed > self.leading_since);
+        let confirmed = self.term.filter(|_| confirmed > self.handover.as_ref().map(|handover| handover.since));
         self.membership.prepare(group, order, &surroundings.raft_runtime);
-        let is_due = due(&mut self.leadership_at, LEADERSHIP_INTERVAL);
-        if is_due && self.leading_since.is_some() {
+        let is_due = due(&mut self.leadership_at, handover::INTERVAL);
+        if is_due && let Some(handover) = &mut self.handover {
             end_departed(element, order).await;
-            if order.preferred_leader != order.element
-                && self.leading_since.is_some_and(|since| since.elapsed() < STANDING_IN)
-            {
-                surroundings.disk.put_off(3 * LEADERSHIP_INTERVAL);
-            }
-            self.hand_over(element, group, order, surroundings).await;
+            handover.look(element, group, order, surroundings).await;
         }
-        if self.leading_since.is_some() && (is_due || order.moving().is_some()) {
+        if self.term.is_some() && (is_due || order.moving().is_some()) {
             let goes = order.moving().is_some_and(|moving| moving.from.contains(&order.element) && !moving.abandoned);
             // Large transactions would have to begin anew under the next leader.
             let staged = goes && element.replica().status().staged > 0;
@@ -205,26 +189,6 @@ impl Duties {
             };
             let flushing = tokio::spawn(quorate_raft::vital("the flush of an element panicked", flushing));
             self.flushing = Some(AbortOnDropHandle::new(flushing));
-        }
-    }
-
-    /// Hands leadership to the preferred leader once that one is back and reachable.
-    async fn hand_over(&self, element: &Element, group: &Group, order: &ElementOrder, surroundings: &Surroundings) {
-        let rest = if element.replica().status().staged == 0 { LEADERSHIP_REST } else { STAGED_PATIENCE };
-        let rested = self.leading_since.is_some_and(|since| since.elapsed() >= rest);
-        if !rested || order.moving().is_some() || order.preferred_leader == order.element {
-            return;
-        }
-        let preferred = order.members.iter().find(|place| place.element == order.preferred_leader);
-        let Some(preferred) = preferred else { return };
-        let peers = surroundings.raft.peers();
-        let up = peers.incoming().borrow().contains_key(&preferred.instance);
-        if up && peers.unreachable(preferred.instance) == Some(false) {
-            match group.transfer_leader(preferred.element).await {
-                Ok(()) => tracing::info!(group = %group.id(), to = preferred.element, "handing over leadership"),
-                // It may be behind, or not be loaded yet: it is asked again soon.
-                Err(error) => tracing::debug!(group = %group.id(), %error, "cannot hand over leadership yet"),
-            }
         }
     }
 }

@@ -174,6 +174,7 @@ impl Element {
     /// Answers a message to the leader. It holds the store, and not the element, which may be closed meanwhile.
     pub(super) fn serve(&self, request: Request) -> impl Future<Output = Response> + use<> {
         self.activity.note(&request.operation);
+        self.activity.count(&request.sender);
         let (behind, replica) = (self.group.read().as_ref().and_then(Group::apply_what_is_told), self.replica());
         async move {
             if let Some(behind) = behind {

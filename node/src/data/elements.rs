@@ -55,6 +55,8 @@ pub struct Surroundings {
     pub log_retention: u64,
     /// How long log is kept for members that are behind.
     pub log_retention_time: Duration,
+    /// The configuration key of that name.
+    pub leaders_follow_load: bool,
 }
 
 /// The elements of one instance.

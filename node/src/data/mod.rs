@@ -1,6 +1,7 @@
 //! What a data instance does: its elements, the way to the leaders of all replica sets, and databases for SQL sessions.
 
 mod activity;
+mod affinity;
 pub mod backup;
 pub mod catalog;
 mod compaction;
@@ -14,6 +15,7 @@ pub mod elements;
 mod epochs;
 pub mod errors;
 pub mod gateways;
+mod handover;
 mod held_tables;
 mod indexes;
 mod membership;

@@ -574,6 +574,7 @@ impl Instance {
             },
             log_retention: self.config.log_retention,
             log_retention_time: self.config.log_retention_time,
+            leaders_follow_load: self.config.leaders_follow_load,
         });
         self.databases.join(databases::Surroundings {
             gateway: GatewayId::new(membership.instance, incarnation),

@@ -60,6 +60,10 @@ async fn a_grid_is_upgraded_under_load_and_back() {
     let bank = Bank::start_persistent(&gateways, ACCOUNTS, 4, 1, 15);
     bank.progress(100).await;
 
+    // Restarts may gather the clients at one gateway. An instance gets the key when it has run the old program for the last time.
+    let keep_spread = |grid: &mut Grid, number| grid.configure(number, "leaders_follow_load", "off");
+    keep_spread(&mut grid, 1);
+
     // One log, applied by both programs: every comparison of replicas checks that they do the same.
     for number in 1..=3 {
         change_program(&mut grid, number, None).await;
@@ -90,6 +94,7 @@ async fn a_grid_is_upgraded_under_load_and_back() {
     assert_eq!(refused.code, 1, "{refused:?}");
     assert!(refused.err.contains("older program") || refused.err.contains("feature level 1"), "{refused:?}");
 
+    keep_spread(&mut grid, 2);
     for number in [2, 3] {
         change_program(&mut grid, number, None).await;
     }
@@ -119,6 +124,7 @@ async fn a_grid_is_upgraded_under_load_and_back() {
         "{}",
         grid.log_text(3)
     );
+    keep_spread(&mut grid, 3);
     grid.instance(3).set_program(None);
     grid.restart(3);
     grid.settled().await;

@@ -1,0 +1,82 @@
+//! Leaders go where their load comes from, at no error for its clients; they are spread again with it, and go where an operator wants them.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use anyhow::ensure;
+use futures::future::join_all;
+use quorate_tests::grid::{Grid, Options, SETTLE};
+use quorate_tests::wait::eventually;
+
+/// Has a client on each of these gateways count in the same row until `until` completes; how often they did. None of them may fail, as it would
+/// over a lock that is lost.
+async fn count_during(grid: &Grid, gateways: &[usize], until: impl Future<Output = ()>) -> i64 {
+    let (is_over, count) = (Cell::new(false), Cell::new(0));
+    let client = async |gateway: &usize| {
+        let mut session = grid.session(*gateway);
+        while !is_over.get() {
+            session.batch("BEGIN; UPDATE t SET n = n + 1 WHERE id = 1").await.unwrap();
+            session.batch("COMMIT").await.unwrap();
+            count.set(count.get() + 1);
+        }
+    };
+    // They keep the set busy however slow the disk is.
+    let reader = async |gateway: &usize| {
+        let mut session = grid.session(*gateway);
+        while !is_over.get() {
+            session.number("SELECT n FROM t WHERE id = 2").await.unwrap();
+        }
+    };
+    tokio::join!(join_all(gateways.iter().map(client)), join_all(gateways.iter().map(reader)), async {
+        until.await;
+        is_over.set(true);
+    });
+    count.get()
+}
+
+async fn leads(grid: &Grid, instance: usize) {
+    eventually("the leader has moved", 2 * SETTLE, async || {
+        ensure!(grid.leader(1).await == instance, "instance{instance} does not lead");
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_moves_to_its_clients_under_load_and_takes_nobody_s_lock() {
+    let config = "leaders_follow_load = true".to_owned();
+    let grid = Grid::start_with(Options { replica_sets: 1, config, ..Options::default() }).await;
+    grid.leaders_spread().await;
+    let preferred = grid.leader(1).await;
+    let (near, other) = (preferred % 3 + 1, (preferred + 1) % 3 + 1);
+    let mut holder = grid.session(other);
+    holder
+        .batch("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0), (2, 0), (3, 0)")
+        .await
+        .unwrap();
+
+    holder.batch("BEGIN; UPDATE t SET n = 1 WHERE id = 3").await.unwrap();
+    let moves_behind_the_holder = async {
+        eventually("the move is put off", 2 * SETTLE, async || {
+            ensure!(grid.log_text(preferred).contains("a handover is put off"));
+            Ok(())
+        })
+        .await;
+        assert_eq!(grid.session(near).refused("SELECT n FROM t WHERE id = 3 FOR UPDATE NOWAIT").await, "55P03");
+        holder.batch("COMMIT").await.unwrap();
+        leads(&grid, near).await;
+    };
+    let mut counted = count_during(&grid, &[near; 2], moves_behind_the_holder).await;
+
+    let name = format!("localhost.instance{preferred}");
+    // The leader remembers its load for a minute, and would stay for that.
+    let switch = format!("dbSwitch demo {name}");
+    tokio::time::timeout(Duration::from_secs(45), grid.admin().must(&switch)).await.expect("the wish comes first");
+    assert_eq!(grid.leader(1).await, preferred);
+    grid.admin().must("gridBalance -start").await;
+    counted += count_during(&grid, &[near; 2], leads(&grid, near)).await;
+
+    counted += count_during(&grid, &[preferred, other], leads(&grid, preferred)).await;
+    assert_eq!(holder.number("SELECT n FROM t WHERE id = 1").await.unwrap(), counted);
+    grid.finish().await;
+}
