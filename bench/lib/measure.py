@@ -111,6 +111,11 @@ def one_run(server, case, seconds, protocol, quiet):
         shutil.rmtree(logs, ignore_errors=True)
 
 
+def settle_leaders(grid, case, protocol):
+    """Runs a case unmeasured for longer than leaders take to follow their load, or to be spread again."""
+    one_run(grid, case, 8, protocol, Quiet(0))
+
+
 def clients_cpu():
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
     return used.ru_utime + used.ru_stime
