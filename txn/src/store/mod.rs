@@ -13,6 +13,7 @@ pub(crate) mod conditions;
 mod gaps;
 pub(crate) mod kv;
 pub(crate) mod ledger;
+mod outcome_filter;
 mod page;
 pub(crate) mod record;
 pub(crate) mod rocks;
@@ -34,6 +35,7 @@ use backlog::{Backlog, PREFIX_BACKLOG, SharedBacklog};
 use gaps::Gaps;
 use kv::{Batch, Family, Fill, KeyRange, Kv, MemoryDisk, MemoryKv};
 use ledger::Ledger;
+use outcome_filter::OutcomeFilter;
 use record::{Decided, PrepareRecord, StagedRecord};
 use rocks::RocksKv;
 pub use rocks::StoreMemory;
@@ -197,6 +199,7 @@ pub(crate) struct Store {
     path: PathBuf,
     durable: Arc<DurableThresholds>,
     system_rows: SystemRows,
+    outcome_filter: OutcomeFilter,
     gaps: Gaps,
     backlog: SharedBacklog,
 }
@@ -227,11 +230,12 @@ impl Store {
                 (Arc::new(kv), PathBuf::from("(memory)"))
             }
         };
-        let (system_rows, gaps, backlog) = Default::default();
-        let store = Store { kv, path, durable, system_rows, gaps, backlog };
+        let (system_rows, outcome_filter, gaps, backlog) = Default::default();
+        let store = Store { kv, path, durable, system_rows, outcome_filter, gaps, backlog };
         let level = store.read_format()?;
         let (replicated, prepared) = store.load(level)?;
         store.durable.set(replicated.thresholds());
+        store.load_outcome_filter()?;
         store.set_backlog(&replicated.backlog);
         let raft_state = store.get(Family::Meta, KEY_RAFT_STATE)?;
         Ok(Opened { store, replicated, prepared, raft_state })
@@ -328,6 +332,7 @@ impl Store {
     }
 
     pub(crate) fn write(&self, batch: Batch) -> Result<(), StoreError> {
+        self.outcome_filter.note(&batch);
         self.system_rows.around(batch, |batch| self.gaps.around(batch, |batch| self.kv.write(batch)))
     }
 
@@ -353,6 +358,9 @@ impl Store {
     }
 
     pub(crate) fn decision(&self, txn: TxnId) -> Result<Option<(Outcome, Decided)>, StoreError> {
+        if !self.outcome_filter.may_have(txn) {
+            return Ok(None);
+        }
         let mut outcome = None;
         self.kv.get(Family::Outcomes, &record::txn_key(txn), &mut |value| {
             outcome = Some(record::decode_decision(value))

@@ -1,0 +1,103 @@
+//! Which transactions certainly have no outcome in a store. The leader and every copy ask that of each commit, and the answer is nearly always no.
+//!
+//! A gateway's ids ascend, and its transactions end in about that order. So the highest id that has an outcome is kept for each remainder of ids: one that
+//! is higher has none. An outcome is noted before it is written and never forgotten, so the filter errs only towards asking the store.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use parking_lot::RwLock;
+
+use super::kv::{Batch, Family, KeyRange};
+use super::{Store, StoreError, record};
+use crate::protocol::{GatewayId, TxnId};
+
+/// By fewer later ones a transaction may be overtaken without that costing a look-up.
+const REMAINDERS: usize = 256;
+
+/// Of one store, all of whose writes it is shown.
+#[derive(Default)]
+pub(super) struct OutcomeFilter(RwLock<BTreeMap<GatewayId, Box<[TxnId; REMAINDERS]>>>);
+
+impl OutcomeFilter {
+    pub(super) fn may_have(&self, txn: TxnId) -> bool {
+        self.0.read().get(&txn.gateway()).is_some_and(|highest| txn <= highest[remainder(txn)])
+    }
+
+    /// To be called before the batch is written.
+    pub(super) fn note(&self, batch: &Batch) {
+        let outcomes = batch.changes().filter(|(_, family, ..)| *family == Family::Outcomes);
+        let mut gateways = self.0.write();
+        for txn in outcomes.filter_map(|(_, _, key, _)| record::decode_txn(key)) {
+            let highest = gateways.entry(txn.gateway()).or_insert_with(|| Box::new([TxnId(0); REMAINDERS]));
+            highest[remainder(txn)] = highest[remainder(txn)].max(txn);
+        }
+    }
+}
+
+fn remainder(txn: TxnId) -> usize {
+    txn.0 as usize % REMAINDERS
+}
+
+impl Store {
+    /// Fills the filter of a store that was just opened, with one seek for each gateway.
+    pub(super) fn load_outcome_filter(&self) -> Result<(), StoreError> {
+        let mut below = None;
+        while let Some(last) = self.last_with_outcome(below)? {
+            self.outcome_filter.0.write().insert(last.gateway(), Box::new([last; REMAINDERS]));
+            below = Some(TxnId::new(last.gateway(), 0));
+        }
+        Ok(())
+    }
+
+    fn last_with_outcome(&self, below: Option<TxnId>) -> Result<Option<TxnId>, StoreError> {
+        let (end, mut last) = (below.map(record::txn_key), None);
+        let range = KeyRange { start: None, end: end.as_ref().map(|key| &key[..]), reverse: true };
+        self.kv.scan(Family::Outcomes, range, &mut |key, _| {
+            last = Some(record::decode_txn(key).ok_or_else(|| self.malformed(Family::Outcomes))?);
+            Ok(ControlFlow::Break(()))
+        })?;
+        Ok(last)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::Outcome;
+    use crate::store::record::Decided;
+    use crate::store::{StoreLocation, StoreMemory};
+
+    #[test]
+    fn every_outcome_is_found_also_after_a_restart_and_new_transactions_are_not_looked_up() {
+        let folder = tempfile::tempdir().unwrap();
+        let location = StoreLocation::Directory {
+            path: folder.path().join("store"),
+            memory: StoreMemory::default(),
+            create: true,
+        };
+        let id = |instance, counter| TxnId::new(GatewayId::new(instance, 1), counter);
+        // Out of order, and many to a remainder.
+        let ended: Vec<TxnId> =
+            (1..=3).flat_map(|instance| (0..900).map(move |n| id(instance, n * 37 % 1000))).collect();
+        let check = |store: &Store| {
+            for txn in (1..=4).flat_map(|instance| (0..1300).map(move |counter| id(instance, counter))) {
+                assert_eq!(store.outcome(txn).unwrap().is_some(), ended.contains(&txn), "{txn:?}");
+                assert!(txn.counter() < 1000 || !store.outcome_filter.may_have(txn), "{txn:?}");
+            }
+        };
+        let (opened, mut batch) = (Store::open(&location).unwrap(), Batch::default());
+        for txn in &ended {
+            batch.put(
+                Family::Outcomes,
+                record::txn_key(*txn),
+                record::encode_decision(Outcome::Aborted, Decided::Alone),
+            );
+        }
+        opened.store.write(batch).unwrap();
+        check(&opened.store);
+        opened.store.flush(&opened.replicated).unwrap();
+        drop(opened);
+        check(&Store::open(&location).unwrap().store);
+    }
+}
