@@ -27,5 +27,6 @@ mod revival;
 pub mod roles;
 pub mod router;
 mod strain;
+mod to_its_end;
 pub mod transaction;
 mod witness;

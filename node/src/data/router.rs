@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use super::element::Element;
 use super::elements::Elements;
+use super::to_its_end::ToItsEnd;
 use crate::instance::disk::{Disk, Room};
 
 /// Requests to leaders.
@@ -207,6 +208,9 @@ impl Router {
                 return Ok(vital(SERVING, serving).await);
             }
             // Driven to its end even if whoever asked has gone: the messages of a transaction are executed only once.
+            if is_brief(&request.operation) {
+                return Ok(ToItsEnd::new(vital(SERVING, serving)).await);
+            }
             return tokio::spawn(vital(SERVING, serving)).await.map_err(|_| Miss::Lost);
         }
         let message = encode(self.database, set, request);
