@@ -59,6 +59,14 @@ pub fn is_system_key(key: &[u8]) -> bool {
     key.starts_with(&[0; 3])
 }
 
+/// All of these keys.
+pub(crate) static SYSTEM_ROWS: Span =
+    Span { start: Bytes::from_static(&[0; 3]), end: Some(Bytes::from_static(&[0, 0, 1])) };
+
+/// In place of the position that covers a snapshot: entries at or below it are still in flight, and none of them concerns what was asked (rule 5). No replica
+/// ever reaches it. From feature level 2 on, and only in answers to transactions that have an id.
+pub const UNSETTLED: LogIndex = LogIndex::MAX;
+
 /// Bits of a transaction id that count within one incarnation of a gateway.
 pub const TXN_COUNTER_BITS: u32 = 35;
 
@@ -567,7 +575,7 @@ pub enum Reply {
     Read {
         /// The snapshot read at; with a new snapshot, also where the leader moved it past uncertain versions.
         snapshot: Timestamp,
-        /// What a replica must have applied to read at it.
+        /// What a replica must have applied to read at it; may be [`UNSETTLED`] if the asker holds locks.
         index: LogIndex,
         /// One result for each read, up to [`ANSWER_BYTES`]; at least one.
         results: Vec<ReadResult>,
@@ -602,7 +610,7 @@ pub enum Reply {
     Status(TxnStatus),
     /// The spans are unchanged.
     Valid {
-        /// What a replica must have applied to read at the snapshot moved to.
+        /// What a replica must have applied to read at the snapshot moved to, or [`UNSETTLED`].
         index: LogIndex,
     },
     /// The checkpoint was applied.
@@ -620,7 +628,7 @@ pub enum Reply {
     LockedRows {
         /// A safe snapshot at which the rows are the newest (unproven).
         snapshot: Timestamp,
-        /// What a replica must have applied to read at it.
+        /// What a replica must have applied to read at it; may be [`UNSETTLED`] if it is the one asked for.
         index: LogIndex,
         /// `None` for a key that was passed over.
         rows: Vec<Option<LockedRow>>,

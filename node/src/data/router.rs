@@ -17,7 +17,8 @@ use quorate_management::orders::DatabaseDirectory;
 use quorate_raft::peers::{self, Identity, MESSAGE_BYTES_MAX, Peers, Service};
 use quorate_raft::{FIRST_FREE_SERVICE, InstanceId, vital};
 use quorate_txn::protocol::{
-    Failure, Operation, Refusal, Reply, Request, Response, Sender, SetId, Span, Succession, Voucher, any_ended,
+    Failure, Operation, Refusal, Reply, Request, Response, Sender, SetId, Span, Succession, UNSETTLED, Voucher,
+    any_ended,
 };
 use quorate_txn::traits::{CallError, LocalReads, Sets};
 use tokio::time::Instant;
@@ -385,7 +386,7 @@ async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String>
         Ok(Reply::Valid { index }) if moves_reader => Some(*index),
         _ => None,
     };
-    if let Some((asker, index)) = asker.zip(wanted)
+    if let Some((asker, index)) = asker.zip(wanted.filter(|index| *index != UNSETTLED))
         && let Some(group) = element.group()
     {
         group.tell_committed(asker, index);

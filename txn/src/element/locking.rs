@@ -51,7 +51,7 @@ impl ReplicaSet {
         // From here on the locks keep everybody else's commits away from these keys.
         let mut safe = self.safe_snapshot(None).await?;
         if request.at.is_some_and(|at| at > safe.snapshot) {
-            safe = self.safe_snapshot(request.at).await?;
+            safe = self.safe_within(request.at, Some(&spans)).await?;
         }
         let staged = self.state.lock().staged.get(&txn).map(|staged| staged.first.clone()..=staged.last.clone());
         let mut rows = Vec::with_capacity(request.keys.len());

@@ -144,6 +144,8 @@ pub struct Breaks {
     pub horizon: bool,
     /// Do not move the clock past an S issued elsewhere (rule 5).
     pub foreign_snapshot: bool,
+    /// Wait for no entry in flight below such an S, whichever keys it writes (rule 5).
+    pub at_rest: bool,
     /// Commit without checking the spans read.
     pub read_validation: bool,
     /// Forget the spans read once a prepare is validated.

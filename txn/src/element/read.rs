@@ -15,12 +15,18 @@ use super::proof::Proof;
 use super::state::{State, Wait, Woken};
 use super::{Leader, ReplicaSet};
 use crate::clock::{PHYSICAL_MS_MAX, Timestamp};
-use crate::protocol::{Failure, LogIndex, Patience, ReadAnswer, ReadOp, ReadResult, Refusal, Reply, Span, Term, TxnId};
+use crate::protocol::{
+    Failure, LogIndex, Patience, ReadAnswer, ReadOp, ReadResult, Refusal, Reply, SYSTEM_ROWS, Span, Term, TxnId,
+    UNSETTLED, is_system_key,
+};
 use crate::store::versions::ReadAt;
 use crate::traits::LocalReads;
 
 /// How long a request waits for the log to move when its patience says nothing about that.
 const LOG_PATIENCE: Duration = Duration::from_secs(10);
+
+/// The feature level from which gateways know [`UNSETTLED`].
+const LEVEL_OF_UNSETTLED: u32 = 2;
 
 /// A snapshot that is safe in a term.
 #[derive(Clone, Copy, Debug)]
@@ -52,8 +58,10 @@ impl ReplicaSet {
         reads: &[ReadOp],
     ) -> Result<Reply, Failure> {
         let mut wanted = at;
+        // Others want an index, to go on at their own element.
+        let spans: Option<Vec<Span>> = patience.holds_locks.then(|| reads.iter().map(span_of).collect());
         loop {
-            let safe = self.safe_snapshot(wanted).await?;
+            let safe = self.safe_within(wanted, spans.as_deref()).await?;
             self.give(std::mem::replace(&mut proof, Proof::Unwanted), safe.term).await?;
             match self.read_safe(safe.snapshot, false, patience, reads).await? {
                 ReadAnswer::Rows(results) => {
@@ -103,7 +111,13 @@ impl ReplicaSet {
     }
 
     /// A snapshot (a new one, or the one given) that is safe here from now on, and the position that covers it.
-    pub(super) async fn safe_snapshot(&self, at: Option<Timestamp>) -> Result<Safe, Failure> {
+    pub(super) fn safe_snapshot(&self, at: Option<Timestamp>) -> impl Future<Output = Result<Safe, Failure>> {
+        self.safe_within(at, None)
+    }
+
+    /// The same for who needs it to be safe only in these spans and in the system's rows. That takes no wait for entries which concern other keys; its
+    /// index is [`UNSETTLED`] then.
+    pub(super) async fn safe_within(&self, at: Option<Timestamp>, spans: Option<&[Span]>) -> Result<Safe, Failure> {
         let until = self.now() + LOG_PATIENCE;
         loop {
             let wait = {
@@ -117,6 +131,9 @@ impl ReplicaSet {
                         let term = leader(&mut state).term;
                         return Ok(Safe { snapshot, index: state.covering, term });
                     }
+                    Err(Wait::Settled(snapshot)) if spans.is_some_and(|spans| self.are_at_rest(&state, spans)) => {
+                        return Ok(Safe { snapshot, index: UNSETTLED, term: leader(&mut state).term });
+                    }
                     Err(wait) => wait,
                 }
             };
@@ -124,6 +141,21 @@ impl ReplicaSet {
                 return Err(Failure::NotLeader { hint: None });
             }
         }
+    }
+
+    /// Whether nothing in flight can write into the spans or the system's rows: no commit, no prepare, and no outcome.
+    fn are_at_rest(&self, state: &State, spans: &[Span]) -> bool {
+        let Some(leader) = &state.leader else { return false };
+        let is_claimed = |span: &Span| {
+            [&leader.flight_claims, &state.intents].iter().any(|claims| {
+                // A reader does not change the key, but would have the asker's write of it refused.
+                let is_read = !is_system_key(&span.start) && claims.reader_of(&span.start, TxnId(u64::MAX)).is_some();
+                is_read || claims.writer_in(span, None).is_some()
+            })
+        };
+        // Staged writes are no claims.
+        let may_tell = state.level >= LEVEL_OF_UNSETTLED && state.staged.is_empty() && leader.flight_staged.is_empty();
+        may_tell && (self.options.breaks.at_rest || !spans.iter().chain([&SYSTEM_ROWS]).any(is_claimed))
     }
 
     /// A new snapshot: everything applied is at or below it.

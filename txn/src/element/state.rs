@@ -23,7 +23,7 @@ use crate::apply::Effect;
 use crate::clock::{Clock, Timestamp};
 use crate::command::{Command, Logged, Upkeep};
 use crate::protocol::{
-    Failure, GatewayId, LogIndex, Outcome, Refusal, Reply, SetId, Span, Succession, Term, TxnId, Write,
+    Failure, GatewayId, LogIndex, Outcome, Refusal, Reply, SetId, Span, Succession, Term, TxnId, UNSETTLED, Write,
 };
 use crate::store::Replicated;
 use crate::store::ledger::Ledger;
@@ -357,6 +357,11 @@ impl State {
     pub(crate) fn follow(&mut self) {
         self.leader = None;
         self.waiters.retain(|waiter| matches!(waiter.wait, Wait::Applied(_) | Wait::Ended(_)));
+    }
+
+    /// What a replica must have applied to be read at a snapshot that was promised here.
+    pub(crate) fn index_of(&self, snapshot: Timestamp) -> LogIndex {
+        if self.is_over(Wait::Settled(snapshot)) { self.covering } else { UNSETTLED }
     }
 
     fn is_over(&self, wait: Wait) -> bool {

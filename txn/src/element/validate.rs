@@ -219,9 +219,10 @@ impl ReplicaSet {
         proof: Proof,
     ) -> Result<Reply, Failure> {
         check_reasonable(snapshot)?;
+
         if let Some(raise_to) = raise_to {
             // First, since it may wait: the horizon must cover what is promised below.
-            self.safe_snapshot(Some(raise_to)).await?;
+            self.safe_within(Some(raise_to), txn.map(|_| spans)).await?;
         }
         let claim = Claim { txn, snapshot, reads: spans, writes: &[], purpose: Purpose::Reading };
         let promise = |state: &mut State| {
@@ -234,7 +235,7 @@ impl ReplicaSet {
                     return Err(Failure::NotLeader { hint: None });
                 }
             }
-            Ok((leader(state).term, state.covering))
+            Ok((leader(state).term, state.index_of(raise_to.unwrap_or(snapshot))))
         };
         let (term, index) = self.validate_past_stragglers(None, &claim, promise).await?;
         self.give(proof, term).await?;

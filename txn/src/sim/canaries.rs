@@ -34,6 +34,7 @@ fn canaries() -> Vec<Canary> {
         canary("3: a moved snapshot is validated", 198, &[Straddle], coordinator(|b| b.raise = true)),
         canary("4: the horizon binds the successor", 46, &[Slow, Deposed, Locks], element(|b| b.horizon = true)),
         canary("5: a snapshot from elsewhere", 12, &[Slow], element(|b| b.foreign_snapshot = true)),
+        canary("5: entries in flight that concern the keys", 1944, &[Follower, Locks], element(|b| b.at_rest = true)),
         canary("6: unknown is not failed", 2, &[Lossy, Deposed, Stall], coordinator(|b| b.unknown = true)),
         canary("7: proof of leadership", 26, &[Deposed, Straddle], false_proofs),
         canary("7: a vote is read when its request leaves", 200, &[Follower, Deposed, Straddle], early_vouchers),

@@ -24,6 +24,8 @@
 //!     step-down A                       the deposed leader learns that it is one
 //!     flush A seat=SEAT                 a replica writes to its disk what it has applied
 //!     restart A seat=SEAT               a replica that does not lead loses what it had not flushed, and comes back
+//!     upgrade A                         its leader raises the feature level with its next tick
+//!     beside SEAT                       gateways that start from now on read at these replicas
 //!     crash N                           gateway N dies and starts anew
 //!     pass ms=N                         time passes
 //!     prepared                          how many transactions are prepared, staged, locking
@@ -68,6 +70,8 @@ enum Doing {
 
 /// A grid that does what a script says.
 pub(super) struct Script {
+    /// Where gateways that start from now on have their own replicas.
+    local_seat: Option<usize>,
     runtime: Runtime,
     sets: Vec<Arc<SimSet>>,
     /// Which sets commit what is in flight.
@@ -127,6 +131,7 @@ impl Script {
             gateways: Vec::new(),
             sessions: BTreeMap::new(),
             ids: BTreeMap::new(),
+            local_seat: None,
             committed: BTreeMap::new(),
             options,
             config,
@@ -140,7 +145,8 @@ impl Script {
 
     fn coordinator(&self, number: u32, incarnation: u32) -> Coordinator {
         let _guard = self.runtime.enter();
-        let port = Port::new(&self.network);
+        let mut port = Port::new(&self.network);
+        port.local_seat = self.local_seat;
         let clock = Arc::new(Clock::new(Arc::new(Offset::new(&self.time, 0))));
         let gateway = GatewayId::new(number, incarnation);
         let coordinator = Coordinator::new(gateway, 1, Arc::new(port), clock, self.config.clone());
@@ -276,6 +282,11 @@ impl Script {
                     }
                     session.gateway != at
                 });
+            }
+            "beside" => self.local_seat = Some(next()?.parse()?),
+            "upgrade" => {
+                let set = self.set(&next()?)?;
+                set.element(set.leader()).raise_level(crate::STORE_VERSION);
             }
             "flush" => {
                 let set = Arc::clone(self.set(&next()?)?);

@@ -488,7 +488,8 @@ impl World {
                 }
                 // An upgrade is finalised while everything goes on; who was started anew hears of it again.
                 let wants_backlog = self.has(Feature::Staged) && self.options.install_writes < 2;
-                if healed || self.sets[0].in_flight() > 2 || !self.spares.is_empty() || wants_backlog {
+                let is_new = wants_backlog || (self.has(Feature::Locks) && self.has(Feature::Follower));
+                if healed || self.sets[0].in_flight() > 2 || !self.spares.is_empty() || is_new {
                     set.element(seat).raise_level(STORE_VERSION);
                 }
                 set.element(seat).tick();

@@ -13,7 +13,9 @@ use crate::clock::Timestamp;
 use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::lane::Want;
 use crate::coordinator::shared::unexpected;
-use crate::protocol::{LogIndex, Operation, ReadAnswer, ReadOp, ReadResult, Reply, Search, SetId, is_system_key};
+use crate::protocol::{
+    LogIndex, Operation, ReadAnswer, ReadOp, ReadResult, Reply, Search, SetId, UNSETTLED, is_system_key,
+};
 use crate::traits::LocalReads;
 
 /// How often one read moves the snapshot past uncertain versions before it gives up (40001).
@@ -407,7 +409,9 @@ impl Transaction {
                     self.set_snapshot(snapshot);
                 }
                 // An earlier one covers the snapshot too, and the own element may never catch up with the newest.
-                self.parts[at].index.get_or_insert(index);
+                if index != UNSETTLED {
+                    self.parts[at].index.get_or_insert(index);
+                }
                 Ok(ReadAnswer::Rows(results))
             }
             Reply::Uncertain(to) => Ok(ReadAnswer::Uncertain(to)),

@@ -7,7 +7,7 @@ use crate::clock::Timestamp;
 use crate::coordinator::error::TxnError;
 use crate::coordinator::link::SetLink;
 use crate::coordinator::shared::{Shared, unexpected};
-use crate::protocol::{LogIndex, Operation, Patience, Recheck, Reply, Search, Span, TxnId};
+use crate::protocol::{LogIndex, Operation, Patience, Recheck, Reply, Search, Span, TxnId, UNSETTLED};
 
 /// So many spans go with one message.
 const SPANS_AT_ONCE: usize = 4096;
@@ -41,7 +41,7 @@ impl Validation<'_> {
         for spans in spans.chunks(SPANS_AT_ONCE).map(<[Span]>::to_vec) {
             let validate = Operation::Validate { txn, snapshot, spans, raise_to, proof: raise_to.is_none() };
             match shared.ask(link, txn, validate).await? {
-                Reply::Valid { index } => covering = Some(index),
+                Reply::Valid { index } => covering = Some(index).filter(|index| *index != UNSETTLED),
                 other => return Err(unexpected("Valid", &other)),
             }
         }
@@ -71,8 +71,10 @@ impl Validation<'_> {
         }
         let searches = part.spans.searches().iter().map(|search| self.of_search(&part.link, search, patience));
         let (index, searches) = try_join(self.of_spans(&part.link, &spans), try_join_all(searches)).await?;
-        // One that is known covers the snapshot too, and the own element is not told of a newer one.
-        part.index = part.index.or(index.max(searches.iter().map(|(index, _)| *index).max()));
+        // Other answers name what is applied, while entries below the snapshot may be in flight (rule 5).
+        if self.raise_to.is_some() {
+            part.index = index.max(searches.iter().map(|(index, _)| *index).max());
+        }
         Ok(searches.into_iter().map(|(_, met)| met).collect())
     }
 }
@@ -110,7 +112,7 @@ impl Transaction {
         Ok(met)
     }
 
-    /// Has all sets read from validate, at the same time, and keeps the indexes that they answer with.
+    /// Has all sets read from validate, at the same time, and keeps the indexes of a snapshot that moves.
     async fn validate_parts(&mut self, snapshot: Timestamp, raise_to: Option<Timestamp>) -> Result<Met, TxnError> {
         if self.staging.is_some() {
             Box::pin(self.await_staging()).await?;

@@ -42,7 +42,8 @@ impl View {
     pub(super) async fn admit(&self, set: SetId) -> Result<(), TxnError> {
         let reader = &*self.0;
         let read = || reader.parts.iter().filter(|part| !part.spans.is_empty());
-        let knows = reader.cut.is_some() || read().any(|part| part.link.set == set);
+        // Without an index, commits below the snapshot may have been in flight there (rule 5).
+        let knows = reader.cut.is_some() || read().any(|part| part.link.set == set && part.index.is_some());
         let Some(snapshot) = reader.snapshot.filter(|_| !knows && !reader.shared.config.breaks.view) else {
             return Ok(());
         };

@@ -1,7 +1,7 @@
 //! The rules of `docs/transactions.md`, one test each, as far as they live in a replica set.
 
 use super::*;
-use crate::protocol::Outcome;
+use crate::protocol::{LockMode, LockRequest, Outcome, UNSETTLED};
 
 fn prepared(result: Result<Reply, Failure>) -> Timestamp {
     match result {
@@ -184,6 +184,58 @@ async fn rule_5_a_snapshot_from_elsewhere_moves_the_clock() {
     assert_eq!(set.get_at(foreign, "k").await, Ok(None));
     assert!(set.put(1, "k", "v").await > foreign);
     assert_eq!(set.get_at(foreign, "k").await, Ok(None));
+}
+
+#[tokio::test]
+async fn rule_5_a_writer_waits_only_for_entries_that_concern_its_keys_or_the_system() {
+    let cases = [
+        (2, "\0\0\0table", "other", false),
+        (2, "other", "k", true),
+        (2, "k", "other", true),
+        (2, "other", "\0\0\0table", true),
+        (1, "other", "other", true),
+    ];
+    for (level, relied_on, written, waits) in cases {
+        let set = TestSet::new();
+        set.element.raise_level(level);
+        set.element.tick();
+        set.settle().await;
+        let (snapshot, _) = set.snapshot().await;
+        set.hold(true);
+        let _in_flight = set.send(commit(1, 1, snapshot, &[relied_on], &[(written, Some("v"))]));
+        set.settle().await;
+
+        let (at, patience) =
+            (Some(snapshot.plus(Duration::from_millis(1))), Patience { holds_locks: true, ..patience(Some(2)) });
+        let lock = LockRequest { patience, keys: vec![b("k")], mode: LockMode::Exclusive, skip: false, at };
+        let asked = [
+            set.send(Operation::LockRows(Box::new(lock))),
+            set.send(Operation::Read { at, proof: false, patience, reads: vec![ReadOp::Get { key: b("k") }] }),
+            set.send(Operation::Validate {
+                txn: patience.txn,
+                snapshot,
+                spans: spans(&["k"]),
+                raise_to: at,
+                proof: false,
+            }),
+        ];
+        let reader = set.send(read(at, "k"));
+        set.settle().await;
+        assert!(!reader.is_finished(), "a mere reader needs an index");
+        assert!(asked.iter().all(|answer| answer.is_finished() != waits), "{written:?} at level {level}");
+
+        set.hold(false);
+        set.apply_held().await;
+        for answer in asked {
+            match answer.await.unwrap().result {
+                Ok(Reply::LockedRows { index, .. } | Reply::Read { index, .. } | Reply::Valid { index }) => {
+                    assert_eq!(index == UNSETTLED, !waits)
+                }
+                other => assert!(written == "k" && is_conflict(&other), "{other:?}"),
+            }
+        }
+        assert!(Some(set.put(3, "later", "v").await) > at);
+    }
 }
 
 #[tokio::test]
