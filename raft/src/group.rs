@@ -287,7 +287,8 @@ impl Group {
     }
 
     /// Has the follower on `instance` hear without delay that entries up to `index` are committed: somebody there is about to wait for them.
-    /// Otherwise one that [may lag](StateMachine::may_lag) hears of it with the next append or heartbeat.
+    /// Otherwise one that [may lag](StateMachine::may_lag) hears of it with the next heartbeat, or with an append: with the next one for a while after this call,
+    /// whose `index` may be 0 for that.
     pub fn tell_committed(&self, instance: InstanceId, index: u64) {
         self.inner.demands.of(instance).raise(index);
     }

@@ -280,8 +280,8 @@ impl RaftNetworkV2<Types> for Client {
             demand.raise(u64::MAX);
         }
         let client: &'s Client = self;
-        let mut pipeline =
-            Pipeline { client, input: Some(input), notices: Notices::new(demand), sent: VecDeque::new() };
+        let notices = Notices::new(demand, client.network.leases.is_some());
+        let mut pipeline = Pipeline { client, input: Some(input), notices, sent: VecDeque::new() };
         let answers = futures::stream::poll_fn(move |context| pipeline.poll_next(context));
         let stream: BoxStream<'s, _> = match client.network.leases {
             None => Box::pin(answers),

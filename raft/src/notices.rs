@@ -4,11 +4,13 @@
 //! ends. Nobody waits for most of them, and the next append or heartbeat says the same. So a notice is kept back until a reader beside the follower
 //! needs it ([`crate::Group::tell_committed`]).
 //!
+//! Where nobody uses the follower, appends say it only now and then: it applies many small entries in one batch, for much less than one by one.
+//!
 //! This decides only when a follower applies, never what: to Raft, a notice that is kept back is a message that is late or lost.
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Context;
 
 use futures::task::AtomicWaker;
@@ -16,7 +18,14 @@ use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 
-use crate::types::{InstanceId, Types};
+use crate::codec::entry_size;
+use crate::types::{InstanceId, RaftLogId, Types};
+
+/// An unused follower hears of commits when they are so many, or when so many bytes were sent since: it has little to do if it is needed.
+const GATHERED_ENTRIES: u64 = 16;
+const GATHERED_BYTES: usize = 32 << 10;
+/// For so many appends a follower counts as used.
+const USED_FOR: u32 = 64;
 
 /// What the readers of one group wait for, by instance.
 #[derive(Default)]
@@ -32,12 +41,15 @@ impl Demands {
 #[derive(Default)]
 pub(crate) struct Demand {
     index: AtomicU64,
+    /// Since the last append.
+    is_used: AtomicBool,
     /// Of the stream that keeps a notice back.
     sender: AtomicWaker,
 }
 
 impl Demand {
     pub(crate) fn raise(&self, index: u64) {
+        self.is_used.store(true, Ordering::Relaxed);
         if self.index.fetch_max(index, Ordering::SeqCst) < index {
             self.sender.wake();
         }
@@ -48,37 +60,110 @@ impl Demand {
 pub(crate) struct Notices {
     demand: Arc<Demand>,
     /// The commit that was sent last. Before the first, nothing is kept back: heartbeats and probes are streams of one request.
-    told: Option<u64>,
+    told: Option<RaftLogId>,
+    /// Of the entries that were sent since.
+    bytes: usize,
     kept: Option<AppendEntriesRequest<Types>>,
+    /// For how many more appends the follower counts as used; `None` if it may be read without a word, by a lease.
+    used_for: Option<u32>,
 }
 
 impl Notices {
-    pub(crate) fn new(demand: Arc<Demand>) -> Self {
-        Self { demand, told: None, kept: None }
+    pub(crate) fn new(demand: Arc<Demand>, has_leases: bool) -> Self {
+        Self { demand, told: None, bytes: 0, kept: None, used_for: (!has_leases).then_some(0) }
     }
 
-    /// The request, if it is to be sent now. It says all that an earlier notice did.
+    /// The request, if it is to be sent now. It takes the place of an earlier notice.
     pub(crate) fn admit(&mut self, request: AppendEntriesRequest<Types>) -> Option<AppendEntriesRequest<Types>> {
         // Elections and changes of membership wait until followers have applied their entries.
         if let Some(entry) = request.entries.iter().rfind(|entry| !matches!(entry.payload, EntryPayload::Normal(_))) {
             self.demand.index.fetch_max(entry.log_id.index, Ordering::SeqCst);
+        }
+        if let Some(last) = request.entries.last()
+            && self.gathers(&request)
+        {
+            // No other notice comes if these entries are committed already.
+            self.kept = Some(AppendEntriesRequest { prev_log_id: Some(last.log_id), entries: Vec::new(), ..request });
+            return Some(AppendEntriesRequest { leader_commit: self.told, ..request });
         }
         let waits = request.entries.is_empty() && self.told.is_some();
         self.kept = Some(request);
         if waits { None } else { self.release() }
     }
 
+    /// Counts an append, and says whether it goes without its news of commits.
+    fn gathers(&mut self, request: &AppendEntriesRequest<Types>) -> bool {
+        let is_used = self.demand.is_used.swap(false, Ordering::Relaxed);
+        self.used_for = self.used_for.map(|left| if is_used { USED_FOR } else { left.saturating_sub(1) });
+        self.bytes += request.entries.iter().map(entry_size).sum::<usize>();
+        let are_few =
+            self.told.zip(request.leader_commit).is_some_and(|(told, now)| now.index < told.index + GATHERED_ENTRIES);
+        self.used_for == Some(0) && are_few && self.bytes < GATHERED_BYTES && !self.is_awaited()
+    }
+
+    fn is_awaited(&self) -> bool {
+        self.told.is_none_or(|told| told.index < self.demand.index.load(Ordering::SeqCst))
+    }
+
     /// The notice that was kept back, if it is needed by now; else the task is woken when it is.
     pub(crate) fn needed(&mut self, context: &Context<'_>) -> Option<AppendEntriesRequest<Types>> {
         self.kept.as_ref()?;
         self.demand.sender.register(context.waker());
-        if self.told < Some(self.demand.index.load(Ordering::SeqCst)) { self.release() } else { None }
+        if self.is_awaited() { self.release() } else { None }
     }
 
     /// The notice that was kept back, needed or not.
     pub(crate) fn release(&mut self) -> Option<AppendEntriesRequest<Types>> {
         let request = self.kept.take()?;
-        self.told = request.leader_commit.as_ref().map(|id| id.index);
+        (self.told, self.bytes) = (request.leader_commit, 0);
         Some(request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::RangeInclusive;
+    use std::task::Waker;
+
+    use openraft::vote::RaftLeaderIdExt;
+
+    use super::*;
+    use crate::types::{Batch, LeaderId, RaftEntry, RaftVote};
+
+    /// Sends entries of a size, each when the one before is committed. Gives the commits that the follower hears of.
+    fn send(notices: &mut Notices, indexes: RangeInclusive<u64>, bytes: usize) -> Vec<u64> {
+        let id = |index| RaftLogId::new(LeaderId::new_committed(1, 1), index);
+        let requests = indexes.map(|index| AppendEntriesRequest::<Types> {
+            vote: RaftVote::new_committed(1, 1),
+            prev_log_id: Some(id(index - 1)),
+            entries: vec![RaftEntry {
+                log_id: id(index),
+                payload: EntryPayload::Normal(Batch { commands: vec![vec![0; bytes].into()] }),
+            }],
+            leader_commit: Some(id(index - 1)),
+        });
+        let sent = requests.map(|request| notices.admit(request).expect("entries are never kept back"));
+        let mut heard: Vec<u64> = sent.filter_map(|request| Some(request.leader_commit?.index)).collect();
+        heard.dedup();
+        heard
+    }
+
+    #[test]
+    fn only_small_entries_gather_and_only_without_leases() {
+        assert_eq!(send(&mut Notices::new(Arc::default(), false), 1..=40, 100), [0, 16, 32]);
+        assert_eq!(send(&mut Notices::new(Arc::default(), false), 1..=3, GATHERED_BYTES), [0, 1, 2]);
+        assert_eq!(send(&mut Notices::new(Arc::default(), true), 1..=3, 100), [0, 1, 2]);
+    }
+
+    #[test]
+    fn a_reader_has_what_was_gathered_told_at_once_and_nothing_gathers_for_a_while() {
+        let (demand, context) = (Arc::<Demand>::default(), Context::from_waker(Waker::noop()));
+        let mut notices = Notices::new(demand.clone(), false);
+        assert_eq!(send(&mut notices, 1..=5, 100), [0]);
+        assert!(notices.needed(&context).is_none());
+        demand.raise(3);
+        let notice = notices.needed(&context).expect("a notice");
+        assert_eq!([notice.prev_log_id, notice.leader_commit].map(|id| id.map(|id| id.index)), [Some(5), Some(4)]);
+        assert_eq!(send(&mut notices, 6..=90, 100), (5..=68).chain([84]).collect::<Vec<_>>());
     }
 }

@@ -13,6 +13,14 @@ use super::affinity::Requests;
 /// For so many looks a request counts: together longer than a cut lets writers wait, who ask nothing more meanwhile.
 const LOOKS: u8 = 4;
 
+/// Signs of life, and the question whether an epoch is due, come all the time, and wait for nothing.
+pub(super) fn is_regular(operation: &Operation) -> bool {
+    match operation {
+        Operation::Epochs(operation) => **operation == EpochOperation::Look,
+        other => *other == Operation::Heartbeat,
+    }
+}
+
 /// Requests note themselves in it, and one task looks.
 #[derive(Default)]
 pub(super) struct Activity {
@@ -22,13 +30,9 @@ pub(super) struct Activity {
 }
 
 impl Activity {
-    /// Takes note of a request. Signs of life, and the question whether an epoch is due, come all the time, and wait for nothing.
+    /// Takes note of a request.
     pub(super) fn note(&self, operation: &Operation) {
-        let is_regular = match operation {
-            Operation::Epochs(operation) => **operation == EpochOperation::Look,
-            other => *other == Operation::Heartbeat,
-        };
-        if !is_regular && self.looks_left.swap(LOOKS, Ordering::AcqRel) == 0 {
+        if !is_regular(operation) && self.looks_left.swap(LOOKS, Ordering::AcqRel) == 0 {
             self.news.notify_one();
         }
     }

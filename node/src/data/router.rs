@@ -23,6 +23,7 @@ use quorate_txn::protocol::{
 use quorate_txn::traits::{CallError, LocalReads, Sets};
 use tokio::time::Instant;
 
+use super::activity::is_regular;
 use super::element::Element;
 use super::elements::Elements;
 use super::to_its_end::ToItsEnd;
@@ -373,8 +374,8 @@ fn decode(message: &[u8]) -> Result<Request, String> {
 
 async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String> {
     let asker = match &request.sender {
-        Sender::Gateway(status) => Some(status.gateway.instance()),
-        Sender::Set(_) => None,
+        Sender::Gateway(status) if !is_regular(&request.operation) => Some(status.gateway.instance()),
+        _ => None,
     };
     // Other validations leave the position that is needed as it is, or are those of writers, who do not wait for their element.
     let moves_reader = matches!(request.operation, Operation::Validate { txn: None, raise_to: Some(_), .. });
@@ -386,10 +387,11 @@ async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String>
         Ok(Reply::Valid { index }) if moves_reader => Some(*index),
         _ => None,
     };
-    if let Some((asker, index)) = asker.zip(wanted.filter(|index| *index != UNSETTLED))
+    if let Some(asker) = asker
         && let Some(group) = element.group()
     {
-        group.tell_committed(asker, index);
+        // Also if it waits for nothing: its next statement may begin at that element, and loses if that is behind (rule 27).
+        group.tell_committed(asker, wanted.filter(|index| *index != UNSETTLED).unwrap_or(0));
     }
     encode_answer(response).map_err(|e| e.to_string())
 }

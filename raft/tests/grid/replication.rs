@@ -212,6 +212,8 @@ async fn a_follower_hears_of_a_commit_when_it_is_needed_there_or_with_the_next_e
         group.tell_committed(asking, group.last_index());
         until("the follower that needs it applies it", || has(asking, number)).await;
     }
+    until("an unused one is not left far behind", || has(other, 10)).await;
+    group.tell_committed(other, 0);
     grid.propose(SET, 31).await;
     until("the next entry says it", || has(other, 30)).await;
     // Some belong to the beginning of the term.
