@@ -11,6 +11,9 @@
 //! This is ReadIndex (Ongaro, "Consensus: Bridging Theory and Practice", 6.4) with the heartbeat round replaced by a question about the
 //! vote: openraft's own heartbeats wait behind the follower's flush and are one per group.
 //!
+//! Callers on the runtime of the bulk connections have rounds of their own, there and over those, which wake no thread of consensus here. What such a round
+//! does not settle in the usual time is left to consensus, whose connections carry no copies and no large rows.
+//!
 //! A reader's own instance can answer the question before it is put, with its request ([`crate::Group::is_proved_by`]).
 //!
 //! A question names the element that it asks: another element of the group may have taken its place on the same instance, and that one knows
@@ -26,6 +29,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
+use tokio::runtime::{self, Handle};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::codec;
@@ -33,6 +37,7 @@ use crate::host::Groups;
 use crate::leadership::Leadership;
 use crate::network::service;
 use crate::peers::{CallError, Class, Identity, Peers, Service};
+use crate::pulse::beat;
 use crate::types::{ElementId, GroupId, InstanceId};
 
 /// A round that has no quorum by then has failed for those who still wait.
@@ -46,6 +51,9 @@ const ROUND_USUAL: Duration = Duration::from_millis(10);
 
 /// For so long is a peer asked last that has not answered in time.
 const DISTRUST: Duration = Duration::from_secs(1);
+
+/// For so long all is left to consensus after a round over the bulk connections was in vain: they may be congested, or the peers far away.
+const NEARBY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The voters of a group as its leader knows them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,6 +116,8 @@ impl Claim {
 #[derive(Clone)]
 pub(crate) struct Prover {
     claims: mpsc::UnboundedSender<Claim>,
+    /// For callers on the runtime of the bulk connections.
+    nearby: Option<(runtime::Id, mpsc::UnboundedSender<Claim>)>,
 }
 
 impl Prover {
@@ -115,7 +125,12 @@ impl Prover {
         peers.register(service::PROBE, Arc::new(Respondent { groups }));
         let (claims, waiting) = mpsc::unbounded_channel();
         peers.tasks().spawn(run(peers.clone(), waiting));
-        Self { claims }
+        let nearby = peers.bulk_runtime().map(|runtime| {
+            let (nearby, waiting) = mpsc::unbounded_channel();
+            peers.tasks().spawn_on(run_nearby(peers.clone(), waiting, claims.clone()), runtime);
+            (runtime.id(), nearby)
+        });
+        Self { claims, nearby }
     }
 
     /// Whether `leader` led `group` in `term` at some moment after this call began.
@@ -128,7 +143,11 @@ impl Prover {
         leadership: Arc<Leadership>,
     ) -> bool {
         let (answer, answered) = oneshot::channel();
-        if self.claims.send(Claim { group, leader, term, voters, leadership, answers: vec![answer] }).is_err() {
+        let claims = match &self.nearby {
+            Some((runtime, nearby)) if *runtime == Handle::current().id() => nearby,
+            _ => &self.claims,
+        };
+        if claims.send(Claim { group, leader, term, voters, leadership, answers: vec![answer] }).is_err() {
             return false;
         }
         answered.await.unwrap_or(false)
@@ -148,7 +167,7 @@ async fn run(peers: Peers, mut waiting: mpsc::UnboundedReceiver<Claim>) {
                     return;
                 }
                 distrusted.retain(|_, since| since.elapsed() < DISTRUST);
-                round.push(usual(Round::start(&peers, claims.drain(..), &distrusted)));
+                round.push(usual(Round::start(&peers, Class::Consensus, claims.drain(..), &distrusted)));
             }
             Some((silent, rest)) = round.next() => {
                 distrusted.extend(silent.into_iter().map(|instance| (instance, Instant::now())));
@@ -157,6 +176,52 @@ async fn run(peers: Peers, mut waiting: mpsc::UnboundedReceiver<Claim>) {
             Some(()) = slow.next() => {}
             () = peers.stopped() => return,
         }
+    }
+}
+
+/// Runs rounds over the bulk connections, and leaves what they do not settle to `consensus`.
+async fn run_nearby(
+    peers: Peers,
+    mut waiting: mpsc::UnboundedReceiver<Claim>,
+    consensus: mpsc::UnboundedSender<Claim>,
+) {
+    let mut distrusted: HashMap<InstanceId, Instant> = HashMap::new();
+    let mut failed_at: Option<Instant> = None;
+    // If consensus has ended, the callers are told so by the drop.
+    let leave = |claim| drop(consensus.send(claim));
+    // One for many rounds. While it is set, their own timers are not the earliest, and so cost no system call.
+    let mut look = std::pin::pin!(beat(ANSWER_USUAL));
+    let rounds = async {
+        while let Some(first) = waiting.recv().await {
+            if failed_at.is_some_and(|at| at.elapsed() < NEARBY_PAUSE) {
+                leave(first);
+                continue;
+            }
+            if look.is_elapsed() {
+                look.set(beat(ANSWER_USUAL));
+            }
+            // Sessions that are ready run first and share the round, unless one of them has much to do.
+            tokio::select! {
+                biased;
+                () = &mut look => {}
+                () = tokio::task::yield_now() => {}
+            }
+            distrusted.retain(|_, since| since.elapsed() < DISTRUST);
+            let claims = std::iter::successors(Some(first), |_| waiting.try_recv().ok());
+            let mut round = Round::start(&peers, Class::Bulk, claims, &distrusted);
+            let asked = round.awaited.clone();
+            drop(tokio::time::timeout(ANSWER_USUAL, round.collect()).await);
+            for Open { claim, yes } in round.open.into_iter().flatten() {
+                let missed = claim.voters.electorate().filter(|(voter, at)| asked.contains(at) && !yes.contains(voter));
+                distrusted.extend(missed.map(|(_, instance)| (instance, Instant::now())));
+                failed_at = Some(Instant::now());
+                leave(claim);
+            }
+        }
+    };
+    tokio::select! {
+        () = rounds => {}
+        () = peers.stopped() => {}
     }
 }
 
@@ -185,6 +250,7 @@ type Asked = (InstanceId, Places, Result<Bytes, CallError>);
 
 struct Round {
     peers: Peers,
+    class: Class,
     open: Vec<Option<Open>>,
     /// To be asked if those asked first do not do.
     others: HashMap<InstanceId, (Places, Vec<Question>)>,
@@ -194,7 +260,12 @@ struct Round {
 }
 
 impl Round {
-    fn start(peers: &Peers, claims: impl Iterator<Item = Claim>, distrusted: &HashMap<InstanceId, Instant>) -> Self {
+    fn start(
+        peers: &Peers,
+        class: Class,
+        claims: impl Iterator<Item = Claim>,
+        distrusted: &HashMap<InstanceId, Instant>,
+    ) -> Self {
         let mut distinct: Vec<Claim> = Vec::new();
         for mut claim in claims {
             match distinct.iter_mut().find(|known| known.is_same(&claim)) {
@@ -229,13 +300,13 @@ impl Round {
             open.push(slot);
         }
         let mut round =
-            Self { peers: peers.clone(), open, others, answers: FuturesUnordered::new(), awaited: Vec::new() };
+            Self { peers: peers.clone(), class, open, others, answers: FuturesUnordered::new(), awaited: Vec::new() };
         first.into_iter().for_each(|(instance, (places, questions))| round.ask(instance, places, &questions));
         round
     }
 
     fn ask(&mut self, instance: InstanceId, places: Places, questions: &[Question]) {
-        let answer = self.peers.send(instance, Class::Consensus, service::PROBE, codec::to_bytes(&questions));
+        let answer = self.peers.send(instance, self.class, service::PROBE, codec::to_bytes(&questions));
         self.awaited.push(instance);
         self.answers.push(Box::pin(async move { (instance, places, answer.await) }));
     }

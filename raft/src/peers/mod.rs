@@ -441,6 +441,11 @@ impl Peers {
         assert!(self.shared.bulk_runtime.set(runtime).is_ok(), "it is said once");
     }
 
+    /// That runtime, if there is one.
+    pub(crate) fn bulk_runtime(&self) -> Option<&tokio::runtime::Handle> {
+        self.shared.bulk_runtime.get()
+    }
+
     /// Makes all other connections run on this runtime, also those that tasks of another one need first.
     pub(crate) fn run_on(&self, runtime: tokio::runtime::Handle) {
         self.shared.runtime.get_or_init(|| runtime);

@@ -213,6 +213,10 @@ impl Grid {
             }
         })
         .await;
+        // Proofs go another way then.
+        if peers.identity().instance % 2 == 1 {
+            peers.call_bulk_from(tokio::runtime::Handle::current());
+        }
         let raft = RaftHost::new(log, peers.clone(), &self.times).unwrap();
         let accepting = peers.clone();
         let acceptor = tokio::spawn(async move {
