@@ -177,7 +177,7 @@ pub struct Write {
 pub struct Request {
     /// Who sends it.
     pub sender: Sender,
-    /// The sender's clock, merged by the receiver.
+    /// The sender's clock, merged by the receiver. All prepares of one transaction have the same (rule 13).
     pub clock: Timestamp,
     /// What is asked for.
     pub operation: Operation,

@@ -152,3 +152,32 @@ async fn a_large_change_waits_for_a_row_that_is_locked_however_late_it_comes_to_
     assert_eq!(large.number("SELECT sum(n) FROM t").await.unwrap(), 30_005);
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_does_not_lose_against_what_its_own_last_transaction_has_searched() {
+    let grid = Grid::start_with(Options { replica_sets: 3, ..Options::default() }).await;
+    grid.leaders_spread().await;
+    let mut session = grid.session(1);
+    session.batch("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (0, 0)").await.unwrap();
+    for id in 1..=20 {
+        for change in ["INSERT INTO t VALUES (?, 1)", "UPDATE t SET n = 2 WHERE id = ?", "DELETE FROM t WHERE id >= ?"]
+        {
+            session.batch("UPDATE t SET n = 0 WHERE n = 0").await.unwrap();
+            session.batch(&format!("BEGIN; {}; COMMIT", change.replace('?', &id.to_string()))).await.unwrap();
+        }
+    }
+    // Nor against what it has prepared or staged in vain.
+    for rows in [10, 10, 10, 300_000] {
+        assert_eq!(
+            session.refused(&format!("INSERT INTO t SELECT -g, 3 FROM generate_series(-{rows}, 0) g")).await,
+            "23505"
+        );
+        session
+            .batch(&format!("BEGIN; INSERT INTO t SELECT {rows} - g, 4 FROM generate_series(0, 9) g; COMMIT"))
+            .await
+            .unwrap();
+        session.batch("DELETE FROM t WHERE n = 4").await.unwrap();
+    }
+    assert_eq!(session.value("SELECT count(*) FROM t").await.unwrap(), "1");
+    grid.finish().await;
+}

@@ -158,7 +158,15 @@ impl Shared {
     }
 
     /// One message and its answer. The answer counts as lost when it takes longer than the receiver was told to wait.
-    pub(crate) async fn call(&self, link: &SetLink, operation: Operation) -> Result<Response, CallError> {
+    pub(crate) fn call(
+        &self,
+        link: &SetLink,
+        operation: Operation,
+    ) -> impl Future<Output = Result<Response, CallError>> {
+        self.call_at(link, self.clock.now(), operation)
+    }
+
+    async fn call_at(&self, link: &SetLink, clock: Timestamp, operation: Operation) -> Result<Response, CallError> {
         let waits = match &operation {
             Operation::Read { patience, .. } | Operation::ReadCut { patience, .. } => patience.limit_ms,
             Operation::Lock { patience, .. } | Operation::LockShared { patience, .. } => patience.limit_ms,
@@ -173,7 +181,7 @@ impl Shared {
                 finished_below: self.ids.watermark(),
                 oldest_snapshot: self.open.oldest(),
             }),
-            clock: self.clock.now(),
+            clock,
             // No earlier: all who share this message have joined it, and all reads that it validates were answered.
             voucher: operation.asks_for_proof().then(|| self.sets.voucher(link.set)).flatten(),
             operation,
@@ -250,10 +258,11 @@ impl Shared {
 
     /// Delivers a message that is executed at most once. It is addressed to the highest term known; a leader of a higher one that
     /// answers `WrongTerm` has no record of the transaction, and no copy addressed to a lower term can be executed any
-    /// more, so it is addressed anew. A lost message is sent again as it was: its leader knows it.
+    /// more, so it is addressed anew. A lost message is sent again as it was: its leader knows it. `sent` is the clock that it carries.
     pub(crate) async fn deliver(
         &self,
         link: &SetLink,
+        sent: Timestamp,
         make: impl Fn(Term) -> Operation,
     ) -> Result<Delivered, TxnError> {
         let mut backoff = Backoff::new();
@@ -267,7 +276,7 @@ impl Shared {
                 Err(error) => return Err(error),
             };
             let asked = Instant::now();
-            match self.call(link, make(term)).await {
+            match self.call_at(link, sent, make(term)).await {
                 Ok(response) => match response.result {
                     Ok(Reply::Committed(at) | Reply::Prepared(at)) => return Ok(Delivered::At(at)),
                     Ok(Reply::Done) => return Ok(Delivered::Done),

@@ -103,11 +103,11 @@ impl Claims {
     }
 
     /// Another transaction that holds the key as read.
-    pub(crate) fn reader_of(&self, key: &Bytes, except: TxnId) -> Option<Owned> {
+    pub(crate) fn reader_of(&self, key: &Bytes, except: Option<TxnId>) -> Option<Owned> {
         let points = self.points.range((key.clone(), TxnId(0))..=(key.clone(), TxnId(u64::MAX)));
-        let point = points.map(|(_, txn)| *txn).find(|txn| *txn != except);
+        let point = points.map(|(_, txn)| *txn).find(|txn| Some(*txn) != except);
         let reader = point.or_else(|| {
-            self.ranges.iter().find(|(span, txn)| *txn != except && span.contains(key)).map(|(_, txn)| *txn)
+            self.ranges.iter().find(|(span, txn)| Some(*txn) != except && span.contains(key)).map(|(_, txn)| *txn)
         });
         reader.map(|txn| self.owned(key, txn))
     }
@@ -152,14 +152,14 @@ mod tests {
         assert_eq!(claims.writer_in(&Span::range(b("b"), b("c")), None), None);
         assert_eq!(claims.writer_in(&Span::range(b("d"), b("b")), None), None);
         assert_eq!(claims.writer_in(&Span::key(b("a")), Some(TxnId(1))), None);
-        assert_eq!(claims.reader_of(&b("p"), TxnId(2)), owned(b("p")));
-        assert_eq!(claims.reader_of(&b("y"), TxnId(2)), owned(b("y")));
-        assert_eq!(claims.reader_of(&b("z"), TxnId(2)), None);
+        assert_eq!(claims.reader_of(&b("p"), Some(TxnId(2))), owned(b("p")));
+        assert_eq!(claims.reader_of(&b("y"), Some(TxnId(2))), owned(b("y")));
+        assert_eq!(claims.reader_of(&b("z"), Some(TxnId(2))), None);
         assert_eq!(claims.reads_within(&b("a"), &b("q"), TxnId(2)), [(Span::key(b("p")), TxnId(1))]);
         assert_eq!(claims.reads_within(&b("y"), &b("y"), TxnId(2)).len(), 1);
         claims.remove(TxnId(1));
         assert_eq!(claims.writer_in(&Span::range(b(""), b("~")), None), None);
-        assert_eq!(claims.reader_of(&b("p"), TxnId(2)), None);
-        assert_eq!(claims.reader_of(&b("y"), TxnId(2)), None);
+        assert_eq!(claims.reader_of(&b("p"), Some(TxnId(2))), None);
+        assert_eq!(claims.reader_of(&b("y"), Some(TxnId(2))), None);
     }
 }

@@ -20,6 +20,8 @@ use crate::traits::{Proposal, Unapplied};
 pub(super) struct Part {
     pub(super) term: Term,
     pub(super) txn: TxnId,
+    /// The clock of its message.
+    pub(super) sent: Timestamp,
     pub(super) snapshot: Timestamp,
     pub(super) reads: Vec<Span>,
     pub(super) writes: Vec<Write>,
@@ -114,11 +116,14 @@ impl ReplicaSet {
     }
 
     async fn validate_and_commit(&self, part: Part) -> Result<Reply, Failure> {
-        let Part { term, txn, snapshot, reads, writes, prepare } = part;
+        let Part { term, txn, sent, snapshot, reads, writes, prepare } = part;
         check_part(snapshot, &reads, &writes)?;
         if prepare.is_some() {
             failpoint::hit("element.before_prepare");
         }
+        let claim = Claim { txn: Some(txn), snapshot, reads: &reads, writes: &writes, purpose: Purpose::Committing };
+        // First, for the transaction may be aborted meanwhile.
+        self.wait_for_predecessors(txn, sent, &claim).await?;
         if !self.options.breaks.first_prepare
             && let Some(applied) = self.recorded(txn)?
         {
@@ -130,7 +135,6 @@ impl ReplicaSet {
         {
             leader.closing.insert(txn);
         }
-        let claim = Claim { txn: Some(txn), snapshot, reads: &reads, writes: &writes, purpose: Purpose::Committing };
         let stamp = |state: &mut State| {
             if let Some(refusal) = state.is_late(txn) {
                 return Err(Failure::Refused(refusal));

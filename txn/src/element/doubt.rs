@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::join_all;
 
-use super::read::check_reasonable;
+use super::read::{check_reasonable, leader};
 use super::{Fatal, ReplicaSet};
 use crate::clock::Timestamp;
 use crate::command::{Applied, Command};
@@ -49,7 +49,9 @@ impl ReplicaSet {
         }
         crate::failpoint::hit("element.before_outcome");
         let proposal = {
-            let mut leader = self.leading()?;
+            let mut state = self.leading_state()?;
+            state.prepared.entry(txn).and_modify(|prepared| prepared.is_decided = true);
+            let leader = leader(&mut state);
             // Above the commit timestamp (rule 3): what is assigned next lies above the outcome (rule 2).
             let over = if self.options.breaks.outcome_clock { Timestamp::ZERO } else { over };
             let at = leader.assign(&self.clock, over);

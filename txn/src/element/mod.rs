@@ -21,6 +21,7 @@ mod journal;
 mod locking;
 mod locks;
 mod loss;
+mod predecessors;
 mod proof;
 mod read;
 mod recent;
@@ -469,7 +470,7 @@ impl ReplicaSet {
     pub async fn serve(self: &Arc<Self>, request: Request) -> Response {
         self.clock.merge(request.clock);
         let result = match self.note_sender(&request.sender) {
-            Ok(()) => self.operate(request.operation, request.voucher).await,
+            Ok(()) => self.operate(request.operation, request.clock, request.voucher).await,
             Err(failure) => Err(failure),
         };
         let term = self.state.lock().leader.as_ref().map(|leader| leader.term);
@@ -478,7 +479,12 @@ impl ReplicaSet {
     }
 
     /// A future is as large as its largest branch, and is copied on its way to a task: so all but the smallest are boxed.
-    async fn operate(self: &Arc<Self>, operation: Operation, voucher: Option<Voucher>) -> Result<Reply, Failure> {
+    async fn operate(
+        self: &Arc<Self>,
+        operation: Operation,
+        sent: Timestamp,
+        voucher: Option<Voucher>,
+    ) -> Result<Reply, Failure> {
         let asked = |proof| if proof { Proof::Wanted(voucher) } else { Proof::Unwanted };
         match operation {
             Operation::Heartbeat => Ok(Reply::Done),
@@ -498,13 +504,13 @@ impl ReplicaSet {
             Operation::LockShared { patience, spans } => Box::pin(self.lock_spans(&patience, &spans)).await,
             Operation::Unlock { txn } => self.unlock(txn).await,
             Operation::Commit { term, txn, snapshot, reads, writes } => {
-                Box::pin(self.commit(commit::Part { term, txn, snapshot, reads, writes, prepare: None })).await
+                Box::pin(self.commit(commit::Part { term, txn, sent, snapshot, reads, writes, prepare: None })).await
             }
             Operation::Prepare { term, txn, snapshot, reads, writes, staged, participants } => {
                 let prepare = Some(commit::PrepareWith { staged, participants });
-                Box::pin(self.commit(commit::Part { term, txn, snapshot, reads, writes, prepare })).await
+                Box::pin(self.commit(commit::Part { term, txn, sent, snapshot, reads, writes, prepare })).await
             }
-            Operation::Stage { term, txn, batch, writes } => Box::pin(self.stage(term, txn, batch, writes)).await,
+            Operation::Stage { term, txn, batch, writes } => Box::pin(self.stage(term, txn, sent, batch, writes)).await,
             Operation::Resolve { txn, outcome } => self.resolve(txn, outcome).await,
             Operation::Inquire { txn, refuse } => Box::pin(self.inquire(txn, refuse)).await,
             Operation::Validate { txn, snapshot, spans, raise_to, proof } => {

@@ -149,7 +149,7 @@ impl ReplicaSet {
         let is_claimed = |span: &Span| {
             [&leader.flight_claims, &state.intents].iter().any(|claims| {
                 // A reader does not change the key, but would have the asker's write of it refused.
-                let is_read = !is_system_key(&span.start) && claims.reader_of(&span.start, TxnId(u64::MAX)).is_some();
+                let is_read = !is_system_key(&span.start) && claims.reader_of(&span.start, None).is_some();
                 is_read || claims.writer_in(span, None).is_some()
             })
         };

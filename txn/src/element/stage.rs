@@ -20,16 +20,18 @@ impl ReplicaSet {
         &self,
         term: Term,
         txn: TxnId,
+        sent: Timestamp,
         batch: u32,
         writes: Arc<Vec<Write>>,
     ) -> Result<Reply, Failure> {
-        self.once(term, txn, Ends::WhenRefused, self.validate_and_stage(term, txn, batch, writes)).await
+        self.once(term, txn, Ends::WhenRefused, self.validate_and_stage(term, txn, sent, batch, writes)).await
     }
 
     async fn validate_and_stage(
         &self,
         term: Term,
         txn: TxnId,
+        sent: Timestamp,
         batch: u32,
         mut writes: Arc<Vec<Write>>,
     ) -> Result<Reply, Failure> {
@@ -50,6 +52,7 @@ impl ReplicaSet {
         }
         let claim =
             Claim { txn: Some(txn), snapshot: Timestamp::ZERO, reads: &[], writes: &writes, purpose: Purpose::Staging };
+        self.wait_for_predecessors(txn, sent, &claim).await?;
         let proposal = self.validate_then(Some(term), &claim, |state| {
             if let Some(refusal) = state.is_late(txn) {
                 return Err(Failure::Refused(refusal));

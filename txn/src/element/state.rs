@@ -83,6 +83,8 @@ pub(crate) struct Prepared {
     pub(crate) participants: Vec<SetId>,
     /// Its staged writes lie in this span.
     pub(crate) staged: Option<Span>,
+    /// This element has proposed its outcome.
+    pub(crate) is_decided: bool,
     /// When this element learnt of it, by its monotonic clock.
     pub(crate) since: Duration,
 }
@@ -225,7 +227,7 @@ impl State {
         self.intents.add(txn, record.at, keys, &record.reads);
         let staged = staged.map(|staged| Span::range(staged.first, crate::apply::next_key(&staged.last)));
         let participants = record.participants.clone();
-        self.prepared.insert(txn, Prepared { at: record.at, participants, staged, since: now });
+        self.prepared.insert(txn, Prepared { at: record.at, participants, staged, is_decided: false, since: now });
     }
 
     /// Takes over what a written batch has changed, and wakes those who waited for it.

@@ -284,7 +284,7 @@ impl ReplicaSet {
                     spans
                         .iter()
                         .find_map(|span| claims.writer_in(span, Some(txn)))
-                        .or_else(|| own.iter().find_map(|key| claims.reader_of(key, txn)))
+                        .or_else(|| own.iter().find_map(|key| claims.reader_of(key, Some(txn))))
                 };
                 let (intent, flight) = (in_the_way(&state.intents), in_the_way(&leader(&mut state).flight_claims));
                 (intent.map(|owned| Obstacle { key: owned.key, txn: owned.txn }), flight)
@@ -345,7 +345,7 @@ fn claimed_by_others(state: &mut State, claim: &Claim<'_>) -> Option<Refusal> {
     for write in claim.writes {
         let key = &write.key;
         for claims in [&state.intents, &leader.flight_claims] {
-            let reader = || if claim.purpose == Purpose::Staging { None } else { claims.reader_of(key, txn) };
+            let reader = || if claim.purpose == Purpose::Staging { None } else { claims.reader_of(key, Some(txn)) };
             if let Some(owned) = claims.writer_of(key, txn).or_else(reader) {
                 return Some(conflict(owned.key, owned.txn));
             }

@@ -65,6 +65,22 @@ impl Transaction {
     /// Commits. `Ok` only if it is committed, with the timestamp if it wrote anything; [`TxnError::Unknown`] if nobody who can
     /// be reached knows; any other error if it certainly is not and will not be.
     pub async fn commit(mut self) -> Result<Option<Timestamp>, TxnError> {
+        let ended = self.try_commit().await;
+        if shared_breaks(&self.shared).read_again
+            && matches!(ended, Err(TxnError::Retry { .. }))
+            && self.snapshot.is_some()
+            && self.has_written()
+        {
+            return self.repeat_blindly().await;
+        }
+        if ended.is_err() && self.parts.iter().any(|part| part.staged > 0) {
+            // Nobody who inserts waits for staged writes, and the client's next transaction would lose against them.
+            Box::pin(self.end()).await;
+        }
+        ended
+    }
+
+    async fn try_commit(&mut self) -> Result<Option<Timestamp>, TxnError> {
         self.usable()?;
         if !self.has_written() {
             self.validate().await?;
@@ -93,12 +109,6 @@ impl Transaction {
         if shared_breaks(&self.shared).unknown && matches!(ended, Err(TxnError::Unknown { .. })) {
             return Err(TxnError::conflict());
         }
-        if shared_breaks(&self.shared).read_again
-            && matches!(ended, Err(TxnError::Retry { .. }))
-            && self.snapshot.is_some()
-        {
-            return self.repeat_blindly().await;
-        }
         let at = ended?;
         self.shared.acknowledged.fetch_max(at.0, std::sync::atomic::Ordering::Relaxed);
         Ok(Some(at))
@@ -126,7 +136,7 @@ impl Transaction {
         let (reads, writes) = (part.spans.tidied(), part.writes.to_vec());
         let promise = Promise { shared: &shared, txn: id, participants: Some(vec![part.link.set]) };
         let commit = |term| Operation::Commit { term, txn, snapshot, reads: reads.clone(), writes: writes.clone() };
-        let outcome = match shared.deliver(&part.link, commit).await? {
+        let outcome = match shared.deliver(&part.link, shared.clock.now(), commit).await? {
             Delivered::At(at) => Outcome::Committed(at),
             Delivered::Refused(refusal) => {
                 promise.kept();
@@ -166,6 +176,8 @@ impl Transaction {
         let mut votes: Vec<Vote> = links.iter().map(|_| Vote::Pending).collect();
         let mut failed: Option<TxnError> = None;
         {
+            // One for all, or two transactions could each wait for the other (rule 13).
+            let sent = shared.clock.now();
             let prepare = |at: usize, part: &mut super::Part| {
                 let (reads, writes): (_, Vec<Write>) = (part.spans.tidied(), part.writes.to_vec());
                 let (link, staged) = (Arc::clone(&part.link), part.staged);
@@ -180,7 +192,7 @@ impl Transaction {
                         staged,
                         participants: participants.clone(),
                     };
-                    (at, shared.deliver(&link, prepare).await)
+                    (at, shared.deliver(&link, sent, prepare).await)
                 }
             };
             let involved = self.parts.iter_mut().filter(|part| part.involved()).enumerate();
@@ -237,6 +249,10 @@ impl Transaction {
         failpoint::hit("gateway.before_outcomes");
         let told = if shared_breaks(&shared).forget { id.detached() } else { Arc::clone(id) };
         for (part, vote) in self.parts.iter_mut().filter(|part| part.involved()).zip(&votes) {
+            if let (Vote::Prepared(at), Some(TxnError::Duplicate { .. })) = (vote, &failed) {
+                // An answer too: the client's next snapshot is to meet these intents, and wait until they are gone.
+                shared.acknowledged.fetch_max(at.0, std::sync::atomic::Ordering::Relaxed);
+            }
             if !matches!(vote, Vote::No) {
                 part.link.tell(News::Outcome(outcome), &told);
                 part.hold = None;

@@ -143,7 +143,7 @@ impl Shipment {
         for (batch, writes) in (self.first..).zip(self.batches) {
             let writes = Arc::new(writes);
             let stage = |term| Operation::Stage { term, txn, batch, writes: Arc::clone(&writes) };
-            match shared.deliver(&self.link, stage).await? {
+            match shared.deliver(&self.link, shared.clock.now(), stage).await? {
                 Delivered::Done => failpoint::hit("gateway.after_stage"),
                 Delivered::Refused(refusal) => return Err(TxnError::refused(refusal, Some(txn))),
                 Delivered::Never => return Err(TxnError::Unavailable { set: self.link.set }),

@@ -5,6 +5,7 @@ mod backlog;
 mod discard;
 mod doubt;
 mod locks;
+mod predecessors;
 mod programs;
 mod rules;
 mod staged;
