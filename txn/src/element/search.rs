@@ -74,7 +74,8 @@ impl ReplicaSet {
             return Err(Failure::Refused(Refusal::SnapshotTooOld));
         }
         self.give(proof, safe.term).await?;
-        Ok(Reply::Rechecked { index: safe.index, has_changes: !changed.keys.is_empty(), resume: changed.resume })
+        let index = self.state.lock().index_of(asked.raise_to.unwrap_or(asked.snapshot));
+        Ok(Reply::Rechecked { index, has_changes: !changed.keys.is_empty(), resume: changed.resume })
     }
 
     /// Another transaction that is prepared at or below the snapshot, and may write in the span.

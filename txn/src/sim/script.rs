@@ -451,6 +451,7 @@ fn a_script_ends_otherwise_without_its_rule() {
         ("rule03_uncertain", coordinator(|b| b.raise = true)),
         ("rule04_horizon", element(|b| b.horizon = true)),
         ("rule05_foreign_snapshot", element(|b| b.foreign_snapshot = true)),
+        ("rule05_unsettled", element(|b| b.at_rest = true)),
         ("unavailable", coordinator(|b| b.unknown = true)),
         ("rule07_proof", Broken { false_proofs: true, ..Broken::default() }),
         ("rule07_proof", element(|b| b.proof = true)),
