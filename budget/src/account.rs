@@ -244,6 +244,12 @@ impl Charge {
     }
 }
 
+/// Makes or drops what belongs to all sessions, such as an entry of a cache.
+pub fn uncharged<T>(work: impl FnOnce() -> T) -> T {
+    let _resume = Resume(Charge::NOBODY.take_thread());
+    work()
+}
+
 /// Small blocks that outlast their transaction, such as those of a prepared statement. They are charged until this is dropped.
 #[derive(Debug, Default)]
 pub struct Kept(Charge, isize);

@@ -9,9 +9,8 @@ use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
 
-use mimalloc::MiMalloc;
-
 use crate::account::Charge;
+use crate::thread_cache::{self, Cached};
 
 /// From so many bytes on a block is large.
 const LARGE: usize = 16 << 10;
@@ -54,6 +53,7 @@ thread_local! {
 impl Drop for Farewell {
     fn drop(&mut self) {
         TALLY.with(Tally::tell);
+        thread_cache::close();
     }
 }
 
@@ -79,9 +79,11 @@ impl Tally {
         self.small_told.set(self.small_told.get().wrapping_add(untold));
         self.has_grown.set(self.has_grown.get() || untold > 0);
         // First: to arrange for the farewell may allocate.
-        self.slack.set(SLACK);
+        let is_new = self.slack.replace(SLACK) == 0;
         if FAREWELL.try_with(|_| ()).is_err() {
             self.slack.set(0);
+        } else if is_new {
+            thread_cache::open();
         }
     }
 
@@ -159,10 +161,10 @@ unsafe impl GlobalAlloc for Counted {
         // SAFETY: the layouts are the caller's, or larger.
         unsafe {
             if layout.size() < LARGE {
-                return count(MiMalloc.alloc(layout), layout.size().cast_signed());
+                return count(Cached.alloc(layout), layout.size().cast_signed());
             }
             let whole = with_owner(layout.size(), layout.align());
-            charge(whole.map_or(std::ptr::null_mut(), |whole| MiMalloc.alloc(whole)), layout.size())
+            charge(whole.map_or(std::ptr::null_mut(), |whole| Cached.alloc(whole)), layout.size())
         }
     }
 
@@ -171,10 +173,10 @@ unsafe impl GlobalAlloc for Counted {
         // SAFETY: as in `alloc`.
         unsafe {
             if layout.size() < LARGE {
-                return count(MiMalloc.alloc_zeroed(layout), layout.size().cast_signed());
+                return count(Cached.alloc_zeroed(layout), layout.size().cast_signed());
             }
             let whole = with_owner(layout.size(), layout.align());
-            charge(whole.map_or(std::ptr::null_mut(), |whole| MiMalloc.alloc_zeroed(whole)), layout.size())
+            charge(whole.map_or(std::ptr::null_mut(), |whole| Cached.alloc_zeroed(whole)), layout.size())
         }
     }
 
@@ -185,11 +187,11 @@ unsafe impl GlobalAlloc for Counted {
         unsafe {
             if size < LARGE {
                 TALLY.with(|tally| tally.add(-size.cast_signed()));
-                return MiMalloc.dealloc(block, layout);
+                return Cached.dealloc(block, layout);
             }
             let owner = owner(block, size);
             TALLY.with(|tally| tally.add_large(owner, -size.cast_signed()));
-            MiMalloc.dealloc(block, Layout::from_size_align_unchecked(size + size_of::<Charge>(), layout.align()));
+            Cached.dealloc(block, Layout::from_size_align_unchecked(size + size_of::<Charge>(), layout.align()));
             note_freed(size);
         }
     }
@@ -200,12 +202,12 @@ unsafe impl GlobalAlloc for Counted {
         // SAFETY: as in `alloc` and `dealloc`. The old owner is read before the block may move, and credited only if it has.
         unsafe {
             if size < LARGE && new_size < LARGE {
-                return count(MiMalloc.realloc(block, layout, new_size), new_size.cast_signed() - size.cast_signed());
+                return count(Cached.realloc(block, layout, new_size), new_size.cast_signed() - size.cast_signed());
             }
             let Some(whole) = with_owner(new_size, align) else { return std::ptr::null_mut() };
             let before = (size >= LARGE).then(|| owner(block, size));
             let old = Layout::from_size_align_unchecked(size + before.map_or(0, |_| size_of::<Charge>()), align);
-            let moved = MiMalloc.realloc(block, old, if new_size < LARGE { new_size } else { whole.size() });
+            let moved = Cached.realloc(block, old, if new_size < LARGE { new_size } else { whole.size() });
             if moved.is_null() {
                 return moved;
             }

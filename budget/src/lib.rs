@@ -13,10 +13,11 @@ mod account;
 mod allocator;
 mod aside;
 mod thread;
+mod thread_cache;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-pub use account::{Account, Charge, Kept, Usage};
+pub use account::{Account, Charge, Kept, Usage, uncharged};
 pub use allocator::{Counted, in_use};
 pub use aside::{aside, step_aside_if_long};
 pub use thread::lower_priority;

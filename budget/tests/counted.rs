@@ -2,7 +2,7 @@
 
 use std::hint::black_box;
 
-use quorate_budget::{Account, Counted, Kept, admit, check, in_use, set_limit};
+use quorate_budget::{Account, Counted, Kept, admit, check, in_use, set_limit, uncharged};
 
 #[global_allocator]
 static ALLOCATOR: Counted = Counted;
@@ -22,14 +22,15 @@ fn memory_is_charged_to_who_took_it_and_refused_to_who_has_most() {
     let (greedy, modest) = (Account::open(), Account::open());
     let mut block = greedy.charge().run(|| vec![1u8; 100]);
     // Across the border between small and large, in both directions.
-    for length in [20_000, 16_383, 16_384, 50, 30 * MIB] {
+    for length in [110, 8192, 8193, 8000, 20_000, 16_383, 16_384, 50, 30 * MIB] {
         greedy.charge().run(|| (block.resize(length, 1), block.shrink_to_fit()));
         assert!(block.iter().all(|byte| *byte == 1));
     }
     let (statement, kept) = greedy.charge().run(|| Kept::of(|| small_blocks(4)));
+    let cached = modest.charge().run(|| uncharged(|| small_blocks(2)));
     let handed_on = greedy.charge().run(|| small_blocks(2));
     assert_eq!((mebibytes(&greedy), mebibytes(&modest)), (36, 0));
-    drop(handed_on);
+    drop((handed_on, cached));
     greedy.charge().rest();
     assert_eq!(mebibytes(&greedy), 34);
 

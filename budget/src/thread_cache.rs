@@ -1,0 +1,177 @@
+//! Small blocks that a thread has just freed are the next that it takes.
+//!
+//! mimalloc goes through all free blocks of a page before it gives out one of them again, so a statement's futures and lists would each lie in memory that the
+//! processor has not seen for long.
+//!
+//! Every block is mimalloc's, made with the layout of its class, and whichever thread frees it may keep it. A thread keeps less than 1 MiB, and nothing past its end.
+
+#![allow(unsafe_code, reason = "an allocator cannot be written without")]
+
+use std::alloc::{GlobalAlloc, Layout};
+use std::cell::Cell;
+use std::ptr::null_mut;
+
+use mimalloc::MiMalloc;
+
+const ALIGN: usize = 16;
+const CLASSES: usize = 32;
+/// Of one class a thread keeps no more blocks, and no more bytes.
+const BLOCKS_KEPT: usize = 64;
+const BYTES_KEPT: usize = 32 << 10;
+
+/// Blocks of one size. The sizes are mimalloc's own, so that no more is wasted: steps of 16 bytes up to 128, then four to each doubling, up to 8 KiB.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Class(usize);
+
+impl Class {
+    #[inline]
+    fn of(size: usize, align: usize) -> Option<Class> {
+        let last = size.wrapping_sub(1) / ALIGN;
+        let doublings = (last | 4).ilog2() as usize - 2;
+        Some(Class(4 * doublings + (last >> doublings))).filter(|class| class.0 < CLASSES && align <= ALIGN)
+    }
+
+    fn layout(self) -> Layout {
+        let doublings = (self.0 / 4).saturating_sub(1);
+        let size = ((self.0 - 4 * doublings + 1) << doublings) * ALIGN;
+        // SAFETY: the alignment is a power of two, and the size at most 8 KiB.
+        unsafe { Layout::from_size_align_unchecked(size, ALIGN) }
+    }
+}
+
+/// Free blocks of one class, each of which begins with the address of the next.
+struct Stack {
+    top: Cell<*mut u8>,
+    /// For how many more. None but between [`open`] and [`close`].
+    room: Cell<usize>,
+}
+
+thread_local! {
+    /// Without a destructor, so that it is there as long as the thread allocates.
+    static STACKS: [Stack; CLASSES] = const { [const { Stack { top: Cell::new(null_mut()), room: Cell::new(0) } }; CLASSES] };
+}
+
+impl Stack {
+    #[inline]
+    fn pop(&self) -> Option<*mut u8> {
+        let block = Some(self.top.get()).filter(|block| !block.is_null())?;
+        // SAFETY: `push` wrote it there, and nobody has had the block since.
+        self.top.set(unsafe { block.cast::<*mut u8>().read() });
+        self.room.set(self.room.get().wrapping_add(1));
+        Some(block)
+    }
+
+    /// Whether there was room.
+    ///
+    /// # Safety
+    /// The block is of this class, and nobody uses it any more.
+    #[inline]
+    unsafe fn push(&self, block: *mut u8) -> bool {
+        let Some(room) = self.room.get().checked_sub(1) else { return false };
+        self.room.set(room);
+        // SAFETY: every class has the size and alignment for an address.
+        unsafe { block.cast::<*mut u8>().write(self.top.replace(block)) };
+        true
+    }
+}
+
+/// This thread begins to keep blocks. To be called once, by who will [`close`] it.
+pub(crate) fn open() {
+    for class in (0..CLASSES).map(Class) {
+        STACKS.with(|stacks| stacks[class.0].room.set(BLOCKS_KEPT.min(BYTES_KEPT / class.layout().size())));
+    }
+}
+
+/// This thread gives back what it has kept, and keeps no more.
+pub(crate) fn close() {
+    STACKS.with(|stacks| {
+        for (class, stack) in stacks.iter().enumerate() {
+            while let Some(block) = stack.pop() {
+                // SAFETY: it was made with this layout, and is free.
+                unsafe { MiMalloc.dealloc(block, Class(class).layout()) };
+            }
+            stack.room.set(0);
+        }
+    });
+}
+
+/// mimalloc behind the cache.
+pub(crate) struct Cached;
+
+// SAFETY: a layout has one class or none. The class's layout is as large and as aligned, and is the one by which mimalloc knows the block.
+unsafe impl GlobalAlloc for Cached {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        let class = Class::of(layout.size(), layout.align());
+        let kept = class.and_then(|class| STACKS.with(|stacks| stacks[class.0].pop()));
+        // SAFETY: neither layout is empty.
+        kept.unwrap_or_else(|| unsafe { MiMalloc.alloc(class.map_or(layout, Class::layout)) })
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: as in `alloc`.
+        unsafe { MiMalloc.alloc_zeroed(Class::of(layout.size(), layout.align()).map_or(layout, Class::layout)) }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        let class = Class::of(layout.size(), layout.align());
+        // SAFETY: the caller gives up a block of this layout, and so of this class.
+        unsafe {
+            if !class.is_some_and(|class| STACKS.with(|stacks| stacks[class.0].push(block))) {
+                MiMalloc.dealloc(block, class.map_or(layout, Class::layout));
+            }
+        }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        // SAFETY: the caller says that the new size makes a valid layout. Both blocks have the bytes that are copied.
+        unsafe {
+            match (Class::of(layout.size(), layout.align()), Class::of(new_size, layout.align())) {
+                (None, None) => MiMalloc.realloc(block, layout, new_size),
+                (old, new) if old == new => block,
+                _ => {
+                    let moved = self.alloc(Layout::from_size_align_unchecked(new_size, layout.align()));
+                    if !moved.is_null() {
+                        moved.copy_from_nonoverlapping(block, layout.size().min(new_size));
+                        self.dealloc(block, layout);
+                    }
+                    moved
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_has_the_smallest_class_that_holds_it() {
+        for size in (1..20_000).chain([usize::MAX / 2]) {
+            let smallest = (0..CLASSES).map(Class).find(|class| class.layout().size() >= size);
+            assert_eq!((Class::of(size, ALIGN), Class::of(size, 2 * ALIGN)), (smallest, None), "{size}");
+        }
+    }
+
+    #[test]
+    fn some_freed_blocks_come_back_newest_first_and_none_is_kept_after_the_close() {
+        let layout = Layout::new::<[u8; 100]>();
+        let is_empty = || STACKS.with(|stacks| stacks.iter().all(|stack| stack.top.get().is_null()));
+        // SAFETY: each block is freed once, with its layout.
+        let take_and_free = |count: usize| unsafe {
+            let blocks: Vec<_> = (0..count).map(|_| Cached.alloc(layout)).collect();
+            blocks.iter().for_each(|block| Cached.dealloc(*block, layout));
+            blocks
+        };
+        open();
+        let freed = take_and_free(2 * BLOCKS_KEPT);
+        assert!(take_and_free(BLOCKS_KEPT).iter().eq(freed[..BLOCKS_KEPT].iter().rev()));
+        close();
+        take_and_free(1);
+        assert!(is_empty());
+    }
+}
