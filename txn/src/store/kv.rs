@@ -175,7 +175,7 @@ pub(crate) struct Reclaim<'a> {
 
 /// See the module's text.
 pub(crate) trait Kv: Send + Sync {
-    /// The value of a key, handed to a closure without being copied. Returns whether the key exists.
+    /// The value of a key, handed to a closure without being copied; that must not use the store. Returns whether the key exists.
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError>;
 
     /// [`Kv::get`] for many keys: `found` gets the place and the value of each that exists, in their order. Quicker where they ascend and lie close together.

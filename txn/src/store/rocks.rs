@@ -5,6 +5,7 @@
 //! RocksDB names the file it is about; none is repaired here: the element is rebuilt from its peers.
 
 mod reclaim;
+mod row_cache;
 
 use std::ffi::{CStr, CString};
 use std::fs;
@@ -23,11 +24,14 @@ use rocksdb::{
     MemtableFactory, Options, ReadOptions, SliceTransform, WriteBatch, WriteOptions,
 };
 
+use self::row_cache::{CachedRows, RowCache};
 use super::StoreError;
 use super::kv::{Batch, Change, Completion, EntryVisitor, Family, Fill, Found, KeyRange, Kv, Reclaim, Visitor};
 use super::record;
 use super::thresholds::{DurableThresholds, Thresholds};
 
+/// Share of the block cache that the cache of rows takes beside it.
+const ROW_CACHE_SHARE: usize = 4;
 /// Size of the pieces of indexes and filters, in bytes.
 const METADATA_BLOCK: usize = 4 << 10;
 
@@ -51,6 +55,7 @@ const WALK_SPARSE: usize = 4;
 #[derive(Clone)]
 pub struct StoreMemory {
     cache: Cache,
+    rows: Arc<RowCache>,
     write_buffer_bytes: usize,
     open_files: i32,
     file_bytes: u64,
@@ -63,12 +68,13 @@ impl StoreMemory {
     /// Default size of the write buffers of one element, in bytes.
     pub const WRITE_BUFFER_BYTES: usize = 16 << 20;
 
-    /// A block cache, index and filter blocks included, of `cache_bytes` for all, and write buffers of about
+    /// A block cache, index and filter blocks included, of `cache_bytes` for all, a quarter as much for single rows, and write buffers of about
     /// `write_buffer_bytes` for each; up to three times that while they are flushed more slowly than they are filled.
     pub fn new(cache_bytes: usize, write_buffer_bytes: usize) -> Self {
         StoreMemory {
             // A hit takes no lock and moves nothing in a list. With 0 it finds out by itself how large entries are.
             cache: Cache::new_hyper_clock_cache(cache_bytes, 0),
+            rows: Arc::new(RowCache::new(cache_bytes / ROW_CACHE_SHARE)),
             write_buffer_bytes,
             open_files: 256,
             file_bytes: FILE_BYTES.1,
@@ -97,6 +103,7 @@ impl Default for StoreMemory {
 /// An open RocksDB.
 pub(crate) struct RocksKv {
     db: DB,
+    cached: CachedRows,
     path: PathBuf,
     /// Dropped after `db`.
     open_files: Arc<()>,
@@ -202,7 +209,7 @@ impl RocksKv {
             ColumnFamilyDescriptor::new(family.name(), options)
         }));
         let db = DB::open_cf_descriptors(&options, path, families).map_err(|e| damaged(path, &e))?;
-        Ok(RocksKv { db, path: path.to_owned(), open_files: Arc::default() })
+        Ok(RocksKv { db, cached: CachedRows::new(&memory.rows), path: path.to_owned(), open_files: Arc::default() })
     }
 
     fn family(&self, family: Family) -> &ColumnFamily {
@@ -353,11 +360,8 @@ impl Kv for RocksKv {
     }
 
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError> {
-        let value = self.db.get_pinned_cf(self.family(family), key).map_err(|e| self.damaged(&e))?;
-        if let Some(value) = &value {
-            found(value);
-        }
-        Ok(value.is_some())
+        self.cached
+            .get(family, key, found, || self.db.get_pinned_cf(self.family(family), key).map_err(|e| self.damaged(&e)))
     }
 
     fn get_many(&self, family: Family, keys: &[&[u8]], found: Found<'_>) -> Result<(), StoreError> {
@@ -409,7 +413,7 @@ impl Kv for RocksKv {
         }
         let mut options = WriteOptions::default();
         options.disable_wal(true);
-        self.db.write_opt(out, &options).map_err(|e| self.damaged(&e))
+        self.cached.around(&batch, || self.db.write_opt(out, &options).map_err(|e| self.damaged(&e)))
     }
 
     fn flush(&self) -> Result<(), StoreError> {

@@ -1,0 +1,285 @@
+//! Short rows that were looked up lately, and prepare records until their outcome: RocksDB takes some 15,000 instructions to find one even in its own cache.
+//!
+//! What is here is what the store has. A key is taken out before it is written and put back after, and what was read from a store during any of its writes is
+//! not kept. Deleted rows are not either, since compaction drops them unseen. Nobody holds a lock while the store is asked.
+
+use std::collections::HashSet;
+use std::hash::BuildHasher;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use foldhash::quality::RandomState;
+use parking_lot::Mutex;
+
+use crate::store::StoreError;
+use crate::store::kv::{Batch, Change, Family};
+use crate::store::record::VersionHead;
+
+/// The most that a bucket holds: bytes of keys and values, and entries.
+const BUCKET_BYTES: usize = 1024;
+const WAYS: usize = 8;
+
+/// Of all stores of a process. A key has one bucket, in which the entry gives way that was not used for longest.
+pub(super) struct RowCache {
+    buckets: Box<[Mutex<Bucket>]>,
+    hasher: RandomState,
+    generations: AtomicU64,
+}
+
+/// The newest first.
+type Bucket = [Option<Entry>; WAYS];
+
+struct Entry {
+    generation: u64,
+    /// A part of the hash, which spares a look at other keys.
+    tag: u32,
+    family: Family,
+    key_length: u16,
+    bytes: Box<[u8]>,
+}
+
+/// What an entry is found by.
+struct Name<'a> {
+    generation: u64,
+    family: Family,
+    key: &'a [u8],
+    hash: u64,
+}
+
+impl Name<'_> {
+    fn tag(&self) -> u32 {
+        (self.hash >> 32) as u32
+    }
+
+    fn place_in(&self, bucket: &Bucket) -> Option<usize> {
+        let is_named = |entry: &Entry| {
+            (entry.tag, entry.generation, entry.family) == (self.tag(), self.generation, self.family)
+                && entry.bytes[..entry.key_length.into()] == *self.key
+        };
+        bucket.iter().position(|entry| entry.as_ref().is_some_and(is_named))
+    }
+
+    /// Whether it was there.
+    fn remove_from(&self, bucket: &mut Bucket) -> bool {
+        let Some(at) = self.place_in(bucket) else { return false };
+        bucket[at] = None;
+        bucket[at..].rotate_left(1);
+        true
+    }
+
+    /// Afterwards it has this value there, or none.
+    fn put_into(&self, bucket: &mut Bucket, value: &[u8]) {
+        self.remove_from(bucket);
+        let &Name { generation, family, key, .. } = self;
+        let is_deleted = family == Family::Rows && VersionHead::decode(value).is_none_or(|head| head.deleted);
+        if is_deleted || key.len() + value.len() > BUCKET_BYTES {
+            return;
+        }
+        bucket.rotate_right(1);
+        let bytes = [key, value].concat().into();
+        bucket[0] = Some(Entry { generation, tag: self.tag(), family, key_length: key.len() as u16, bytes });
+        let mut held = 0;
+        for place in bucket {
+            held += place.as_ref().map_or(0, |entry| entry.bytes.len());
+            place.take_if(|_| held > BUCKET_BYTES);
+        }
+    }
+}
+
+impl RowCache {
+    /// For so many bytes of keys and values; it takes a quarter as much beside them.
+    pub(super) fn new(bytes: usize) -> Self {
+        RowCache {
+            buckets: (0..=bytes / BUCKET_BYTES).map(|_| Mutex::default()).collect(),
+            hasher: RandomState::default(),
+            generations: AtomicU64::new(0),
+        }
+    }
+
+    fn new_generation(&self) -> u64 {
+        self.generations.fetch_add(1, Ordering::Relaxed)
+    }
+
+    fn bucket(&self, name: &Name<'_>) -> &Mutex<Bucket> {
+        &self.buckets[name.hash as usize % self.buckets.len()]
+    }
+}
+
+/// The part of one store, all of whose writes go through it, one at a time.
+pub(super) struct CachedRows {
+    cache: Arc<RowCache>,
+    /// No other store has it. With a new one all entries are forgotten, and give way in time.
+    generation: AtomicU64,
+    /// Counts beginnings and ends of writes, so it is odd during one.
+    turn: AtomicU64,
+}
+
+fn is_cached(family: Family) -> bool {
+    matches!(family, Family::Rows | Family::Prepared)
+}
+
+impl CachedRows {
+    pub(super) fn new(cache: &Arc<RowCache>) -> Self {
+        CachedRows { cache: cache.clone(), generation: cache.new_generation().into(), turn: AtomicU64::new(0) }
+    }
+
+    fn name<'a>(&self, family: Family, key: &'a [u8]) -> Name<'a> {
+        let generation = self.generation.load(Ordering::SeqCst);
+        Name { generation, family, key, hash: self.cache.hasher.hash_one((generation, key)) }
+    }
+
+    /// Hands the value of a key to `found`, which must not use any store, and says whether there is one. `read` asks the store.
+    pub(super) fn get<V: AsRef<[u8]>>(
+        &self,
+        family: Family,
+        key: &[u8],
+        found: &mut dyn FnMut(&[u8]),
+        read: impl FnOnce() -> Result<Option<V>, StoreError>,
+    ) -> Result<bool, StoreError> {
+        let turn = self.turn.load(Ordering::SeqCst);
+        let name = is_cached(family).then(|| self.name(family, key));
+        if let Some(name) = &name {
+            let mut bucket = self.cache.bucket(name).lock();
+            if let Some(at) = name.place_in(&bucket) {
+                bucket[..=at].rotate_right(1);
+                bucket[0].iter().for_each(|entry| found(&entry.bytes[key.len()..]));
+                return Ok(true);
+            }
+        }
+        let Some(value) = read()? else { return Ok(false) };
+        if let Some(name) = &name {
+            let mut bucket = self.cache.bucket(name).lock();
+            // Under the lock: a write that begins after this look finds the entry.
+            if turn.is_multiple_of(2) && turn == self.turn.load(Ordering::SeqCst) {
+                quorate_budget::uncharged(|| name.put_into(&mut bucket, value.as_ref()));
+            }
+        }
+        found(value.as_ref());
+        Ok(true)
+    }
+
+    /// Has `write` write the batch. If that fails, none of its keys is kept.
+    pub(super) fn around(
+        &self,
+        batch: &Batch,
+        write: impl FnOnce() -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let changes = || batch.changes().filter(|(_, family, ..)| is_cached(*family));
+        let named = || changes().map(|(change, family, key, value)| (change, self.name(family, key), value));
+        assert!(self.turn.fetch_add(1, Ordering::SeqCst).is_multiple_of(2), "a store has one writer");
+        let mut wanted = HashSet::with_hasher(self.cache.hasher.clone());
+        if changes().any(|(change, ..)| matches!(change, Change::DeleteRange)) {
+            self.generation.store(self.cache.new_generation(), Ordering::SeqCst);
+        } else {
+            for (_, name, _) in named() {
+                if name.remove_from(&mut self.cache.bucket(&name).lock()) || name.family == Family::Prepared {
+                    wanted.insert(name.hash);
+                }
+            }
+        }
+        let written = write();
+        if written.is_ok() && !wanted.is_empty() {
+            // Only the last change of a key: nobody may see an earlier one.
+            let kept: Vec<_> = named().filter(|(_, name, _)| wanted.contains(&name.hash)).collect();
+            for (change, name, value) in kept.into_iter().rev() {
+                if wanted.remove(&name.hash) && matches!(change, Change::Put) {
+                    name.put_into(&mut self.cache.bucket(&name).lock(), value);
+                }
+            }
+        }
+        self.turn.fetch_add(1, Ordering::SeqCst);
+        written
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::clock::Timestamp;
+    use crate::protocol::TxnId;
+    use crate::sim::rng::Rng;
+
+    fn version(number: u64, length: Option<usize>) -> Vec<u8> {
+        let (mut version, value) = (Vec::new(), length.map(|length| vec![7; length]));
+        VersionHead::single(Timestamp(number), TxnId(1), value.is_none()).encode_to(value.as_deref(), &mut version);
+        version
+    }
+
+    fn get(rows: &CachedRows, (family, key): (Family, u8), read: impl FnOnce() -> Option<Vec<u8>>) -> Option<Vec<u8>> {
+        let mut value = None;
+        let exists = rows.get(family, &[key], &mut |found| value = Some(found.to_vec()), || Ok(read())).unwrap();
+        assert_eq!(exists, value.is_some());
+        value
+    }
+
+    fn put(rows: &CachedRows, (family, key): (Family, u8), value: &[u8], meanwhile: impl FnOnce()) {
+        let mut batch = Batch::default();
+        batch.put(family, [key], value);
+        let write = || {
+            meanwhile();
+            Ok(())
+        };
+        rows.around(&batch, write).unwrap();
+    }
+
+    #[test]
+    fn a_row_that_was_read_follows_its_writes_until_it_is_deleted() {
+        let (rows, row) = (CachedRows::new(&Arc::new(RowCache::new(4096))), (Family::Rows, 1));
+        let [one, two] = [1, 2].map(|number| version(number, Some(5)));
+        put(&rows, row, &one, || ());
+        assert_eq!(get(&rows, row, || None), None, "what is only written pushes nothing out");
+        get(&rows, row, || Some(one));
+        put(&rows, row, &two, || assert_eq!(get(&rows, row, || None), None));
+        assert_eq!(get(&rows, row, || None), Some(two));
+        put(&rows, row, &version(3, None), || ());
+        assert_eq!(get(&rows, row, || None), None);
+    }
+
+    #[test]
+    fn what_was_read_beside_a_write_is_not_kept() {
+        let (rows, row) = (CachedRows::new(&Arc::new(RowCache::new(4096))), (Family::Rows, 1));
+        let [one, two, three] = [1, 2, 3].map(|number| version(number, Some(5)));
+        put(&rows, row, &two, || drop(get(&rows, row, || Some(one))));
+        assert_eq!(get(&rows, row, || None), None);
+        get(&rows, row, || {
+            put(&rows, row, &three, || ());
+            Some(two)
+        });
+        assert_eq!(get(&rows, row, || None), None);
+    }
+
+    #[test]
+    fn stores_that_share_a_small_cache_read_what_they_have_written() {
+        let bytes = |bucket: &Bucket| bucket.iter().flatten().map(|entry| entry.bytes.len()).sum::<usize>();
+        let (rng, cache, mut misses) = (Rng::new(1), Arc::new(RowCache::new(4096)), 0);
+        let mut stores = [(); 2].map(|()| (CachedRows::new(&cache), BTreeMap::new()));
+        let any_key = || (*rng.pick(&[Family::Rows, Family::Prepared]), rng.below(8) as u8);
+        for _ in 0..20_000 {
+            let ((rows, stored), mut batch) = (&mut stores[rng.below(2)], Batch::default());
+            for (family, key) in std::iter::repeat_with(any_key).take(rng.below(4)) {
+                if rng.chance(1) {
+                    batch.delete_range(family, [0], [key]);
+                    stored.retain(|name, _| !((family, 0)..(family, key)).contains(name));
+                } else if rng.chance(10) {
+                    batch.delete(family, [key]);
+                    stored.remove(&(family, key));
+                } else {
+                    let value = version(rng.next(), Some(*rng.pick(&[0, 10, 50, 100, 900, BUCKET_BYTES])));
+                    batch.put(family, [key], &value);
+                    stored.insert((family, key), value);
+                }
+            }
+            rows.around(&batch, || Ok(())).unwrap();
+            let key = any_key();
+            let read = || {
+                misses += 1;
+                stored.get(&key).cloned()
+            };
+            assert_eq!(get(rows, key, read).as_ref(), stored.get(&key));
+            assert!(cache.buckets.iter().all(|bucket| bytes(&bucket.lock()) <= BUCKET_BYTES));
+        }
+        assert!(misses < 18_000, "{misses} misses");
+    }
+}
