@@ -89,7 +89,7 @@ pub(crate) async fn keep(shared: Arc<Shared>, mut in_doubt: mpsc::UnboundedRecei
     let mut work: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
     let mut beat = tokio::time::interval(shared.config.heartbeat);
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut all_at = Instant::now();
+    let (mut all_at, mut rests) = (Instant::now(), false);
     loop {
         tokio::select! {
             biased;
@@ -106,6 +106,14 @@ pub(crate) async fn keep(shared: Arc<Shared>, mut in_doubt: mpsc::UnboundedRecei
                         work.push(Box::pin(sign_of_life(Arc::clone(&shared), link)));
                     }
                 }
+                rests = !shared.links().iter().any(|link| link.held());
+                if rests {
+                    beat.reset_at(all_at);
+                }
+            }
+            () = shared.first_hold.notified(), if rests => {
+                rests = false;
+                beat.reset();
             }
         }
     }

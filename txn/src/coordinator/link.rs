@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::ids::Unfinished;
@@ -22,6 +22,8 @@ pub(crate) struct SetLink {
     term: AtomicU64,
     /// Transactions that hold locks there.
     holds: AtomicUsize,
+    /// Told whenever there was none before.
+    first_hold: Arc<Notify>,
     /// A sign of life is on its way.
     pub(crate) beating: AtomicBool,
     /// It did not answer when it was to be frozen; cleared when a leader of it answers anything.
@@ -58,11 +60,12 @@ pub(crate) enum News {
 }
 
 impl SetLink {
-    pub(crate) fn new(set: SetId, jobs: mpsc::UnboundedSender<Job>) -> Self {
+    pub(crate) fn new(set: SetId, jobs: mpsc::UnboundedSender<Job>, first_hold: Arc<Notify>) -> Self {
         SetLink {
             set,
             term: AtomicU64::new(0),
             holds: AtomicUsize::new(0),
+            first_hold,
             beating: AtomicBool::new(false),
             suspect: AtomicBool::new(false),
             down: AtomicBool::new(false),
@@ -118,7 +121,9 @@ pub(crate) struct Hold(Arc<SetLink>);
 
 impl Hold {
     pub(crate) fn new(link: &Arc<SetLink>) -> Self {
-        link.holds.fetch_add(1, Ordering::AcqRel);
+        if link.holds.fetch_add(1, Ordering::AcqRel) == 0 {
+            link.first_hold.notify_one();
+        }
         Hold(Arc::clone(link))
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -33,12 +33,14 @@ pub(crate) struct Shared {
     pub(crate) ids: Arc<Ids>,
     pub(crate) open: OpenSnapshots,
     links: RwLock<BTreeMap<SetId, Arc<SetLink>>>,
+    /// A set has come to need frequent signs of life.
+    pub(crate) first_hold: Arc<Notify>,
     tasks: Mutex<JoinSet<()>>,
     /// Commits whose outcome has to be found out in the background.
     pub(crate) in_doubt: mpsc::UnboundedSender<background::InDoubt>,
     /// Sessions that want a cut.
     pub(crate) cuts: mpsc::UnboundedSender<cut::Wanted>,
-    /// The highest timestamp of a commit that was acknowledged here.
+    /// The highest timestamp of a commit that was acknowledged here, or of a prepare that ended over a duplicate.
     pub(crate) acknowledged: AtomicU64,
     violations: AtomicU64,
 }
@@ -88,6 +90,7 @@ impl Shared {
             ids,
             open: OpenSnapshots::default(),
             links: RwLock::new(BTreeMap::new()),
+            first_hold: Arc::default(),
             tasks: Mutex::new(JoinSet::new()),
             in_doubt,
             cuts,
@@ -116,7 +119,7 @@ impl Shared {
             return Arc::clone(link);
         }
         let (jobs, queue) = mpsc::unbounded_channel();
-        let link = Arc::new(SetLink::new(set, jobs));
+        let link = Arc::new(SetLink::new(set, jobs, Arc::clone(&self.first_hold)));
         links.insert(set, Arc::clone(&link));
         let with = || (Arc::clone(self), Arc::clone(&link));
         let (shared, own) = with();
