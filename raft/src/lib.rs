@@ -63,8 +63,8 @@ pub fn fatal(why: &str) -> ! {
 
 /// Work that must not stop half way while the rest of the process goes on: a panic in it ends the process.
 pub fn vital<T>(what: &'static str, work: impl Future<Output = T>) -> impl Future<Output = T> {
-    let work = AssertUnwindSafe(work).catch_unwind();
-    async move { work.await.unwrap_or_else(|_| fatal(what)) }
+    // An async block would hold the work twice, and copy it.
+    AssertUnwindSafe(work).catch_unwind().map(move |ended| ended.unwrap_or_else(|_| fatal(what)))
 }
 
 /// Ends the process if the thread that holds it panics: what it does must not stop half way while the rest goes on.

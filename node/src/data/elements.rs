@@ -5,7 +5,7 @@
 
 mod life;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -64,7 +64,7 @@ pub struct Elements {
     surroundings: Surroundings,
     sets: std::sync::OnceLock<SetsOf>,
     entries: Mutex<BTreeMap<ElementNumber, Arc<Entry>>>,
-    serving: RwLock<HashMap<(u32, SetId), Arc<Element>>>,
+    serving: RwLock<BTreeMap<(u32, SetId), Arc<Element>>>,
     /// When management last had no newer orders than those taken here.
     confirmed: Mutex<Option<Instant>>,
     changed: watch::Sender<u64>,

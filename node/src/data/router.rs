@@ -3,13 +3,14 @@
 //! Any member of a set may be asked, if need be by way of a third instance: it answers with the leader it knows. What changes something is sent to one element only and is not
 //! repeated once it may have arrived; looking for the leader goes on as long as nothing has.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Buf, BufMut, Bytes};
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use quorate_management::model::id_of;
@@ -55,7 +56,7 @@ pub struct Router {
     own: InstanceId,
     peers: Peers,
     elements: Weak<Elements>,
-    sets: RwLock<HashMap<SetId, Members>>,
+    sets: RwLock<BTreeMap<SetId, Members>>,
     successions: RwLock<Vec<Succession>>,
     recovering: AtomicBool,
     disk: Arc<Disk>,
@@ -176,25 +177,21 @@ impl Router {
         self.elements.upgrade()?.serving(self.database, set)
     }
 
-    /// Whom to ask first, and the others.
-    fn candidates(&self, set: SetId) -> Vec<InstanceId> {
+    /// Whom to ask next: of those who were not asked yet the likeliest to lead.
+    fn candidate(&self, set: SetId, asked: &[InstanceId]) -> Option<InstanceId> {
         let sets = self.sets.read();
-        let Some(members) = sets.get(&set) else { return Vec::new() };
-        let hint = self.element(set).and_then(|element| element.group()?.leader_hint()).map(|(_, instance)| instance);
-        let mut candidates: Vec<_> = [members.leader, hint, members.preferred].into_iter().flatten().collect();
-        candidates.extend(&members.instances);
-        let mut seen = Vec::with_capacity(candidates.len());
-        candidates.retain(|candidate| {
-            !seen.contains(candidate) && {
-                seen.push(*candidate);
-                true
-            }
-        });
-        candidates
+        let members = sets.get(&set)?;
+        let is_new = |instance: &InstanceId| !asked.contains(instance);
+        members.leader.filter(is_new).or_else(|| {
+            let hint =
+                self.element(set).and_then(|element| element.group()?.leader_hint()).map(|(_, instance)| instance);
+            hint.iter().chain(&members.preferred).chain(&members.instances).copied().find(is_new)
+        })
     }
 
     fn note_leader(&self, set: SetId, leader: Option<InstanceId>) {
-        if let Some(members) = self.sets.write().get_mut(&set) {
+        let is_news = self.sets.read().get(&set).is_some_and(|members| members.leader != leader);
+        if is_news && let Some(members) = self.sets.write().get_mut(&set) {
             members.leader = leader.filter(|leader| members.instances.contains(leader));
         }
     }
@@ -202,21 +199,21 @@ impl Router {
     async fn ask(&self, to: InstanceId, set: SetId, request: &Request) -> Result<Response, Miss> {
         if to == self.own {
             let element = self.element(set).ok_or(Miss::Elsewhere)?;
-            let serving = element.serve(request.clone());
+            let serving = vital(SERVING, element.serve(request.clone())).boxed();
             if matches!(
                 request.operation,
                 Operation::Heartbeat | Operation::Snapshot { .. } | Operation::Read { .. } | Operation::ReadCut { .. }
             ) {
-                return Ok(vital(SERVING, serving).await);
+                return Ok(serving.await);
             }
             // Driven to its end even if whoever asked has gone: the messages of a transaction are executed only once.
             if is_brief(&request.operation) {
-                return Ok(ToItsEnd::new(vital(SERVING, serving)).await);
+                return Ok(ToItsEnd::new(serving).await);
             }
-            return tokio::spawn(vital(SERVING, serving)).await.map_err(|_| Miss::Lost);
+            return tokio::spawn(serving).await.map_err(|_| Miss::Lost);
         }
         let message = encode(self.database, set, request);
-        match self.peers.call_around(to, SERVICE, message).await {
+        match Box::pin(self.peers.call_around(to, SERVICE, message)).await {
             Ok(bytes) => postcard::from_bytes(&bytes).map_err(|error| {
                 tracing::error!(instance = to, set, %error, "an instance answered with something else");
                 Miss::Lost
@@ -241,16 +238,13 @@ impl Sets for Router {
     async fn call(&self, set: SetId, request: Request) -> Result<Response, CallError> {
         let begun = Instant::now();
         loop {
-            let mut candidates = self.candidates(set);
-            let (mut asked, mut unreachable) = (Vec::new(), 0);
-            while let Some(to) = candidates.iter().find(|c| !asked.contains(*c)).copied() {
+            let (mut asked, mut named, mut unreachable) = (Vec::new(), None, 0);
+            while let Some(to) = named.take().or_else(|| self.candidate(set, &asked)) {
                 asked.push(to);
                 match self.ask(to, set, &request).await {
                     Ok(Response { result: Err(Failure::NotLeader { hint }), .. }) => {
                         self.note_leader(set, None);
-                        if let Some(hint) = hint.filter(|hint| !asked.contains(hint)) {
-                            candidates.insert(0, hint);
-                        }
+                        named = hint.filter(|hint| !asked.contains(hint));
                     }
                     Ok(response) => {
                         self.note_leader(set, Some(to));

@@ -13,8 +13,8 @@ use tokio::runtime::Handle;
 pub(super) struct ToItsEnd<T: Send + 'static>(Option<BoxFuture<'static, T>>);
 
 impl<T: Send> ToItsEnd<T> {
-    pub(super) fn new(work: impl Future<Output = T> + Send + 'static) -> Self {
-        Self(Some(Box::pin(work)))
+    pub(super) fn new(work: BoxFuture<'static, T>) -> Self {
+        Self(Some(work))
     }
 }
 
@@ -46,13 +46,13 @@ mod tests {
 
     #[tokio::test]
     async fn work_that_waits_for_nothing_is_done_at_once() {
-        assert_eq!(ToItsEnd::new(async { 7 }).now_or_never(), Some(7));
+        assert_eq!(ToItsEnd::new(async { 7 }.boxed()).now_or_never(), Some(7));
     }
 
     #[tokio::test]
     async fn work_goes_on_when_its_owner_has_given_up() {
         let ((ask, asked), (answer, answered)) = (oneshot::channel(), oneshot::channel());
-        assert!(ToItsEnd::new(async { answer.send(asked.await) }).now_or_never().is_none());
+        assert!(ToItsEnd::new(async { answer.send(asked.await) }.boxed()).now_or_never().is_none());
         assert_eq!(ask.send(7), Ok(()));
         assert_eq!(answered.await, Ok(Ok(7)));
     }

@@ -12,7 +12,7 @@ mod routing;
 mod scan;
 
 use std::any::Any;
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,14 +56,14 @@ pub struct SessionTransaction {
     /// The storage id that the next new table gets, once one was asked for. Never taken back.
     next_storage_id: Option<u32>,
     /// Tables whose catalog rows were compared.
-    compared: HashSet<u32>,
+    compared: BTreeSet<u32>,
     /// Tables whose catalog rows are still to be compared: with the next read, or before the end. They stay here until they are, since a
     /// statement that is cancelled meanwhile may not be the last.
     pending: BTreeSet<u32>,
     /// Other rows that are compared with those, and the values that they should have.
     expected: Vec<(Bytes, Option<Bytes>)>,
     /// Tables whose writers it holds.
-    holding: HashSet<u32>,
+    holding: BTreeSet<u32>,
     /// The set that the transaction read first.
     read_from: Option<SetId>,
     /// A set that it has waited for in vain, and gone on without.
@@ -120,10 +120,10 @@ impl SessionTransaction {
             altered: None,
             savepoints: Vec::new(),
             next_storage_id: None,
-            compared: HashSet::new(),
+            compared: BTreeSet::new(),
             pending: BTreeSet::new(),
             expected: Vec::new(),
-            holding: HashSet::new(),
+            holding: BTreeSet::new(),
             read_from: None,
             found_down: None,
             wrote_to: Vec::new(),
@@ -186,7 +186,7 @@ impl SessionTransaction {
         self.cut = CutAt::None;
         if wanted && self.known.sets.len() > 1 && self.wrote_to.is_empty() {
             // Where there is none the transaction reads as any other.
-            self.txn.take_cut(&self.complete()).await.map_err(self.fail())?;
+            Box::pin(self.txn.take_cut(&self.complete())).await.map_err(self.fail())?;
         }
         Ok(())
     }
@@ -211,7 +211,7 @@ impl SessionTransaction {
             return Err(Error::retry("a sequence was set by another session"));
         }
         self.expected.clear();
-        self.compared.extend(std::mem::take(&mut self.pending));
+        self.compared.append(&mut self.pending);
         Ok(())
     }
 
@@ -279,7 +279,7 @@ impl SessionTransaction {
         if self.weak.as_ref().is_some_and(|weak| weak.has_adopted) {
             Box::pin(self.catch_up(&[set])).await?;
         }
-        let (set, rows) = self.get_anywhere(set, &self.pending_keys()).await?;
+        let (set, rows) = Box::pin(self.get_anywhere(set, &self.pending_keys())).await?;
         self.compare(set, rows).await
     }
 
@@ -358,6 +358,9 @@ impl Transaction for SessionTransaction {
     }
 
     fn left_out(&mut self) -> Vec<u32> {
+        if self.partial.left_out.is_empty() {
+            return Vec::new();
+        }
         // Slots of a set that was evicted have no number to be known by.
         let numbers = self.partial.left_out.drain(..).map(|set| self.database.router.number_of(set).unwrap_or(0));
         numbers.collect::<BTreeSet<_>>().into_iter().filter(|number| self.partial.told.insert(*number)).collect()
@@ -660,7 +663,7 @@ impl Transaction for SessionTransaction {
         if this.altered.is_some() {
             // The next statement of this gateway sees its own DDL without having to stumble over it. Failing to is no failure of the commit.
             let set = this.known.sets[0].0;
-            if let Err(error) = this.database.refresh_catalog(set).await {
+            if let Err(error) = Box::pin(this.database.refresh_catalog(set)).await {
                 tracing::debug!(database = this.database.name, %error, "the catalog is read again later");
             }
             if this.queues {

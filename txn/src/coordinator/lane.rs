@@ -78,7 +78,8 @@ impl Lane {
             Some(answer) => answer.await.unwrap_or(Err(TxnError::Cancelled)),
             None => {
                 let _turn = Turn(self);
-                shared.snapshot(link, want).await
+                // Boxed, or every future above this one would hold it, and copy it.
+                Box::pin(shared.snapshot(link, want)).await
             }
         }
     }

@@ -45,6 +45,12 @@ impl SessionTransaction {
             }
             _ => self.take_cut(false).await?,
         }
+        // The commonest read needs no lists.
+        if let [(Placement::Slot(slot), key)] = keys
+            && !(in_view || self.partial.allowed || self.is_closed(*slot))
+        {
+            return self.get_in(self.known.map.owner(*slot), std::slice::from_ref(key)).await;
+        }
         let mut values = vec![None; keys.len()];
         for (set, places) in self.by_set(keys, false).await? {
             let wanted: Vec<Bytes> = places.iter().map(|at| keys[*at].1.clone()).collect();

@@ -72,7 +72,7 @@ impl SessionTransaction {
         self.uses(MAP);
     }
 
-    fn is_closed(&self, slot: Slot) -> bool {
+    pub(super) fn is_closed(&self, slot: Slot) -> bool {
         self.access == Access::Open && self.known.map.closed.contains(&slot)
     }
 

@@ -107,7 +107,7 @@ impl Transaction {
             return Err(TxnError::Retry { cause: RetryCause::Newer, key: Some(key.clone()), with: row.by });
         }
         if let Some(view) = how.seen_in {
-            view.admit(set).await?;
+            Box::pin(view.admit(set)).await?;
         }
         let changed = locked().map(|(_, row)| row.changed).max().unwrap_or(Timestamp::ZERO);
         if self.snapshot.is_none() {
@@ -219,7 +219,7 @@ impl Transaction {
             let answer = tokio::select! {
                 biased;
                 answer = self.shared.ask(&self.parts[at].link, Some(txn), request(patience)) => answer,
-                error = self.shared.watch_waiting(txn, leaves_doubt), if self.options.queues => return Err(error),
+                error = async { Box::pin(self.shared.watch_waiting(txn, leaves_doubt)).await }, if self.options.queues => return Err(error),
             };
             match (answer, self.lock_limit) {
                 (Err(TxnError::Retry { cause: RetryCause::Lock, key, with }), LockLimit::Given(limit))

@@ -88,7 +88,7 @@ impl Transaction {
         if self.shared.config.breaks.validation {
             return Ok(());
         }
-        self.validate_parts(snapshot, None).await?;
+        Box::pin(self.validate_parts(snapshot, None)).await?;
         self.validated = true;
         Ok(())
     }
