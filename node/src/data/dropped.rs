@@ -84,13 +84,12 @@ impl Dropped {
             tracing::info!(database = database.name, set, storage_ids = ?due, "dropped rows were removed");
             self.dead.retain(|id, _| !due.contains(id));
         }
-        drop(replica);
         // The last two epochs are always kept, so in a database that rests the one before the last change would be for ever.
         let written = database.router.short_of_room(set).map(|_| standing.written);
         let passed = self.dead.values().copied().chain(written).filter(|since| *since <= standing.garbage).max();
-        let lacks_epochs =
-            |passed| passed > readable_from && standing.pinned.iter().filter(|at| **at >= passed).count() < 2;
-        if makes_epochs && passed.is_some_and(lacks_epochs) {
+        let lacks_epochs = passed.is_some_and(|passed| replica.lacks_epochs(passed));
+        drop(replica);
+        if makes_epochs && lacks_epochs {
             database.create_epoch().await?;
         }
         Ok(())

@@ -35,6 +35,12 @@ impl ReplicaSet {
         self.state.lock().standing()
     }
 
+    /// Whether something before a moment can still be read, and it takes more epochs to end that.
+    pub fn lacks_epochs(&self, since: Timestamp) -> bool {
+        let state = self.state.lock();
+        state.ledger.readable_from(state.garbage) < since && !state.ledger.has_last_since(since)
+    }
+
     /// The newest value that this element has of a key, and when it was committed. Nothing is proved.
     pub fn newest(&self, key: &[u8]) -> Result<Option<(Timestamp, Bytes)>, StoreError> {
         self.store.newest(key).map(|row| Some(row.committed).zip(row.value))

@@ -81,6 +81,11 @@ impl Ledger {
         self.pinned().into_iter().fold(garbage, Timestamp::min)
     }
 
+    /// Whether the epochs that are always kept are all at or above a moment. One that was marked and never completed takes no other's place.
+    pub(crate) fn has_last_since(&self, since: Timestamp) -> bool {
+        self.complete().filter(|epoch| epoch.at >= since).count() >= LAST
+    }
+
     /// The oldest epoch whose successors are asked for all the time.
     pub(crate) fn followed_from(&self) -> Option<Timestamp> {
         self.holds.values().filter(|hold| hold.followed).flat_map(|hold| &hold.epochs).min().copied()

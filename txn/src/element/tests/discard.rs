@@ -97,3 +97,17 @@ async fn the_past_is_given_up_on_request() {
     set.pass(20).await;
     assert!(set.discards(since).await);
 }
+
+#[tokio::test]
+async fn an_epoch_whose_maker_died_is_none_of_the_last_two() {
+    let set = TestSet::with_epochs(options()).await;
+    set.epoch(1).await;
+    let since = set.put(1, "catalog", "without b").await;
+    let abandoned = Epoch { number: 2, at: set.snapshot().await.0, time_ms: set.time.physical_ms(), sets: vec![1] };
+    set.about_epochs(EpochOperation::Mark(abandoned)).await;
+    set.epoch(3).await;
+    set.pass(7200).await;
+    assert!(set.element.lacks_epochs(since) && !set.discards(since).await);
+    set.epoch(4).await;
+    assert!(!set.element.lacks_epochs(since) && set.discards(since).await);
+}
