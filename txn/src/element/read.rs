@@ -25,6 +25,10 @@ use crate::traits::LocalReads;
 /// How long a request waits for the log to move when its patience says nothing about that.
 const LOG_PATIENCE: Duration = Duration::from_secs(10);
 
+/// After a rest the horizon lies in the past. A new snapshot is no older than this, half the default `garbage_age`: the threshold could pass it
+/// before its gateway has said that it is open.
+const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(5);
+
 /// The feature level from which gateways know [`UNSETTLED`].
 const LEVEL_OF_UNSETTLED: u32 = 2;
 
@@ -177,6 +181,9 @@ impl ReplicaSet {
         let snapshot = candidate.min(horizon);
         if snapshot < logged {
             return Err(Wait::Horizon(logged));
+        }
+        if snapshot < candidate.minus(SNAPSHOT_AGE_MAX) {
+            return Err(Wait::Horizon(candidate));
         }
         leader.promise(snapshot, &self.clock);
         Ok(snapshot)

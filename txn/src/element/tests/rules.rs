@@ -413,6 +413,26 @@ async fn rule_10_a_process_that_has_ended_commits_nothing_more() {
 }
 
 #[tokio::test]
+async fn rule_12_the_first_snapshot_after_a_rest_is_kept_as_long_as_any() {
+    let set = TestSet::new();
+    let rest = async |seconds| {
+        for _ in 0..seconds {
+            set.advance(1000);
+            set.settle().await;
+        }
+    };
+    set.put(1, "k", "1").await;
+    rest(30).await;
+    // So that the last entry is a horizon.
+    set.snapshot().await;
+    rest(60).await;
+    let (first, _) = set.snapshot().await;
+    set.put(2, "k", "2").await;
+    rest(4).await;
+    assert_eq!(set.get_at(first, "k").await, Ok(Some(b("1"))));
+}
+
+#[tokio::test]
 async fn rule_12_reads_and_validations_below_the_threshold_are_refused() {
     let set = TestSet::new();
     set.put(1, "k", "1").await;
