@@ -287,10 +287,14 @@ impl Group {
     }
 
     /// Has the follower on `instance` hear without delay that entries up to `index` are committed: somebody there is about to wait for them.
-    /// Otherwise one that [may lag](StateMachine::may_lag) hears of it with the next heartbeat, or with an append: with the next one for a while after this call,
-    /// whose `index` may be 0 for that.
+    /// Otherwise one that [may lag](StateMachine::may_lag) hears of it with the next heartbeat, or with some append.
     pub fn tell_committed(&self, instance: InstanceId, index: u64) {
         self.inner.demands.of(instance).raise(index);
+    }
+
+    /// Has the follower on `instance` hear of commits with every append for a while: somebody there may soon read from it.
+    pub fn keep_informed(&self, instance: InstanceId) {
+        self.inner.demands.of(instance).note_use();
     }
 
     /// Index of the last entry applied here, with changes.

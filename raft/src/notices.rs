@@ -48,8 +48,12 @@ pub(crate) struct Demand {
 }
 
 impl Demand {
-    pub(crate) fn raise(&self, index: u64) {
+    pub(crate) fn note_use(&self) {
         self.is_used.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn raise(&self, index: u64) {
+        self.note_use();
         if self.index.fetch_max(index, Ordering::SeqCst) < index {
             self.sender.wake();
         }

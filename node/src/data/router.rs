@@ -384,8 +384,11 @@ async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String>
     if let Some(asker) = asker
         && let Some(group) = element.group()
     {
-        // Also if it waits for nothing: its next statement may begin at that element, and loses if that is behind (rule 27).
-        group.tell_committed(asker, wanted.filter(|index| *index != UNSETTLED).unwrap_or(0));
+        match wanted.filter(|index| *index != UNSETTLED) {
+            Some(index) => group.tell_committed(asker, index),
+            // Its next statement may begin at that element, and loses if that is behind (rule 27).
+            None => group.keep_informed(asker),
+        }
     }
     encode_answer(response).map_err(|e| e.to_string())
 }

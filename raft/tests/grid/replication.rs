@@ -213,7 +213,7 @@ async fn a_follower_hears_of_a_commit_when_it_is_needed_there_or_with_the_next_e
         until("the follower that needs it applies it", || has(asking, number)).await;
     }
     until("an unused one is not left far behind", || has(other, 10)).await;
-    group.tell_committed(other, 0);
+    group.keep_informed(other);
     grid.propose(SET, 31).await;
     until("the next entry says it", || has(other, 30)).await;
     // Some belong to the beginning of the term.
