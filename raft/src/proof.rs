@@ -112,6 +112,20 @@ impl Claim {
     }
 }
 
+/// Peers that have not answered in time, and until when each is asked last.
+#[derive(Default)]
+struct Distrusted(HashMap<InstanceId, Instant>);
+
+impl Distrusted {
+    fn add(&mut self, instances: impl IntoIterator<Item = InstanceId>) {
+        self.0.extend(instances.into_iter().map(|instance| (instance, Instant::now() + DISTRUST)));
+    }
+
+    fn has(&self, instance: InstanceId, now: Instant) -> bool {
+        self.0.get(&instance).is_some_and(|until| now < *until)
+    }
+}
+
 /// Obtains proofs.
 #[derive(Clone)]
 pub(crate) struct Prover {
@@ -159,18 +173,17 @@ async fn run(peers: Peers, mut waiting: mpsc::UnboundedReceiver<Claim>) {
     let mut round = FuturesUnordered::new();
     let mut slow: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
     let mut claims = Vec::new();
-    let mut distrusted: HashMap<InstanceId, Instant> = HashMap::new();
+    let mut distrusted = Distrusted::default();
     loop {
         tokio::select! {
             taken = waiting.recv_many(&mut claims, 4096), if round.is_empty() => {
                 if taken == 0 {
                     return;
                 }
-                distrusted.retain(|_, since| since.elapsed() < DISTRUST);
                 round.push(usual(Round::start(&peers, Class::Consensus, claims.drain(..), &distrusted)));
             }
             Some((silent, rest)) = round.next() => {
-                distrusted.extend(silent.into_iter().map(|instance| (instance, Instant::now())));
+                distrusted.add(silent);
                 slow.extend(rest);
             }
             Some(()) = slow.next() => {}
@@ -185,7 +198,7 @@ async fn run_nearby(
     mut waiting: mpsc::UnboundedReceiver<Claim>,
     consensus: mpsc::UnboundedSender<Claim>,
 ) {
-    let mut distrusted: HashMap<InstanceId, Instant> = HashMap::new();
+    let mut distrusted = Distrusted::default();
     let mut failed_at: Option<Instant> = None;
     // If consensus has ended, the callers are told so by the drop.
     let leave = |claim| drop(consensus.send(claim));
@@ -206,14 +219,13 @@ async fn run_nearby(
                 () = &mut look => {}
                 () = tokio::task::yield_now() => {}
             }
-            distrusted.retain(|_, since| since.elapsed() < DISTRUST);
             let claims = std::iter::successors(Some(first), |_| waiting.try_recv().ok());
             let mut round = Round::start(&peers, Class::Bulk, claims, &distrusted);
             let asked = round.awaited.clone();
             drop(tokio::time::timeout(ANSWER_USUAL, round.collect()).await);
             for Open { claim, yes } in round.open.into_iter().flatten() {
                 let missed = claim.voters.electorate().filter(|(voter, at)| asked.contains(at) && !yes.contains(voter));
-                distrusted.extend(missed.map(|(_, instance)| (instance, Instant::now())));
+                distrusted.add(missed.map(|(_, instance)| instance));
                 failed_at = Some(Instant::now());
                 leave(claim);
             }
@@ -260,12 +272,7 @@ struct Round {
 }
 
 impl Round {
-    fn start(
-        peers: &Peers,
-        class: Class,
-        claims: impl Iterator<Item = Claim>,
-        distrusted: &HashMap<InstanceId, Instant>,
-    ) -> Self {
+    fn start(peers: &Peers, class: Class, claims: impl Iterator<Item = Claim>, distrusted: &Distrusted) -> Self {
         let mut distinct: Vec<Claim> = Vec::new();
         for mut claim in claims {
             match distinct.iter_mut().find(|known| known.is_same(&claim)) {
@@ -273,7 +280,7 @@ impl Round {
                 None => distinct.push(claim),
             }
         }
-        let this = peers.identity().instance;
+        let (this, now) = (peers.identity().instance, Instant::now());
         let mut open = Vec::with_capacity(distinct.len());
         let mut first: HashMap<InstanceId, (Places, Vec<Question>)> = HashMap::new();
         let mut others = first.clone();
@@ -287,7 +294,7 @@ impl Round {
                 let mut voters: Vec<_> =
                     claim.voters.electorate().filter(|(voter, _)| *voter != claim.leader).collect();
                 // Each instance begins with the one behind itself, so that they are all asked equally often.
-                voters.sort_by_key(|(_, at)| (distrusted.contains_key(at), *at < this, *at));
+                voters.sort_by_key(|(_, at)| (distrusted.has(*at, now), *at < this, *at));
                 let mut hoped = BTreeSet::from([claim.leader]);
                 for (voter, instance) in voters {
                     let asked = if claim.voters.is_quorum(&hoped) { &mut others } else { &mut first };
