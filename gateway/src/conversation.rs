@@ -19,7 +19,7 @@ use crate::message::{self, Formats, Frame, violation};
 use crate::metrics::{Metrics, Slow};
 use crate::registry::Member;
 use crate::reply::{self, Severity};
-use crate::values;
+use crate::{bunching, values};
 
 /// How long ReadyForQuery waits for notifications that are known of.
 const NOTIFICATIONS_PATIENCE: Duration = Duration::from_millis(300);
@@ -60,11 +60,13 @@ pub struct Conversation {
     pub(crate) portals: Portals,
     member: Arc<Member>,
     metrics: Arc<Metrics>,
-    pub(crate) pace: Arc<Pace>,
+    pace: Arc<Pace>,
     /// An error was sent: skip to the next Sync.
     skipping: bool,
     /// ReadyForQuery was the last that the client was told: it is its turn.
     idle: bool,
+    /// There was a query since the ReadyForQuery before that.
+    has_queried: bool,
 }
 
 impl Conversation {
@@ -77,7 +79,17 @@ impl Conversation {
         pace: Arc<Pace>,
     ) -> Conversation {
         io.flush_wanted = true;
-        Conversation { io, session, portals: Portals::default(), member, metrics, pace, skipping: false, idle: true }
+        Conversation {
+            io,
+            session,
+            portals: Portals::default(),
+            member,
+            metrics,
+            pace,
+            skipping: false,
+            idle: true,
+            has_queried: false,
+        }
     }
 
     /// Runs the session to its end. `farewell` bounds the time for the last message.
@@ -134,6 +146,9 @@ impl Conversation {
     async fn next(&mut self) -> Result<Frame, Close> {
         self.io.keep_alive(self.session.keep_alive())?;
         let in_transaction = self.session.status() != TransactionStatus::Idle;
+        if self.idle && std::mem::take(&mut self.has_queried) && !in_transaction && !self.io.has_input() {
+            bunching::let_others_run(Instant::now()).await;
+        }
         let Some(limit) = self.session.idle_timeout().filter(|_| self.idle) else { return self.message().await };
         // A client that is still taking its results is not idle.
         self.io.flush().await?;
@@ -244,6 +259,12 @@ impl Conversation {
         Ok(())
     }
 
+    /// A query begins, or goes on.
+    pub(crate) fn begin_query(&mut self) {
+        self.has_queried = true;
+        self.pace.begin_query();
+    }
+
     /// Sends the error that a message ended with, if any; false then.
     async fn settle(&mut self, result: Result<(), Trouble>) -> Result<bool, Close> {
         self.pace.end_query().await;
@@ -294,7 +315,7 @@ impl Conversation {
                 self.settle_portals().await?;
             }
             if script.next_is_query() {
-                self.pace.begin_query();
+                self.begin_query();
             }
             let Some(execution) = self.io.drive(script.next(&mut self.session)).await? else { return Ok(()) };
             match execution {

@@ -198,7 +198,7 @@ impl Conversation {
         let state = std::mem::replace(&mut portal.state, PortalState::Spent);
         // Exclusive, since a shared reference may cross an await only if rows under way could be shared between threads.
         if portal.statement.is_query() {
-            self.pace.begin_query();
+            self.begin_query();
         }
         portal.state = self.run_portal(name, &mut portal, state, limit).await?;
         self.portals.put(name, portal);

@@ -123,6 +123,11 @@ impl Io {
         }
     }
 
+    /// The client has sent more without waiting for answers.
+    pub(crate) fn has_input(&self) -> bool {
+        !self.input.is_empty()
+    }
+
     /// A Sync has been received already and is next.
     pub fn sync_follows(&self) -> bool {
         message::sync_follows(&self.input)

@@ -5,7 +5,7 @@
 //! - `authentication` finds out who a client is, with `scram`; `openings` bounds those of whom that is not known yet; `operators` lends it to `quorate-admin`
 //! - [`io`] holds a socket with its buffers: one write per answer, backpressure, hanging up
 //! - [`conversation`] is the life of a session: simple queries, errors, ReadyForQuery; `extended` adds Parse to Sync with portals, `copy` COPY
-//! - `giving_way` charges a session for its work, and keeps its long queries out of the way of others
+//! - `giving_way` charges a session for its work, and keeps its long queries out of the way of others; `bunching` runs short ones back to back
 //! - [`registry`] knows the sessions: cancel requests, limits, disconnecting
 //!
 //! Nothing here decides about SQL: the gateway decodes, calls the session and encodes.
@@ -36,6 +36,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 mod authentication;
+mod bunching;
 pub mod conversation;
 mod copy;
 mod extended;
