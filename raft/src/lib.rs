@@ -41,7 +41,7 @@ pub use group::{COMMAND_BYTES_MAX, Group, GroupOptions, Lost, NOT_TAKEN, QUORUM_
 pub use host::{RaftHost, RaftTimes};
 pub use machine::{Committed, MachineFailed, StateMachine};
 pub use network::FIRST_FREE_SERVICE;
-pub use pulse::beat;
+pub use pulse::{CALM, beat};
 pub use revival::{Unapplied, first_state};
 pub use snapshot::{Copies, FREE_LEAST};
 pub use types::{ElementId, GroupId, InstanceId, Member};

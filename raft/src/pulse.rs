@@ -5,7 +5,7 @@
 //! and a follower's timer runs again once one of them is missing, which is before an election can be due.
 
 use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
@@ -14,12 +14,19 @@ use tokio::time::{Instant, Sleep};
 
 use crate::group::{Inner, RaftHandle};
 
-/// Sleeps until the next multiple of `period`, counted from one moment for the whole process.
+/// The period of what an instance looks at while nothing happens: two heartbeats by default, so that it is awake then anyway.
+pub const CALM: Duration = Duration::from_millis(300);
+
+/// Sleeps until the next multiple of `period` since 1970, so that instances whose clocks agree hear from each other while they are awake anyway.
+/// The date is read once: a clock that is wrong, or is set later, changes no interval.
 pub fn beat(period: Duration) -> Sleep {
-    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let (origin, now) = (*ORIGIN, Instant::now());
-    let past = Duration::from_nanos_u128(now.duration_since(origin).as_nanos() % period.as_nanos());
-    tokio::time::sleep_until(now + period - past)
+    static ORIGIN: LazyLock<(Instant, Duration)> =
+        LazyLock::new(|| (Instant::now(), UNIX_EPOCH.elapsed().unwrap_or_default()));
+    tokio::time::sleep_until(next_multiple(period, *ORIGIN, Instant::now()))
+}
+
+fn next_multiple(period: Duration, (origin, date): (Instant, Duration), now: Instant) -> Instant {
+    now + period - Duration::from_nanos_u128((date + now.duration_since(origin)).as_nanos() % period.as_nanos())
 }
 
 /// Sends the heartbeats of an element while it leads, and has openraft look at the time while it hears no leader.
@@ -62,6 +69,14 @@ impl Timer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn instances_that_were_started_at_different_times_wake_together() {
+        let (start, date, ms) = (Instant::now(), CALM * 1_000_000, Duration::from_millis);
+        for later in [ms(0), ms(77), ms(512)] {
+            assert_eq!(next_multiple(CALM, (start + later, date + later), start + CALM * 5 / 2), start + CALM * 3);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn those_who_begin_to_wait_at_different_times_wake_together() {

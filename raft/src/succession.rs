@@ -16,7 +16,7 @@ use crate::types::{ElementId, InstanceId};
 const SUCCESSION_MAX: Duration = Duration::from_secs(1);
 
 /// How often an instance that nobody calls asks whether anybody can.
-const LONELY_LOOK: Duration = Duration::from_secs(1);
+const LONELY_LOOK: Duration = crate::CALM.saturating_mul(3);
 
 /// After so many answers that nobody can, it gives up leading. Connections that broke are made again much sooner.
 const LONELY_MAX: u32 = 3;

@@ -78,7 +78,7 @@ impl Duties {
         due(&mut self.warned_at, WARN_INTERVAL)
     }
 
-    /// Does what is due. Called every 50 ms, or 250 while the element rests. Management had no newer order at the time `confirmed`.
+    /// Does what is due. Called every 50 ms, or 300 while the element rests. Management had no newer order at the time `confirmed`.
     pub(super) async fn perform(
         &mut self,
         element: &Arc<Element>,

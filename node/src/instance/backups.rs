@@ -25,7 +25,7 @@ use crate::management::group::{ManagementGroup, now_ms};
 use crate::management::seat::Seat;
 
 /// Between two looks at the model; and the first pause after a failure.
-const LOOK: Duration = Duration::from_millis(250);
+const LOOK: Duration = quorate_raft::CALM;
 /// The longest pause after a failure.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Between the beginnings of two continuous backups, at least.

@@ -25,7 +25,7 @@ use crate::management::group::{ManagementGroup, now_ms};
 use crate::management::seat::Seat;
 
 /// Between two looks at the model, and two attempts at a goal.
-const LOOK: Duration = Duration::from_millis(250);
+const LOOK: Duration = quorate_raft::CALM;
 
 /// Outcomes are released so many times within their retention.
 const RELEASES: u32 = 10;

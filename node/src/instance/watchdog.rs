@@ -15,10 +15,10 @@ use tokio::runtime::Handle;
 pub const SERVING_THREADS: &str = "sql";
 
 /// Length of a turn.
-const TURN: Duration = Duration::from_millis(500);
+const TURN: Duration = quorate_raft::CALM.saturating_mul(2);
 
 /// So many turns without anything done are a standstill: 10 s, where a loaded machine needs a tenth of a second.
-const TURNS_MAX: u32 = 20;
+const TURNS_MAX: u32 = 17;
 
 /// Watches the runtime that serves; to be run on the other one.
 pub async fn watch(serving: Handle) {

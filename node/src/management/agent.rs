@@ -30,7 +30,7 @@ use crate::instance::disk::Room;
 pub const SERVICE: u8 = FIRST_FREE_SERVICE + 1;
 
 /// Between two reports without news.
-const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+const REPORT_INTERVAL: Duration = quorate_raft::CALM;
 
 /// How long one report waits for its answer: less than the time for which an instance may be silent, so that a new active instance hears from all
 /// in time when the old one hangs.

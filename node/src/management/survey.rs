@@ -32,7 +32,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 const START_MAX: Duration = Duration::from_secs(1);
 
 /// Between two looks for a newer state, and how many instances are asked in each.
-const LOOK: Duration = Duration::from_millis(500);
+const LOOK: Duration = quorate_raft::CALM.saturating_mul(2);
 const ASKED_AT_ONCE: usize = 8;
 
 /// A connection that failed is tried again within this time: an instance that has just come back is not to be taken for lost.

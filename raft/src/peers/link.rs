@@ -27,7 +27,7 @@ const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_LAST: Duration = Duration::from_millis(250);
 /// The longest pause when a peer is there and one of us refuses the other: that takes an operator to change.
 const RETRY_REFUSED: Duration = Duration::from_secs(1);
-const PING_INTERVAL: Duration = Duration::from_millis(500);
+const PING_INTERVAL: Duration = crate::CALM.saturating_mul(2);
 
 /// Calls that wait for their answers. Frames are queued, and calls ended, under its lock: so a call that was told that it was
 /// not sent is never sent later.

@@ -26,8 +26,10 @@ pub(crate) const SERVICE: ServiceId = 8;
 /// The feature level from which marks are sent.
 pub(super) const LEVEL: u32 = 2;
 
-/// Between two rounds of telling.
-const ROUND: Duration = Duration::from_millis(250);
+/// Between two rounds of telling, which by default share their writes with heartbeats.
+const ROUND: Duration = Duration::from_millis(150);
+/// How long a round waits for its answers.
+const ANSWER_MAX: Duration = Duration::from_millis(250);
 
 /// How much one start of an instance had in its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -123,7 +125,7 @@ pub(crate) async fn spread(peers: Peers, fellows: impl Fn() -> BTreeSet<Instance
         let tell = async |other| {
             let told = peers.send(other, Class::Consensus, SERVICE, codec::to_bytes(&mark));
             // Whoever misses it is told again.
-            matches!(tokio::time::timeout(ROUND, told).await, Ok(Ok(_))).then_some((other, mark))
+            matches!(tokio::time::timeout(ANSWER_MAX, told).await, Ok(Ok(_))).then_some((other, mark))
         };
         let told = join_all(others.filter(|other| confirmed.get(other) != Some(&mark)).map(tell)).await;
         confirmed.extend(told.into_iter().flatten());

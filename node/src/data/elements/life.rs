@@ -24,7 +24,7 @@ use crate::files::may_exist;
 const TICK: Duration = Duration::from_millis(50);
 
 /// And how often while it rests: well within the time by which a leader keeps its horizon ahead, and for which a transaction may be in doubt.
-const RESTING_TICK: Duration = Duration::from_millis(250);
+const RESTING_TICK: Duration = quorate_raft::CALM;
 
 /// How long each founder gives the one before it to found their group.
 const FOUNDING_TURN: Duration = Duration::from_secs(2);

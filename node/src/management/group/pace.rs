@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::LOOK;
 
 /// Between two looks while nothing happens.
-const CALM_LOOK: Duration = Duration::from_millis(250);
+const CALM_LOOK: Duration = quorate_raft::CALM;
 
 /// For so long after an event what follows from it is looked for.
 const ALERT: Duration = Duration::from_secs(2);
