@@ -8,11 +8,15 @@ use quorate_sql::error::Error;
 use quorate_sql::exec::relational::NoEngine;
 use quorate_sql::exec::{Build, IndexReport};
 use quorate_sql::session::{Environment, Session};
+use quorate_txn::clock::Timestamp;
+use quorate_txn::protocol::SetId;
 
 use super::database::{Access, Database, Inner};
 
 /// A build that has not moved between two looks is gone on with. If its session was only held up, it is left to that again.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// How long the sets may take to say that no look is needed.
+const ANSWER_MAX: Duration = Duration::from_millis(500);
 
 pub(super) fn own_session(database: &Arc<Inner>, access: Access) -> Result<Session, Error> {
     let environment = Environment {
@@ -36,16 +40,32 @@ pub(super) async fn verify(database: &Arc<Inner>) -> Result<Vec<IndexReport>, Er
 
 /// Never ends.
 pub(super) async fn keep_building(database: Arc<Inner>) {
-    let mut seen = Vec::new();
+    let (mut seen, mut looked_after) = (Vec::new(), None);
     loop {
         // Instances look at different times, so that mostly one goes on and the others see it move.
         tokio::time::sleep(LOOK_EVERY.mul_f64(1.0 + rand::random::<f64>() / 2.0)).await;
-        if database.works_at_level_2()
-            && let Err(error) = look(&database, &mut seen).await
-        {
-            tracing::debug!(database = database.name, %error, "builds of indexes are looked at again later");
+        if !database.works_at_level_2() {
+            continue;
+        }
+        // A leader that is read keeps its horizon ahead through the log, so a database that is looked at would never rest.
+        let written = last_writes(&database).await;
+        if written.is_some() && written == looked_after && seen.is_empty() {
+            continue;
+        }
+        match look(&database, &mut seen).await {
+            Ok(()) => looked_after = written,
+            Err(error) => {
+                tracing::debug!(database = database.name, %error, "builds of indexes are looked at again later");
+            }
         }
     }
+}
+
+/// When each set was last written; `None` unless all say so soon.
+async fn last_writes(database: &Inner) -> Option<Vec<(SetId, Timestamp)>> {
+    let sets: Vec<SetId> = database.starting_point().await.sets_from(0).collect();
+    let standings = tokio::time::timeout(ANSWER_MAX, database.coordinator.standings(&sets)).await.ok()?.ok()?;
+    Some(sets.into_iter().zip(standings.iter().map(|standing| standing.written)).collect())
 }
 
 async fn look(database: &Arc<Inner>, seen: &mut Vec<Build>) -> Result<(), Error> {

@@ -14,8 +14,8 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-const LOG_EVERY: Duration = Duration::from_secs(2);
+const LOOK_EVERY: Duration = quorate_raft::CALM;
+const LOG_EVERY: Duration = quorate_raft::CALM.saturating_mul(6);
 
 /// The reserve unless one is configured, or a quarter of the file system is less.
 const RESERVE: u64 = 1 << 30;
@@ -124,9 +124,14 @@ impl Disk {
         }
     }
 
-    /// Gives the room of what is purged from the log back while the disk runs out, until `stop`; then the log is not in use any more.
-    pub(super) async fn keep_log_small(self: Arc<Self>, log: Arc<LogStore>, stop: CancellationToken) {
+    /// Gives the room of what is purged from the log back while the disk runs out, and probes a log that rests, until `stop`;
+    /// then the log is not in use any more.
+    pub(super) async fn tend_log(self: Arc<Self>, log: Arc<LogStore>, stop: CancellationToken) {
+        let mut syncs = log.syncs();
         while stop.run_until_cancelled(quorate_raft::beat(LOG_EVERY)).await.is_some() {
+            if std::mem::replace(&mut syncs, log.syncs()) == syncs {
+                log.probe();
+            }
             if self.room() > Room::Ample
                 && let Some(_turn) = stop.run_until_cancelled(self.compacting.lock()).await
             {

@@ -405,7 +405,7 @@ impl Instance {
         // Before anything more is in it on which others rely.
         (identity.logs, identity.log_lengths) = (true, lengths);
         self.directory.write_identity(identity)?;
-        self.tasks.spawn(self.disk.clone().keep_log_small(log.clone(), self.stop.now.clone()));
+        self.tasks.spawn(self.disk.clone().tend_log(log.clone(), self.stop.now.clone()));
         let raft = self.start_raft(log).await?;
         let superseded = agent::end_if_superseded(self.peers.clone(), self.directory.clone());
         let stop = self.stop.now.clone();

@@ -248,6 +248,13 @@ impl LogStore {
         self.writer.add_to_next(MARKS_KEY, marks);
     }
 
+    /// Begins a write with an fsync, unless one is under way: it takes the marks of others along, and shows by [`LogStore::writing_for`] if the disk hangs.
+    pub fn probe(&self) {
+        if self.writing_for().is_none() {
+            self.writer.submit(Lane::Fast, Operation { puts: Vec::new(), deletes: Vec::new(), done: Box::new(drop) });
+        }
+    }
+
     pub(crate) fn has_leases(&self) -> bool {
         self.options.leases
     }

@@ -164,11 +164,10 @@ async fn a_start_by_mistake_costs_nothing() {
     is_cured(grid).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_disk_that_hung_or_was_full_serves_again() {
-    let mut grid = patient().await;
+/// Starts instance 3 on a disk that hangs, or is full, while the folder has a file `hangs` or `full`.
+pub(super) async fn with_ailing_disk(grid: &mut Grid) -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
-    let [library, hangs, full] = ["disk.so", "hangs", "full"].map(|name| folder.path().join(name));
+    let library = folder.path().join("disk.so");
     assert!(
         Command::new("cc")
             .args(["-shared", "-fPIC", "tests/it/ailing_disk.c", "-o"])
@@ -181,6 +180,14 @@ async fn a_disk_that_hung_or_was_full_serves_again() {
     command.env("LD_PRELOAD", library).current_dir(&folder);
     grid.instance(3).start_as(command);
     grid.settled().await;
+    folder
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_that_hung_or_was_full_serves_again() {
+    let mut grid = patient().await;
+    let folder = with_ailing_disk(&mut grid).await;
+    let [hangs, full] = ["hangs", "full"].map(|name| folder.path().join(name));
 
     grid.admin_at(1).must("mgmtActiveSwitch").await;
     fs::write(&hangs, "").unwrap();

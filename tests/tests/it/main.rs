@@ -52,6 +52,7 @@ mod pushdown;
 mod queries;
 mod recovery;
 mod refusals;
+mod rest;
 mod savepoints;
 mod schema_races;
 mod screens;
