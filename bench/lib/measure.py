@@ -79,11 +79,12 @@ class Pauses:
         self.thread.join()
 
 
-def idle_share(server, seconds=10):
-    """The share of a core that all processes of a server take without clients."""
-    before = server.cpu()
+def idle_shares(servers, seconds):
+    """For each server, the share of a core that each of its processes takes without clients. As long again is left for what follows a start."""
     time.sleep(seconds)
-    return (server.cpu() - before) / seconds
+    before = [server.tree() for server in servers]
+    time.sleep(seconds)
+    return [[(used - earlier.get(pid, 0)) / seconds for pid, used in server.tree().items()] for server, earlier in zip(servers, before)]
 
 
 def one_run(server, case, seconds, protocol, quiet):
