@@ -118,7 +118,7 @@ async fn t72_t82_t89_t90_after_a_power_cut_under_load_the_database_is_as_at_an_e
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t80_nothing_is_lost_by_kills_by_one_power_cut_after_the_other_or_back_at_durability_1() {
-    let mut grid = relaxed(Options { config: "epoch_interval = '1h'".into(), ..Options::default() }).await;
+    let mut grid = relaxed(Options { config: "epoch_interval = '8760h'".into(), ..Options::default() }).await;
     let mut acknowledged = BTreeSet::from_iter(transfers(&grid, 1, 30).await);
     (1..=3).for_each(|number| grid.kill(number));
     (1..=3).for_each(|number| grid.restart(number));

@@ -221,7 +221,7 @@ async fn t10_two_of_three_copies_are_lost_and_their_set_is_evicted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn t12_t81_t83_t85_t87_t88_a_set_fails_at_durability_0_and_all_go_back() {
     // Epochs are made when the script says so.
-    let config = "epoch_interval = '1h'\nreplica_set_timeout = '3s'".to_owned();
+    let config = "epoch_interval = '8760h'\nreplica_set_timeout = '3s'".to_owned();
     let options = Options { instances: 6, replica_sets: 2, config, power_cuts: true, ..Options::default() };
     let mut grid = Grid::start_with(Options { managers: Some(3), ..options }).await;
     follow(&mut grid, include_str!("../../screens/durability_0")).await;
