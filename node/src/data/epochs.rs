@@ -98,9 +98,15 @@ impl Inner {
         let fail = |error| self.error(error);
         for _ in 0..ATTEMPTS.0 {
             let known = self.whole_map().await?;
-            let sets: Vec<SetId> = known.sets_from(0).collect();
+            // A set that is being filled stands still for the cut, but has nothing that the epoch needs.
+            let (sets, participants) = (known.map.complete().collect::<Vec<_>>(), known.map.participants());
             // Also so that nobody is frozen while a set is down.
-            let standings = self.coordinator.standings(&sets).await.map_err(fail)?;
+            let standings = self.coordinator.standings(&participants).await.map_err(fail)?;
+            let standings: Vec<Standing> = participants
+                .iter()
+                .zip(standings)
+                .filter_map(|(set, standing)| sets.contains(set).then_some(standing))
+                .collect();
             let is_current =
                 |standing: &Standing| standing.is_unchanged() && standing.complete == standings[0].complete;
             if let Some(newest) =
@@ -110,11 +116,11 @@ impl Inner {
             }
             if self.maker.had_no_cut.load(Ordering::Relaxed) {
                 // A leader without a majority answers too, unless it has to prove that it leads.
-                let proven = sets.iter().map(|set| self.coordinator.find_epochs(*set, Selection::Newest(1)));
+                let proven = participants.iter().map(|set| self.coordinator.find_epochs(*set, Selection::Newest(1)));
                 try_join_all(proven).await.map_err(fail)?;
             }
             let mut reader = self.coordinator.begin(Options::default());
-            let is_cut = reader.take_cut(&sets).await;
+            let is_cut = reader.take_cut(&participants).await;
             self.maker.had_no_cut.store(is_cut != Ok(true), Ordering::Relaxed);
             if is_cut.map_err(fail)? {
                 if reader.get(sets[0], &[table_key(MAP)]).await.map_err(fail)?[0].as_ref() != known.rows.get(&MAP) {

@@ -184,9 +184,9 @@ impl SessionTransaction {
             CutAt::Any => true,
         };
         self.cut = CutAt::None;
-        if wanted && self.known.sets.len() > 1 && self.wrote_to.is_empty() {
+        if wanted && self.known.map.members.len() > 1 && self.wrote_to.is_empty() {
             // Where there is none the transaction reads as any other.
-            Box::pin(self.txn.take_cut(&self.complete())).await.map_err(self.fail())?;
+            Box::pin(self.txn.take_cut(&self.known.map.participants())).await.map_err(self.fail())?;
         }
         Ok(())
     }
@@ -404,6 +404,7 @@ impl Transaction for SessionTransaction {
         }
         self.take_cut(false).await?;
         let before = self.known.version;
+        // Not after a cut, which holds only for the map that it was taken by (rule 17).
         let (is_untouched, reading) = (self.is_untouched(), self.reading_set());
         let (set, _) = self.get_anywhere(reading, &[VersionRow::key()]).await?;
         let known = self.database.read_catalog(&mut self.txn, set).await?;
@@ -423,7 +424,7 @@ impl Transaction for SessionTransaction {
 
     async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
         let old = self.own_catalog();
-        let sets = self.members();
+        let sets = self.known.map.participants();
         if self.altered.is_none() {
             // While the rows of the catalog are still those that it was planned with.
             self.compare_pending().await?;

@@ -241,6 +241,31 @@ async fn t31_t32_a_distribution_ends_right_whoever_is_killed_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_epoch_needs_the_set_that_is_being_filled_and_a_query_does_not() {
+    let options = Options { instances: 2, managers: Some(1), k: 1, replica_sets: 2, ..Options::default() };
+    let mut grid = Grid::start_with(options).await;
+    fill(&grid, "t", 24_000).await;
+    grid.add_until_up(&[1]).await;
+    grid.admin().must("dbDistribute demo -bandwidth 1 -add localhost.instance3 -apply -nowait").await;
+    map(&grid, "rows are copied", |reply| reply.state == "copying rows").await;
+    grid.admin().must("dbDistribute demo -pause").await;
+    let mut session = grid.session(1);
+    let epoch = session.number("CALL epoch_create()").await.unwrap();
+
+    // It may have given the last commit its timestamp.
+    grid.kill(3);
+    assert_eq!(session.refused("CALL epoch_create()").await, "58000");
+    assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 24_000);
+
+    grid.restart(3);
+    grid.admin().must("dbDistribute demo -cancel").await;
+    map(&grid, "it is taken back", |reply| reply.goal == 0).await;
+    assert!(session.number("CALL epoch_create()").await.unwrap() > epoch);
+    assert_eq!(session.number(&format!("SELECT count(*) FROM t AS OF SYSTEM TIME {epoch}")).await.unwrap(), 24_000);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn t36_t61_t62_instances_are_added_to_the_map_replaced_and_removed() {
     let options = Options { managers: Some(1), dedicated: true, k: 1, replica_sets: 2, ..Options::default() };
     let mut grid = Grid::start_with(options).await;

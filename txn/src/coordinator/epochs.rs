@@ -47,7 +47,7 @@ impl Coordinator {
         Ok(self.ask_all(sets, &EpochOperation::Look).await?.1)
     }
 
-    /// Makes an epoch of the cut that `reader` has taken through `sets`, which are all that the database had then. `marked` is the highest number that is
+    /// Makes an epoch of the cut that `reader` has taken, in `sets`: all that were read then. `marked` is the highest number that is
     /// known to be taken. `None` if an epoch with a later cut has come first.
     pub async fn make_epoch(
         &self,

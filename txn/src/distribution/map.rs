@@ -90,6 +90,12 @@ impl Map {
         self.members.iter().filter(|(_, member)| !member.filling).map(|(set, _)| *set)
     }
 
+    /// The sets that may take part in a commit, ascending. Any of them may give it its timestamp, so a cut has to go through all (rule 17).
+    #[must_use]
+    pub fn participants(&self) -> Vec<SetId> {
+        self.members.keys().copied().collect()
+    }
+
     /// The sets that slots are moving away from.
     pub(super) fn sources(&self) -> BTreeSet<SetId> {
         self.targets.keys().map(|slot| self.owner(*slot)).collect()

@@ -107,7 +107,7 @@ impl Mover<'_> {
         let wanted = |slot: Slot| goal.slots[usize::from(slot)];
         let moving = map.slots().filter(|(slot, owner)| wanted(*slot) != *owner);
         let targets: BTreeMap<Slot, SetId> = moving.map(|(slot, _)| (slot, wanted(slot))).collect();
-        let members: Vec<SetId> = map.members.keys().copied().collect();
+        let members = map.participants();
         if map.goal < goal.version {
             next.notes.clear();
         }

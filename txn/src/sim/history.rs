@@ -53,12 +53,12 @@ impl Record {
 pub(crate) fn strictly_serializable(history: &[Record], keys: usize) -> bool {
     let counts = |t: &&Record| t.told == Told::Committed || (t.told == Told::Unknown && !t.writes.is_empty());
     let txns: Vec<&Record> = history.iter().filter(counts).collect();
-    assert!(txns.len() <= 64, "the search is exponential");
-    let must = (0..txns.len()).filter(|&i| txns[i].told == Told::Committed).fold(0u64, |m, i| m | 1 << i);
+    assert!(txns.len() <= 128, "the search is exponential");
+    let must = (0..txns.len()).filter(|&i| txns[i].told == Told::Committed).fold(0u128, |m, i| m | 1 << i);
     let end: Vec<u64> = txns.iter().map(|t| if t.told == Told::Committed { t.respond } else { u64::MAX }).collect();
     let mut seen = HashSet::new();
     // Depth first with an explicit stack: (done, state).
-    let mut stack = vec![(0u64, vec![None; keys])];
+    let mut stack = vec![(0u128, vec![None; keys])];
     while let Some((done, state)) = stack.pop() {
         if must & !done == 0 {
             return true;

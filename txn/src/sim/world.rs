@@ -108,6 +108,8 @@ pub(crate) struct Broken {
     pub(crate) single_writes: bool,
     /// Scans take all rows that a set has.
     pub(crate) strays: bool,
+    /// Cuts leave out the sets that are being filled.
+    pub(crate) narrow_cuts: bool,
     /// At durability 0 no command is synced.
     pub(crate) unsynced_marks: bool,
     /// After a power cut sets keep what they have.

@@ -126,7 +126,7 @@ impl SessionTransaction {
 
     /// To be called before a read in the view: takes a cut through all sets as its moment, if this read is one that does.
     pub(super) async fn take_view_cut(&mut self, scan: bool) -> Result<(), Error> {
-        let (sets, routing) = (self.complete(), self.known.map.routing);
+        let (sets, routing) = (self.known.map.participants(), self.known.map.routing);
         let Some(weak) = &mut self.weak else { return Ok(()) };
         if weak.sight.routing.is_some_and(|detached| detached != routing) {
             return Err(moved());

@@ -48,11 +48,6 @@ impl SessionTransaction {
         self.known.sets_from(0).collect()
     }
 
-    /// All that have the catalog.
-    pub(super) fn members(&self) -> Vec<SetId> {
-        self.known.map.members.keys().copied().collect()
-    }
-
     /// Where the catalog may be read if `set` is down: anywhere, as long as no set takes part.
     pub(super) fn instead_of(&self, set: SetId) -> Vec<SetId> {
         let is_free = self.wrote_to.is_empty() && self.read_from.is_none();
@@ -116,7 +111,7 @@ impl SessionTransaction {
 
     /// Writes a row that every set has.
     pub(super) async fn put_everywhere(&mut self, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
-        for set in self.members() {
+        for set in self.known.map.participants() {
             let is_read = !self.known.map.members[&set].filling;
             if is_read {
                 self.writes_in(set);

@@ -191,7 +191,7 @@ impl Transaction {
         Ok(Page { rows, output, resume })
     }
 
-    /// Takes a cut through these sets, which are all of the database, as the snapshot: what is read at it needs no validation,
+    /// Takes a cut through these sets, which are all that take part in commits, read or not, as the snapshot: what is read at it needs no validation,
     /// however much is written meanwhile (rule 17). For transactions that only read; to be called before anything is read. `false` if
     /// no cut can be had now, for instance because a set has no leader: then the transaction reads as any other does.
     pub async fn take_cut(&mut self, sets: &[SetId]) -> Result<bool, TxnError> {

@@ -46,7 +46,12 @@ pub(super) async fn work(grid: Arc<Grid>, gateway: usize) {
         tokio::time::sleep(rng.ms(0, pause)).await;
         let mut session = Session::begin(&grid, gateway).await;
         let done = session.anything().await;
-        session.end(done).await;
+        // A commit is most easily missed before its sets have heard of the outcome.
+        if session.end(done).await && grid.world.has(Feature::Cuts) && rng.chance(40) {
+            let mut session = Session::begin(&grid, gateway).await;
+            let done = session.only_scan().await;
+            session.end(done).await;
+        }
     }
 }
 
@@ -73,8 +78,7 @@ impl Grid {
 impl Session {
     async fn begin(grid: &Arc<Grid>, gateway: usize) -> Session {
         let (world, known) = (&grid.world, grid.known[gateway].lock().clone());
-        let members: Vec<SetId> = known.map.members.keys().copied().collect();
-        if any_ended(&world.coordinator_of(gateway).successions(), &members)
+        if any_ended(&world.coordinator_of(gateway).successions(), &known.map.participants())
             || !known.map.closed.is_empty()
             || world.rng.chance(20)
         {
@@ -113,19 +117,29 @@ impl Session {
         let world = self.grid.world.clone();
         let (rng, keys) = (&world.rng, (0..=EVERYWHERE).collect::<Vec<_>>());
         if rng.chance(20) {
-            if world.has(Feature::Cuts) {
-                self.txn.take_cut(&self.known.map.complete().collect::<Vec<_>>()).await?;
-            }
-            return self.scan().await;
+            return self.only_scan().await;
         }
         for key in rng.sample(&keys, rng.within(0, 2)) {
-            self.read_at(self.owner(key)?, key, world.has(Feature::Locks) && rng.chance(50)).await?;
+            let set = self.owner(key)?;
+            if world.has(Feature::Local) {
+                let _ = if rng.chance(60) { self.txn.begin_by_lease(set) } else { self.txn.begin_optimistically(set) };
+            }
+            self.read_at(set, key, world.has(Feature::Locks) && rng.chance(50)).await?;
             tokio::time::sleep(rng.ms(0, *rng.pick(&[0, 0, 100]))).await;
         }
         for key in rng.sample(&keys, rng.within(0, 3)) {
             self.write(key, rng.chance(85).then_some(self.number)).await?;
         }
         Ok(())
+    }
+
+    async fn only_scan(&mut self) -> Result<(), TxnError> {
+        let (world, map) = (&self.grid.world, &self.known.map);
+        if world.has(Feature::Cuts) {
+            let sets = if world.broken.narrow_cuts { map.complete().collect() } else { map.participants() };
+            self.txn.take_cut(&sets).await?;
+        }
+        self.scan().await
     }
 
     fn owner(&self, key: Key) -> Result<SetId, TxnError> {
@@ -187,7 +201,7 @@ impl Session {
     async fn write(&mut self, key: Key, value: Value) -> Result<(), TxnError> {
         let map = &self.known.map;
         let sets: Vec<SetId> = match key {
-            EVERYWHERE => map.members.keys().copied().collect(),
+            EVERYWHERE => map.participants(),
             _ => [self.owner(key)?]
                 .into_iter()
                 .chain(map.target(key as Slot).filter(|_| !self.grid.world.broken.single_writes))

@@ -374,16 +374,17 @@ fn nothing_that_was_not_declared_lost_shows_an_anomaly_while_sets_come_and_go() 
 fn every_rule_of_moves_and_losses_left_out_is_noticed() {
     use {Deed::*, Feature::*};
     type Canary = (&'static str, u64, &'static [Feature], &'static [Deed], fn(&mut Broken));
-    let canaries: [Canary; 10] = [
+    let canaries: [Canary; 11] = [
         ("16: what moves is written twice", 5, &[], &[Resize], |b| b.single_writes = true),
-        ("16: scans pass over strays", 2, &[], &[Resize], |b| b.strays = true),
+        ("16: scans pass over strays", 10, &[], &[Resize], |b| b.strays = true),
         ("16: every transaction notices a change", 1, &[], &[Resize], |b| b.mover.announce = true),
-        ("16: what is copied is read again", 2, &[], &[Resize], |b| b.mover.copy = true),
+        ("16: what is copied is read again", 4, &[], &[Resize], |b| b.mover.copy = true),
         ("16: strays go before slots come", 9, &[], &[Resize, Evict], |b| b.mover.purge = true),
         ("16: a mover reads the map too", 57, &[Slow], &[Resize], |b| b.mover.fence = true),
         ("16: a set stays until its outcomes are known", 982, &[Lossy], &[Resize], |b| b.mover.linger = true),
-        ("18: an orphan is sealed", 302, &[Lossy], &[Evict, Revive], |b| b.element.seal = true),
-        ("18: all who are left are heard", 23, &[Lossy], &[Evict], |b| b.element.all_heirs = true),
+        ("17: a cut goes through sets that are being filled", 348, &[Cuts, Slow], &[Resize], |b| b.narrow_cuts = true),
+        ("18: an orphan is sealed", 342, &[Lossy], &[Evict, Revive], |b| b.element.seal = true),
+        ("18: all who are left are heard", 366, &[Lossy], &[Evict], |b| b.element.all_heirs = true),
         ("19: commits are kept for copies that lag", 26, &[], &[Revive], |b| b.element.keep = true),
     ];
     let mut missed = Vec::new();
