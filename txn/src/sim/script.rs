@@ -460,6 +460,7 @@ fn a_script_ends_otherwise_without_its_rule() {
         ("rule09_terms", element(|b| b.validated_term = true)),
         ("rule10_forgetting", coordinator(|b| b.forget = true)),
         ("rule11_errors_are_answers", coordinator(|b| b.validation = true)),
+        ("rule11_two_duplicates", coordinator(|b| b.validation = true)),
         ("rule12_garbage", element(|b| b.garbage = true)),
         ("rule13_waiting", element(|b| b.wait_intents = true)),
         ("rule17_cut", element(|b| b.freeze = true)),

@@ -175,6 +175,7 @@ impl Transaction {
         failpoint::hit("gateway.before_prepare");
         let mut votes: Vec<Vote> = links.iter().map(|_| Vote::Pending).collect();
         let mut failed: Option<TxnError> = None;
+        let mut with_duplicates: Vec<SetId> = Vec::new();
         {
             // One for all, or two transactions could each wait for the other (rule 13).
             let sent = shared.clock.now();
@@ -209,6 +210,7 @@ impl Transaction {
                 failpoint::hit("gateway.after_first_prepare");
                 // "Exists" is an answer only if everything else that was read held too, so the other votes decide.
                 let is_answer = |e: &TxnError| matches!(e, TxnError::Duplicate { .. });
+                with_duplicates.extend(error.as_ref().is_some_and(is_answer).then_some(links[at].set));
                 failed = match (failed.take(), error) {
                     (Some(first), Some(next)) if is_answer(&first) => Some(next),
                     (first, next) => first.or(next),
@@ -257,6 +259,12 @@ impl Transaction {
                 part.link.tell(News::Outcome(outcome), &told);
                 part.hold = None;
             }
+        }
+        // The last duplicate is reported. The others' sets have kept nothing closed, and may have judged before it existed (rule 11).
+        if let (Some(TxnError::Duplicate { .. }), [others @ .., _]) = (&failed, &with_duplicates[..]) {
+            // A session that goes away meanwhile has to leave no locks there.
+            self.committing = false;
+            Box::pin(self.validate_in(others)).await?;
         }
         match (outcome, failed) {
             (Outcome::Committed(at), _) => Ok(at),

@@ -7,7 +7,7 @@ use crate::clock::Timestamp;
 use crate::coordinator::error::TxnError;
 use crate::coordinator::link::SetLink;
 use crate::coordinator::shared::{Shared, unexpected};
-use crate::protocol::{LogIndex, Operation, Patience, Recheck, Reply, Search, Span, TxnId, UNSETTLED};
+use crate::protocol::{LogIndex, Operation, Patience, Recheck, Reply, Search, SetId, Span, TxnId, UNSETTLED};
 
 /// So many spans go with one message.
 const SPANS_AT_ONCE: usize = 4096;
@@ -91,6 +91,15 @@ impl Transaction {
         Box::pin(self.validate_parts(snapshot, None)).await?;
         self.validated = true;
         Ok(())
+    }
+
+    /// Validates, with proof, what was read in these sets alone.
+    pub(super) async fn validate_in(&mut self, sets: &[SetId]) -> Result<(), TxnError> {
+        let Some(snapshot) = self.snapshot.filter(|_| !self.shared.config.breaks.validation) else { return Ok(()) };
+        let patience = self.patience(self.shared.config.lock_timeout);
+        let validation = Validation { shared: &self.shared, txn: self.txn(), snapshot, raise_to: None };
+        let parts = self.parts.iter_mut().filter(|part| sets.contains(&part.link.set));
+        try_join_all(parts.map(|part| validation.of_part(part, patience))).await.map(drop)
     }
 
     /// Moves the snapshot up if everything read so far is unchanged.
