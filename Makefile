@@ -11,6 +11,7 @@
 #   make bench-neighbours  what others notice of a million rows in one transaction          (ARGS="--rows 100000 …")
 #   make bench-instructions  instructions of one statement on the hot paths, by callgrind   (ARGS="--baseline PROGRAM")
 #   make torture  every fault of docs/testing.md for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
+#   make simulate  the simulations of transactions with many seeds: ten minutes        (RUNS=40000 FIRST=1)
 #   make soak     greedy statements on a small disk, and a million generated ones
 #   make package  a Debian package and a tar archive, for any x86-64 Linux since glibc 2.28, in dist/
 #   make build    the programs quorate, quorate-admin and quorate-torture
@@ -74,6 +75,13 @@ torture: build
 		rm -r "$$out"; \
 	done
 	$(if $(OLD),"$(BIN)/quorate-torture" run --faults upgrade --old-quorate "$(OLD)" --time $(TIME) $(ARGS))
+
+RUNS ?= 40000
+FIRST ?= 1
+.PHONY: simulate
+simulate:
+	@scripts/install-prerequisites build
+	QUORATE_RUNS=$(RUNS) QUORATE_FIRST=$(FIRST) cargo test $(CARGO_SCOPE) --lib -- sim::random_grids sim::moves::nothing
 
 .PHONY: soak
 soak: build
