@@ -89,7 +89,11 @@ impl Inner {
     /// A new epoch; with `unless_unchanged` the newest, if the database is still as it was then.
     pub(super) async fn make_epoch(&self, unless_unchanged: bool) -> Result<Epoch, Error> {
         let order = self.durability.order();
-        let made = self.cut_and_mark(unless_unchanged).await;
+        let mut made = self.cut_and_mark(unless_unchanged).await;
+        // A set has left the map meanwhile. Sessions repeat only transactions, and this is none.
+        if made.as_ref().is_err_and(Error::is_retryable) && self.refresh_anywhere().await.is_ok() {
+            made = self.cut_and_mark(unless_unchanged).await;
+        }
         self.durability.note_attempt(order, made.is_ok());
         made
     }
