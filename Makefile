@@ -11,7 +11,7 @@
 #   make bench-neighbours  what others notice of a million rows in one transaction          (ARGS="--rows 100000 …")
 #   make bench-instructions  instructions of one statement on the hot paths, by callgrind   (ARGS="--baseline PROGRAM")
 #   make torture  every fault of docs/testing.md for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
-#   make simulate  the simulations of transactions with many seeds: ten minutes        (RUNS=40000 FIRST=1)
+#   make simulate  the simulations of transactions with many seeds: 10 to 20 minutes   (RUNS=40000 FIRST=1)
 #   make soak     greedy statements on a small disk, and a million generated ones
 #   make package  a Debian package and a tar archive, for any x86-64 Linux since glibc 2.28, in dist/
 #   make build    the programs quorate, quorate-admin and quorate-torture
