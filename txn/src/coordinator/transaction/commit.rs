@@ -262,7 +262,7 @@ impl Transaction {
         }
         // The last duplicate is reported. The others' sets have kept nothing closed, and may have judged before it existed (rule 11).
         if let (Some(TxnError::Duplicate { .. }), [others @ .., _]) = (&failed, &with_duplicates[..]) {
-            // A session that goes away meanwhile has to leave no locks there.
+            // The outcome is known: a session that goes away meanwhile gives up what it still holds.
             self.committing = false;
             Box::pin(self.validate_in(others)).await?;
         }
