@@ -5,6 +5,14 @@ CREATE TABLE refund (sale integer PRIMARY KEY, amount numeric(10,2))
 INSERT INTO shop VALUES (1, 'north', 'oslo'), (2, 'south', 'rome'), (3, 'west', NULL), (4, 'empty', 'oslo')
 INSERT INTO sale VALUES (1, 1, 10.00, '2026-01-01', ARRAY['a','b']), (2, 1, 20.50, '2026-01-02', ARRAY['b']), (3, 2, 5.25, '2026-01-02', NULL), (4, 2, 7.75, '2026-01-05', ARRAY[]::text[]), (5, 3, NULL, '2026-01-06', ARRAY['c','d','e']), (6, NULL, 1.00, NULL, ARRAY['a',NULL])
 INSERT INTO refund VALUES (1, 2.00), (3, 5.25), (5, NULL)
+-- The total of no rows is a row, whatever is made of it.
+SELECT id, (SELECT 7 FROM (SELECT count(*) FROM sale WHERE shop = s.id) c) FROM shop s ORDER BY id
+SELECT id, (SELECT n + k FROM (SELECT count(*) AS n, 7 AS k FROM sale WHERE shop = s.id) c) FROM shop s ORDER BY id
+SELECT id, (SELECT 7 FROM sale WHERE shop = s.id GROUP BY ()) FROM shop s ORDER BY id
+SELECT id, (SELECT true OR count(*) > 1 FROM sale WHERE shop = s.id) FROM shop s ORDER BY id
+SELECT id, (SELECT false AND max(amount) > 1 FROM sale WHERE shop = s.id) FROM shop s ORDER BY id
+SELECT id, (SELECT count(*) IS NULL FROM sale WHERE shop = s.id) FROM shop s ORDER BY id
+SELECT id FROM shop s WHERE (SELECT count(*) < 2 FROM sale WHERE shop = s.id) ORDER BY id
 -- Rows of values before IN.
 SELECT id FROM sale WHERE (id, amount) IN (SELECT sale, amount FROM refund) ORDER BY id
 SELECT id FROM sale WHERE (id, shop) IN (SELECT id, shop FROM sale WHERE amount > 6) ORDER BY id

@@ -43,7 +43,9 @@ pub(super) fn engine_takes(subquery: &Subquery, as_value: bool) -> bool {
 fn takes(node: &Node, equalities: bool, groups: bool) -> bool {
     match node {
         Node::Project { input, output } => {
-            output.iter().all(|(expr, _)| !expr.refers_out()) && takes(input, equalities, groups)
+            let is_total = super::expressions::is_one_row(input) && input.refers_outside();
+            let is_taken = |expr: &Expr| !expr.refers_out() && (!is_total || keeps_a_column(expr));
+            output.iter().all(|(expr, _)| is_taken(expr)) && takes(input, equalities, groups)
         }
         Node::Group { input, keys, sets: None, aggregates, .. } if groups && keys.is_empty() => {
             !aggregates.iter().flat_map(AggregateCall::parts).any(Expr::refers_out) && takes(input, true, false)
@@ -55,6 +57,15 @@ fn takes(node: &Node, equalities: bool, groups: bool) -> bool {
             !input.refers_outside() && conditions.iter().all(taken)
         }
         other => !other.refers_outside(),
+    }
+}
+
+/// Whether the engine certainly does not simplify an expression to a constant. Over the total of no rows it would make that NULL.
+fn keeps_a_column(expr: &Expr) -> bool {
+    match expr {
+        Expr::And(_) | Expr::Or(_) | Expr::Not(_) | Expr::IsNull { .. } | Expr::In { .. } => false,
+        Expr::Binary(binary) if binary.0.op.is_comparison() => false,
+        _ => !expr.columns().is_empty(),
     }
 }
 
