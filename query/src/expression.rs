@@ -68,6 +68,21 @@ impl Compiled {
     /// The function that evaluates `expr`, whose columns are its arguments by position.
     pub fn function(expr: Expr, arguments: Vec<Type>, result: Type, shared: Arc<Shared>) -> Arc<ScalarUDF> {
         let volatility = if expr.is_volatile() { Volatility::Volatile } else { Volatility::Immutable };
+        Self::with_volatility(volatility, expr, arguments, result, shared)
+    }
+
+    /// The function of one boolean that always gives `value`. The engine takes it for volatile, or it would make a literal of it.
+    pub fn constant(value: Value, ty: Type, shared: Arc<Shared>) -> Arc<ScalarUDF> {
+        Self::with_volatility(Volatility::Volatile, Expr::Constant(value), vec![Type::Bool], ty, shared)
+    }
+
+    fn with_volatility(
+        volatility: Volatility,
+        expr: Expr,
+        arguments: Vec<Type>,
+        result: Type,
+        shared: Arc<Shared>,
+    ) -> Arc<ScalarUDF> {
         let number = number();
         let signature = Signature::new(TypeSignature::VariadicAny, volatility);
         let name = format!("expression{number}");

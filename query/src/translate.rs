@@ -48,6 +48,7 @@ use crate::rows::{Leaf, Request};
 const ROWS_MAX: usize = 1 << 60;
 
 mod beside;
+mod constants;
 mod dependent;
 mod expressions;
 mod recursive;

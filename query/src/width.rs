@@ -13,6 +13,11 @@ use crate::BATCH_ROWS;
 const COLUMN_BYTES_MAX: usize = 64 << 20;
 const COLUMN_BYTES: usize = 32 << 20;
 
+/// Whether a full batch of such values would be too large.
+pub fn is_wide(value: &Value) -> bool {
+    value.memory() > COLUMN_BYTES_MAX / BATCH_ROWS
+}
+
 /// Of one query.
 #[derive(Debug)]
 pub struct Width {
@@ -49,10 +54,10 @@ impl Width {
     /// # Errors
     /// 53200 if there is no memory for it, or if batches have to be smaller: [`Width::rows`] says so then.
     pub fn admit(&self, value: &Value) -> Result<(), Error> {
-        let bytes = value.memory();
-        if bytes <= COLUMN_BYTES_MAX / BATCH_ROWS {
+        if !is_wide(value) {
             return Ok(());
         }
+        let bytes = value.memory();
         if self.rows() == 1
             || bytes.saturating_mul(self.rows()) <= COLUMN_BYTES_MAX
             || self.is_settled()

@@ -280,6 +280,9 @@ impl Translator {
 
     /// Translates an expression of a type.
     pub(super) fn expression(&mut self, expr: &Expr, ty: &Type) -> Result<EngineExpr, Error> {
+        if let Some(comparison) = self.wide_comparison(expr) {
+            return self.compiled(&comparison, ty);
+        }
         match expr {
             Expr::Column(place) => Ok(self.reference(0, *place)?.0),
             Expr::Outer { levels, place } => Ok(self.reference(*levels, *place)?.0),
@@ -342,11 +345,8 @@ impl Translator {
 
     /// An expression that stays compiled, as a function of what it refers to.
     fn compiled(&mut self, expr: &Expr, ty: &Type) -> Result<EngineExpr, Error> {
-        if !expr.uses_columns() && !expr.is_volatile() {
-            // What fails is left for the rows that need it.
-            if let Ok(value) = expr.eval(&self.shared.scope(), &[]) {
-                return Ok(EngineExpr::Literal(scalar(&value, ty)?, None));
-            }
+        if let Some(value) = self.value_of(expr) {
+            return self.literal(value, ty);
         }
         let mut arguments: Vec<EngineExpr> = Vec::new();
         let mut types: Vec<Type> = Vec::new();

@@ -22,7 +22,7 @@ impl Translator {
             };
             for (n, (argument, ty)) in call.arguments.iter().zip(&types).enumerate() {
                 let value = n == 0 && !matches!(call.function, WindowFunction::Ntile);
-                if n == 2 && argument.uses_columns() {
+                if n == 2 && (argument.uses_columns() || this.is_wide(argument)) {
                     default = Some(this.expression(argument, ty)?);
                     continue;
                 }

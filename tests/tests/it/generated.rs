@@ -263,6 +263,6 @@ async fn no_statement_ends_its_session_or_meets_a_bug() {
         "{}",
         String::from_iter(found.iter().map(|(wrong, sql)| format!("\n{wrong}\n    {sql}")))
     );
-    assert!(answered * 4 >= seeds.count(), "only {answered} were answered: the others say little");
+    assert!(answered >= seeds.count() / 4, "only {answered} were answered: the others say little");
     grid.finish().await;
 }

@@ -78,3 +78,20 @@ async fn more_long_steps_than_processors_leave_another_session_to_watch_and_canc
     );
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wide_constant_costs_about_as_much_as_a_column_of_its_width() {
+    let mut grid = one_instance().await;
+    let mut session = grid.session(1);
+    let mut taken = Vec::new();
+    for wide in ["repeat('m', 2000000 + id)", "repeat('m', 2000000)"] {
+        let sql = format!(
+            "SELECT count(*) OVER (PARTITION BY {wide}) FROM t; SELECT DISTINCT ON ({wide}) id FROM t; SELECT 1 FROM t GROUP BY ROLLUP ({wide});"
+        );
+        let before = grid.instance(1).processor_time();
+        session.batch(&sql.repeat(5)).await.unwrap();
+        taken.push(grid.instance(1).processor_time() - before);
+    }
+    assert!(taken[1] < taken[0] * 4 + Duration::from_millis(200), "{taken:?}");
+    grid.finish().await;
+}
