@@ -350,7 +350,14 @@ impl<'a> Applier<'a> {
         let mut span = None;
         let mut resolved = at;
         match outcome {
-            Outcome::Aborted => self.drop_staged(txn, publish)?,
+            Outcome::Aborted => {
+                self.drop_staged(txn, publish)?;
+                if matches!(decided, Decided::AfterLoss) {
+                    self.replicated.revoked = at;
+                    self.batch.put_revoked(at);
+                    self.effects.push(Effect::Thresholds);
+                }
+            }
             Outcome::Committed(commit) => {
                 if commit < record.at {
                     return Err(

@@ -628,7 +628,7 @@ pub enum Reply {
     LockedRows {
         /// A safe snapshot at which the rows are the newest (unproven).
         snapshot: Timestamp,
-        /// What a replica must have applied to read at it; may be [`UNSETTLED`] if it is the one asked for.
+        /// What a replica must have applied to read at it; may be [`UNSETTLED`].
         index: LogIndex,
         /// `None` for a key that was passed over.
         rows: Vec<Option<LockedRow>>,

@@ -79,6 +79,11 @@ impl Claims {
         self.owners.get(&txn).map(|claim| claim.at)
     }
 
+    /// The keys that a transaction is about to write.
+    pub(crate) fn written_by(&self, txn: TxnId) -> &[Bytes] {
+        self.owners.get(&txn).map_or(&[], |claim| &claim.writes)
+    }
+
     /// Another transaction that is about to write the key.
     pub(crate) fn writer_of(&self, key: &Bytes, except: TxnId) -> Option<Owned> {
         self.writes.get(key).filter(|txn| **txn != except).map(|txn| self.owned(key, *txn))

@@ -13,13 +13,12 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::join_all;
 
+use super::decided::Stamps;
 use super::read::{check_reasonable, leader};
 use super::{Fatal, ReplicaSet};
 use crate::clock::Timestamp;
 use crate::command::{Applied, Command};
-use crate::protocol::{
-    Failure, Operation, Outcome, Refusal, Reply, Request, Sender, SetId, TxnId, TxnStatus, any_ended,
-};
+use crate::protocol::{Failure, Operation, Outcome, Refusal, Reply, Request, Sender, SetId, TxnId, TxnStatus};
 use crate::store::record::Decided;
 
 /// How long another participant may take to answer.
@@ -43,7 +42,7 @@ impl ReplicaSet {
             }
             return Ok(Reply::Resolved(known));
         }
-        if self.is_orphan(txn) && !self.options.breaks.seal {
+        if self.state.lock().is_orphan(txn) && !self.options.breaks.seal {
             // The teller goes on until the participants have settled it, and so keeps them from forgetting it.
             return Err(Failure::Unknown);
         }
@@ -55,7 +54,11 @@ impl ReplicaSet {
             // Above the commit timestamp (rule 3): what is assigned next lies above the outcome (rule 2).
             let over = if self.options.breaks.outcome_clock { Timestamp::ZERO } else { over };
             let at = leader.assign(&self.clock, over);
-            leader.propose(self.log()?, at, Command::Resolve { txn, outcome }, None)
+            let proposal = leader.propose(self.log()?, at, Command::Resolve { txn, outcome }, None);
+            if let Outcome::Committed(commit) = outcome {
+                self.hand_locks_on(&mut state, txn, Stamps { commit, outcome: at });
+            }
+            proposal
         };
         match self.applied_reply(proposal).await? {
             Applied::Ended(known) => {
@@ -69,6 +72,9 @@ impl ReplicaSet {
 
     /// See [`Operation::Inquire`].
     pub(super) async fn inquire(&self, txn: TxnId, refuse: bool) -> Result<Reply, Failure> {
+        if refuse {
+            self.let_prepare_pass(txn).await;
+        }
         // Only what the log says, so it may be said by any leader, however old: none of it is ever taken back.
         let is_fenced = self.state.lock().has_ended(txn.gateway());
         let mut recorded = self.recorded(txn)?;
@@ -97,15 +103,9 @@ impl ReplicaSet {
         Ok(Reply::Status(status))
     }
 
-    /// Whether a transaction is prepared here, and one of its participants has ended.
-    fn is_orphan(&self, txn: TxnId) -> bool {
-        let state = self.state.lock();
-        state.prepared.get(&txn).is_some_and(|prepared| any_ended(&state.successions, &prepared.participants))
-    }
-
     /// Finds out the outcome of a prepared transaction and applies it here; what is missing is tried again later.
     pub(super) async fn resolve_doubt(self: Arc<Self>, txn: TxnId, at: Timestamp, participants: Vec<SetId>) {
-        if self.is_orphan(txn) {
+        if self.state.lock().is_orphan(txn) {
             self.settle_orphan(txn, at, &participants).await;
         } else {
             self.resolve_with_all(txn, at, participants).await;

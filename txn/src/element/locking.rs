@@ -30,7 +30,7 @@ impl ReplicaSet {
         Ok(Reply::LockedRows { snapshot: safe.snapshot, index: safe.index, rows, system_index })
     }
 
-    /// `gives_way`: with its first key the transaction becomes one that holds locks, and gives way to older ones.
+    /// `gives_way`: with its first key the transaction becomes one that holds locks, and gives way to older ones. Such an asker needs an index that is settled.
     async fn lock_and_read(
         &self,
         request: &LockRequest,
@@ -45,6 +45,12 @@ impl ReplicaSet {
             locked = Box::pin(self.take_free(txn, request, locked)).await?;
         } else if request.mode != LockMode::Unlocked {
             self.take_in_turn(txn, request, &locked, gives_way).await?;
+        }
+        if !gives_way
+            && !locked.is_empty()
+            && let Some((safe, row)) = self.read_decided(txn, request)?
+        {
+            return Ok((safe, vec![Some(row)]));
         }
         let spans: Vec<Span> = locked.iter().cloned().map(Span::key).collect();
         self.wait_for_writers(txn, &spans, &Patience { limit_ms: self.left_of(patience, since), ..*patience }).await?;

@@ -207,6 +207,19 @@ impl LockTable {
         self.grant_spans(now, |span| owner.keys.iter().any(|key| span.contains(key)));
     }
 
+    /// Drops a transaction's locks on some keys, and grants what becomes free.
+    pub(crate) fn release_keys(&mut self, now: Duration, txn: TxnId, keys: &[Bytes]) {
+        for key in keys {
+            if self.owners.get_mut(&txn).is_some_and(|owner| owner.keys.remove(key))
+                && let Some(lock) = self.keys.get_mut(key)
+            {
+                lock.holder = None;
+                self.grant_key(now, key);
+            }
+        }
+        self.grant_spans(now, |span| keys.iter().any(|key| span.contains(key)));
+    }
+
     /// Drops the locks on keys that their holder has staged, unless somebody waits for them, or they hold back those who use a table.
     pub(crate) fn release_staged<'k>(&mut self, txn: TxnId, keys: impl Iterator<Item = &'k Bytes>) {
         let Some(owner) = self.owners.get_mut(&txn) else { return };

@@ -11,6 +11,7 @@
 mod claims;
 mod commit;
 mod cut;
+mod decided;
 mod discard;
 mod doubt;
 mod epochs;
@@ -147,6 +148,8 @@ pub struct Breaks {
     pub foreign_snapshot: bool,
     /// Wait for no entry in flight below such an S, whichever keys it writes (rule 5).
     pub at_rest: bool,
+    /// Give who gets a lock early the row as it was before its last holder (rule 28).
+    pub decided: bool,
     /// Commit without checking the spans read.
     pub read_validation: bool,
     /// Forget the spans read once a prepare is validated.

@@ -20,6 +20,7 @@ impl ReplicaSet {
         sent: Timestamp,
         claim: &Claim<'_>,
     ) -> Result<(), Failure> {
+        self.wait_for_decided(claim).await?;
         let since = self.now();
         while let Some(other) = self.predecessor(txn, (sent, since), claim)? {
             // One that is undecided may wait for this one elsewhere, as for a straggler, and then this one should give up first.

@@ -23,7 +23,7 @@ use crate::store::versions::ReadAt;
 use crate::traits::LocalReads;
 
 /// How long a request waits for the log to move when its patience says nothing about that.
-const LOG_PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const LOG_PATIENCE: Duration = Duration::from_secs(10);
 
 /// After a rest the horizon lies in the past. A new snapshot is no older than this, half the default `garbage_age`: the threshold could pass it
 /// before its gateway has said that it is open.
@@ -148,7 +148,7 @@ impl ReplicaSet {
     }
 
     /// Whether nothing in flight can write into the spans or the system's rows: no commit, no prepare, and no outcome.
-    fn are_at_rest(&self, state: &State, spans: &[Span]) -> bool {
+    pub(super) fn are_at_rest(&self, state: &State, spans: &[Span]) -> bool {
         let Some(leader) = &state.leader else { return false };
         let is_claimed = |span: &Span| {
             [&leader.flight_claims, &state.intents].iter().any(|claims| {
@@ -190,7 +190,7 @@ impl ReplicaSet {
     }
 
     /// A snapshot given out elsewhere, or moved: nothing may be assigned at or below it from now on (rule 5).
-    fn adopt(&self, state: &mut State, at: Timestamp) -> Result<Result<Timestamp, Wait>, Failure> {
+    pub(super) fn adopt(&self, state: &mut State, at: Timestamp) -> Result<Result<Timestamp, Wait>, Failure> {
         check_reasonable(at)?;
         if !state.keeps(at, true) && !self.options.breaks.garbage {
             return Err(Failure::Refused(Refusal::SnapshotTooOld));

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use super::claims::Claims;
 use super::cut::Freezes;
+use super::decided::{self, Stamps};
 use super::handover::Admission;
 use super::journal::Journal;
 use super::locks::LockTable;
@@ -24,6 +25,7 @@ use crate::clock::{Clock, Timestamp};
 use crate::command::{Command, Logged, Upkeep};
 use crate::protocol::{
     Failure, GatewayId, LogIndex, Outcome, Refusal, Reply, SetId, Span, Succession, Term, TxnId, UNSETTLED, Write,
+    any_ended,
 };
 use crate::store::Replicated;
 use crate::store::ledger::Ledger;
@@ -49,6 +51,7 @@ pub(crate) struct State {
     pub(crate) started: BTreeMap<u32, u32>,
     pub(crate) successions: Vec<Succession>,
     pub(crate) released: Timestamp,
+    pub(crate) revoked: Timestamp,
     pub(crate) ledger: Ledger,
     pub(crate) superseded: u64,
     pub(crate) staged: BTreeMap<TxnId, StagedRecord>,
@@ -83,6 +86,8 @@ pub(crate) struct Prepared {
     pub(crate) participants: Vec<SetId>,
     /// Its staged writes lie in this span.
     pub(crate) staged: Option<Span>,
+    /// See [`decided::may_hand_on`].
+    pub(crate) may_hand_on: bool,
     /// This element has proposed its outcome.
     pub(crate) is_decided: bool,
     /// When this element learnt of it, by its monotonic clock.
@@ -104,6 +109,8 @@ pub(crate) struct Leader {
     /// Transactions with staged writes whose prepare is being validated. Nobody new commits on the ground of their keys.
     pub(crate) closing: BTreeSet<TxnId>,
     pub(crate) locks: LockTable,
+    /// Prepared transactions that have handed their locks on.
+    pub(crate) decided: BTreeMap<TxnId, Stamps>,
     pub(crate) admission: Admission,
     pub(crate) fences: Fences,
     pub(crate) freezes: Freezes,
@@ -198,6 +205,7 @@ impl State {
             started: replicated.started.clone(),
             successions: replicated.successions.clone(),
             released: replicated.released,
+            revoked: replicated.revoked,
             ledger: replicated.ledger.clone(),
             superseded: replicated.superseded,
             journal: replicated.ledger.followed_from().map(|_| Journal::new(replicated.logged)),
@@ -227,7 +235,17 @@ impl State {
         self.intents.add(txn, record.at, keys, &record.reads);
         let staged = staged.map(|staged| Span::range(staged.first, crate::apply::next_key(&staged.last)));
         let participants = record.participants.clone();
-        self.prepared.insert(txn, Prepared { at: record.at, participants, staged, is_decided: false, since: now });
+        self.prepared.insert(
+            txn,
+            Prepared {
+                at: record.at,
+                participants,
+                staged,
+                may_hand_on: decided::may_hand_on(record),
+                is_decided: false,
+                since: now,
+            },
+        );
     }
 
     /// Takes over what a written batch has changed, and wakes those who waited for it.
@@ -269,6 +287,7 @@ impl State {
                     self.started.clone_from(&replicated.started);
                     self.successions.clone_from(&replicated.successions);
                     self.released = replicated.released;
+                    self.revoked = replicated.revoked;
                 }
                 Effect::Discarded(ranges) => self.discarded.extend(ranges),
                 Effect::Installed(_) | Effect::Checkpoint { .. } => {}
@@ -312,6 +331,7 @@ impl State {
         if let Some(leader) = &mut self.leader {
             leader.seen.insert(txn);
             leader.locks.release(now, txn);
+            leader.decided.remove(&txn);
             leader.resolving.remove(&txn);
             leader.unreachable.remove(&txn);
         }
@@ -332,6 +352,7 @@ impl State {
             staged_flight: BTreeMap::new(),
             closing: BTreeSet::new(),
             locks: LockTable::default(),
+            decided: BTreeMap::new(),
             admission: Admission::default(),
             fences: Fences::default(),
             freezes: Freezes::default(),
@@ -430,6 +451,11 @@ impl State {
     /// Whether a transaction lies below its gateway's watermark, as the log has it.
     pub(crate) fn is_forgotten(&self, txn: TxnId) -> bool {
         self.finished_below.get(&txn.gateway()).is_some_and(|below| txn < *below)
+    }
+
+    /// Whether a transaction is prepared here, and one of its participants has ended.
+    pub(crate) fn is_orphan(&self, txn: TxnId) -> bool {
+        self.prepared.get(&txn).is_some_and(|prepared| any_ended(&self.successions, &prepared.participants))
     }
 
     /// Whether the gateway process is known to have ended.

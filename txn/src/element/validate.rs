@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::ReplicaSet;
-use super::claims::Claims;
+use super::claims::{Claims, Owned};
 use super::proof::Proof;
 use super::read::{Obstacle, check_reasonable, leader};
 use super::state::{State, Wait, Woken};
@@ -138,6 +138,9 @@ impl ReplicaSet {
         if !claim.reads.is_empty() && claim.snapshot < state.garbage && !breaks.garbage {
             return Verdict::Invalid(Refusal::SnapshotTooOld);
         }
+        if !claim.reads.is_empty() && claim.txn.is_some() && claim.snapshot < state.revoked {
+            return Verdict::Invalid(Refusal::Conflict { key: None, with: None });
+        }
         let floor = state.recent.floor();
         let inserts = claim.writes.iter().any(|write| write.insert);
         let unseen = (!claim.reads.is_empty() || inserts)
@@ -225,6 +228,7 @@ impl ReplicaSet {
             self.safe_within(Some(raise_to), txn.map(|_| spans)).await?;
         }
         let claim = Claim { txn, snapshot, reads: spans, writes: &[], purpose: Purpose::Reading };
+        self.wait_for_decided(&claim).await?;
         let promise = |state: &mut State| {
             if let Some(raise_to) = raise_to {
                 // Nothing can be assigned at or below it any more, and nothing in flight lies there: the spans stay as they are.
@@ -287,7 +291,10 @@ impl ReplicaSet {
                         .or_else(|| own.iter().find_map(|key| claims.reader_of(key, Some(txn))))
                 };
                 let (intent, flight) = (in_the_way(&state.intents), in_the_way(&leader(&mut state).flight_claims));
-                (intent.map(|owned| Obstacle { key: owned.key, txn: owned.txn }), flight)
+                // Who has handed its locks on is in no doubt: to wait for it in vain is to wait for a lock in vain.
+                let decided =
+                    intent.clone().and_then(|owned| Some(Owned { at: state.decided(owned.txn)?.outcome, ..owned }));
+                (intent.map(|owned| Obstacle { key: owned.key, txn: owned.txn }), flight.or(decided))
             };
             if let Some(flight) = flight {
                 let until = since + self.patience_with(patience, true);

@@ -85,6 +85,7 @@ fn canaries() -> Vec<Canary> {
             Broken { false_leases: true, ..Broken::default() },
         ),
         canary("27: without a lease it is validated", 1, &[Local], coordinator(|b| b.validation = true)),
+        canary("28: a lock is handed on with its row", 1, &[Levels, Locks], element(|b| b.decided = true)),
         canary("13: deadlocks are found", 1, &[Levels], coordinator(|b| b.deadlocks = true)),
         canary("reads are validated", 1, &[], element(|b| b.read_validation = true)),
         canary("reads are locked while prepared", 57, &[Slow], element(|b| b.read_locks = true)),

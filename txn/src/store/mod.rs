@@ -67,6 +67,7 @@ const KEY_POSITION: &[u8] = b"position";
 const KEY_THRESHOLDS: &[u8] = b"thresholds";
 const KEY_SUCCESSIONS: &[u8] = b"successions";
 const KEY_RELEASED: &[u8] = b"released";
+const KEY_REVOKED: &[u8] = b"revoked";
 const PREFIX_FINISHED: u8 = b'F';
 const PREFIX_STARTED: u8 = b'S';
 const PREFIX_STAGED: u8 = b'T';
@@ -160,6 +161,8 @@ pub(crate) struct Replicated {
     pub(crate) successions: Vec<Succession>,
     /// Commits in several sets above this are kept for copies that lag.
     pub(crate) released: Timestamp,
+    /// When an orphan was last aborted. Its writes may have been read at any lower snapshot (rule 28).
+    pub(crate) revoked: Timestamp,
     /// Its epochs.
     pub(crate) ledger: Ledger,
     /// About how many bytes of rows have become older versions since the first epoch was marked. Only leaders' choices rest on it: after a crash within a
@@ -275,6 +278,9 @@ impl Store {
         }
         if let Some(value) = self.get(Family::Meta, KEY_SUCCESSIONS)? {
             replicated.successions = record::read_successions(&mut Reader::new(value)).map_err(meta)?;
+        }
+        if let Some(value) = self.get(Family::Meta, KEY_REVOKED)? {
+            replicated.revoked = Reader::new(value).timestamp().map_err(meta)?;
         }
         if let Some(value) = self.get(Family::Meta, KEY_RELEASED)? {
             replicated.released = Reader::new(value).timestamp().map_err(meta)?;
@@ -431,6 +437,10 @@ impl Batch {
 
     pub(crate) fn put_released(&mut self, up_to: Timestamp) {
         self.put(Family::Meta, KEY_RELEASED, up_to.0.to_be_bytes());
+    }
+
+    pub(crate) fn put_revoked(&mut self, at: Timestamp) {
+        self.put(Family::Meta, KEY_REVOKED, at.0.to_be_bytes());
     }
 
     pub(crate) fn put_started(&mut self, instance: u32, incarnation: u32) {

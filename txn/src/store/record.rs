@@ -16,6 +16,7 @@
 //! | meta | `thresholds` | horizon, garbage-collection threshold |
 //! | meta | `successions` | the sets that have ended, each with its successor or 0 |
 //! | meta | `released` | up to where commits in several sets may be forgotten |
+//! | meta | `revoked` | when a transaction that had lost a participant was last aborted |
 //! | meta | `ledger` | the epochs that are pinned, and the holds |
 //! | meta | `E`, timestamp | a complete epoch above the garbage threshold |
 //! | meta | `F`, gateway | its low watermark |

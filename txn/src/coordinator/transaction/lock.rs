@@ -15,7 +15,9 @@ use crate::clock::Timestamp;
 use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::link::News;
 use crate::coordinator::shared::unexpected;
-use crate::protocol::{LockMode, LockRequest, LockedRow, LogIndex, Operation, Patience, ReadOp, Reply, SetId, Span};
+use crate::protocol::{
+    LockMode, LockRequest, LockedRow, LogIndex, Operation, Patience, ReadOp, Reply, SetId, Span, UNSETTLED,
+};
 
 /// Further keys are locked exclusively: a leader goes through all shared locks for every lock that it grants.
 const KEYS_SHARED_MAX: usize = 1024;
@@ -113,7 +115,7 @@ impl Transaction {
         if self.snapshot.is_none() {
             self.set_snapshot(safe);
             self.origin = Some(set);
-            self.parts[at].index = Some(index);
+            self.parts[at].index = Some(index).filter(|index| *index != UNSETTLED);
         }
         if self.snapshot.is_some_and(|snapshot| changed > snapshot) {
             Box::pin(self.raise(safe.max(changed))).await?;

@@ -2,6 +2,7 @@
 
 mod apply;
 mod backlog;
+mod decided;
 mod discard;
 mod doubt;
 mod locks;

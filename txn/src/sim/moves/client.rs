@@ -90,7 +90,8 @@ impl Session {
         history.push(begun(number, world.event()));
         grid.trails.lock().insert(number, Trail { version: known.version, ..Trail::default() });
         trace(|| format!("transaction {number} begins at gateway {gateway} with {:?}", known.map));
-        let txn = world.coordinator_of(gateway).begin(Options::default());
+        let txn =
+            world.coordinator_of(gateway).begin(Options { queues: world.has(Feature::Levels), ..Options::default() });
         Session { grid: grid.clone(), gateway, number, known, txn, torn: None }
     }
 

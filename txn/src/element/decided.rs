@@ -1,0 +1,131 @@
+//! Commits whose outcome is proposed and not applied yet. The locks on what they write are handed on at once, so that the next holder's client works while the entry is
+//! replicated (rule 28).
+//!
+//! Their intents stay. The next holder of a key is given the intent's value, at a promised snapshot that is not below the outcome, and is validated only
+//! when the outcome is no longer in flight. If that was lost, it is logged again above the snapshot, and validation refuses. The loss of a participant may
+//! even turn it into an abort, which leaves no version to be found: so that refuses all older snapshots ([`State::revoked`]).
+
+use bytes::Bytes;
+
+use super::ReplicaSet;
+use super::read::{LOG_PATIENCE, Safe, leader};
+use super::state::{State, Wait, Woken};
+use super::validate::Claim;
+use crate::clock::Timestamp;
+use crate::protocol::{Failure, LockMode, LockRequest, LockedRow, TxnId, UNSETTLED, is_system_key};
+use crate::store::record::PrepareRecord;
+
+/// Each next holder has the prepare record decoded, on a thread of consensus: at most so many keys and spans, and bytes written.
+const KEYS_MAX: usize = 256;
+const BYTES_MAX: usize = 64 << 10;
+
+/// Whether a transaction hands its locks on before its outcome is applied. DDL holds others back by them.
+pub(super) fn may_hand_on(record: &PrepareRecord) -> bool {
+    let bytes = record.writes.iter().map(|write| write.key.len() + write.value.as_ref().map_or(0, Bytes::len));
+    record.staged == 0
+        && record.reads.len() + record.writes.len() <= KEYS_MAX
+        && bytes.sum::<usize>() <= BYTES_MAX
+        && !record.writes.iter().any(|write| is_system_key(&write.key))
+}
+
+/// The timestamps of such a commit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stamps {
+    pub(super) commit: Timestamp,
+    /// That of the proposal.
+    pub(super) outcome: Timestamp,
+}
+
+impl State {
+    /// Of a transaction that has handed its locks on, while its outcome is in flight.
+    pub(super) fn decided(&self, txn: TxnId) -> Option<Stamps> {
+        let leader = self.leader.as_ref()?;
+        leader.decided.get(&txn).copied().filter(|decided| leader.flight.contains_key(&decided.outcome))
+    }
+
+    /// An outcome in flight that a claim has read, or writes behind.
+    fn outcome_before(&self, claim: &Claim<'_>) -> Option<Timestamp> {
+        let txn = claim.txn.filter(|_| self.leader.as_ref().is_some_and(|leader| !leader.decided.is_empty()))?;
+        let read = claim.reads.iter().flat_map(|span| self.intents.writers_in(span));
+        let read = read.filter_map(|owned| self.decided(owned.txn)).map(|decided| decided.outcome).max();
+        if read > Some(claim.snapshot) {
+            // It has read what is overwritten, and is refused at once.
+            return None;
+        }
+        let written = claim.writes.iter().filter_map(|write| {
+            self.intents.writer_of(&write.key, txn).or_else(|| self.intents.reader_of(&write.key, Some(txn)))
+        });
+        written.filter_map(|owned| self.decided(owned.txn)).map(|decided| decided.outcome).max().max(read)
+    }
+}
+
+impl ReplicaSet {
+    /// To be called under the mutex under which a commit's outcome was proposed. Keys that it has only locked stay so: nothing would move
+    /// their next holder's snapshot past this commit.
+    pub(super) fn hand_locks_on(&self, state: &mut State, txn: TxnId, decided: Stamps) {
+        if state.prepared.get(&txn).is_some_and(|prepared| prepared.may_hand_on)
+            && state.decided(txn).is_none()
+            && let Some(leader) = &mut state.leader
+        {
+            leader.decided.insert(txn, decided);
+            leader.locks.release_keys(self.now(), txn, state.intents.written_by(txn));
+        }
+    }
+
+    /// The answer to a request that has locked one key, if that is about to be written by such a commit and nothing else has to be waited for.
+    pub(super) fn read_decided(&self, txn: TxnId, request: &LockRequest) -> Result<Option<(Safe, LockedRow)>, Failure> {
+        let ([key], LockMode::Exclusive | LockMode::Shared) = (&request.keys[..], request.mode) else {
+            return Ok(None);
+        };
+        let (safe, by, decided) = {
+            let mut state = self.leading_state()?;
+            let writer = state.intents.writer_of(key, txn).map(|owned| owned.txn).filter(|by| !state.is_orphan(*by));
+            let Some((by, decided)) = writer.and_then(|by| Some((by, state.decided(by)?))) else { return Ok(None) };
+            let snapshot = decided.outcome.max(request.at.unwrap_or_default());
+            // Promised, and within the horizon: whatever else may end this intent is stamped above it.
+            if !self.are_at_rest(&state, &[]) || self.adopt(&mut state, snapshot)? != Err(Wait::Settled(snapshot)) {
+                return Ok(None);
+            }
+            (Safe { snapshot, index: UNSETTLED, term: leader(&mut state).term }, by, decided)
+        };
+        if self.options.breaks.decided {
+            return self.store.newest(key).map(|row| Some((safe, row))).map_err(|error| self.fatal(error));
+        }
+        // The record is gone if the outcome was applied meanwhile.
+        let record = self.store.prepared(by).map_err(|error| self.fatal(error))?;
+        let write = record.and_then(|record| record.writes.into_iter().find(|write| write.key == key));
+        Ok(write.map(|write| {
+            let value = write.value.map(|value| Bytes::copy_from_slice(&value));
+            (safe, LockedRow { value, changed: decided.outcome, committed: decided.commit, by: Some(by) })
+        }))
+    }
+
+    /// Before a validation, which would refuse over the intents of such commits. It waits for nothing but the log, and so is part of no circle.
+    pub(super) async fn wait_for_decided(&self, claim: &Claim<'_>) -> Result<(), Failure> {
+        let mut since = None;
+        loop {
+            let Some(outcome) = self.state.lock().outcome_before(claim) else { return Ok(()) };
+            let until = *since.get_or_insert_with(|| self.now()) + LOG_PATIENCE;
+            if self.now() >= until || self.wait_as(claim.txn, Wait::Settled(outcome), until).await? == Woken::Late {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Before a transaction in doubt is refused: a prepare that only waits for the log goes first, as it would if it were in the log's queue.
+    pub(super) async fn let_prepare_pass(&self, txn: TxnId) {
+        let (sender, answered) = tokio::sync::oneshot::channel();
+        {
+            let mut state = self.state.lock();
+            let waits =
+                state.waiters.iter().any(|waiter| waiter.by == Some(txn) && matches!(waiter.wait, Wait::Settled(_)));
+            let Some(others) = state.leader.as_mut().filter(|_| waits).and_then(|leader| leader.taken.get_mut(&txn))
+            else {
+                return;
+            };
+            others.push(sender);
+        }
+        // The log says what came of it.
+        drop(answered.await);
+    }
+}

@@ -1,0 +1,139 @@
+//! Locks that are handed on while their holder's outcome is in flight, and what becomes of the next holder if it never arrives (rule 28).
+
+use super::*;
+use crate::command::Command;
+use crate::protocol::{LockMode, LockRequest, Outcome, Succession, UNSETTLED};
+
+fn lock(txn: u64, keys: &[&'static str]) -> Operation {
+    let keys = keys.iter().copied().map(b).collect();
+    Operation::LockRows(Box::new(LockRequest {
+        patience: patience(Some(txn)),
+        keys,
+        mode: LockMode::Exclusive,
+        skip: false,
+        at: None,
+    }))
+}
+
+fn validate(snapshot: Timestamp) -> Operation {
+    Operation::Validate { txn: Some(id(2)), snapshot, spans: spans(&["a"]), raise_to: None, proof: true }
+}
+
+fn update(term: Term, snapshot: Timestamp) -> Operation {
+    commit(term, 2, snapshot, &["a"], &[("a", Some("2"))])
+}
+
+/// Transaction 1 has locked `a`, `b` and `c`, and is prepared to write the first two; with the message that tells its commit. The log is held.
+async fn prepared() -> (TestSet, Operation) {
+    let set = TestSet::new();
+    log(&set, Command::Raise { level: 2 }).await;
+    set.ask(lock(1, &["a", "b", "c"])).await.unwrap();
+    let prepare = prepare(1, 1, set.snapshot().await.0, &["a"], &[("a", Some("1")), ("b", None)]);
+    let Ok(Reply::Prepared(at)) = set.ask(prepare).await else { panic!("nothing is in its way") };
+    set.hold(true);
+    (set, Operation::Resolve { txn: id(1), outcome: Outcome::Committed(at) })
+}
+
+/// Then transaction 2 has got `a` and its new value, at the snapshot given back.
+async fn handed_on() -> (TestSet, Operation, Timestamp) {
+    let (set, resolve) = prepared().await;
+    let waiting = set.send(lock(2, &["a"]));
+    set.settle().await;
+    assert!(!waiting.is_finished());
+    set.send(resolve.clone());
+    set.settle().await;
+    assert!(waiting.is_finished(), "the lock waits for the log");
+    let answer = waiting.await.unwrap().result;
+    let Ok(Reply::LockedRows { snapshot, index: UNSETTLED, rows, .. }) = answer else { panic!("{answer:?}") };
+    assert_eq!(rows[0].as_ref().map(|row| (row.value.clone(), row.changed)), Some((Some(b("1")), snapshot)));
+    (set, resolve, snapshot)
+}
+
+async fn log(set: &TestSet, command: Command) {
+    {
+        let mut leader = set.element.leading().unwrap();
+        let at = leader.assign(set.element.clock(), Timestamp::ZERO);
+        drop(leader.propose(set.element.log().unwrap(), at, command, None));
+    }
+    set.settle().await;
+}
+
+#[tokio::test]
+async fn the_next_holder_is_validated_behind_the_outcome_even_if_a_slow_log_puts_it_in_doubt() {
+    let (set, _, snapshot) = handed_on().await;
+    let asked = [validate(snapshot), prepare(1, 2, snapshot, &["a"], &[("a", Some("2"))])].map(|one| set.send(one));
+    set.settle().await;
+    set.advance(2000);
+    let inquiry = set.send(Operation::Inquire { txn: id(2), refuse: true });
+    set.settle().await;
+    assert!(asked.iter().all(|answer| !answer.is_finished()));
+    set.hold(false);
+    set.settle().await;
+    for answer in asked {
+        answer.await.unwrap().result.unwrap();
+    }
+    assert!(matches!(inquiry.await.unwrap().result, Ok(Reply::Status(TxnStatus::Prepared(_)))));
+}
+
+#[tokio::test]
+async fn it_is_refused_if_the_outcome_is_lost_and_logged_later() {
+    for term in [1, 2] {
+        let (set, resolve, snapshot) = handed_on().await;
+        if term == 1 {
+            set.lose_held()
+        } else {
+            set.lead(term)
+        }
+        set.hold(false);
+        assert!(is_conflict(&set.ask(validate(snapshot)).await));
+        set.ask(resolve).await.unwrap();
+        assert!(is_conflict(&set.ask(update(term, snapshot)).await));
+    }
+}
+
+#[tokio::test]
+async fn it_is_refused_if_the_loss_of_a_participant_aborts_what_it_has_read() {
+    let (mut set, _, snapshot) = handed_on().await;
+    set.lead(2);
+    set.hold(false);
+    log(&set, Command::Succeed(vec![Succession { set: 2, successor: None }])).await;
+    log(&set, Command::Settle { txn: id(1), view: 1, outcome: Outcome::Aborted }).await;
+    assert_eq!(set.get("a").await, None);
+    assert!(is_conflict(&set.ask(validate(snapshot)).await));
+
+    set.element.flush().unwrap();
+    set.crash(3);
+    assert!(is_conflict(&set.ask(update(3, snapshot)).await));
+    set.ask(commit(3, 3, set.snapshot().await.0, &["a"], &[("a", Some("3"))])).await.unwrap();
+}
+
+#[tokio::test]
+async fn nothing_is_read_early_beyond_the_horizon() {
+    let (set, resolve) = prepared().await;
+    set.time.physical.fetch_add(60_000, Ordering::Relaxed);
+    set.send(resolve);
+    let waiting = set.send(lock(2, &["a"]));
+    set.settle().await;
+    assert!(!waiting.is_finished());
+}
+
+#[tokio::test]
+async fn several_keys_and_one_that_was_only_locked_wait_for_the_log_as_for_a_lock() {
+    for keys in [&["a", "b"][..], &["c"]] {
+        let (set, resolve) = prepared().await;
+        set.send(resolve);
+        let waiting = set.send(lock(2, keys));
+        set.settle().await;
+        set.advance(5000);
+        assert!(
+            matches!(waiting.await.unwrap().result, Err(Failure::Refused(Refusal::LockTimeout { .. }))),
+            "{keys:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn who_has_read_below_the_outcome_is_refused_without_waiting() {
+    let (set, _, snapshot) = handed_on().await;
+    assert!(is_conflict(&set.ask(update(1, snapshot.prev())).await));
+}
