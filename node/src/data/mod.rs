@@ -14,6 +14,7 @@ pub mod element;
 pub mod elements;
 mod epochs;
 pub mod errors;
+mod followers;
 pub mod gateways;
 mod handover;
 mod held_tables;

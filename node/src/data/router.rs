@@ -18,8 +18,7 @@ use quorate_management::orders::DatabaseDirectory;
 use quorate_raft::peers::{self, Identity, MESSAGE_BYTES_MAX, Peers, Service};
 use quorate_raft::{FIRST_FREE_SERVICE, InstanceId, vital};
 use quorate_txn::protocol::{
-    Failure, Operation, Refusal, Reply, Request, Response, Sender, SetId, Span, Succession, UNSETTLED, Voucher,
-    any_ended,
+    Failure, Operation, Refusal, Request, Response, Sender, SetId, Span, Succession, Voucher, any_ended,
 };
 use quorate_txn::traits::{CallError, LocalReads, Sets};
 use tokio::time::Instant;
@@ -27,6 +26,7 @@ use tokio::time::Instant;
 use super::activity::is_regular;
 use super::element::Element;
 use super::elements::Elements;
+use super::followers::{self, Need};
 use super::to_its_end::ToItsEnd;
 use crate::instance::disk::{Disk, Room};
 
@@ -371,24 +371,12 @@ async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String>
         Sender::Gateway(status) if !is_regular(&request.operation) => Some(status.gateway.instance()),
         _ => None,
     };
-    // Other validations leave the position that is needed as it is, or are those of writers, who do not wait for their element.
-    let moves_reader = matches!(request.operation, Operation::Validate { txn: None, raise_to: Some(_), .. });
+    let reads_on = followers::reads_on(&request.operation);
     let response = vital(SERVING, element.serve(request)).await;
-    // The asker goes on to read from its own element, once that has applied so much.
-    let wanted = match &response.result {
-        Ok(Reply::Snapshot { index, .. } | Reply::Read { index, .. } | Reply::Locked { index, .. }) => Some(*index),
-        Ok(Reply::LockedRows { system_index, .. }) => Some(*system_index),
-        Ok(Reply::Valid { index }) if moves_reader => Some(*index),
-        _ => None,
-    };
     if let Some(asker) = asker
         && let Some(group) = element.group()
     {
-        match wanted.filter(|index| *index != UNSETTLED) {
-            Some(index) => group.tell_committed(asker, index),
-            // Its next statement may begin at that element, and loses if that is behind (rule 27).
-            None => group.keep_informed(asker),
-        }
+        Need::after(&response.result, reads_on).tell(&group, asker);
     }
     encode_answer(response).map_err(|e| e.to_string())
 }
