@@ -24,8 +24,8 @@ use crate::types::{InstanceId, RaftLogId, Types};
 /// An unused follower hears of commits when they are so many, or when so many bytes were sent since: it has little to do if it is needed.
 const GATHERED_ENTRIES: u64 = 16;
 const GATHERED_BYTES: usize = 32 << 10;
-/// For so many appends a follower counts as used: well beyond the time for which a gateway that has lost a race goes by locks, and says nothing.
-const USED_FOR: u32 = 128;
+/// For so many appends a follower counts as used.
+const USED_FOR: u32 = 64;
 
 /// What the readers of one group wait for, by instance.
 #[derive(Default)]
@@ -53,6 +53,7 @@ impl Demand {
     }
 
     pub(crate) fn raise(&self, index: u64) {
+        self.note_use();
         if self.index.fetch_max(index, Ordering::SeqCst) < index {
             self.sender.wake();
         }
@@ -165,9 +166,8 @@ mod tests {
         assert_eq!(send(&mut notices, 1..=5, 100), [0]);
         assert!(notices.needed(&context).is_none());
         demand.raise(3);
-        demand.note_use();
         let notice = notices.needed(&context).expect("a notice");
         assert_eq!([notice.prev_log_id, notice.leader_commit].map(|id| id.map(|id| id.index)), [Some(5), Some(4)]);
-        assert_eq!(send(&mut notices, 6..=150, 100), (5..=132).chain([148]).collect::<Vec<_>>());
+        assert_eq!(send(&mut notices, 6..=90, 100), (5..=68).chain([84]).collect::<Vec<_>>());
     }
 }

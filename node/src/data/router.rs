@@ -371,12 +371,16 @@ async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String>
         Sender::Gateway(status) if !is_regular(&request.operation) => Some(status.gateway.instance()),
         _ => None,
     };
-    let reads_on = followers::reads_on(&request.operation);
+    let moves_reader = followers::moves_reader(&request.operation);
     let response = vital(SERVING, element.serve(request)).await;
     if let Some(asker) = asker
         && let Some(group) = element.group()
     {
-        Need::after(&response.result, reads_on).tell(&group, asker);
+        match Need::after(&response.result, moves_reader) {
+            Need::Nothing => {}
+            Need::News => group.keep_informed(asker),
+            Need::Entry(index) => group.tell_committed(asker, index),
+        }
     }
     encode_answer(response).map_err(|e| e.to_string())
 }
