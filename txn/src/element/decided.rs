@@ -5,6 +5,8 @@
 //! when the outcome is no longer in flight. If that was lost, it is logged again above the snapshot, and validation refuses. The loss of a participant may
 //! even turn it into an abort, which leaves no version to be found: so that refuses all older snapshots ([`State::revoked`]).
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::ReplicaSet;
@@ -73,13 +75,22 @@ impl ReplicaSet {
     }
 
     /// The answer to a request that has locked one key, if that is about to be written by such a commit and nothing else has to be waited for.
-    pub(super) fn read_decided(&self, txn: TxnId, request: &LockRequest) -> Result<Option<(Safe, LockedRow)>, Failure> {
+    ///
+    /// Only if it has waited `since` before that commit was prepared. A later one may come from the commit's own client, which contends with nobody
+    /// and must not be refused because the outcome is lost in a change of leader.
+    pub(super) fn read_decided(
+        &self,
+        txn: TxnId,
+        request: &LockRequest,
+        since: Duration,
+    ) -> Result<Option<(Safe, LockedRow)>, Failure> {
         let ([key], LockMode::Exclusive | LockMode::Shared) = (&request.keys[..], request.mode) else {
             return Ok(None);
         };
         let (safe, by, decided) = {
             let mut state = self.leading_state()?;
             let writer = state.intents.writer_of(key, txn).map(|owned| owned.txn).filter(|by| !state.is_orphan(*by));
+            let writer = writer.filter(|by| state.prepared.get(by).is_some_and(|prepared| since < prepared.since));
             let Some((by, decided)) = writer.and_then(|by| Some((by, state.decided(by)?))) else { return Ok(None) };
             let snapshot = decided.outcome.max(request.at.unwrap_or_default());
             // Promised, and within the horizon: whatever else may end this intent is stamped above it.

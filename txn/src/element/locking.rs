@@ -48,7 +48,7 @@ impl ReplicaSet {
         }
         if !gives_way
             && !locked.is_empty()
-            && let Some((safe, row)) = self.read_decided(txn, request)?
+            && let Some((safe, row)) = self.read_decided(txn, request, since)?
         {
             return Ok((safe, vec![Some(row)]));
         }

@@ -1,5 +1,7 @@
 //! Locks that are handed on while their holder's outcome is in flight, and what becomes of the next holder if it never arrives (rule 28).
 
+use tokio::task::JoinHandle;
+
 use super::*;
 use crate::command::Command;
 use crate::protocol::{LockMode, LockRequest, Outcome, Succession, UNSETTLED};
@@ -24,21 +26,23 @@ fn update(term: Term, snapshot: Timestamp) -> Operation {
 }
 
 /// Transaction 1 has locked `a`, `b` and `c`, and is prepared to write the first two; with the message that tells its commit. The log is held.
-async fn prepared() -> (TestSet, Operation) {
+/// Before the prepare, transaction 2 has asked for `wanted`.
+async fn prepared(wanted: &[&'static str]) -> (TestSet, Operation, JoinHandle<Response>) {
     let set = TestSet::new();
     log(&set, Command::Raise { level: 2 }).await;
     set.ask(lock(1, &["a", "b", "c"])).await.unwrap();
+    let waiting = set.send(lock(2, wanted));
+    set.settle().await;
+    set.advance(1);
     let prepare = prepare(1, 1, set.snapshot().await.0, &["a"], &[("a", Some("1")), ("b", None)]);
     let Ok(Reply::Prepared(at)) = set.ask(prepare).await else { panic!("nothing is in its way") };
     set.hold(true);
-    (set, Operation::Resolve { txn: id(1), outcome: Outcome::Committed(at) })
+    (set, Operation::Resolve { txn: id(1), outcome: Outcome::Committed(at) }, waiting)
 }
 
 /// Then transaction 2 has got `a` and its new value, at the snapshot given back.
 async fn handed_on() -> (TestSet, Operation, Timestamp) {
-    let (set, resolve) = prepared().await;
-    let waiting = set.send(lock(2, &["a"]));
-    set.settle().await;
+    let (set, resolve, waiting) = prepared(&["a"]).await;
     assert!(!waiting.is_finished());
     set.send(resolve.clone());
     set.settle().await;
@@ -109,10 +113,9 @@ async fn it_is_refused_if_the_loss_of_a_participant_aborts_what_it_has_read() {
 
 #[tokio::test]
 async fn nothing_is_read_early_beyond_the_horizon() {
-    let (set, resolve) = prepared().await;
+    let (set, resolve, waiting) = prepared(&["a"]).await;
     set.time.physical.fetch_add(60_000, Ordering::Relaxed);
     set.send(resolve);
-    let waiting = set.send(lock(2, &["a"]));
     set.settle().await;
     assert!(!waiting.is_finished());
 }
@@ -120,9 +123,8 @@ async fn nothing_is_read_early_beyond_the_horizon() {
 #[tokio::test]
 async fn several_keys_and_one_that_was_only_locked_wait_for_the_log_as_for_a_lock() {
     for keys in [&["a", "b"][..], &["c"]] {
-        let (set, resolve) = prepared().await;
+        let (set, resolve, waiting) = prepared(keys).await;
         set.send(resolve);
-        let waiting = set.send(lock(2, keys));
         set.settle().await;
         set.advance(5000);
         assert!(
@@ -136,4 +138,18 @@ async fn several_keys_and_one_that_was_only_locked_wait_for_the_log_as_for_a_loc
 async fn who_has_read_below_the_outcome_is_refused_without_waiting() {
     let (set, _, snapshot) = handed_on().await;
     assert!(is_conflict(&set.ask(update(1, snapshot.prev())).await));
+}
+
+#[tokio::test]
+async fn a_client_does_not_lose_against_its_own_last_commit_when_the_leader_changes() {
+    let (set, resolve, _) = prepared(&["d"]).await;
+    let waiting = set.send(lock(2, &["a"]));
+    set.send(resolve.clone());
+    set.settle().await;
+    assert!(!waiting.is_finished(), "it has read what the next leader stamps anew");
+    set.lead(2);
+    set.hold(false);
+    set.ask(resolve).await.unwrap();
+    let Ok(Reply::LockedRows { snapshot, .. }) = set.ask(lock(2, &["a"])).await else { panic!("it is free") };
+    set.ask(update(2, snapshot)).await.unwrap();
 }
