@@ -31,7 +31,12 @@ impl Transaction {
         let Some(local) = self.shared.sets.local(set).filter(|local| !by_lease || local.is_current()) else {
             return false;
         };
-        let ((snapshot, index), at) = (local.newest_snapshot(), self.part(set));
+        let (snapshot, index) = local.newest_snapshot();
+        // Once the lease has ended, the element may apply what a leader that knows of no leases does not show yet.
+        if by_lease && !local.is_current() {
+            return false;
+        }
+        let at = self.part(set);
         self.set_snapshot(snapshot);
         (self.origin, self.parts[at].index) = (Some(set), Some(index));
         (self.is_local, self.unproven) = (true, !by_lease);
@@ -41,5 +46,73 @@ impl Transaction {
     /// Such a snapshot is as old as its set's last entry. Other sets may have changed much since, so it moves up before they are read.
     pub(super) async fn leave_local_snapshot(&mut self) -> Result<(), TxnError> {
         self.raise(self.above(self.shared.clock.now())).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::AtomicBool;
+    use std::time::Duration;
+
+    use async_trait::async_trait;
+
+    use super::*;
+    use crate::clock::{Clock, SystemTimeSource, Timestamp};
+    use crate::coordinator::{Config, Coordinator, Options};
+    use crate::protocol::{GatewayId, LogIndex, ReadAnswer, ReadOp, Request, Response};
+    use crate::traits::{CallError, LocalReads, Sets};
+
+    /// An element that gains or loses its lease just as its snapshot is taken.
+    struct Holder {
+        leased: AtomicBool,
+        after: bool,
+    }
+
+    #[async_trait]
+    impl LocalReads for Holder {
+        fn applied(&self) -> LogIndex {
+            1
+        }
+
+        fn newest_snapshot(&self) -> (Timestamp, LogIndex) {
+            self.leased.store(self.after, Ordering::Relaxed);
+            (Timestamp(1), 1)
+        }
+
+        fn is_current(&self) -> bool {
+            self.leased.load(Ordering::Relaxed)
+        }
+
+        async fn reached(&self, _: LogIndex, _: Duration) -> bool {
+            true
+        }
+
+        fn read(&self, _: Timestamp, _: bool, _: &[ReadOp]) -> Option<ReadAnswer> {
+            None
+        }
+    }
+
+    struct CutOff(Arc<dyn LocalReads>);
+
+    #[async_trait]
+    impl Sets for CutOff {
+        async fn call(&self, set: SetId, _: Request) -> Result<Response, CallError> {
+            Err(CallError::Unavailable(set))
+        }
+
+        fn local(&self, _: SetId) -> Option<Arc<dyn LocalReads>> {
+            Some(Arc::clone(&self.0))
+        }
+    }
+
+    #[tokio::test]
+    async fn a_lease_must_hold_both_before_and_after_the_snapshot_is_taken() {
+        for (before, after) in [(true, true), (true, false), (false, true)] {
+            let sets = Arc::new(CutOff(Arc::new(Holder { leased: before.into(), after })));
+            let clock = Arc::new(Clock::new(Arc::new(SystemTimeSource::new())));
+            let coordinator = Coordinator::new(GatewayId::new(1, 1), 1, sets, clock, Config::default());
+            assert_eq!(coordinator.begin(Options::default()).begin_by_lease(1), before && after, "{before}, {after}");
+        }
     }
 }
