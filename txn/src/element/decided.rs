@@ -1,7 +1,7 @@
 //! Commits whose outcome is proposed and not applied yet. The locks on what they write are handed on at once, so that the next holder's client works while the entry is
 //! replicated (rule 28).
 //!
-//! Their intents stay. The next holder of a key is given the intent's value, at a promised snapshot that is not below the outcome, and is validated only
+//! Their intents stay. A next holder that has waited since before the prepare is given the intent's value, at a promised snapshot that is not below the outcome, and is validated only
 //! when the outcome is no longer in flight. If that was lost, it is logged again above the snapshot, and validation refuses. The loss of a participant may
 //! even turn it into an abort, which leaves no version to be found: so that refuses all older snapshots ([`State::revoked`]).
 

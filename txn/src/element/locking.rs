@@ -132,9 +132,12 @@ impl ReplicaSet {
                 let prepared = {
                     let mut state = self.leading_state()?;
                     check_may_lock(&mut state, txn, self.now())?;
+                    // A prepared writer holds its row also without the lock: handed on, lost with a leader, or never taken.
+                    let writer = state.intents.writer_of(&key, txn).map(|owned| owned.txn);
                     let locks = &mut leader(&mut state).locks;
-                    let Some(holder) = stager.or_else(|| locks.in_the_way(txn, &key, request.mode == LockMode::Shared))
-                    else {
+                    let writer = writer.filter(|_| locks.holder(&key) != Some(txn) && !locks.shares(txn, &key));
+                    let locker = locks.in_the_way(txn, &key, request.mode == LockMode::Shared);
+                    let Some(holder) = stager.or(locker).or(writer) else {
                         // Else it may be free only because its holder has staged it meanwhile.
                         if locks.staged != looked_at {
                             continue;

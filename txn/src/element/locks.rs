@@ -135,7 +135,7 @@ impl LockTable {
     }
 
     /// Whether the transaction holds a span with the key in it.
-    fn shares(&self, txn: TxnId, key: &Bytes) -> bool {
+    pub(crate) fn shares(&self, txn: TxnId, key: &Bytes) -> bool {
         self.spans.iter().any(|lock| lock.txn == txn && lock.waiting.is_none() && lock.span.contains(key))
     }
 

@@ -153,3 +153,33 @@ async fn a_client_does_not_lose_against_its_own_last_commit_when_the_leader_chan
     let Ok(Reply::LockedRows { snapshot, .. }) = set.ask(lock(2, &["a"])).await else { panic!("it is free") };
     set.ask(update(2, snapshot)).await.unwrap();
 }
+
+#[tokio::test]
+async fn who_skips_locked_rows_waits_only_a_moment_for_a_prepared_writer_whose_lock_is_gone() {
+    for (handed_on, ends) in [(true, true), (true, false), (false, true), (false, false)] {
+        let (set, resolve, _) = prepared(&["d"]).await;
+        if handed_on {
+            set.send(resolve.clone());
+        } else {
+            set.lead(2);
+            set.hold(false);
+        }
+        set.settle().await;
+        let Operation::LockRows(request) = lock(3, &["a", "e"]) else { unreachable!() };
+        let skipping = set.send(Operation::LockRows(Box::new(LockRequest { skip: true, ..*request })));
+        set.settle().await;
+        assert!(!skipping.is_finished(), "the writer may have been acknowledged");
+        if ends {
+            set.hold(false);
+            set.ask(resolve).await.unwrap();
+        } else {
+            set.advance(1001);
+        }
+        set.settle().await;
+        assert!(skipping.is_finished(), "{handed_on}, {ends}");
+        let answer = skipping.await.unwrap().result;
+        let Ok(Reply::LockedRows { rows, .. }) = answer else { panic!("{answer:?}") };
+        let values: Vec<_> = rows.into_iter().map(|row| row.map(|row| row.value)).collect();
+        assert_eq!(values, [ends.then(|| Some(b("1"))), Some(None)], "{handed_on}");
+    }
+}
