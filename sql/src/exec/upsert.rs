@@ -67,7 +67,8 @@ impl<'a> Upserter<'a> {
         let mut stored = transaction.get(&keys_of(&arbiters), ReadMode::EXCLUSIVE).await?.into_iter();
         // Keys that were there just now, and whose rows have been updated since.
         let mut outdated = Vec::new();
-        for (row, arbiters) in rows.into_iter().zip(arbiters) {
+        let mut rows = rows.into_iter().zip(arbiters);
+        while let Some((row, arbiters)) = rows.next() {
             let stored: Vec<_> = stored.by_ref().take(arbiters.len()).collect();
             let again = arbiters.iter().any(|(.., key)| self.written.contains(&xxh3_128(key)));
             let in_the_way = arbiters.into_iter().zip(stored).find_map(|((index, _, key), value)| {
@@ -79,11 +80,13 @@ impl<'a> Upserter<'a> {
                 (Some(_), true, _) => return Err(second_time()),
                 (Some(new_row), false, Some((index, entry))) => {
                     let old = self.locked_row(index, entry, transaction).await?;
-                    let both = [old.row.clone(), row].concat();
+                    let both: Row = old.row.iter().cloned().chain(row).collect();
                     if !self.plan.filter.as_ref().map_or(Ok(true), |filter| filter.holds(&scope, &both))? {
                         continue;
                     }
-                    outdated.extend(self.arbiters(&scope, &old.row)?.into_iter().map(|(.., key)| key));
+                    if rows.len() > 0 {
+                        outdated.extend(self.arbiters(&scope, &old.row)?.into_iter().map(|(.., key)| key));
+                    }
                     let mut new = evaluate(new_row, changes.run, &both)?;
                     complete(self.target, &scope, &mut new)?;
                     (Some(old), new)

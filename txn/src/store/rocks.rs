@@ -104,6 +104,9 @@ impl Default for StoreMemory {
 pub(crate) struct RocksKv {
     db: DB,
     cached: CachedRows,
+    /// For look-ups and writes, each of which would allocate its own.
+    reading: ReadOptions,
+    writing: WriteOptions,
     path: PathBuf,
     /// Dropped after `db`.
     open_files: Arc<()>,
@@ -209,7 +212,10 @@ impl RocksKv {
             ColumnFamilyDescriptor::new(family.name(), options)
         }));
         let db = DB::open_cf_descriptors(&options, path, families).map_err(|e| damaged(path, &e))?;
-        Ok(RocksKv { db, cached: CachedRows::new(&memory.rows), path: path.to_owned(), open_files: Arc::default() })
+        let (cached, reading, mut writing) =
+            (CachedRows::new(&memory.rows), ReadOptions::default(), WriteOptions::default());
+        writing.disable_wal(true);
+        Ok(RocksKv { db, cached, reading, writing, path: path.to_owned(), open_files: Arc::default() })
     }
 
     fn family(&self, family: Family) -> &ColumnFamily {
@@ -360,8 +366,9 @@ impl Kv for RocksKv {
     }
 
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError> {
-        self.cached
-            .get(family, key, found, || self.db.get_pinned_cf(self.family(family), key).map_err(|e| self.damaged(&e)))
+        self.cached.get(family, key, found, || {
+            self.db.get_pinned_cf_opt(self.family(family), key, &self.reading).map_err(|e| self.damaged(&e))
+        })
     }
 
     fn get_many(&self, family: Family, keys: &[&[u8]], found: Found<'_>) -> Result<(), StoreError> {
@@ -411,9 +418,7 @@ impl Kv for RocksKv {
                 Change::DeleteRange => out.delete_range_cf(family, key, rest),
             }
         }
-        let mut options = WriteOptions::default();
-        options.disable_wal(true);
-        self.cached.around(&batch, || self.db.write_opt(out, &options).map_err(|e| self.damaged(&e)))
+        self.cached.around(&batch, || self.db.write_opt(out, &self.writing).map_err(|e| self.damaged(&e)))
     }
 
     fn flush(&self) -> Result<(), StoreError> {

@@ -219,7 +219,7 @@ impl Transaction {
             Box::pin(self.pass(self.acknowledged)).await?;
         }
         self.validated = false;
-        let mut results = Vec::with_capacity(reads.len());
+        let mut results = Vec::new();
         let mut moves = 0;
         while results.len() < reads.len() {
             let left = &reads[results.len()..];
@@ -234,6 +234,7 @@ impl Transaction {
                 answer => answer?,
             };
             match answer {
+                ReadAnswer::Rows(rows) if results.is_empty() && rows.len() == reads.len() => results = rows,
                 ReadAnswer::Rows(rows) if (1..=left.len()).contains(&rows.len()) => results.extend(rows),
                 ReadAnswer::Rows(rows) => {
                     return Err(TxnError::Fatal(format!(
