@@ -421,11 +421,12 @@ impl Grid {
         for number in self.living() {
             eventually(&format!("instance{number} answers SQL"), SETTLE, async || {
                 ensure!(self.session(number).number("SELECT 1").await? == 1, "it says something else than 1");
+                ensure!(self.instances[number - 1].start_is_recorded()?, "management has not recorded its start");
                 Ok(())
             })
             .await;
         }
-        // Last, for an instance that was killed and started again at once may have been shown as if nothing had been.
+        // Last, for an instance that was killed and started again at once is shown as if nothing had been until its start is recorded.
         eventually("the grid is healthy", SETTLE, async || {
             let status = self.status().await?;
             ensure!(

@@ -61,6 +61,17 @@ impl Instance {
         self.folder.join("data")
     }
 
+    /// Whether management has recorded its newest start, by the orders that it keeps.
+    pub fn start_is_recorded(&self) -> anyhow::Result<bool> {
+        let read = |name| -> anyhow::Result<serde_json::Value> {
+            Ok(serde_json::from_slice(&std::fs::read(self.data().join(name))?)?)
+        };
+        let (identity, orders) = (read("identity")?, read("orders")?);
+        let mut instances = orders["instances"].as_array().into_iter().flatten();
+        let recorded = instances.find(|known| known["number"] == identity["grid"]["instance"]);
+        Ok(recorded.is_some_and(|known| known["incarnation"] == identity["incarnation"]))
+    }
+
     /// What is run from the next start on; `None`: this build's `quorate`.
     pub fn set_program(&mut self, other: Option<&Path>) {
         self.program = other.map_or_else(|| program("quorate"), Path::to_owned);
