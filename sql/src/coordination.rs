@@ -17,7 +17,6 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt};
 
 pub use notifications::Notification;
-pub(crate) use watching::{Lock, Locked};
 
 use crate::answer::Notice;
 use crate::board::{Answer, Member, Question, Signal, locked};

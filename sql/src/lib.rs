@@ -1,46 +1,25 @@
-//! The SQL engine: types, parser, planner, executor and sessions. It knows no network and no Raft; it reaches rows through the traits of
-//! `storage`.
+//! The SQL engine: execution and sessions, on top of the crates in the folders beside `src`, which it re-exports. It
+//! knows no network and no Raft, and reaches rows through the traits of [`storage`].
 //!
-//! The life of a statement: [`session`] takes its text, [`parse`] makes a syntax tree of it, [`plan`] settles names, types and the way to the
-//! rows against the [`catalog`], [`exec`] runs the plan against a transaction of [`storage`]. Plans are kept with the text.
+//! ```text
+//! types → parse → catalog → functions → plan → sql        (each crate uses only those to its left)
+//! ```
 //!
-//! The modules are layers: each uses only those of the groups that stand before its own here. `tests/tests/tidy.rs` holds that.
+//! A [`session`] receives a statement's text, [`parse`] builds its syntax tree, [`plan`] resolves names and types
+//! against the [`catalog`] and chooses access paths, and [`exec`] runs the plan in a transaction. Plans are cached by
+//! statement text.
+//!
+//! Modules are layers: each uses only the groups declared above its own. `tests/tests/tidy.rs` checks that.
 
-pub mod error;
-pub mod keywords;
+pub use quorate_sql_catalog::{board, catalog, context, settings, statistics, storage};
+pub use quorate_sql_functions::{cast, functions};
+pub use quorate_sql_parse::parse;
+pub use quorate_sql_plan::{plan, program, virtual_tables};
+use quorate_sql_types::{answer, cancel};
+pub use quorate_sql_types::{error, format, key, keywords, row, types, value};
 
-mod cancel;
-pub mod types;
-
-mod answer;
-pub mod value;
-
-pub mod format;
-pub mod key;
-
-pub mod parse;
-pub mod row;
-
-pub mod statistics;
-
-pub mod board;
-pub mod catalog;
-pub mod settings;
-
-pub mod context;
-pub mod storage;
-
-pub mod cast;
 mod coordination;
 mod sequences;
-
-pub mod functions;
-
-pub mod virtual_tables;
-
-pub mod plan;
-
-pub mod program;
 
 pub mod exec;
 pub mod memory;

@@ -17,9 +17,33 @@ const EDGES: &[(&str, &[&str], &str)] = &[
         &["quorate-budget"],
         "transactions know keys and values as bytes: no consensus library, no network, no SQL",
     ),
+    ("quorate-sql-types", &["quorate-budget"], "values and their encodings depend on no other part of SQL"),
+    ("quorate-sql-parse", &["quorate-budget", "quorate-sql-types"], "the parser has no catalog"),
+    (
+        "quorate-sql-catalog",
+        &["quorate-budget", "quorate-sql-types", "quorate-sql-parse"],
+        "the catalog stores definitions and evaluates nothing",
+    ),
+    (
+        "quorate-sql-functions",
+        &["quorate-budget", "quorate-sql-types", "quorate-sql-parse", "quorate-sql-catalog"],
+        "functions compute on values and know no plans",
+    ),
+    (
+        "quorate-sql-plan",
+        &["quorate-budget", "quorate-sql-types", "quorate-sql-parse", "quorate-sql-catalog", "quorate-sql-functions"],
+        "planning runs no statement, so that a plan can be cached",
+    ),
     (
         "quorate-sql",
-        &["quorate-budget"],
+        &[
+            "quorate-budget",
+            "quorate-sql-types",
+            "quorate-sql-parse",
+            "quorate-sql-catalog",
+            "quorate-sql-functions",
+            "quorate-sql-plan",
+        ],
         "SQL reaches tables through traits that it owns, and knows neither network nor consensus",
     ),
     (
@@ -201,22 +225,26 @@ fn modules_named(text: &str, depth: usize) -> Vec<&str> {
 
 #[test]
 fn modules_of_sql_use_only_the_layers_below_them() {
-    let sources = root().join("sql/src");
-    let declared = std::fs::read_to_string(sources.join("lib.rs")).unwrap();
-    let layer = |module: &str| declared.split("\n\n").position(|group| group.contains(&format!("mod {module};")));
+    let files = rust_files();
     let (mut offences, mut uses) = (Vec::new(), 0);
-    for (path, text) in rust_files() {
-        let Ok(path) = path.strip_prefix(&sources) else { continue };
-        let module = path.iter().next().unwrap().to_str().unwrap().trim_end_matches(".rs");
-        for used in modules_named(&text, path.iter().count()).into_iter().filter(|used| *used != module) {
-            uses += 1;
-            if layer(used).is_none() || layer(used) >= layer(module) {
-                offences.push(format!("{} uses `{used}`", path.display()));
+    for folder in ["sql/types", "sql/catalog", "sql/functions", "sql/plan", "sql"] {
+        let sources = root().join(folder).join("src");
+        let declared = std::fs::read_to_string(sources.join("lib.rs")).unwrap();
+        // Modules of lower crates have no layer here, and `None` sorts below every layer.
+        let layer = |module: &str| declared.split("\n\n").position(|group| group.contains(&format!("mod {module};")));
+        for (path, text) in &files {
+            let Ok(path) = path.strip_prefix(&sources) else { continue };
+            let module = path.iter().next().unwrap().to_str().unwrap().trim_end_matches(".rs");
+            for used in modules_named(text, path.iter().count()).into_iter().filter(|used| *used != module) {
+                uses += 1;
+                if used.is_empty() || layer(used) >= layer(module) {
+                    offences.push(format!("{folder}/src/{} uses `{used}`", path.display()));
+                }
             }
         }
     }
     assert!(uses > 100, "the sources are read wrongly: {uses} uses");
-    refuse(offences, "modules in a circle can only be understood together: move what both need down (sql/src/lib.rs)");
+    refuse(offences, "modules in a cycle can only be understood together: move what both need down (see lib.rs)");
 }
 
 #[test]

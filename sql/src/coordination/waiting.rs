@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::StreamExt;
 
-use super::{Coordination, Lock, Locked};
-use crate::board::{Answer, Question, Standing, Token};
+use super::Coordination;
+use crate::board::{Answer, Lock, LockTarget, Question, Standing, Token};
 
 pub(super) struct Waiting {
     sessions: BTreeMap<Token, Standing>,
@@ -43,12 +43,12 @@ impl Waiting {
         let mut locks = Vec::new();
         for session in self.sessions.values() {
             let own = Some(session.transaction).filter(|id| *id != 0);
-            let held = session.held.iter().copied().map(Locked::Advisory).chain(own.map(Locked::Transaction));
+            let held = session.held.iter().copied().map(LockTarget::Advisory).chain(own.map(LockTarget::Transaction));
             let holders = self.for_rows.iter().filter(|(waits, _)| Some(*waits) == own).map(|(_, holder)| *holder);
-            let holders = BTreeSet::from_iter(holders).into_iter().map(Locked::Transaction);
-            let wanted = session.wanted.map(Locked::Advisory).into_iter().chain(holders);
-            let all = held.map(|locked| (locked, true)).chain(wanted.map(|locked| (locked, false)));
-            locks.extend(all.map(|(locked, is_granted)| Lock { process_id: session.process_id, locked, is_granted }));
+            let holders = BTreeSet::from_iter(holders).into_iter().map(LockTarget::Transaction);
+            let wanted = session.wanted.map(LockTarget::Advisory).into_iter().chain(holders);
+            let all = held.map(|target| (target, true)).chain(wanted.map(|target| (target, false)));
+            locks.extend(all.map(|(target, is_granted)| Lock { process_id: session.process_id, target, is_granted }));
         }
         locks.sort_by_key(|lock| lock.process_id);
         locks

@@ -5,24 +5,8 @@ use std::collections::BTreeMap;
 use futures::StreamExt;
 
 use super::Coordination;
-use crate::board::{AdvisoryLock, Answer, Question};
+use crate::board::{Answer, Lock, Question};
 use crate::statistics::{Shown, StatementUse, TableUse};
-
-/// What a session holds or waits for.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Locked {
-    Advisory(AdvisoryLock),
-    /// Rows are waited for by waiting for the transaction that has them, as in PostgreSQL.
-    Transaction(u64),
-}
-
-/// A line of `pg_locks`.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Lock {
-    pub process_id: i32,
-    pub locked: Locked,
-    pub is_granted: bool,
-}
 
 impl Coordination {
     async fn answers(&self, question: &Question) -> Vec<Answer> {

@@ -7,10 +7,11 @@ use futures::FutureExt as _;
 
 use super::Build;
 use super::deferred::Deferred;
+use crate::board::Lock;
 use crate::cancel::CancelHandle;
 use crate::catalog::{Catalog, PUBLIC, Rights, Table, oids};
 use crate::context::{EvalContext, SequenceCall, SessionCall};
-use crate::coordination::{Coordination, Lock, Mark};
+use crate::coordination::{Coordination, Mark};
 use crate::error::{Error, SqlState};
 use crate::format::FormatSettings;
 use crate::keywords::quote_ident;

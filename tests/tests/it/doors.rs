@@ -262,9 +262,9 @@ async fn a_role_without_privileges_reads_and_changes_nothing() {
         ("Owner", "ALTER TABLE t OWNER TO nobody"),
         ("DropOwned", "DROP OWNED BY quorate"),
     ];
-    let statements = variants(include_str!("../../../sql/src/parse/statement.rs"), "Statement");
+    let statements = variants(include_str!("../../../sql/parse/src/parse/statement.rs"), "Statement");
     let all: BTreeSet<&str> =
-        statements.chain(variants(include_str!("../../../sql/src/parse/ddl.rs"), "Change")).collect();
+        statements.chain(variants(include_str!("../../../sql/parse/src/parse/ddl.rs"), "Change")).collect();
     assert_eq!(all, REFUSED.iter().map(|(kind, _)| *kind).chain(HARMLESS.split_whitespace()).collect());
 
     let mut grid = secured(Options::default()).await;

@@ -42,10 +42,9 @@ fn is_cast(value: &Expr, position: usize, ty: &Type) -> bool {
     matches!(bare, Expr::Column(used) if *used == position)
 }
 
-impl TypeChange {
-    fn value(&self) -> String {
-        self.using.clone().unwrap_or_else(|| quote_ident(&self.column))
-    }
+/// The expression that computes the column's new value from the old row.
+fn conversion(change: &TypeChange) -> String {
+    change.using.clone().unwrap_or_else(|| quote_ident(&change.column))
 }
 
 impl Editor<'_> {
@@ -66,7 +65,7 @@ impl Editor<'_> {
             let keys_stay =
                 is_cast(value, *position, to) && from.is_integer() && to.is_integer() && from.length() < to.length();
             if value.is_immutable() && may_have_twins(&old, *position, keys_stay) && self.goes_online(&old).await? {
-                return self.rewrite_online(table, *position, &change.value()).await;
+                return self.rewrite_online(table, *position, &conversion(change)).await;
             }
         }
         if converted.is_empty() {
@@ -133,11 +132,11 @@ impl Editor<'_> {
             .context
             .binder()
             .over(old, Clause::Generation)
-            .stored_value(&change.value(), &table.columns[position])
+            .stored_value(&conversion(change), &table.columns[position])
         {
             Err(error) if using.is_none() => {
                 Err(Error::new(error.code, format!("column \"{name}\" cannot be cast automatically to type {ty}"))
-                    .with_hint(format!("You might need to specify \"USING {}::{ty}\".", change.value())))
+                    .with_hint(format!("You might need to specify \"USING {}::{ty}\".", conversion(change))))
             }
             Err(error) => Err(error),
             Ok(value) => {

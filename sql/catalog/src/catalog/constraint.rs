@@ -1,0 +1,187 @@
+//! Checks and foreign keys, and all constraints of a table as one list. Columns are named by their ids.
+
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Catalog, Index, IndexKey, Role, Table, oids};
+use crate::error::{Error, SqlState};
+use crate::parse::ddl::{Action, Timing};
+use crate::parse::stored;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Check {
+    pub id: u32,
+    pub name: String,
+    pub expression: String,
+    /// It holds for the rows from before it, too.
+    pub valid: bool,
+}
+
+/// A foreign key, kept with the child table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForeignKey {
+    pub id: u32,
+    pub name: String,
+    pub columns: Vec<usize>,
+    pub parent: u32,
+    /// The parent's columns, one for each of `columns`.
+    pub referenced: Vec<usize>,
+    /// The parent's index whose entries say that a key is there.
+    pub index: u32,
+    pub match_full: bool,
+    pub on_update: Action,
+    pub on_delete: Action,
+    /// What ON DELETE SET sets; none for all columns.
+    pub set_on_delete: Vec<usize>,
+    pub timing: Timing,
+    /// It holds for the rows from before it, too.
+    pub valid: bool,
+}
+
+/// A foreign key as its parent knows it. So the parent's description changes with a new child, and who planned with the old one is found out (rule 14).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reference {
+    pub child: u32,
+    pub foreign_key: u32,
+    pub referenced: Vec<usize>,
+}
+
+/// A foreign key with all that it names.
+#[derive(Clone, Copy)]
+pub struct Link<'c> {
+    pub child: &'c Table,
+    pub key: &'c ForeignKey,
+    pub parent: &'c Table,
+    pub index: &'c Index,
+}
+
+impl Link<'_> {
+    /// OID and name of the referenced index, as users know it.
+    pub fn visible_index(&self) -> (u32, &str) {
+        match &self.parent.primary_key {
+            Some(key) if self.index.role == Role::Anchor => (oids::index(self.parent.id), &key.name),
+            _ => (self.index.id, &self.index.name),
+        }
+    }
+}
+
+#[derive(Clone)]
+pub enum Constraint<'t> {
+    Key(Cow<'t, Index>),
+    Check(&'t Check),
+    Foreign(&'t ForeignKey),
+}
+
+impl Constraint<'_> {
+    /// Unique in the database.
+    pub fn id(&self) -> u32 {
+        match self {
+            Constraint::Key(index) => oids::table_of_index(index.id).unwrap_or(index.id),
+            Constraint::Check(check) => check.id,
+            Constraint::Foreign(key) => key.id,
+        }
+    }
+
+    pub fn name(&self) -> &str {
+        match self {
+            Constraint::Key(index) => &index.name,
+            Constraint::Check(check) => &check.name,
+            Constraint::Foreign(key) => &key.name,
+        }
+    }
+
+    /// As SQL calls it.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Constraint::Key(index) if index.role == Role::Primary => "PRIMARY KEY",
+            Constraint::Key(_) => "UNIQUE",
+            Constraint::Check(_) => "CHECK",
+            Constraint::Foreign(_) => "FOREIGN KEY",
+        }
+    }
+
+    pub fn timing(&self) -> Timing {
+        match self {
+            Constraint::Key(index) => index.timing,
+            Constraint::Check(_) => Timing::NotDeferrable,
+            Constraint::Foreign(key) => key.timing,
+        }
+    }
+
+    pub fn is_valid(&self) -> bool {
+        match self {
+            Constraint::Key(index) => !index.building,
+            Constraint::Check(check) => check.valid,
+            Constraint::Foreign(key) => key.valid,
+        }
+    }
+
+    /// Ids of the columns of its own table that it is about.
+    pub fn columns(&self, table: &Table) -> Vec<usize> {
+        match self {
+            Constraint::Key(index) => index.keys.iter().filter_map(IndexKey::column).collect(),
+            Constraint::Check(check) => stored::columns(&check.expression)
+                .iter()
+                .filter_map(|name| Some(table.columns[table.column(name)?].id))
+                .collect(),
+            Constraint::Foreign(key) => key.columns.clone(),
+        }
+    }
+}
+
+impl Table {
+    /// Its id and those of its parents and children: the tables that writing it may use.
+    pub fn with_related(&self) -> Vec<u32> {
+        let related = self
+            .foreign_keys
+            .iter()
+            .map(|key| key.parent)
+            .chain(self.references.iter().map(|reference| reference.child));
+        related.chain([self.id]).collect()
+    }
+
+    pub fn constraints(&self) -> impl Iterator<Item = Constraint<'_>> {
+        let keys = self.visible_indexes().filter(|index| index.is_constraint()).map(Constraint::Key);
+        keys.chain(self.checks.iter().map(Constraint::Check)).chain(self.foreign_keys.iter().map(Constraint::Foreign))
+    }
+
+    pub fn constraint(&self, name: &str) -> Option<Constraint<'_>> {
+        self.constraints().find(|constraint| constraint.name() == name)
+    }
+
+    /// As [`Table::constraint`], or 42704.
+    pub fn find_constraint(&self, name: &str) -> Result<Constraint<'_>, Error> {
+        self.constraint(name).ok_or_else(|| {
+            Error::new(
+                SqlState::UNDEFINED_OBJECT,
+                format!("constraint \"{name}\" of relation \"{}\" does not exist", self.name),
+            )
+        })
+    }
+}
+
+impl Catalog {
+    pub fn constraints(&self) -> impl Iterator<Item = (&Table, Constraint<'_>)> {
+        self.tables().flat_map(|table| table.constraints().map(move |constraint| (&**table, constraint)))
+    }
+
+    /// A foreign key by the ids of its table and its own.
+    ///
+    /// # Errors
+    /// XX001 if it, or what it names, is not there.
+    pub fn link(&self, child: u32, foreign_key: u32) -> Result<Link<'_>, Error> {
+        let find = || {
+            let child = self.table_by_id(child)?;
+            let key = child.foreign_keys.iter().find(|key| key.id == foreign_key)?;
+            let parent = self.table_by_id(key.parent)?;
+            Some(Link { child, key, parent, index: parent.index(key.index)? })
+        };
+        find().ok_or_else(|| Error::corrupted(format!("foreign key {foreign_key} of table {child} is not whole")))
+    }
+
+    /// The foreign keys that refer to a table.
+    pub fn links_to(&self, parent: &Table) -> Result<Vec<Link<'_>>, Error> {
+        parent.references.iter().map(|reference| self.link(reference.child, reference.foreign_key)).collect()
+    }
+}

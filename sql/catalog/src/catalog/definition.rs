@@ -1,0 +1,85 @@
+//! What is in the catalog as SQL text, in the words of PostgreSQL's `pg_get_*def` functions.
+
+use super::{Catalog, Constraint, Index, PUBLIC, Table};
+use crate::keywords::quote_ident;
+use crate::parse::ddl::{Action, Indexed, Timing};
+use crate::parse::stored;
+
+/// Prints a stored expression over the table at hand.
+pub type Show<'a> = &'a dyn Fn(&str) -> String;
+
+/// The names of columns as SQL writes them, by their ids: `a, "B"`.
+pub fn column_list(table: &Table, ids: &[usize]) -> String {
+    ids.iter().map(|id| quote_ident(&table.column_by_id(*id).name)).collect::<Vec<_>>().join(", ")
+}
+
+/// Each part of an index's key, without its order, then each column of INCLUDE.
+pub fn index_columns(table: &Table, index: &Index, show: Show<'_>) -> Vec<String> {
+    let parts = index.keys.iter().map(|part| match &part.indexed {
+        Indexed::Column(id) => column_list(table, &[*id]),
+        Indexed::Expression(text) if !stored::is_call(text) => format!("({})", show(text)),
+        Indexed::Expression(text) => show(text),
+    });
+    parts.chain(index.include.iter().map(|id| column_list(table, &[*id]))).collect()
+}
+
+fn word(there: bool, word: &str) -> &str {
+    if there { word } else { "" }
+}
+
+/// `before (a, b)`, or nothing without columns.
+fn listed(before: &str, table: &Table, ids: &[usize]) -> String {
+    if ids.is_empty() { String::new() } else { format!("{before} ({})", column_list(table, ids)) }
+}
+
+/// `CREATE INDEX …`; `pretty` leaves the schema out.
+pub fn index_definition(table: &Table, index: &Index, pretty: bool, show: Show<'_>) -> String {
+    let parts = index.keys.iter().zip(index_columns(table, index, show)).map(|(part, shown)| {
+        let class = part.class.as_ref().map(|class| format!(" {class}")).unwrap_or_default();
+        let order = match (part.descending, part.nulls_first) {
+            (false, false) => "",
+            (false, true) => " NULLS FIRST",
+            (true, true) => " DESC",
+            (true, false) => " DESC NULLS LAST",
+        };
+        format!("{shown}{class}{order}")
+    });
+    format!(
+        "CREATE {}{}INDEX {} ON {}{} USING btree ({}){}{}{}",
+        word(index.global, "GLOBAL "),
+        word(index.unique, "UNIQUE "),
+        quote_ident(&index.name),
+        word(!pretty, &format!("{PUBLIC}.")),
+        quote_ident(&table.name),
+        parts.collect::<Vec<_>>().join(", "),
+        listed(" INCLUDE", table, &index.include),
+        word(index.nulls_not_distinct, " NULLS NOT DISTINCT"),
+        index.predicate.as_ref().map(|predicate| format!(" WHERE {}", show(predicate))).unwrap_or_default(),
+    )
+}
+
+/// What follows a constraint's name.
+pub fn constraint_definition(catalog: &Catalog, table: &Table, constraint: &Constraint<'_>, show: Show<'_>) -> String {
+    let mut text = constraint.kind().to_owned();
+    match constraint {
+        Constraint::Key(index) => {
+            text += &listed(word(index.nulls_not_distinct, " NULLS NOT DISTINCT"), table, &constraint.columns(table));
+            text += &listed(" INCLUDE", table, &index.include);
+        }
+        Constraint::Check(check) => text += &format!(" ({})", show(&check.expression)),
+        Constraint::Foreign(key) => {
+            text += &listed("", table, &key.columns);
+            if let Some(parent) = catalog.table_by_id(key.parent) {
+                text += &format!(" REFERENCES {}({})", quote_ident(&parent.name), column_list(parent, &key.referenced));
+            }
+            text += word(key.match_full, " MATCH FULL");
+            for (event, action) in [("UPDATE", key.on_update), ("DELETE", key.on_delete)] {
+                text += word(action != Action::Refuse, &format!(" ON {event} {}", action.words()));
+            }
+            text += &listed("", table, &key.set_on_delete);
+        }
+    }
+    text += word(constraint.timing() != Timing::NotDeferrable, " DEFERRABLE");
+    text += word(constraint.timing() == Timing::InitiallyDeferred, " INITIALLY DEFERRED");
+    text + word(!constraint.is_valid(), " NOT VALID")
+}

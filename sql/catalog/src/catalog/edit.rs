@@ -1,0 +1,219 @@
+//! Changes of a catalog: each takes the old one and gives a new one, or PostgreSQL's error.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::{Catalog, Column, Description, Distribution, MAX_COLUMNS, PrimaryKey, STAMPS, Table, TableStatistics};
+use crate::error::{Error, SqlState};
+use crate::key;
+use crate::parse::ddl::{ColumnDefinition, Indexed, Names};
+use crate::types::Type;
+
+/// Most columns of a key or an index.
+const KEY_COLUMNS_MAX: usize = 32;
+
+impl Catalog {
+    /// The catalog with a table or sequence added or replaced.
+    pub fn with(&self, description: Description) -> Catalog {
+        let mut new = self.without(description.id());
+        new.insert(description);
+        new
+    }
+
+    /// The catalog without a table or sequence.
+    pub fn without(&self, id: u32) -> Catalog {
+        let mut new = self.next();
+        new.tables.remove(&id);
+        new.sequences.remove(&id);
+        new.names.retain(|_, named| *named != id);
+        new
+    }
+
+    pub(super) fn insert(&mut self, description: Description) {
+        match description {
+            Description::Table(table) => {
+                self.names.insert(table.name.clone(), table.id);
+                self.tables.insert(table.id, Arc::new(table));
+            }
+            Description::Statistics(TableStatistics { table, by_index }) => {
+                for index in self.tables.get_mut(&table).into_iter().flat_map(|table| &mut Arc::make_mut(table).indexes)
+                {
+                    index.statistics = by_index.iter().find(|(id, _)| *id == index.id).map(|(_, found)| found.clone());
+                }
+            }
+            Description::Acl(acl) => self.acl = Arc::new(acl),
+            Description::Sequence(sequence) => {
+                self.names.insert(sequence.name.clone(), sequence.id);
+                self.sequences.insert(sequence.id, Arc::new(sequence));
+            }
+        }
+    }
+
+    fn next(&self) -> Catalog {
+        Catalog { version: self.version + 1, stamp: STAMPS.fetch_add(1, Ordering::Relaxed), ..self.clone() }
+    }
+}
+
+impl Table {
+    /// Without columns; `id` is its storage id too.
+    pub fn new(id: u32, name: &str) -> Table {
+        Table {
+            id,
+            storage_id: id,
+            version: 0,
+            name: name.to_owned(),
+            columns: Vec::new(),
+            layout: Vec::new(),
+            primary_key: None,
+            distribution: Distribution::RowId,
+            indexes: Vec::new(),
+            checks: Vec::new(),
+            foreign_keys: Vec::new(),
+            references: Vec::new(),
+            successor: None,
+            acl: Default::default(),
+        }
+    }
+
+    /// All stored expressions of it.
+    pub fn expressions_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        let of_indexes = self.indexes.iter_mut().flat_map(|index| {
+            let parts = index
+                .keys
+                .iter_mut()
+                .filter_map(|part| if let Indexed::Expression(text) = &mut part.indexed { Some(text) } else { None });
+            parts.chain(&mut index.predicate)
+        });
+        let defaults = self.columns.iter_mut().filter_map(|column| column.default.as_mut());
+        defaults.chain(self.checks.iter_mut().map(|check| &mut check.expression)).chain(of_indexes)
+    }
+
+    /// The positions of the columns of DISTRIBUTE BY HASH; 42P16 unless they are part of the primary key.
+    pub fn distribution_columns(&self, names: &Names) -> Result<Vec<usize>, Error> {
+        let mut columns = Vec::with_capacity(names.len());
+        for (name, position) in names {
+            let column =
+                self.column(name).ok_or_else(|| missing_key_column(name, "distribution").located(*position))?;
+            if !self.key_columns().contains(&column) {
+                let error = Error::new(
+                    SqlState::INVALID_TABLE_DEFINITION,
+                    format!("distribution column \"{name}\" is not part of the primary key"),
+                )
+                .with_hint("Make it part of the primary key: uniqueness is kept within one replica set.");
+                return Err(error.located(*position));
+            }
+            if columns.contains(&column) {
+                let error = Error::new(
+                    SqlState::DUPLICATE_COLUMN,
+                    format!("column \"{name}\" appears twice in the distribution key"),
+                );
+                return Err(error.located(*position));
+            }
+            columns.push(column);
+        }
+        Ok(columns)
+    }
+
+    /// Adds a column at the end, without its default.
+    ///
+    /// # Errors
+    /// 42701 if there is one of that name, 42P16 for a type that no column may have, 54011 if there are too many, dropped ones counted.
+    pub fn add_column(&mut self, definition: &ColumnDefinition) -> Result<(), Error> {
+        if self.layout.len() >= MAX_COLUMNS {
+            return Err(Error::new(
+                SqlState::TOO_MANY_COLUMNS,
+                format!("tables can have at most {MAX_COLUMNS} columns"),
+            ));
+        }
+        if self.column(&definition.name).is_some() {
+            let message = if self.version == 0 {
+                format!("column \"{}\" specified more than once", definition.name)
+            } else {
+                format!("column \"{}\" of relation \"{}\" already exists", definition.name, self.name)
+            };
+            return Err(Error::new(SqlState::DUPLICATE_COLUMN, message).located(definition.position));
+        }
+        if !definition.ty.is_storable() {
+            let message = format!("column \"{}\" has pseudo-type {}", definition.name, definition.ty);
+            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message).located(definition.position));
+        }
+        self.columns.push(Column {
+            id: self.layout.len(),
+            name: definition.name.clone(),
+            ty: definition.ty.clone(),
+            not_null: definition.not_null,
+            default: None,
+            missing: None,
+            generated: None,
+        });
+        self.layout.push(definition.ty.clone());
+        Ok(())
+    }
+
+    /// Declares the primary key, and distributes by it unless the table is duplicated.
+    ///
+    /// # Errors
+    /// 42P16 if there is one already, 42703 and 42701 for its columns.
+    pub fn set_primary_key(&mut self, name: String, names: &Names) -> Result<(), Error> {
+        if self.primary_key.is_some() {
+            let message = format!("multiple primary keys for table \"{}\" are not allowed", self.name);
+            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+        }
+        let mut columns = Vec::with_capacity(names.len());
+        for (name, position) in names {
+            let column = self.column(name).ok_or_else(|| missing_key_column(name, "key").located(*position))?;
+            if columns.contains(&column) {
+                let error = Error::new(
+                    SqlState::DUPLICATE_COLUMN,
+                    format!("column \"{name}\" appears twice in primary key constraint"),
+                );
+                return Err(error.located(*position));
+            }
+            columns.push(column);
+        }
+        admit_key("a primary key", columns.iter().map(|column| &self.columns[*column].ty))?;
+        for column in &columns {
+            self.columns[*column].not_null = true;
+        }
+        if !matches!(self.distribution, Distribution::Duplicate) {
+            self.distribution = Distribution::Hash(columns.clone());
+        }
+        self.primary_key = Some(PrimaryKey { name, columns });
+        Ok(())
+    }
+
+    /// Removes a column that nothing names any more; stored rows keep its value until they are written again.
+    pub fn drop_column(&mut self, column: usize) {
+        let id = self.columns.remove(column).id;
+        self.acl.grants.retain(|granted| granted.column != Some(id));
+        let shift = |positions: &mut Vec<usize>| {
+            positions.iter_mut().filter(|position| **position > column).for_each(|position| *position -= 1)
+        };
+        if let Some(key) = &mut self.primary_key {
+            shift(&mut key.columns);
+        }
+        if let Distribution::Hash(columns) = &mut self.distribution {
+            shift(columns);
+        }
+    }
+}
+
+fn missing_key_column(name: &str, what: &str) -> Error {
+    Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" named in {what} does not exist"))
+}
+
+/// 54011 or 0A000 unless values of these types can make up a key.
+pub fn admit_key<'t>(what: &str, mut types: impl ExactSizeIterator<Item = &'t Type>) -> Result<(), Error> {
+    if types.len() > KEY_COLUMNS_MAX {
+        return Err(Error::new(
+            SqlState::TOO_MANY_COLUMNS,
+            format!("cannot use more than {KEY_COLUMNS_MAX} columns in {what}"),
+        ));
+    }
+    match types.find(|ty| !key::is_supported(ty)) {
+        Some(ty) => {
+            Err(Error::unsupported(format_args!("{what} column of type {ty}"), "Use a column of a scalar type."))
+        }
+        None => Ok(()),
+    }
+}

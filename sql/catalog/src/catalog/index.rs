@@ -1,0 +1,320 @@
+//! Indexes, and the stored form of their entries.
+//!
+//! An entry's **key** is the index's storage id, the parts of the index's key, and, unless the entry is *exclusive*, the row's key without its storage
+//! id. Exclusive are the entries of a unique index that no second row may have: so the storage itself refuses a duplicate. A part is its value as
+//! [`crate::key`] encodes it, complemented if descending; NULL is `00` where it comes first and `FF` where it comes last.
+//!
+//! An entry's **value** is the length of the row's key (2 bytes), that key, and the columns of INCLUDE as a row. It changes with nothing else, so that
+//! reading an entry conflicts with no other update of its row.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{Distribution, Table, oids};
+use crate::error::Error;
+use crate::key;
+use crate::parse::ddl::{Indexed, Timing};
+use crate::parse::stored;
+use crate::types::Type;
+use crate::value::Value;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Index {
+    /// For life, its `oid`.
+    pub id: u32,
+    /// With which the keys of its entries begin.
+    pub storage_id: u32,
+    pub name: String,
+    pub role: Role,
+    pub unique: bool,
+    pub nulls_not_distinct: bool,
+    pub timing: Timing,
+    /// GLOBAL was asked for; see [`Index::is_global`].
+    pub global: bool,
+    pub keys: Vec<IndexKey>,
+    /// Ids of columns.
+    pub include: Vec<usize>,
+    pub predicate: Option<String>,
+    /// Writers maintain it, but older rows may lack their entries: nothing is read from it.
+    pub building: bool,
+    /// Stored apart, so that ANALYZE changes nothing that transactions compare.
+    #[serde(skip)]
+    pub statistics: Option<Arc<Statistics>>,
+}
+
+/// What an index is there for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Role {
+    /// CREATE INDEX.
+    Plain,
+    /// A UNIQUE constraint of the same name.
+    Unique,
+    /// The primary key. It has entries only where it is not the key of the rows.
+    Primary,
+    /// Hidden: the keys of the rows once more, for the children that refer to them.
+    Anchor,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IndexKey {
+    /// A column by its id, or an expression.
+    pub indexed: Indexed<usize>,
+    pub ty: Type,
+    pub descending: bool,
+    pub nulls_first: bool,
+    /// An operator class that is not the default. All order text by its bytes.
+    pub class: Option<String>,
+}
+
+/// What ANALYZE found.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Statistics {
+    pub entries: u64,
+    /// How many different values the first part has, the first two together, and so on.
+    pub distinct: Vec<u64>,
+    /// The beginnings of the keys of entries at equal distances, without the storage id.
+    pub quantiles: Vec<Vec<u8>>,
+}
+
+impl Statistics {
+    /// So much of a key is kept.
+    pub const QUANTILE_BYTES: usize = 24;
+}
+
+impl IndexKey {
+    pub fn encode(&self, value: &Value, out: &mut Vec<u8>) -> Result<(), Error> {
+        if value.is_null() {
+            out.push(if self.nulls_first { 0x00 } else { 0xFF });
+            return Ok(());
+        }
+        let start = out.len();
+        key::encode_value(value, out)?;
+        if self.descending {
+            out[start..].iter_mut().for_each(|byte| *byte = !*byte);
+        }
+        Ok(())
+    }
+
+    fn decode(&self, input: &mut &[u8]) -> Result<Value, Error> {
+        if let [0x00 | 0xFF, rest @ ..] = *input {
+            *input = rest;
+            return Ok(Value::Null);
+        }
+        if !self.descending {
+            return key::decode_value(input, &self.ty);
+        }
+        let ascending: Vec<u8> = input.iter().map(|byte| !byte).collect();
+        let mut rest = &ascending[..];
+        let value = key::decode_value(&mut rest, &self.ty)?;
+        *input = &input[input.len() - rest.len()..];
+        Ok(value)
+    }
+
+    /// The id of its column, unless it is an expression.
+    pub fn column(&self) -> Option<usize> {
+        if let Indexed::Column(id) = self.indexed { Some(id) } else { None }
+    }
+
+    pub fn expression(&self) -> Option<&str> {
+        if let Indexed::Expression(text) = &self.indexed { Some(text) } else { None }
+    }
+}
+
+impl Index {
+    /// With what the keys of all entries begin whose first parts have these values.
+    pub fn prefix(&self, values: &[Value]) -> Result<Vec<u8>, Error> {
+        let mut out = Vec::with_capacity(32);
+        out.extend_from_slice(&key::storage_prefix(self.storage_id));
+        self.keys.iter().zip(values).try_for_each(|(part, value)| part.encode(value, &mut out))?;
+        Ok(out)
+    }
+
+    /// The values of the parts of an entry's key.
+    pub fn values(&self, key: &[u8]) -> Result<Vec<Value>, Error> {
+        let mut rest = key.get(key::STORAGE_ID_LENGTH..).unwrap_or_default();
+        self.keys.iter().map(|part| part.decode(&mut rest)).collect()
+    }
+
+    /// Whether these are values for all parts, and equal to those of any other row that has them.
+    pub fn is_whole(&self, values: &[Value]) -> bool {
+        values.len() == self.keys.len() && (self.nulls_not_distinct || !values.iter().any(Value::is_null))
+    }
+
+    /// Whether the entry of these values has no more than them in its key.
+    pub fn is_exclusive(&self, values: &[Value]) -> bool {
+        self.unique && self.timing == Timing::NotDeferrable && self.is_whole(values)
+    }
+
+    /// The place of a column among the parts, by its id.
+    pub fn part_of(&self, column: usize) -> Option<usize> {
+        self.keys.iter().position(|part| part.column() == Some(column))
+    }
+
+    /// Whether entries lie in the slot of their own values, not beside their rows: as they must where equal ones could else lie apart.
+    pub fn is_global(&self, table: &Table) -> bool {
+        let has_all = |hash: &[usize]| hash.iter().all(|column| self.part_of(table.columns[*column].id).is_some());
+        match &table.distribution {
+            Distribution::Duplicate => false,
+            Distribution::Hash(hash) if has_all(hash) => self.global,
+            Distribution::Hash(_) | Distribution::RowId => self.global || self.unique,
+        }
+    }
+
+    /// Whether it stands for the keys of the rows themselves ([`Table::row_index`]).
+    pub fn is_of_rows(&self) -> bool {
+        oids::table_of_index(self.id).is_some()
+    }
+
+    pub fn is_constraint(&self) -> bool {
+        matches!(self.role, Role::Unique | Role::Primary)
+    }
+
+    /// Whether anything of it is made of the column at this position.
+    pub fn uses(&self, table: &Table, column: usize) -> bool {
+        let column = &table.columns[column];
+        let mut texts = self.keys.iter().filter_map(IndexKey::expression).chain(self.predicate.as_deref());
+        self.part_of(column.id).is_some()
+            || self.include.contains(&column.id)
+            || texts.any(|text| stored::columns(text).contains(&column.name))
+    }
+
+    /// Names and types of its columns as a relation: the parts, then those of INCLUDE. A name that comes again gets a number.
+    pub fn attributes(&self, table: &Table) -> Vec<(String, Type)> {
+        let column = |id: &usize| (table.column_by_id(*id).name.clone(), table.layout[*id].clone());
+        let parts = self.keys.iter().map(|part| match &part.indexed {
+            Indexed::Column(id) => column(id),
+            Indexed::Expression(text) => (stored::column_name(text), part.ty.clone()),
+        });
+        let mut all: Vec<(String, Type)> = Vec::new();
+        for (plain, ty) in parts.chain(self.include.iter().map(column)) {
+            let (mut name, mut number) = (plain.clone(), 0);
+            while all.iter().any(|(taken, _)| *taken == name) {
+                number += 1;
+                name = format!("{plain}{number}");
+            }
+            all.push((name, ty));
+        }
+        all
+    }
+}
+
+/// The value of an entry.
+pub fn entry_value(row_key: &[u8], included: &[u8]) -> Bytes {
+    let length = u16::try_from(row_key.len()).expect("keys of rows are bounded far below");
+    [&length.to_be_bytes(), row_key, included].concat().into()
+}
+
+/// The row's key and the included columns in the value of an entry.
+pub fn split_entry_value(value: &Bytes) -> Result<(Bytes, &[u8]), Error> {
+    let split =
+        value.split_first_chunk().and_then(|(length, rest)| rest.split_at_checked(u16::from_be_bytes(*length).into()));
+    let (row_key, included) = split.ok_or_else(|| Error::corrupted("an entry of an index is cut short"))?;
+    Ok((value.slice_ref(row_key), included))
+}
+
+impl Table {
+    /// The keys of the rows as an index: they are encoded and placed as its exclusive entries would be.
+    pub fn row_index(&self) -> Option<Index> {
+        let key = self.primary_key.as_ref()?;
+        let part = |position: &usize| {
+            let column = &self.columns[*position];
+            IndexKey {
+                indexed: Indexed::Column(column.id),
+                ty: column.ty.clone(),
+                descending: false,
+                nulls_first: false,
+                class: None,
+            }
+        };
+        Some(Index {
+            id: oids::index(self.id),
+            storage_id: self.storage_id,
+            name: key.name.clone(),
+            role: Role::Primary,
+            unique: true,
+            nulls_not_distinct: false,
+            timing: Timing::NotDeferrable,
+            global: false,
+            keys: key.columns.iter().map(part).collect(),
+            include: Vec::new(),
+            predicate: None,
+            building: false,
+            statistics: None,
+        })
+    }
+
+    /// The indexes that users know of, that of the primary key included.
+    pub fn visible_indexes(&self) -> impl Iterator<Item = Cow<'_, Index>> {
+        let of_rows = self.row_index().filter(|_| self.indexes.iter().all(|index| index.role != Role::Primary));
+        of_rows
+            .map(Cow::Owned)
+            .into_iter()
+            .chain(self.indexes.iter().filter(|index| index.role != Role::Anchor).map(Cow::Borrowed))
+    }
+
+    /// Positions of the columns of PRIMARY KEY, which under DISTRIBUTE BY REFERENCE may be fewer than [`Table::key_columns`].
+    pub fn declared_key(&self) -> Vec<usize> {
+        match self.indexes.iter().find(|index| index.role == Role::Primary) {
+            Some(index) => index.keys.iter().filter_map(IndexKey::column).map(|id| self.position(id)).collect(),
+            None => self.key_columns().to_vec(),
+        }
+    }
+
+    pub fn index(&self, id: u32) -> Option<&Index> {
+        self.indexes.iter().find(|index| index.id == id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cmp::Ordering;
+
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, SeedableRng as _};
+
+    use super::*;
+    use crate::value::Numeric;
+
+    fn any(ty: &Type, rng: &mut StdRng) -> Value {
+        match ty {
+            _ if rng.random_ratio(1, 5) => Value::Null,
+            Type::Bytea => Value::bytes(
+                (0..rng.random_range(0..3)).map(|_| [0, 1, 255][rng.random_range(0..3)]).collect::<Vec<u8>>(),
+            ),
+            Type::Int64 => Value::Int64(rng.random::<i64>() >> rng.random_range(0..64)),
+            _ => {
+                Value::Numeric(Numeric::new(rng.random_range(-120..120), rng.random_range(0..3)).expect("it is small"))
+            }
+        }
+    }
+
+    #[test]
+    fn keys_of_entries_are_ordered_as_their_values_and_give_them_back() {
+        let mut rng = StdRng::seed_from_u64(16);
+        let mut index = super::super::testing::table(7, "t").row_index().expect("it has a key");
+        for _ in 0..20_000 {
+            let part = |_| {
+                let ty = [Type::Bytea, Type::Int64, Type::Numeric(None)][rng.random_range(0..3)].clone();
+                IndexKey {
+                    indexed: Indexed::Column(0),
+                    ty,
+                    descending: rng.random(),
+                    nulls_first: rng.random(),
+                    class: None,
+                }
+            };
+            index.keys = (0..3).map(part).collect();
+            let [a, b] = [(); 2].map(|()| index.keys.iter().map(|part| any(&part.ty, &mut rng)).collect::<Vec<_>>());
+            let expected = index.keys.iter().zip(a.iter().zip(&b)).fold(Ordering::Equal, |order, (part, (a, b))| {
+                let reversed = if a.is_null() || b.is_null() { part.nulls_first } else { part.descending };
+                order.then(if reversed { b.cmp(a) } else { a.cmp(b) })
+            });
+            let [key_a, key_b] = [&a, &b].map(|values| index.prefix(values).expect("they are scalars"));
+            assert_eq!(key_a.cmp(&key_b), expected, "{a:?} and {b:?} in {:?}", index.keys);
+            assert_eq!(index.values(&[key_a, key_b].concat()), Ok(a), "whatever follows");
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! The roles of the grid as a gateway knows them, and what follows from being one.
+//!
+//! Until an operator secures the grid it is *open*: whoever connects is a superuser, under whatever name, unless it asks to be less by SET ROLE.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::{Acl, oids};
+use crate::error::{Error, SqlState};
+use crate::parse::Verifier;
+use crate::parse::privileges::{ObjectKind, Privileges};
+use crate::parse::roles::RoleName;
+
+/// Stands as the owner of what has none, where that is not the session's user.
+const SUPERUSERS: &str = "pg_superusers";
+
+/// A role, with PostgreSQL's attributes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GridRole {
+    /// Never given twice; 0 in one that is to be made.
+    pub oid: u32,
+    /// SUPERUSER.
+    pub superuser: bool,
+    /// CREATEROLE.
+    pub creates_roles: bool,
+    /// LOGIN.
+    pub login: bool,
+    /// INHERIT.
+    pub inherits: bool,
+    /// Of its password.
+    pub verifier: Option<Verifier>,
+    /// When the password ends, as a `timestamptz`.
+    pub valid_until: Option<i64>,
+    /// The roles that it is a member of, each with ADMIN OPTION or not.
+    pub member_of: BTreeMap<String, bool>,
+}
+
+/// All roles at one moment.
+#[derive(Clone, Default)]
+pub struct Roles {
+    /// Rises with every change.
+    pub version: u64,
+    /// By name.
+    pub all: BTreeMap<String, GridRole>,
+    /// A secret of the grid, once that is secured.
+    pub seed: Option<Vec<u8>>,
+}
+
+/// Roles that are to be made, replaced or dropped.
+#[derive(Clone, Debug)]
+pub struct RolesChange {
+    /// Of the roles that it was worked out from.
+    pub version: u64,
+    /// What becomes of each.
+    pub roles: BTreeMap<String, Option<GridRole>>,
+    /// Who wants it.
+    pub by: String,
+}
+
+pub fn denied(message: impl Into<String>) -> Error {
+    Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+}
+
+pub fn no_role(name: &str) -> Error {
+    let error = Error::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"));
+    let hint =
+        "There are no predefined roles: use GRANT … ON ALL TABLES IN SCHEMA public, and ALTER DEFAULT PRIVILEGES.";
+    if name.starts_with("pg_") { error.with_hint(hint) } else { error }
+}
+
+impl Roles {
+    /// Errors: 42704.
+    pub fn find(&self, name: &str) -> Result<&GridRole, Error> {
+        self.all.get(name).ok_or_else(|| no_role(name))
+    }
+
+    /// A role and those that it is a member of, by any steps; `inherited`: only those whose privileges it has without SET ROLE.
+    pub fn above(&self, name: &str, inherited: bool) -> BTreeSet<String> {
+        let (mut found, mut next) = (BTreeSet::new(), vec![name]);
+        while let Some(name) = next.pop() {
+            if let Some(role) = self.all.get(name).filter(|_| found.insert(name.to_owned()))
+                && (role.inherits || !inherited)
+            {
+                next.extend(role.member_of.keys().map(String::as_str));
+            }
+        }
+        found
+    }
+}
+
+/// What a session may do as one role.
+pub struct Rights {
+    pub roles: Arc<Roles>,
+    /// The current user.
+    pub user: String,
+    pub session_user: String,
+    pub is_superuser: bool,
+    /// The roles whose privileges it has.
+    pub inherited: BTreeSet<String>,
+}
+
+impl Rights {
+    fn new(roles: Arc<Roles>, user: &str, session_user: &str) -> Rights {
+        Rights {
+            is_superuser: roles.all.get(user).is_some_and(|role| role.superuser),
+            inherited: roles.above(user, true),
+            user: user.to_owned(),
+            session_user: session_user.to_owned(),
+            roles,
+        }
+    }
+
+    /// Those of a session that has `proved` to be the role with this OID, and has SET ROLE to `role`.
+    ///
+    /// # Errors
+    /// 28000 if it has not proved what it has to; 42501 and 22023 for a role that it cannot be.
+    pub fn of_session(roles: Arc<Roles>, user: &str, proved: Option<u32>, role: Option<&str>) -> Result<Rights, Error> {
+        let mut own = Rights::new(roles.clone(), user, user);
+        if roles.seed.is_none() && proved.is_none() {
+            own.is_superuser = true;
+        } else if proved.is_none() || roles.all.get(user).map(|role| role.oid) != proved {
+            let message = format!("this session has not proved to be the role \"{user}\" that there is now");
+            return Err(Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).with_hint("Connect again."));
+        }
+        match role {
+            None => Ok(own),
+            Some(role) if role == user && !roles.all.contains_key(role) => Ok(own),
+            Some(role) if !roles.all.contains_key(role) => {
+                Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, no_role(role).message.clone()))
+            }
+            Some(role) if own.is_member_of(role) => Ok(Rights::new(roles, role, user)),
+            Some(role) => Err(denied(format!("permission denied to set role \"{role}\""))),
+        }
+    }
+
+    /// Those of another role; PUBLIC's for `public`. In an open grid anybody may be asked about. Errors: 42704.
+    pub fn of(&self, name: &str) -> Result<Rights, Error> {
+        let mut other = Rights::new(self.roles.clone(), name, &self.session_user);
+        if name != "public" && !self.roles.all.contains_key(name) {
+            other.is_superuser = self.roles.seed.is_none() || name == SUPERUSERS;
+            return if other.is_superuser { Ok(other) } else { Err(no_role(name)) };
+        }
+        Ok(other)
+    }
+
+    pub(crate) fn is_member_of(&self, role: &str) -> bool {
+        self.is_superuser || self.roles.above(&self.user, false).contains(role)
+    }
+
+    pub fn creates_roles(&self) -> bool {
+        self.is_superuser || self.roles.all.get(&self.user).is_some_and(|role| role.creates_roles)
+    }
+
+    /// Whether it may change another role, or say who is a member of it, by its attributes.
+    pub fn manages(&self, role: &str) -> bool {
+        // A member of a superuser can become one.
+        let is_mighty = || self.roles.above(role, false).iter().any(|above| self.roles.all[above].superuser);
+        self.is_superuser || (self.creates_roles() && !is_mighty())
+    }
+
+    pub fn owns(&self, acl: &Acl) -> bool {
+        self.is_superuser || acl.owner.as_ref().is_some_and(|owner| self.inherited.contains(owner))
+    }
+
+    /// Whether it has any of these privileges on the whole, or on a column whose id `counts`.
+    pub fn has(&self, acl: &Acl, privileges: Privileges, counts: impl Fn(usize) -> bool) -> bool {
+        self.owns(acl)
+            || acl.grants.iter().any(|granted| {
+                granted.privileges.has_any(privileges)
+                    && granted.column.is_none_or(&counts)
+                    && granted.to.as_ref().is_none_or(|to| self.inherited.contains(to))
+            })
+    }
+
+    /// 42501 unless it has any of these privileges on the whole of an object.
+    pub fn require(&self, acl: &Acl, privileges: Privileges, kind: ObjectKind, name: &str) -> Result<(), Error> {
+        if self.has(acl, privileges, |_| false) { Ok(()) } else { Err(Rights::refusal(kind, name)) }
+    }
+
+    pub fn refusal(kind: ObjectKind, name: &str) -> Error {
+        denied(format!("permission denied for {} {name}", kind.word()))
+    }
+
+    /// 42501 unless it owns an object.
+    pub fn require_owner(&self, acl: &Acl, kind: &str, name: &str) -> Result<(), Error> {
+        if self.owns(acl) { Ok(()) } else { Err(denied(format!("must be owner of {kind} {name}"))) }
+    }
+
+    /// The name that stands for what has no owner, and for the OID of PostgreSQL's first superuser.
+    pub fn first_superuser(&self) -> &str {
+        let is_anybody = self.roles.seed.is_none() && !self.roles.all.contains_key(&self.session_user);
+        if is_anybody { &self.session_user } else { SUPERUSERS }
+    }
+
+    /// OID and name of an owner; that of the first superuser for one that is no role here.
+    pub fn shown(&self, owner: Option<&str>) -> (u32, &str) {
+        let role = owner.and_then(|owner| self.roles.all.get_key_value(owner));
+        role.map_or((oids::USER, self.first_superuser()), |(name, role)| (role.oid, name))
+    }
+
+    pub fn name_of(&self, oid: u32) -> Option<&str> {
+        let role = self.roles.all.iter().find(|(_, role)| role.oid == oid).map(|(name, _)| name.as_str());
+        role.or((oid == oids::USER).then(|| self.first_superuser()))
+    }
+
+    pub fn name<'a>(&'a self, role: &'a RoleName) -> &'a str {
+        match role {
+            RoleName::Named(name) => name,
+            RoleName::Current => &self.user,
+            RoleName::Session => &self.session_user,
+            RoleName::Public => "public",
+        }
+    }
+
+    /// A role that exists. Errors: 42704.
+    pub fn existing(&self, role: &RoleName) -> Result<String, Error> {
+        self.roles.find(self.name(role)).map(|_| self.name(role).to_owned())
+    }
+
+    /// The same as an owner, which has to be a role that this one could be. Errors: 42704, 42501.
+    pub fn as_owner(&self, role: &RoleName) -> Result<Option<String>, Error> {
+        let name = self.name(role);
+        let owner = (name != self.first_superuser() && name != SUPERUSERS).then(|| self.existing(role)).transpose()?;
+        if self.is_member_of(name) { Ok(owner) } else { Err(denied(format!("must be member of role \"{name}\""))) }
+    }
+}

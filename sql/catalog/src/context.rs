@@ -1,0 +1,143 @@
+//! What casts, operators and functions may ask of the session in which they are evaluated. Those who evaluate them implement it.
+
+pub mod testing;
+
+use crate::board::{AdvisoryLock, Signal};
+use crate::catalog::{Catalog, Rights, Table};
+use crate::error::Error;
+use crate::format::FormatSettings;
+use crate::types::Type;
+use crate::value::Value;
+
+/// What is asked of a sequence, which is named by its OID.
+#[derive(Clone, Copy, Debug)]
+pub enum SequenceCall {
+    /// `nextval`.
+    Next(u32),
+    /// `currval`.
+    Current(u32),
+    /// `lastval`.
+    Last,
+    /// `setval`, with the value and `is_called`.
+    Set(u32, i64, bool),
+    /// Where it stands; NULL if that number was not given out, unless `true` asks for it all the same.
+    Position(u32, bool),
+}
+
+/// What a function wants of other sessions, or has for them.
+#[derive(Clone, Copy, Debug)]
+pub enum SessionCall<'a> {
+    /// `pg_advisory_lock` and its kin.
+    Lock {
+        /// Which, and how.
+        lock: AdvisoryLock,
+        /// It is given up when the transaction ends.
+        for_transaction: bool,
+        /// It is waited for, and not tried.
+        waits: bool,
+    },
+    /// `pg_advisory_unlock`.
+    Unlock(AdvisoryLock),
+    /// `pg_advisory_unlock_all`.
+    UnlockAll,
+    /// `pg_notify`, with channel and payload.
+    Notify(&'a str, &'a str),
+    /// `pg_cancel_backend` and `pg_terminate_backend`.
+    Signal(i32, Signal),
+    /// `pg_blocking_pids`.
+    Blockers(i32),
+    /// `pg_stat_statements_reset`.
+    ResetStatements,
+}
+
+/// What evaluation may ask of the session. Times are microseconds since 2000-01-01 UTC, as in `Value::TimestampTz`.
+pub trait EvalContext: Send + Sync {
+    /// When the transaction began: `now()`.
+    fn transaction_timestamp(&self) -> i64;
+    /// When the statement arrived.
+    fn statement_timestamp(&self) -> i64;
+    /// The time now.
+    fn clock_timestamp(&self) -> i64 {
+        crate::value::timestamp_from_system(std::time::SystemTime::now())
+    }
+    /// Time zone, date style and the other settings on which text depends.
+    fn format(&self) -> &FormatSettings;
+    /// The value of a setting, as SHOW prints it; `None` if there is none of that name.
+    fn setting(&self, name: &str) -> Option<String>;
+    /// Asks for a setting to be changed once the statement has ended well; its value then, as SHOW prints it.
+    ///
+    /// # Errors
+    /// 42704 for an unknown name, 22023 for a value that makes no sense, 55P02 for what cannot be changed.
+    fn change_setting(&self, name: &str, value: &str, local: bool) -> Result<String, Error>;
+    /// The database connected to.
+    fn database(&self) -> &str;
+    /// The current user.
+    fn user(&self) -> &str;
+    /// The user who connected.
+    fn session_user(&self) -> &str {
+        self.user()
+    }
+    /// What the current user may do.
+    ///
+    /// # Errors
+    /// 28000 or 42501 if it is nobody any more.
+    fn rights(&self) -> Result<std::sync::Arc<Rights>, Error> {
+        Rights::of_session(Default::default(), self.user(), None, None).map(Into::into)
+    }
+    /// The OID of the database connected to.
+    fn database_oid(&self) -> u32 {
+        crate::catalog::oids::DATABASE
+    }
+    /// The schema in which new tables are made; `None` if the search path names none that exists.
+    fn schema(&self) -> Option<String> {
+        Some("public".to_owned())
+    }
+    /// The process id that was reported to the client.
+    fn backend_pid(&self) -> i32;
+    /// What `version()` says.
+    fn version(&self) -> String {
+        format!("PostgreSQL 15.0 (Quorate {})", env!("CARGO_PKG_VERSION"))
+    }
+    /// A random number in [0, 1).
+    fn random(&self) -> f64 {
+        rand::random()
+    }
+    /// Calls on a sequence.
+    ///
+    /// # Errors
+    /// 42809 for another relation, 25006, 2200H, 22003, 55000, and those of transactions.
+    fn sequence(&self, call: SequenceCall) -> Result<Value, Error> {
+        Err(Error::internal(format!("{call:?} outside a session")))
+    }
+    /// Calls that concern other sessions.
+    ///
+    /// # Errors
+    /// 22023, 54000, 55P03, and those of transactions.
+    fn coordinate(&self, call: SessionCall<'_>) -> Result<Value, Error> {
+        Err(Error::internal(format!("{call:?} outside a session")))
+    }
+    /// A stored expression over a table as PostgreSQL prints it; `ty` is that of the column which it fills.
+    fn deparse(&self, table: &Table, text: &str, ty: Option<&Type>, pretty: bool) -> String {
+        let _ = (table, ty, pretty);
+        text.to_owned()
+    }
+    /// The tables; `None` where there are none to tell of.
+    fn catalog(&self) -> Option<&Catalog> {
+        None
+    }
+    /// The OID of a relation by its name as written (perhaps quoted, perhaps with a schema): `'t'::regclass`.
+    fn relation_oid(&self, name: &str) -> Option<u32> {
+        let _ = name;
+        None
+    }
+    /// Whether a relation's name alone means it, as the search path is; `None` if there is none of this OID.
+    fn relation_is_visible(&self, oid: u32) -> Option<bool> {
+        let _ = oid;
+        None
+    }
+    /// The name of a relation, quoted where needed: `regclass` as text.
+    fn relation_name(&self, oid: u32) -> Option<String> {
+        let _ = oid;
+        None
+    }
+}

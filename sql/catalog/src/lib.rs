@@ -1,0 +1,18 @@
+//! The state that a statement runs against: the [`catalog`], [`settings`], [`statistics`], the registry of sessions
+//! ([`board`]), and the traits through which the engine reaches rows ([`storage`]) and its session ([`context`]).
+//!
+//! Modules are layers: each uses only the groups declared above its own. `tests/tests/tidy.rs` checks that.
+
+#![allow(missing_docs, reason = "many fields and accessors are public only for the crates above")]
+
+use quorate_sql_parse::parse;
+use quorate_sql_types::{cancel, error, format, key, keywords, types, value};
+
+pub mod statistics;
+
+pub mod board;
+pub mod catalog;
+pub mod settings;
+
+pub mod context;
+pub mod storage;

@@ -1,0 +1,317 @@
+//! What the sessions of one gateway do and have done: each one's statement, and sums by statement and by table.
+//!
+//! It is in memory alone, and begins anew with the process. Times are measured by the monotonic clock, and become moments when they are asked for.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use quorate_budget::{Charge, Usage};
+use serde::{Deserialize, Serialize};
+
+use crate::parse::Source;
+use crate::value::timestamp_from_system;
+
+/// Statements of which a gateway keeps sums in one database. Beyond it, those go that were called least.
+const STATEMENTS_MAX: usize = 2000;
+
+/// What a session is doing, in the words of `pg_stat_activity`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum State {
+    #[default]
+    Idle,
+    Active,
+    InTransaction,
+    Aborted,
+}
+
+impl State {
+    pub fn words(self) -> &'static str {
+        match self {
+            State::Idle => "idle",
+            State::Active => "active",
+            State::InTransaction => "idle in transaction",
+            State::Aborted => "idle in transaction (aborted)",
+        }
+    }
+}
+
+/// A statement that is running, or ran last.
+struct Current {
+    source: Arc<Source>,
+    began: Instant,
+    /// Where it is counted; taken when it has been.
+    sums: Option<Arc<Counters>>,
+    /// More of its rows were asked for: that is no further call.
+    is_resumed: bool,
+}
+
+/// What one session does.
+pub struct Activity {
+    pub client: Option<SocketAddr>,
+    pub application_name: String,
+    pub tables: BTreeMap<u32, TableUse>,
+    account: Charge,
+    began: Instant,
+    state: (State, Instant),
+    transaction_began: Option<Instant>,
+    statement: Option<Current>,
+}
+
+/// The same as others are told it. Times are those of `timestamptz`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Shown {
+    pub process_id: i32,
+    pub user: String,
+    pub client: Option<SocketAddr>,
+    pub application_name: String,
+    pub began: i64,
+    pub transaction_began: Option<i64>,
+    pub statement_began: Option<i64>,
+    pub state: (State, i64),
+    pub text: String,
+    pub memory: u64,
+    pub spilled: u64,
+    pub processor: Duration,
+}
+
+/// A statement that has taken long.
+#[derive(Clone, Debug)]
+pub struct SlowStatement {
+    /// Without its constants.
+    pub text: String,
+    /// From its beginning to its last row.
+    pub duration: Duration,
+    /// That it gave or changed.
+    pub rows: u64,
+    /// What its session held at the end, and what it has taken.
+    pub usage: Usage,
+}
+
+impl Activity {
+    /// That of a session whose work this thread is doing.
+    pub fn new() -> Activity {
+        let now = Instant::now();
+        Activity {
+            client: None,
+            application_name: String::new(),
+            tables: BTreeMap::new(),
+            account: Charge::current(),
+            began: now,
+            state: (State::Idle, now),
+            transaction_began: None,
+            statement: None,
+        }
+    }
+
+    pub fn begin_statement(&mut self, source: Arc<Source>, sums: Arc<Counters>, is_resumed: bool) {
+        let began = Instant::now();
+        self.account.begin_statement();
+        self.state = (State::Active, began);
+        self.transaction_began.get_or_insert(began);
+        self.statement = Some(Current { source, began, sums: Some(sums), is_resumed });
+    }
+
+    /// Counts the statement, unless that was done. Without `rows` it has failed.
+    pub fn end_statement(&mut self, rows: Option<u64>, slow: Duration) -> Option<SlowStatement> {
+        let statement = self.statement.as_mut()?;
+        let (sums, now, usage) = (statement.sums.take()?, Instant::now(), self.account.usage());
+        let duration = now - statement.began;
+        self.state.1 = now;
+        sums.add(duration, rows, usage, statement.is_resumed);
+        (duration >= slow).then(|| SlowStatement { text: sums.text.clone(), duration, rows: rows.unwrap_or(0), usage })
+    }
+
+    /// It is its client's turn.
+    pub fn rest(&mut self, state: State) {
+        self.state.0 = state;
+        if state == State::Idle {
+            self.transaction_began = None;
+            self.account.rest();
+        }
+    }
+
+    pub fn shown(&self, process_id: i32, user: &str) -> Shown {
+        let (now, usage) = (SystemTime::now(), self.account.usage());
+        let moment = |at: Instant| timestamp_from_system(now - at.elapsed());
+        Shown {
+            process_id,
+            user: user.to_owned(),
+            client: self.client,
+            application_name: self.application_name.clone(),
+            began: moment(self.began),
+            transaction_began: self.transaction_began.map(moment),
+            statement_began: self.statement.as_ref().map(|statement| moment(statement.began)),
+            state: (self.state.0, moment(self.state.1)),
+            text: self.statement.as_ref().map_or("", |statement| statement.source.text()).to_owned(),
+            memory: usage.memory,
+            spilled: usage.spilled,
+            processor: usage.processor,
+        }
+    }
+
+    /// The statement that is running or ran last, without its constants.
+    pub fn normalised(&self) -> String {
+        self.statement.as_ref().map(|statement| statement.source.normalised()).unwrap_or_default()
+    }
+}
+
+/// What statements did with a table, whether or not their transactions were committed.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct TableUse {
+    pub scans: u64,
+    /// Readings by keys, by a range of them, or by an index.
+    pub look_ups: u64,
+    pub inserted: u64,
+    pub updated: u64,
+    pub deleted: u64,
+}
+
+impl std::ops::AddAssign for TableUse {
+    fn add_assign(&mut self, more: TableUse) {
+        self.scans += more.scans;
+        self.look_ups += more.look_ups;
+        self.inserted += more.inserted;
+        self.updated += more.updated;
+        self.deleted += more.deleted;
+    }
+}
+
+/// Of all runs of a statement by one user. Times are nanoseconds.
+#[derive(Debug, Default)]
+pub struct Counters {
+    text: String,
+    calls: AtomicU64,
+    failures: AtomicU64,
+    rows: AtomicU64,
+    time: AtomicU64,
+    longest: AtomicU64,
+    processor: AtomicU64,
+    spilled: AtomicU64,
+}
+
+/// The same as others are told it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct StatementUse {
+    pub user: String,
+    pub text: String,
+    /// Those that have succeeded, and their time; as in PostgreSQL.
+    pub calls: u64,
+    pub time: Duration,
+    pub longest: Duration,
+    pub rows: u64,
+    pub failures: u64,
+    /// Of all.
+    pub processor: Duration,
+    pub spilled: u64,
+}
+
+impl StatementUse {
+    pub fn add(&mut self, more: &StatementUse) {
+        self.calls += more.calls;
+        self.time += more.time;
+        self.longest = self.longest.max(more.longest);
+        self.rows += more.rows;
+        self.failures += more.failures;
+        self.processor += more.processor;
+        self.spilled += more.spilled;
+    }
+}
+
+impl Counters {
+    fn add(&self, duration: Duration, rows: Option<u64>, usage: Usage, is_resumed: bool) {
+        let add = |counter: &AtomicU64, more: u64| {
+            if more > 0 {
+                counter.fetch_add(more, Relaxed);
+            }
+        };
+        let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(0);
+        add(&self.processor, nanos(usage.processor));
+        add(&self.spilled, usage.spilled);
+        let Some(rows) = rows else { return add(&self.failures, 1) };
+        add(&self.calls, (!is_resumed).into());
+        add(&self.rows, rows);
+        add(&self.time, nanos(duration));
+        if nanos(duration) > self.longest.load(Relaxed) {
+            self.longest.fetch_max(nanos(duration), Relaxed);
+        }
+    }
+}
+
+/// By user and fingerprint.
+type Sums = HashMap<(Arc<str>, u64), Arc<Counters>>;
+
+/// The sums of a gateway.
+#[derive(Default)]
+pub struct Statements(Mutex<Sums>);
+
+impl Statements {
+    fn all(&self) -> std::sync::MutexGuard<'_, Sums> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Where a statement is counted.
+    pub fn of(&self, user: &Arc<str>, source: &Source) -> Arc<Counters> {
+        let key = (user.clone(), source.fingerprint);
+        if let Some(known) = self.all().get(&key) {
+            return known.clone();
+        }
+        let new = Arc::new(Counters { text: source.normalised(), ..Counters::default() });
+        let mut all = self.all();
+        if all.len() >= STATEMENTS_MAX {
+            // A quarter at once, so that this is rare; last those that some session has at hand.
+            let worth = |sums: &Arc<Counters>| (Arc::strong_count(sums) > 1, sums.calls.load(Relaxed));
+            let mut keys: Vec<_> = all.iter().map(|(key, sums)| (worth(sums), key.clone())).collect();
+            keys.select_nth_unstable(STATEMENTS_MAX / 4).0.iter().for_each(|(_, key)| drop(all.remove(key)));
+        }
+        all.entry(key).or_insert(new).clone()
+    }
+
+    pub fn shown(&self) -> Vec<StatementUse> {
+        let time = |nanos: &AtomicU64| Duration::from_nanos(nanos.load(Relaxed));
+        let shown = |((user, _), sums): (&(Arc<str>, u64), &Arc<Counters>)| StatementUse {
+            user: user.to_string(),
+            text: sums.text.clone(),
+            calls: sums.calls.load(Relaxed),
+            time: time(&sums.time),
+            longest: time(&sums.longest),
+            rows: sums.rows.load(Relaxed),
+            failures: sums.failures.load(Relaxed),
+            processor: time(&sums.processor),
+            spilled: sums.spilled.load(Relaxed),
+        };
+        self.all().iter().map(shown).filter(|sums| sums.calls + sums.failures > 0).collect()
+    }
+
+    /// In place, since sessions keep the counters of their statements.
+    pub fn reset(&self) {
+        for sums in self.all().values() {
+            let Counters { text: _, calls, failures, rows, time, longest, processor, spilled } = &**sums;
+            [calls, failures, rows, time, longest, processor, spilled].iter().for_each(|sum| sum.store(0, Relaxed));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::parse::parse;
+
+    #[test]
+    fn sums_are_bounded_and_those_of_frequent_statements_stay() {
+        let (statements, user) = (Statements::default(), Arc::from("ann"));
+        let run = |text: &str| {
+            let sums = statements.of(&user, &parse(text).expect("parses")[0].source);
+            sums.add(Duration::from_millis(1), Some(1), Usage::default(), false);
+        };
+        for n in 0..2 * STATEMENTS_MAX {
+            run(&format!("SELECT {n}"));
+            run(&format!("SELECT column{n}"));
+        }
+        let shown = statements.shown();
+        assert!(shown.len() <= STATEMENTS_MAX);
+        assert_eq!(shown.iter().find(|sums| sums.text == "SELECT $1").map(|sums| sums.calls), Some(4000));
+    }
+}

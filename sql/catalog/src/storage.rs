@@ -1,0 +1,358 @@
+//! The transactions and tables that the SQL engine works on, as traits which the server implements.
+//!
+//! The engine knows nothing of networking, Raft or replica sets: it names rows by a [`Placement`] and a key, and the
+//! implementation finds the replica set. Keys are order-preserving and begin with the table's storage id (see `key`).
+
+mod blocks;
+mod extents;
+mod gateways;
+mod isolation;
+mod pages;
+mod past;
+pub mod system_rows;
+
+use std::any::Any;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+pub use blocks::Block;
+pub use blocks::SequenceBlocks;
+pub use extents::{Extent, Extents};
+pub use gateways::Gateways;
+pub use isolation::{DetachedView, IfLocked, ReadMode, RowLock, StatementOptions};
+pub use pages::Pages;
+pub use past::{Durability, Epoch, Moment, Past};
+
+use crate::catalog::{Catalog, Distribution, Index, Roles, RolesChange, Sequence, Table};
+use crate::error::Error;
+use crate::key;
+pub use crate::settings::Isolation;
+use crate::value::Value;
+
+/// Where rows live.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Placement {
+    /// In the replica set that owns this slot of the distribution map (hash-distributed tables, by key).
+    Slot(u16),
+    /// In every replica set: for scans of hash-distributed tables.
+    AllSlots,
+    /// A full copy in each replica set: `DUPLICATE` tables. Read from any one, written to all.
+    Duplicate,
+}
+
+impl Placement {
+    /// Where a table's rows and entries are when nothing more is known.
+    pub fn of_all(table: &Table) -> Placement {
+        if table.distribution == Distribution::Duplicate { Placement::Duplicate } else { Placement::AllSlots }
+    }
+
+    /// Where the entries are whose first parts have these values. [`Placement::AllSlots`] if they lie beside rows that may be anywhere; the key of such
+    /// an entry ends with that of its row. Those with NULL do so in a global index too, lest they all meet in one slot.
+    pub fn of_entries(table: &Table, index: &Index, values: &[Value]) -> Result<Placement, Error> {
+        let hashed: Option<Vec<&Value>> = match &table.distribution {
+            _ if index.is_global(table) => index.is_whole(values).then(|| values.iter().collect()),
+            Distribution::Hash(hash) => {
+                hash.iter().map(|column| values.get(index.part_of(table.columns[*column].id)?)).collect()
+            }
+            Distribution::RowId | Distribution::Duplicate => None,
+        };
+        hashed.map_or(Ok(Placement::of_all(table)), |values| key::slot(values).map(Placement::Slot))
+    }
+
+    /// Where the row of a key is. The key and the description of its table have to be enough for this, so that rows can be moved without being decoded.
+    ///
+    /// # Errors
+    /// XX001 for bytes that are no key of the table.
+    pub fn of_key(table: &Table, key: &[u8]) -> Result<Placement, Error> {
+        let damaged = || Error::corrupted(format!("a key of table \"{}\" is damaged", table.name));
+        let columns = key.get(key::STORAGE_ID_LENGTH..).ok_or_else(damaged)?;
+        match &table.distribution {
+            Distribution::Duplicate => Ok(Placement::Duplicate),
+            Distribution::RowId => Ok(Placement::Slot(u16::from_be_bytes(*columns.first_chunk().ok_or_else(damaged)?))),
+            Distribution::Hash(hash) if hash == table.key_columns() => Ok(Placement::Slot(key::slot_of_bytes(columns))),
+            Distribution::Hash(hash) => {
+                let values = table.key_values(key)?;
+                let value_of = |column: &usize| {
+                    table.key_columns().iter().position(|key| key == column).map(|place| &values[place])
+                };
+                let values: Option<Vec<&Value>> = hash.iter().map(value_of).collect();
+                Ok(Placement::Slot(key::slot(values.ok_or_else(damaged)?)?))
+            }
+        }
+    }
+}
+
+/// One row as stored.
+#[derive(Clone, Debug)]
+pub struct StoredRow {
+    /// The whole key, storage id included.
+    pub key: Bytes,
+    /// The encoded row.
+    pub value: Bytes,
+}
+
+/// A piece of a scan, perhaps an empty one. Rows of one page are in key order (descending for reverse scans) if the scan asked for `ordered`.
+#[derive(Clone, Debug, Default)]
+pub struct ScanPage {
+    /// The rows, at most as many as the implementation finds handy (about 1 MiB).
+    pub rows: Vec<StoredRow>,
+    /// What the scan's program gave, if it was run; then there are no rows.
+    pub output: Option<Bytes>,
+    /// Hand this back to go on; `None` when the scan is complete.
+    pub next: Option<ScanCursor>,
+}
+
+/// Opaque position of a scan.
+#[derive(Clone, Debug)]
+pub struct ScanCursor(pub Bytes);
+
+/// What to scan.
+#[derive(Clone, Debug)]
+pub struct Scan {
+    /// Where.
+    pub placement: Placement,
+    /// Whole keys, start inclusive, end exclusive.
+    pub range: Range<Bytes>,
+    /// Merge replica sets so that pages come in key order.
+    pub ordered: bool,
+    /// Descending order; implies `ordered`.
+    pub reverse: bool,
+    /// A hint how many rows are wanted in all.
+    pub limit: Option<u64>,
+    /// Done with the rows where they are read (`quorate_sql_plan::program`), if the implementation can: each page says whether it was.
+    pub program: Option<Bytes>,
+    /// A program whose filter a row has to pass to matter to the statement. Changes of other rows need not be conflicts.
+    pub condition: Option<Bytes>,
+    /// Few rows are expected: it is validated like a read by key, and worth no snapshot of all replica sets.
+    pub short: bool,
+    /// As [`ReadMode::Client`].
+    pub client: bool,
+}
+
+/// Options of a new transaction.
+#[derive(Clone, Debug, Default)]
+pub struct TransactionOptions {
+    /// Declared READ ONLY: writes are refused with 25006 by the engine.
+    pub read_only: bool,
+    /// The transaction that this one repeats, by its age; keeps its place in lock queues.
+    pub age_of: Option<u64>,
+    /// Where the transaction says its id, as `txid_current()` gives it, as soon as it has one.
+    pub id: Option<Arc<AtomicU64>>,
+}
+
+/// How much a transaction reads that does nothing else.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadExtent {
+    /// What one statement reads.
+    Statement,
+    /// What the statements of a READ ONLY block read; their client decides when it ends.
+    Block,
+}
+
+/// A database as one gateway sees it.
+#[async_trait]
+pub trait Database: Send + Sync {
+    /// Begins a transaction. Costs nothing until the first read or write.
+    fn begin(&self, options: &TransactionOptions) -> Result<Box<dyn Transaction>, Error>;
+    /// The newest catalog this gateway knows, perhaps outdated; answers that depend on it are checked by the transaction.
+    fn cached_catalog(&self) -> Arc<Catalog>;
+    /// Numbers and names of all databases that the host has, for lists of them; none where there is only this one.
+    fn all(&self) -> Vec<(u32, String)> {
+        Vec::new()
+    }
+    /// `committed`, `aborted`, `in progress`, or `None` when it is not known any more.
+    async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error>;
+    /// Makes an epoch that has all that was committed before the call, and gives its number.
+    async fn create_epoch(&self) -> Result<u64, Error>;
+    /// As it is now.
+    fn durability(&self) -> Durability {
+        Durability::Synced
+    }
+    /// Waits until what this gateway has committed so far stays, and makes no epoch for that.
+    async fn await_epoch(&self) -> Result<(), Error> {
+        Ok(())
+    }
+    /// The epochs that can be read, the oldest first.
+    async fn epochs(&self) -> Result<Vec<Epoch>, Error>;
+    /// The database as it was; [`Moment::is_not_kept`] if that is no longer known.
+    async fn past(&self, moment: Moment) -> Result<Arc<dyn Past>, Error>;
+    /// This gateway and the others.
+    fn gateways(&self) -> &dyn Gateways;
+    /// 0A000 while an instance of the grid may not know a feature that came with the weaker isolation levels.
+    fn require(&self, feature: &str) -> Result<(), Error> {
+        let _ = feature;
+        Ok(())
+    }
+    /// Rises with the transactions that write to copies on this instance, through whichever gateway: by one at most for each.
+    fn write_count(&self) -> u64 {
+        0
+    }
+    /// The settings that the database was created with.
+    fn first_settings(&self) -> Vec<(String, String)> {
+        Vec::new()
+    }
+    /// The roles of the grid, as far as this gateway has heard. The same `Arc` as long as they are the same.
+    fn roles(&self) -> Arc<Roles>;
+    /// Changes them, and waits a moment for all gateways to hear of it. 40001 if they are others by now.
+    async fn change_roles(&self, change: RolesChange) -> Result<(), Error>;
+    /// The numbers of sequences that this gateway holds.
+    fn sequence_blocks(&self) -> &SequenceBlocks;
+    /// Holds the calling thread until `work` is done, while other sessions go on. Where too many threads are held already, `work` is dropped.
+    fn block_on(&self, work: BoxFuture<'_, ()>);
+}
+
+/// The true catalog of a transaction, which relies on all of it from then on.
+pub async fn current_catalog(transaction: &mut dyn Transaction) -> Result<Arc<Catalog>, Error> {
+    loop {
+        let catalog = transaction.catalog().await?;
+        if transaction.catalog_is_current().await? {
+            return Ok(catalog);
+        }
+    }
+}
+
+/// Waits for `work` where nothing can be awaited: within an expression.
+pub fn blocking<T: Send>(
+    database: &dyn Database,
+    work: impl Future<Output = Result<T, Error>> + Send,
+) -> Result<T, Error> {
+    let mut result = None;
+    database.block_on(Box::pin(async { result = Some(work.await) }));
+    result.unwrap_or_else(|| Err(Error::retry("too many statements wait for sequences or locks at once")))
+}
+
+/// Runs a small transaction of SQL's own, and again while it loses races. Those wait for locks, so there is no pause between attempts.
+pub async fn repeated<T, F: Future<Output = Result<T, Error>>>(mut attempt: impl FnMut() -> F) -> Result<T, Error> {
+    const ATTEMPTS_MAX: usize = 50;
+    for _ in 1..ATTEMPTS_MAX {
+        match attempt().await {
+            Err(error) if error.is_retryable() => {}
+            ended => return ended,
+        }
+    }
+    attempt().await
+}
+
+/// One transaction. Dropping it without `commit` rolls it back.
+///
+/// After an error of the transaction itself (classes 08, 40, 58 and XX, 57P01) nothing but `rollback` makes sense. After any other error, and after a
+/// call that was dropped before its end, so does `rollback_to`.
+#[async_trait]
+pub trait Transaction: Send {
+    /// Before each statement of a session, and each repetition. A transaction that is never told is serializable.
+    fn begin_statement(&mut self, options: StatementOptions);
+    /// Below serializable, before a statement is answered as complete: makes sure that its client has seen one moment.
+    async fn end_statement(&mut self) -> Result<(), Error>;
+    /// Before a statement is repeated whose writes were taken back, also after 40001. Fails if the transaction cannot go on.
+    async fn restart_statement(&mut self) -> Result<(), Error>;
+    /// At READ COMMITTED, before a statement is answered that is not complete: takes out the moment that it sees, since others may run meanwhile.
+    /// 40001 if it had better be repeated.
+    async fn detach_view(&mut self) -> Result<Option<DetachedView>, Error>;
+    /// Exchanges what [`Self::detach_view`] gave with the moment that the transaction sees.
+    fn swap_view(&mut self, view: &mut dyn Any);
+    /// Locks all rows of a range, there or not, against writers. 55P03 if they are not free and it may not `wait`.
+    async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error>;
+    /// Declares, before anything is read, that the transaction will only read. Then it may get a snapshot that no writer can spoil.
+    /// A declaration that comes too late, or proves wrong, does no harm.
+    fn only_reads(&mut self, extent: ReadExtent) {
+        let _ = extent;
+    }
+    /// Declares that the running statement locks rows only to change them. If it is repeated unseen when it loses, it may be tried without waiting for those locks.
+    fn only_changes(&mut self) {}
+    /// Whether the running statement may change rows that it has scanned and not locked. Then it loses against whoever holds one instead of waiting, so it has to be
+    /// one that is repeated unseen, with locks.
+    fn may_skip_locks(&self) -> bool {
+        false
+    }
+    /// Says before each statement whether its reads may leave out the rows of replica sets that are down, instead of failing.
+    fn allow_partial(&mut self, allowed: bool) {
+        let _ = allowed;
+    }
+    /// The replica sets, by the numbers that operators know, whose rows were left out since the last call; 0 for one that was evicted.
+    fn left_out(&mut self) -> Vec<u32> {
+        Vec::new()
+    }
+    /// The catalog of the transaction's snapshot with the transaction's own DDL on top. The first call may return a cached
+    /// catalog; whatever is answered on its ground is validated like any other read. An implementation that finds its cached catalog outdated
+    /// renews it, so that the transaction's repetition does not meet it again.
+    async fn catalog(&mut self) -> Result<Arc<Catalog>, Error>;
+    /// Makes sure that the catalog returned last is the true one at the snapshot; `Ok(true)` if so. `Ok(false)`: call `catalog` and plan
+    /// again. To be called before an error that depends on the catalog ("does not exist") is reported.
+    async fn catalog_is_current(&mut self) -> Result<bool, Error>;
+    /// Looks whether the catalog returned last is the newest that this transaction can have, without relying on that until the end. `Ok(false)`:
+    /// call `catalog` and plan again. For statements that cannot be repeated if it turns out to be outdated.
+    async fn catalog_is_newest(&mut self) -> Result<bool, Error> {
+        Ok(true)
+    }
+    /// Replaces the catalog by `new` within this transaction; committed with it. Needs every replica set.
+    async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error>;
+    /// An id that no committed transaction has used, for whatever is new or rewritten in the catalog.
+    async fn new_storage_id(&mut self) -> Result<u32, Error>;
+    /// Says, before anything of it is read or written, that a statement relies on this table as [`Self::catalog`] has it. If it is another by now, a
+    /// later read fails with 40001, or at the latest `validate` or `commit`, whether or not any key of the table is touched. DDL need not say it: it
+    /// relies on the whole catalog ([`Self::catalog_is_current`]).
+    fn uses_table(&mut self, table: &Table);
+    /// As [`Self::uses_table`].
+    fn uses_sequence(&mut self, sequence: &Sequence);
+    /// As [`Self::uses_table`], for another row that every replica set has: the statement relies on its having this value.
+    fn expects(&mut self, key: Bytes, value: Option<Bytes>);
+    /// From now until the end of this transaction no other that uses the table commits a change, and all that did are seen. For DDL that goes through
+    /// the rows, which would else never get past busy writers; nothing but that progress rests on it.
+    async fn hold_writers(&mut self, table: &Table) -> Result<(), Error> {
+        let _ = table;
+        Ok(())
+    }
+    /// Whether [`Self::await_tables`] may have anything to do. Costs nothing.
+    fn meets_ddl(&self) -> bool {
+        false
+    }
+    /// Before a statement that uses these tables. Holds the writers of those that this transaction has altered, who could only spoil it. If the statement
+    /// `writes`, waits while another holds any, rather than work for a commit that would be refused. `Ok(true)`: call `catalog` and plan again.
+    async fn await_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> Result<bool, Error> {
+        let _ = (tables, writes);
+        Ok(false)
+    }
+    /// Ends a statement that is answered before the commit. If it came to no row, the tables that it used may be looked at now: 40001 here lets the
+    /// statement be repeated, where at the commit its client would have been answered from an outdated catalog.
+    async fn confirm_tables(&mut self) -> Result<(), Error> {
+        Ok(())
+    }
+    /// Reads rows by key, own writes included. The answer has one element per key.
+    async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error>;
+    /// Reads a piece of a range, own writes included; the span read is remembered for validation, with its condition. A program is not
+    /// run over a range in which the transaction has written. An error of a program is that of the statement.
+    async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error>;
+    /// Buffers a write; `value` `None` deletes. With `insert` an existing row is an error: 23505, by [`Catalog::duplicate_key`] of its own catalog, at once if the
+    /// transaction itself wrote it, else on commit or by a later `put`, which then reports another row than its own. Above
+    /// `transaction_memory` what is buffered goes to the replica sets ahead of the commit, and this waits for it.
+    async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error>;
+    /// A hidden row id for a table without a primary key. Its first two bytes, big endian, are the slot that it lives in.
+    fn new_row_id(&mut self) -> [u8; 16];
+    /// This transaction's id for `txid_current()`; the transaction then leaves a record for `txid_status()`.
+    async fn txid_current(&mut self) -> Result<i64, Error>;
+    /// Makes a savepoint; numbers rise within a transaction. Costs nothing until something is written.
+    fn savepoint(&mut self, number: u64);
+    /// Forgets a savepoint and those after it.
+    fn release(&mut self, savepoint: u64);
+    /// Takes back what was written since a savepoint, changes of the catalog included; the savepoint stays, those after it are forgotten. What
+    /// was read stays to be validated, and locks stay held.
+    ///
+    /// # Errors
+    /// 54000 if too much was written since, with nothing done; 40001 if the transaction can only be rolled back.
+    async fn rollback_to(&mut self, savepoint: u64) -> Result<(), Error>;
+    /// Validates what was read so far, so that an error which depends on data may be reported.
+    async fn validate(&mut self) -> Result<(), Error>;
+    /// Whether it has something to commit.
+    fn has_written(&self) -> bool;
+    /// Commits. `Ok` only if it is committed; [`Error`] with 40001 if it certainly is not, 40003 if it cannot be known.
+    async fn commit(self: Box<Self>) -> Result<(), Error>;
+    /// Rolls back.
+    async fn rollback(self: Box<Self>);
+    /// The age to hand to [`TransactionOptions::age_of`] when this transaction is repeated.
+    fn age(&self) -> u64;
+}

@@ -1,0 +1,98 @@
+//! Rows that SQL keeps beside the catalog, under storage ids of the system. Their values are postcard.
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Placement, ReadMode, Transaction};
+use crate::error::Error;
+use crate::key;
+
+pub(super) const COUNTERS: u32 = 16;
+pub(super) const EPOCHS: u32 = 17;
+/// The storage id of [`SystemRow::build`].
+pub const BUILDS: u32 = 18;
+/// All builds are in one slot, so that one read finds them.
+pub const PLACE_OF_BUILDS: Placement = Placement::Slot(0);
+
+pub(super) const LOCKS: u32 = 19;
+/// Bytes that name what is locked; they decide the slot of the keys that begin with them.
+pub const LOCK_NAME_BYTES: usize = 9;
+pub(super) const NOTIFICATIONS: u32 = 20;
+pub(super) const PLACE_OF_NOTIFICATIONS: Placement = Placement::Slot(0);
+pub(super) const DEFAULTS: u32 = 21;
+
+pub struct SystemRow {
+    pub placement: Placement,
+    pub key: Bytes,
+}
+
+impl SystemRow {
+    fn new(placement: Placement, storage_id: u32, name: &[u8]) -> SystemRow {
+        SystemRow { placement, key: [&key::storage_prefix(storage_id), name].concat().into() }
+    }
+
+    /// How far a sequence has counted.
+    pub fn counter(counter: u128) -> SystemRow {
+        let name = counter.to_be_bytes();
+        SystemRow::new(Placement::Slot(key::slot_of_bytes(&name)), COUNTERS, &name)
+    }
+
+    /// How often a counter was set; absent for never. In every replica set, like the catalog.
+    pub fn epoch(counter: u128) -> SystemRow {
+        SystemRow::new(Placement::Duplicate, EPOCHS, &counter.to_be_bytes())
+    }
+
+    /// How far the build of an index has come.
+    pub fn build(index: u32) -> SystemRow {
+        SystemRow::new(PLACE_OF_BUILDS, BUILDS, &index.to_be_bytes())
+    }
+
+    /// What is locked under a name, or with `rest` one of its holders.
+    pub fn lock(name: &[u8; LOCK_NAME_BYTES], rest: &[u8]) -> SystemRow {
+        SystemRow::new(Placement::Slot(key::slot_of_bytes(name)), LOCKS, &[name, rest].concat())
+    }
+
+    /// A key that those lock who lock a table. It is never written.
+    pub fn gate(table: u32, gate: u8) -> SystemRow {
+        let [a, b, c, d] = table.to_be_bytes();
+        SystemRow::lock(&[2, 0, 0, 0, 0, a, b, c, d], &[gate])
+    }
+
+    /// How many batches of notifications there have been.
+    pub fn notifications_sent() -> SystemRow {
+        SystemRow::new(PLACE_OF_NOTIFICATIONS, NOTIFICATIONS, &[])
+    }
+
+    /// A place in the ring of those batches.
+    pub fn notifications(place: u16) -> SystemRow {
+        SystemRow::new(PLACE_OF_NOTIFICATIONS, NOTIFICATIONS, &place.to_be_bytes())
+    }
+
+    /// The settings that sessions begin with.
+    pub fn defaults() -> SystemRow {
+        SystemRow::new(Placement::Duplicate, DEFAULTS, &[])
+    }
+
+    pub async fn read<T: DeserializeOwned>(
+        &self,
+        mode: ReadMode,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Option<T>, Error> {
+        let value = transaction.get(&[(self.placement, self.key.clone())], mode).await?.pop().flatten();
+        value.map(|value| decode(&value)).transpose()
+    }
+
+    /// `None` deletes it.
+    pub async fn write(&self, value: Option<Bytes>, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        transaction.put(self.placement, self.key.clone(), value, false).await
+    }
+}
+
+pub fn encode(value: &impl Serialize) -> Bytes {
+    postcard::to_stdvec(value).expect("numbers and bytes always serialise").into()
+}
+
+pub fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, Error> {
+    postcard::from_bytes(value).map_err(|error| Error::corrupted(format!("decode a row of the system: {error}")))
+}

@@ -1,0 +1,626 @@
+//! SQL text → statements, or a refusal with a position.
+//!
+//! The text is cut into tokens once and split at semicolons. What `sqlparser` knows well (queries, INSERT, UPDATE, DELETE)
+//! goes to it; commands whose PostgreSQL form it does not know in full (DDL, COPY, SET, VACUUM, transaction control, ...) are parsed here with its token
+//! reader. Statements that this product refuses are recognised by their first words, before any grammar looks at them, so
+//! that the refusal names them whether or not `sqlparser` could read them.
+//!
+//! Positions are 1-based characters in the whole text, as PostgreSQL reports them.
+
+mod alter;
+mod as_of;
+mod check;
+mod clause;
+mod column_name;
+mod command;
+mod constraint;
+mod coordination;
+mod copy;
+mod cursor;
+mod data_type;
+pub mod ddl;
+mod dialect;
+mod index;
+mod insert;
+pub mod privileges;
+mod refuse;
+pub mod roles;
+mod sequence;
+mod source;
+mod statement;
+pub mod stored;
+mod strings;
+mod table;
+
+use std::sync::Arc;
+
+use quorate_budget::Kept;
+use sqlparser::keywords::Keyword;
+use sqlparser::parser::{Parser, ParserError};
+use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
+
+pub use as_of::AsOf;
+pub use clause::refuse_clauses;
+pub use column_name::column_name;
+pub use coordination::{LockTables, Role, SetDefault, TableLock};
+pub use copy::{Copy, CopyRelation};
+pub use data_type::data_type;
+pub use ddl::Ddl;
+pub use insert::Insert;
+pub use insert::{MoreRows, Overriding};
+pub use roles::{RoleStatement, Verifier};
+pub use source::Source;
+pub use statement::{Declare, Explain, Fetch, SetScope, SetValue, Statement, TableName, TransactionModes};
+
+use self::dialect::QuorateDialect;
+use crate::error::{Error, SqlState};
+
+/// What is said when a statement stops too early.
+const END_OF_INPUT: &str = "syntax error at end of input";
+/// How deep parentheses and subqueries may be nested.
+const MAX_NESTING: usize = 150;
+
+/// Maps the parser's line and column to a character position, and says at which positions a statement reads the past.
+#[derive(Debug)]
+pub struct Positions {
+    /// Characters before each line.
+    line_starts: Option<Arc<[u32]>>,
+    /// Characters in all.
+    length: u32,
+    as_of: Vec<AsOf>,
+}
+
+impl Positions {
+    /// For what stands in no statement's text.
+    pub const NONE: &Positions = &Positions { line_starts: None, length: 0, as_of: Vec::new() };
+
+    pub fn new(text: &str) -> Positions {
+        let mut line_starts = vec![0];
+        let mut length = 0;
+        for (after, character) in (1u32..).zip(text.chars()) {
+            length = after;
+            if character == '\n' {
+                line_starts.push(after);
+            }
+        }
+        Positions { line_starts: Some(line_starts.into()), length, as_of: Vec::new() }
+    }
+
+    /// The statement's clauses AS OF SYSTEM TIME.
+    pub fn as_of(&self) -> &[AsOf] {
+        &self.as_of
+    }
+
+    /// The 1-based character at `location`; `None` for the parser's empty locations.
+    pub fn at(&self, location: Location) -> Option<u32> {
+        let line = usize::try_from(location.line.checked_sub(1)?).ok()?;
+        Some(self.line_starts.as_ref()?.get(line)? + u32::try_from(location.column).ok()?)
+    }
+}
+
+/// One statement of a text.
+#[derive(Clone, Debug)]
+pub struct Parsed {
+    /// The statement.
+    pub statement: Arc<Statement>,
+    /// For the positions of errors found later.
+    pub positions: Arc<Positions>,
+    /// For those who watch.
+    pub source: Arc<Source>,
+}
+
+impl Parsed {
+    /// A statement that stands within another.
+    pub fn inner(statement: Arc<Statement>, positions: Arc<Positions>) -> Parsed {
+        Parsed { statement, positions, source: Arc::default() }
+    }
+}
+
+/// Parses all statements of `text`; empty ones are left out.
+///
+/// # Errors
+/// 42601 with a position, 0A000 for what is refused by name, 54001 for too deep a nesting, 53200.
+pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
+    let text = strings::join_lines(text)?;
+    let mut cutter = source::Cutter::new(&text);
+    let positions = Arc::new(Positions::new(&text));
+    let tokens = tokens(&text, &positions)?;
+    let mut statements = Vec::new();
+    let mut piece = Vec::with_capacity(tokens.iter().take_while(|token| token.token != Token::SemiColon).count());
+    for mut token in tokens {
+        quorate_budget::check()?;
+        strings::settle(&mut token, &piece);
+        match token.token {
+            // `FOR NO KEY UPDATE` and `FOR KEY SHARE`, which the library does not know. There are no weaker locks here.
+            Token::Word(ref word)
+                if word.keyword == Keyword::UPDATE && ends_with(&piece, &[Keyword::FOR, Keyword::NO, Keyword::KEY]) =>
+            {
+                piece.truncate(piece.len() - 2);
+                piece.push(token);
+            }
+            Token::Word(ref word)
+                if word.keyword == Keyword::SHARE && ends_with(&piece, &[Keyword::FOR, Keyword::KEY]) =>
+            {
+                piece.truncate(piece.len() - 1);
+                piece.push(token);
+            }
+            // `FOR UPDATE OF a, b`, of which the library takes one name: they become the parts of one.
+            Token::Comma if ends_with_locked_names(&piece) => piece.push(TokenWithSpan::new(Token::Period, token.span)),
+            // `TRIM(BOTH FROM a)`, as pg_dump writes it, which the library knows without FROM.
+            Token::Word(ref word)
+                if word.keyword == Keyword::FROM
+                    && matches!(&piece[..], [.., trim, _, side] if is_word(trim, "TRIM") && ["BOTH", "LEADING", "TRAILING"].iter().any(|word| is_word(side, word))) =>
+                {}
+            Token::SemiColon => statements.push((std::mem::take(&mut piece), Some(token))),
+            _ => match without_sign(&token.token) {
+                Some((operator, sign)) => {
+                    let Span { start, end } = token.span;
+                    let between = Location { column: end.column.saturating_sub(1), ..end };
+                    piece.push(TokenWithSpan::new(operator, Span::new(start, between)));
+                    piece.push(TokenWithSpan::new(sign, Span::new(between, end)));
+                }
+                None => piece.push(token),
+            },
+        }
+    }
+    statements.push((piece, None));
+    statements
+        .into_iter()
+        .filter(|(piece, _)| !piece.is_empty())
+        .map(|(piece, semicolon)| {
+            cutter.up_to(positions.at(piece[0].span.start));
+            let written = cutter.up_to(semicolon.as_ref().and_then(|end| positions.at(end.span.start)));
+            let mut source = Source::new(written.trim_end(), &piece);
+            let (parsed, kept) =
+                Kept::of(|| parse_statement(piece, &positions).map(|(tree, as_of)| (Arc::new(tree), as_of)));
+            let (statement, as_of) = parsed.map_err(|error| ended(error, semicolon, &positions))?;
+            source.kept = kept;
+            quorate_budget::check()?;
+            let positions = match as_of.is_empty() {
+                true => positions.clone(),
+                false => Arc::new(Positions { line_starts: positions.line_starts.clone(), as_of, ..*positions }),
+            };
+            Ok(Parsed { statement, positions, source: Arc::new(source) })
+        })
+        .collect()
+}
+
+/// The tokens of a text that mean something.
+fn tokens(text: &str, positions: &Positions) -> Result<Vec<TokenWithSpan>, Error> {
+    let mut tokens = Vec::new();
+    let is_long = text.len() * size_of::<TokenWithSpan>() > quorate_budget::SMALL;
+    if is_long {
+        // The library cannot be stopped half way.
+        let most = strings::tokens_at_most(text);
+        quorate_budget::admit(most * size_of::<TokenWithSpan>())?;
+        tokens.reserve_exact(most);
+    }
+    Tokenizer::new(&QuorateDialect::new(0), text).tokenize_with_location_into_buf(&mut tokens).map_err(|error| {
+        let refusal = Error::syntax(error.message);
+        match positions.at(error.location) {
+            Some(position) => refusal.at(position),
+            None => refusal,
+        }
+    })?;
+    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_) | Token::EOF));
+    if is_long {
+        tokens.shrink_to_fit();
+        quorate_budget::admit(size_of_val(&tokens[..]))?;
+    }
+    Ok(tokens)
+}
+
+/// An operator and the sign of the operand behind it, of a token that holds both: `a>-1`. Only operators with one of the characters below may
+/// end in a sign, so that this can be written without a space.
+fn without_sign(token: &Token) -> Option<(Token, Token)> {
+    let Token::CustomBinaryOperator(text) = token else { return None };
+    if text.contains(['~', '!', '@', '#', '%', '^', '&', '|', '`', '?']) {
+        return None;
+    }
+    let (operator, sign) = match text.strip_suffix('-') {
+        Some(operator) => (operator, Token::Minus),
+        None => (text.strip_suffix('+')?, Token::Plus),
+    };
+    let operator = match operator {
+        ">" => Token::Gt,
+        ">=" => Token::GtEq,
+        "<>" => Token::Neq,
+        "-" => Token::Minus,
+        "+" => Token::Plus,
+        "*" => Token::Mul,
+        "/" => Token::Div,
+        "<<" => Token::ShiftLeft,
+        ">>" => Token::ShiftRight,
+        _ => return None,
+    };
+    Some((operator, sign))
+}
+
+/// Gives an error at the end of a statement its place: at the semicolon, else behind the last character.
+fn ended(error: Error, semicolon: Option<TokenWithSpan>, positions: &Positions) -> Error {
+    if error.message != END_OF_INPUT {
+        return error;
+    }
+    match semicolon {
+        None => error.at(positions.length + 1),
+        Some(semicolon) => {
+            let mut error = at(error, Some(&semicolon), positions);
+            error.message = "syntax error at or near \";\"".to_owned();
+            error
+        }
+    }
+}
+
+/// Parses a lone expression, such as a stored default.
+///
+/// # Errors
+/// 42601.
+pub fn parse_expression(text: &str) -> Result<sqlparser::ast::Expr, Error> {
+    let failed = |error: ParserError| Error::syntax(error.to_string());
+    let dialect = QuorateDialect::new(text.len());
+    let mut parser = Parser::new(&dialect).with_recursion_limit(MAX_NESTING).try_with_sql(text).map_err(failed)?;
+    let expression = parser.parse_expr().map_err(failed)?;
+    match parser.peek_token_ref().token {
+        Token::EOF => Ok(expression),
+        _ => Err(Error::syntax("a single expression was expected")),
+    }
+}
+
+/// Why the reading of a statement stopped.
+pub(crate) enum Stop {
+    /// The grammar did not fit.
+    Grammar(ParserError),
+    /// A refusal of our own, complete.
+    Refusal(Error),
+}
+
+impl From<ParserError> for Stop {
+    fn from(error: ParserError) -> Stop {
+        Stop::Grammar(error)
+    }
+}
+
+impl From<Error> for Stop {
+    fn from(error: Error) -> Stop {
+        Stop::Refusal(error)
+    }
+}
+
+/// Reads one statement's tokens. Used by the grammar's own files through [`statement`].
+fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Result<(Statement, Vec<AsOf>), Error> {
+    if let Some(refusal) = refuse::by_first_words(&tokens) {
+        return Err(at(refusal, tokens.first(), positions));
+    }
+    check::refuse_long_chains(&tokens)?;
+    check::refuse_repeated_reading(&tokens)?;
+    let as_of = as_of::take(&mut tokens, positions)?;
+    if let Some(word) = check::misplaced_word(&tokens) {
+        return Err(unexpected(word, positions));
+    }
+    // Statements that hold another one are cut up; only they need their tokens twice.
+    let kept =
+        if matches!(first_word(&tokens), Keyword::EXPLAIN | Keyword::PREPARE) { tokens.clone() } else { Vec::new() };
+    let dialect = QuorateDialect::new(tokens.len());
+    let parser = Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
+    let mut reader = Reader { parser, dialect: &dialect, positions };
+    let result = reader.statement(&kept).and_then(|statement| match reader.parser.peek_token_ref().token {
+        Token::EOF => Ok((statement, as_of)),
+        _ => {
+            let found = reader.parser.peek_token();
+            Err(Stop::Refusal(unexpected(&found, positions)))
+        }
+    });
+    if let Some(exhausted) = dialect.exhausted.get() {
+        return Err(exhausted.into());
+    }
+    result.map_err(|stop| match stop {
+        Stop::Refusal(error) => error,
+        Stop::Grammar(error) => grammar_error(&error, &reader.parser.into_tokens(), positions),
+    })
+}
+
+/// Whether the last tokens are these words.
+fn ends_with(tokens: &[TokenWithSpan], words: &[Keyword]) -> bool {
+    let is = |(token, word): (&TokenWithSpan, &Keyword)| matches!(&token.token, Token::Word(w) if w.keyword == *word);
+    tokens.len() >= words.len() && tokens[tokens.len() - words.len()..].iter().zip(words).all(is)
+}
+
+fn ends_with_locked_names(mut tokens: &[TokenWithSpan]) -> bool {
+    // Bounded, since it is asked at every comma.
+    for _ in 0..64 {
+        let [before @ .., TokenWithSpan { token: Token::Word(_), .. }] = tokens else { return false };
+        match before {
+            [rest @ .., TokenWithSpan { token: Token::Period, .. }] => tokens = rest,
+            _ => {
+                return [Keyword::UPDATE, Keyword::SHARE]
+                    .iter()
+                    .any(|how| ends_with(before, &[Keyword::FOR, *how, Keyword::OF]));
+            }
+        }
+    }
+    false
+}
+
+fn first_word(tokens: &[TokenWithSpan]) -> Keyword {
+    match tokens.first().map(|token| &token.token) {
+        Some(Token::Word(word)) => word.keyword,
+        _ => Keyword::NoKeyword,
+    }
+}
+
+fn is_word(token: &TokenWithSpan, word: &str) -> bool {
+    matches!(&token.token, Token::Word(w) if w.quote_style.is_none() && w.value.eq_ignore_ascii_case(word))
+}
+
+/// The token reader with what the grammar's files share.
+pub(crate) struct Reader<'a> {
+    pub(crate) parser: Parser<'a>,
+    dialect: &'a QuorateDialect,
+    pub positions: &'a Positions,
+}
+
+impl Reader<'_> {
+    /// A refusal that points at the next token.
+    pub(crate) fn unexpected<T>(&self) -> Result<T, Stop> {
+        Err(Stop::Refusal(unexpected(self.parser.peek_token_ref(), self.positions)))
+    }
+
+    /// Whether `word` comes next.
+    fn sees(&self, word: &str) -> bool {
+        is_word(self.parser.peek_token_ref(), word)
+    }
+
+    fn sees_parenthesis(&self) -> bool {
+        self.parser.peek_token_ref().token == Token::LParen
+    }
+
+    fn in_parentheses<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, Stop>) -> Result<T, Stop> {
+        self.parser.expect_token(&Token::LParen)?;
+        let inside = read(self)?;
+        self.parser.expect_token(&Token::RParen)?;
+        Ok(inside)
+    }
+
+    /// One or more, with commas between them.
+    fn list<T>(&mut self, mut read: impl FnMut(&mut Self) -> Result<T, Stop>) -> Result<Vec<T>, Stop> {
+        let mut items = vec![read(self)?];
+        while self.parser.consume_token(&Token::Comma) {
+            items.push(read(self)?);
+        }
+        Ok(items)
+    }
+
+    /// Goes on at the beginning of other tokens, and gives back all that it had.
+    fn replace_tokens(&mut self, tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+        let parser = Parser::new(self.dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
+        std::mem::replace(&mut self.parser, parser).into_tokens()
+    }
+
+    /// Consumes `word` in any case if it comes next; for words that need not be keywords of the library.
+    pub fn word(&mut self, word: &str) -> bool {
+        let found = self.sees(word);
+        if found {
+            self.parser.next_token();
+        }
+        found
+    }
+
+    /// Consumes `words` one after another, or nothing.
+    pub fn words(&mut self, words: &[&str]) -> bool {
+        for (n, word) in words.iter().enumerate() {
+            if !self.word(word) {
+                for _ in 0..n {
+                    self.parser.prev_token();
+                }
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Like [`Reader::word`], but its absence is a syntax error.
+    pub(crate) fn expect_word(&mut self, word: &str) -> Result<(), Stop> {
+        if self.word(word) { Ok(()) } else { self.unexpected() }
+    }
+
+    /// Whether nothing is left of the statement.
+    pub(crate) fn at_end(&self) -> bool {
+        self.parser.peek_token_ref().token == Token::EOF
+    }
+
+    /// The position of the next token.
+    pub fn position(&self) -> Option<u32> {
+        self.positions.at(self.parser.peek_token_ref().span.start)
+    }
+
+    /// An identifier, folded.
+    pub fn identifier(&mut self) -> Result<String, Stop> {
+        Ok(fold(&self.parser.parse_identifier()?))
+    }
+
+    /// The value of an option: a word, as it is written, or a string.
+    pub fn text(&mut self) -> Result<String, Stop> {
+        let text = match &self.parser.peek_token_ref().token {
+            Token::Word(word) => Some(word.value.clone()),
+            token => strings::text_of(token).map(str::to_owned),
+        };
+        let Some(text) = text else { return self.unexpected() };
+        self.parser.next_token();
+        Ok(text)
+    }
+
+    /// The truth value of an option in parentheses; nothing is true.
+    pub fn boolean(&mut self) -> Result<bool, Stop> {
+        let text = match &self.parser.peek_token_ref().token {
+            Token::Comma | Token::RParen => return Ok(true),
+            Token::Number(text, _) => text.clone(),
+            Token::Word(word) => word.value.to_lowercase(),
+            token => strings::text_of(token).unwrap_or_default().to_lowercase(),
+        };
+        let value = match text.as_str() {
+            "1" | "true" | "on" => true,
+            "0" | "false" | "off" => false,
+            _ => return self.unexpected(),
+        };
+        self.parser.next_token();
+        Ok(value)
+    }
+}
+
+/// An identifier as the catalog spells it: lower case unless quoted, cut at 63 bytes.
+pub fn fold(ident: &sqlparser::ast::Ident) -> String {
+    let mut name = if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_lowercase() };
+    if name.len() > MAX_NAME_BYTES {
+        let mut end = MAX_NAME_BYTES;
+        while !name.is_char_boundary(end) {
+            end -= 1;
+        }
+        name.truncate(end);
+    }
+    name
+}
+
+/// The longest name in bytes; longer ones are cut, as PostgreSQL does.
+pub const MAX_NAME_BYTES: usize = 63;
+
+fn at(error: Error, token: Option<&TokenWithSpan>, positions: &Positions) -> Error {
+    match token.and_then(|token| positions.at(token.span.start)) {
+        Some(position) => error.at(position),
+        None => error,
+    }
+}
+
+/// PostgreSQL's words for a token that does not fit.
+fn unexpected(found: &TokenWithSpan, positions: &Positions) -> Error {
+    match &found.token {
+        Token::EOF => Error::syntax(END_OF_INPUT),
+        token => {
+            let shown = strings::as_written(token);
+            at(Error::syntax(format!("syntax error at or near \"{shown}\"")), Some(found), positions)
+        }
+    }
+}
+
+/// Turns the library's error, which names a line and a column in its text, into PostgreSQL's.
+fn grammar_error(error: &ParserError, tokens: &[TokenWithSpan], positions: &Positions) -> Error {
+    let text = match error {
+        ParserError::RecursionLimitExceeded => {
+            return Error::new(SqlState::STATEMENT_TOO_COMPLEX, "the statement is nested too deeply");
+        }
+        ParserError::TokenizerError(text) | ParserError::ParserError(text) => text,
+    };
+    if let Some(location) = location_in(text) {
+        if let Some(token) = tokens.iter().find(|token| token.span.start == location) {
+            let (what, _) = text.rsplit_once(" at Line:").unwrap_or((text, ""));
+            let what = what.replace(&token.token.to_string(), &strings::as_written(&token.token));
+            return unexpected(token, positions).with_detail(format!("{what}."));
+        }
+        return match positions.at(location) {
+            Some(position) => Error::syntax(format!("syntax error: {text}")).at(position),
+            None => Error::syntax(format!("syntax error: {text}")),
+        };
+    }
+    if text.contains("found: EOF") {
+        return Error::syntax(END_OF_INPUT).with_detail(format!("{text}."));
+    }
+    Error::syntax(format!("syntax error: {text}"))
+}
+
+fn location_in(text: &str) -> Option<Location> {
+    let (_, rest) = text.rsplit_once("at Line: ")?;
+    let (line, column) = rest.split_once(", Column: ")?;
+    Some(Location { line: line.parse().ok()?, column: column.trim().parse().ok()? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn error(text: &str) -> (String, String, Option<u32>) {
+        let error = parse(text).map(|_| ()).expect_err("refused");
+        (error.code.as_str().to_owned(), error.message.clone(), error.position)
+    }
+
+    #[test]
+    fn syntax_errors_point_at_the_token() {
+        assert_eq!(
+            error("select 1 +\n from where"),
+            ("42601".into(), "syntax error at or near \"from\"".into(), Some(13))
+        );
+        assert_eq!(error("selec 1"), ("42601".into(), "syntax error at or near \"selec\"".into(), Some(1)));
+        assert_eq!(error("select 1; select (ä"), ("42601".into(), END_OF_INPUT.into(), Some(20)));
+        assert_eq!(error("select (2 ; select 1"), ("42601".into(), "syntax error at or near \";\"".into(), Some(11)));
+        assert_eq!(error("select 1; insert foo"), ("42601".into(), "syntax error at or near \"foo\"".into(), Some(18)));
+        assert_eq!(error("select a, from t").2, Some(11));
+        assert!(parse("select * from t where a = - 1").is_ok());
+    }
+
+    #[test]
+    fn what_is_refused_is_refused_by_name() {
+        for (text, name) in [
+            ("create global temporary table t (a int)", "CREATE TEMPORARY TABLE"),
+            ("create view v as select 1", "CREATE VIEW"),
+        ] {
+            let (code, message, position) = error(text);
+            assert_eq!(code, "0A000", "{text}");
+            assert!(message.starts_with(name), "{message}");
+            assert_eq!(position, Some(1));
+        }
+    }
+
+    #[test]
+    fn depth_has_bounds_and_long_lists_do_not_count() {
+        let nested = |depth: usize| format!("select {}1{}", "(".repeat(depth), ")".repeat(depth));
+        assert!(parse(&nested(100)).is_ok());
+        assert_eq!(error(&nested(200)).0, "54001");
+        assert_eq!(error(&nested(100_000)).0, "54001");
+        let chain = |length: usize| format!("select 1{}", " + 1".repeat(length));
+        assert!(parse(&chain(check::MAX_OPERATORS)).is_ok());
+        assert_eq!(error(&chain(check::MAX_OPERATORS + 1)).0, "54001");
+        assert_eq!(error(&chain(1_000_000)).0, "54001");
+        // What the library reads several times at each level: some with an error at the end, which it tries to get around.
+        for level in [
+            "((select * from _) s cross join t)",
+            "(((select * from _)) s cross join t)",
+            "(((select * from _) union (select 1)) s cross join t)",
+            "(((select * from _) a join b on true) join c on true)",
+            "t cross apply ((select * from _) s cross join t)",
+        ] {
+            let nested = |depth| (0..depth).fold("t".to_owned(), |inner, _| level.replace('_', &inner));
+            assert!(parse(&format!("select * from {}", nested(4))).is_ok(), "{level}");
+            assert_eq!(error(&format!("select * from {}", nested(30))).0, "54001", "{level}");
+        }
+        assert_eq!(error(&format!("select * from {}t t t", "((select * from ".repeat(30))).0, "54001");
+        for level in [
+            "1 in (((select 1 where _)) + 1)",
+            "1 in (((select 1 where _) + 1))",
+            "1 in ((select 1 where _",
+            "position((select 1 where _), 'a')",
+            "cast((select 1 where _) as",
+        ] {
+            let nested = |depth| (0..depth).fold("true".to_owned(), |inner, _| level.replace('_', &inner));
+            let (code, ..) = error(&format!("select 1 where {} (", nested(40)));
+            assert!(["54001", "42601"].contains(&code.as_str()), "{level}: {code}");
+        }
+        let joins = |depth| (0..depth).fold("(select 1) s".to_owned(), |inner, _| format!("({inner} join t on true)"));
+        assert!(parse(&format!("select * from {}", joins(60))).is_ok(), "each is read once");
+        let sum = (0..60).fold("(select 1)".to_owned(), |sum, _| format!("({sum} + 1)"));
+        assert!(parse(&format!("select 1 where 1 = {sum}")).is_ok());
+        let comparisons = format!("select true{}", " and 1 = 1".repeat(900));
+        assert!(parse(&comparisons).is_ok());
+        assert_eq!(error(&format!("select 1{}", " = 1".repeat(10_000))).0, "54001");
+        assert!(parse(&format!("select 1 in (1{})", ", 1 + 1".repeat(20_000))).is_ok());
+    }
+
+    #[test]
+    fn empty_statements_are_left_out() {
+        assert!(parse("; -- nothing\n ;").expect("parses").is_empty());
+        assert_eq!(parse("select 1;; select 2;").expect("parses").len(), 2);
+    }
+
+    #[test]
+    fn long_names_are_cut_at_a_character() {
+        let ident = sqlparser::ast::Ident::new("ä".repeat(40));
+        assert_eq!(fold(&ident).len(), 62);
+    }
+}

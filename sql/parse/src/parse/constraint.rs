@@ -1,0 +1,238 @@
+//! Columns and constraints, as CREATE TABLE and ALTER TABLE write them.
+
+use sqlparser::ast::ColumnOption;
+
+use super::data_type::data_type;
+use super::ddl::{
+    Action, ColumnDefinition, ConstraintDefinition, Filling, ForeignKeyDefinition, IndexDefinition, IndexElement,
+    Indexed, Names, Rule, Timing,
+};
+use super::{Reader, Stop, stored};
+use crate::error::Error;
+use crate::types::Type;
+
+impl Reader<'_> {
+    /// A column; the constraints written at it are added to `constraints`.
+    pub(super) fn column(&mut self, constraints: &mut Vec<ConstraintDefinition>) -> Result<ColumnDefinition, Stop> {
+        let position = self.position();
+        let name = self.identifier()?;
+        let written = self.parser.parse_data_type()?;
+        let (ty, mut filling) = match written.to_string().to_lowercase().trim_matches('"') {
+            "smallserial" | "serial2" => (Type::Int16, Some(Filling::Serial)),
+            "serial" | "serial4" => (Type::Int32, Some(Filling::Serial)),
+            "bigserial" | "serial8" => (Type::Int64, Some(Filling::Serial)),
+            _ => (data_type(&written).map_err(|error| error.located(position))?, None),
+        };
+        let mut not_null = false;
+        loop {
+            let constraint = self.constraint_name()?;
+            if self.words(&["NOT", "NULL"]) {
+                not_null = true;
+            } else if let Some(new) = self.filling()? {
+                if filling.replace(new).is_some() {
+                    let message = format!("multiple default values specified for column \"{name}\"");
+                    return Err(Error::syntax(message).located(position).into());
+                }
+            } else if let Some(rule) = self.rule(Some(vec![(name.clone(), position)]))? {
+                constraints.push(self.with_attributes(constraint, rule)?);
+            } else if !self.word("NULL") && !self.collation()? {
+                return match constraint {
+                    Some(_) => self.unexpected(),
+                    None => Ok(ColumnDefinition { name, position, ty, not_null, filling }),
+                };
+            }
+        }
+    }
+
+    fn filling(&mut self) -> Result<Option<Filling>, Stop> {
+        if self.sees("DEFAULT") {
+            // The library knows that NOT NULL ends the expression here.
+            let Some(ColumnOption::Default(default)) = self.parser.parse_optional_column_option()? else {
+                return self.unexpected();
+            };
+            return Ok(Some(Filling::Default(stored::text(default))));
+        }
+        if let Some((generated, options)) = self.identity()? {
+            return Ok(Some(Filling::Identity(generated, Box::new(options))));
+        }
+        if !self.words(&["GENERATED", "ALWAYS", "AS"]) {
+            return Ok(None);
+        }
+        let expression = self.in_parentheses(Self::stored_expression)?;
+        self.expect_word("STORED")?;
+        Ok(Some(Filling::Stored(expression)))
+    }
+
+    /// Reads COLLATE if it comes next.
+    pub(super) fn collation(&mut self) -> Result<bool, Stop> {
+        if !self.word("COLLATE") {
+            return Ok(false);
+        }
+        let position = self.position();
+        let name = self.parser.parse_object_name(false)?.to_string();
+        match name.to_lowercase().trim_start_matches("pg_catalog.") {
+            "\"c\"" | "\"posix\"" | "\"default\"" => Ok(true),
+            _ => {
+                let hint = "Text is ordered by its bytes (\"C\").";
+                Err(Error::unsupported(format_args!("collation {name}"), hint).located(position).into())
+            }
+        }
+    }
+
+    /// A constraint of a table, if one comes next.
+    pub(super) fn constraint(&mut self) -> Result<Option<ConstraintDefinition>, Stop> {
+        let name = self.constraint_name()?;
+        if self.word("EXCLUDE") {
+            if self.sees("USING") || self.sees_parenthesis() {
+                let hint = "Look for rows that overlap in the same transaction; transactions are serializable.";
+                return Err(Error::unsupported("EXCLUDE", hint).into());
+            }
+            self.parser.prev_token();
+        }
+        match self.rule(None)? {
+            Some(rule) => self.with_attributes(name, rule).map(Some),
+            None if name.is_some() => self.unexpected(),
+            None => Ok(None),
+        }
+    }
+
+    fn constraint_name(&mut self) -> Result<Option<String>, Stop> {
+        self.word("CONSTRAINT").then(|| self.identifier()).transpose()
+    }
+
+    /// What a constraint says; `column` is the one at which it is written.
+    fn rule(&mut self, column: Option<Names>) -> Result<Option<Rule>, Stop> {
+        let at_column = column.is_some();
+        let columns = |reader: &mut Self| column.map_or_else(|| reader.names_in_parentheses(), Ok);
+        Ok(Some(if self.words(&["PRIMARY", "KEY"]) {
+            if self.sees("USING") {
+                let hint = "Name the columns: rows are stored by their primary key.";
+                return Err(Error::unsupported("PRIMARY KEY USING INDEX", hint).into());
+            }
+            let columns =
+                if at_column { columns(self)? } else { self.in_parentheses(|reader| reader.list(Self::key_column))? };
+            if self.sees("INCLUDE") {
+                return Err(Error::unsupported(
+                    "INCLUDE for a primary key",
+                    "Leave it out: rows are stored by their key.",
+                )
+                .into());
+            }
+            self.storage_parameters()?;
+            Rule::PrimaryKey(columns)
+        } else if !at_column && self.words(&["UNIQUE", "USING", "INDEX"]) {
+            Rule::UniqueUsingIndex(self.identifier()?)
+        } else if self.word("UNIQUE") {
+            let nulls_not_distinct = self.nulls_not_distinct();
+            let ascending = |(name, _)| IndexElement {
+                indexed: Indexed::Column(name),
+                class: None,
+                descending: false,
+                nulls_first: false,
+            };
+            let keys = columns(self)?.into_iter().map(ascending).collect();
+            let include = self.include()?;
+            self.storage_parameters()?;
+            Rule::Unique(IndexDefinition { unique: true, nulls_not_distinct, keys, include, ..Default::default() })
+        } else if self.word("CHECK") {
+            Rule::Check(self.in_parentheses(Self::stored_expression)?)
+        } else if (at_column && self.sees("REFERENCES")) || (!at_column && self.words(&["FOREIGN", "KEY"])) {
+            let columns = columns(self)?;
+            Rule::ForeignKey(self.references(columns)?)
+        } else {
+            return Ok(None);
+        }))
+    }
+
+    /// A column of a primary key. An order may be written, and changes nothing: rows are read either way.
+    fn key_column(&mut self) -> Result<(String, Option<u32>), Stop> {
+        let position = self.position();
+        match self.index_element()?.indexed {
+            Indexed::Column(name) => Ok((name, position)),
+            Indexed::Expression(text) => Err(Error::syntax(format!("{text} is not a column")).into()),
+        }
+    }
+
+    fn references(&mut self, columns: Names) -> Result<ForeignKeyDefinition, Stop> {
+        self.expect_word("REFERENCES")?;
+        let parent = self.table_name()?;
+        let referenced = if self.sees_parenthesis() { self.names_in_parentheses()? } else { Names::new() };
+        if self.words(&["MATCH", "PARTIAL"]) {
+            return Err(Error::unsupported("MATCH PARTIAL", "Use MATCH SIMPLE or MATCH FULL.").into());
+        }
+        let match_full = !self.words(&["MATCH", "SIMPLE"]) && self.words(&["MATCH", "FULL"]);
+        let (mut on_update, mut on_delete, mut set_on_delete) = (None, None, Names::new());
+        loop {
+            if on_update.is_none() && self.words(&["ON", "UPDATE"]) {
+                on_update = Some(self.action()?);
+            } else if on_delete.is_none() && self.words(&["ON", "DELETE"]) {
+                on_delete = Some(self.action()?);
+                if matches!(on_delete, Some(Action::SetNull | Action::SetDefault)) && self.sees_parenthesis() {
+                    set_on_delete = self.names_in_parentheses()?;
+                }
+            } else {
+                break;
+            }
+        }
+        let (on_update, on_delete) = (on_update.unwrap_or(Action::Refuse), on_delete.unwrap_or(Action::Refuse));
+        Ok(ForeignKeyDefinition { columns, parent, referenced, match_full, on_update, on_delete, set_on_delete })
+    }
+
+    fn action(&mut self) -> Result<Action, Stop> {
+        let all = [Action::Refuse, Action::Restrict, Action::Cascade, Action::SetNull, Action::SetDefault];
+        let found = all.into_iter().find(|action| self.words(&action.words().split(' ').collect::<Vec<_>>()));
+        found.map_or_else(|| self.unexpected(), Ok)
+    }
+
+    fn with_attributes(&mut self, name: Option<String>, rule: Rule) -> Result<ConstraintDefinition, Stop> {
+        // No table inherits.
+        self.words(&["NO", "INHERIT"]);
+        let not_valid = self.words(&["NOT", "VALID"]);
+        let timing = self.timing()?;
+        let valid = !(not_valid || self.words(&["NOT", "VALID"]));
+        let (feature, hint) = match (&rule, timing != Timing::NotDeferrable, valid) {
+            (Rule::PrimaryKey(_), true, _) => ("a DEFERRABLE primary key", "Use NOT NULL and UNIQUE ... DEFERRABLE."),
+            (Rule::UniqueUsingIndex(_), true, _) => ("DEFERRABLE with USING INDEX", "Name the columns."),
+            (Rule::Check(_), true, _) => ("a DEFERRABLE check", "Leave DEFERRABLE out."),
+            (Rule::PrimaryKey(_) | Rule::Unique(_) | Rule::UniqueUsingIndex(_), _, false) => {
+                ("NOT VALID for a key", "Leave it out.")
+            }
+            _ => return Ok(ConstraintDefinition { name, rule, timing, valid }),
+        };
+        Err(Error::unsupported(feature, hint).into())
+    }
+
+    /// `[[NOT] DEFERRABLE] [INITIALLY DEFERRED | INITIALLY IMMEDIATE]`, in either order.
+    pub(super) fn timing(&mut self) -> Result<Timing, Stop> {
+        let deferrable = |reader: &mut Self| {
+            reader.word("DEFERRABLE").then_some(true).or_else(|| reader.words(&["NOT", "DEFERRABLE"]).then_some(false))
+        };
+        let first = deferrable(self);
+        let deferred = !self.words(&["INITIALLY", "IMMEDIATE"]) && self.words(&["INITIALLY", "DEFERRED"]);
+        match (first.or_else(|| deferrable(self)), deferred) {
+            (Some(false), true) => {
+                Err(Error::syntax("constraint declared INITIALLY DEFERRED must be DEFERRABLE").into())
+            }
+            (_, true) => Ok(Timing::InitiallyDeferred),
+            (Some(true), false) => Ok(Timing::InitiallyImmediate),
+            (_, false) => Ok(Timing::NotDeferrable),
+        }
+    }
+
+    pub(super) fn stored_expression(&mut self) -> Result<String, Stop> {
+        Ok(stored::text(self.parser.parse_expr()?))
+    }
+}
+
+impl Action {
+    /// As SQL writes it.
+    pub fn words(self) -> &'static str {
+        match self {
+            Action::Refuse => "NO ACTION",
+            Action::Restrict => "RESTRICT",
+            Action::Cascade => "CASCADE",
+            Action::SetNull => "SET NULL",
+            Action::SetDefault => "SET DEFAULT",
+        }
+    }
+}

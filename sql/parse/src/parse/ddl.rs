@@ -1,0 +1,258 @@
+//! Statements that change the catalog, as they were written. Expressions are the text that the catalog keeps ([`super::stored`]).
+
+use serde::{Deserialize, Serialize};
+
+use super::TableName;
+use super::privileges::{Grant, Owned};
+use super::roles::RoleName;
+use crate::types::Type;
+
+/// Names, each with its place in the text.
+pub type Names = Vec<(String, Option<u32>)>;
+
+/// A statement that changes the catalog.
+#[derive(Clone, Debug)]
+pub struct Ddl {
+    /// Its command tag, such as `CREATE TABLE`.
+    pub tag: &'static str,
+    /// CONCURRENTLY: it may not stand in a block.
+    pub concurrently: bool,
+    pub change: Change,
+}
+
+#[derive(Clone, Debug)]
+pub enum Change {
+    CreateTable(CreateTable),
+    CreateIndex {
+        table: TableName,
+        name: Option<String>,
+        if_not_exists: bool,
+        index: IndexDefinition,
+    },
+    CreateSequence {
+        name: TableName,
+        if_not_exists: bool,
+        options: SequenceOptions,
+    },
+    AlterTable {
+        name: TableName,
+        if_exists: bool,
+        operations: Vec<AlterOperation>,
+    },
+    AlterSequence {
+        name: TableName,
+        if_exists: bool,
+        options: SequenceOptions,
+    },
+    Rename {
+        name: TableName,
+        if_exists: bool,
+        to: String,
+    },
+    Drop {
+        kind: RelationKind,
+        names: Vec<TableName>,
+        if_exists: bool,
+        cascade: bool,
+    },
+    Truncate {
+        names: Vec<TableName>,
+        restart_identity: bool,
+        cascade: bool,
+    },
+    Reindex(TableName),
+    /// Of all tables if none is named.
+    Analyze(Vec<TableName>),
+    Grant(Grant),
+    Owner(Owned, RoleName),
+    DropOwned {
+        roles: Vec<RoleName>,
+        cascade: bool,
+    },
+}
+
+/// What shares the names of a schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RelationKind {
+    Table,
+    Index,
+    Sequence,
+}
+
+impl RelationKind {
+    pub fn word(self) -> &'static str {
+        match self {
+            RelationKind::Table => "table",
+            RelationKind::Index => "index",
+            RelationKind::Sequence => "sequence",
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct CreateTable {
+    pub name: TableName,
+    pub if_not_exists: bool,
+    pub columns: Vec<ColumnDefinition>,
+    /// Those written at columns too.
+    pub constraints: Vec<ConstraintDefinition>,
+    pub distribute_by: Option<DistributeBy>,
+}
+
+#[derive(Clone, Debug)]
+pub enum DistributeBy {
+    Hash(Names),
+    /// Beside the rows that a foreign key refers to: the one named, or the only one.
+    Reference(Option<String>),
+    Duplicate,
+}
+
+#[derive(Clone, Debug)]
+pub struct ColumnDefinition {
+    pub name: String,
+    pub position: Option<u32>,
+    pub ty: Type,
+    pub not_null: bool,
+    pub filling: Option<Filling>,
+}
+
+/// Where the values of a column come from that no statement gives.
+#[derive(Clone, Debug)]
+pub enum Filling {
+    Default(String),
+    Serial,
+    Identity(Generated, Box<SequenceOptions>),
+    Stored(String),
+}
+
+/// The kinds of GENERATED. Stored in the catalog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Generated {
+    IdentityAlways,
+    IdentityByDefault,
+    Stored,
+}
+
+#[derive(Clone, Debug)]
+pub struct ConstraintDefinition {
+    pub name: Option<String>,
+    pub rule: Rule,
+    pub timing: Timing,
+    /// NOT VALID was not written.
+    pub valid: bool,
+}
+
+#[derive(Clone, Debug)]
+pub enum Rule {
+    PrimaryKey(Names),
+    Unique(IndexDefinition),
+    UniqueUsingIndex(String),
+    Check(String),
+    ForeignKey(ForeignKeyDefinition),
+}
+
+/// When a constraint has to hold. Stored in the catalog.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Timing {
+    #[default]
+    NotDeferrable,
+    InitiallyImmediate,
+    InitiallyDeferred,
+}
+
+#[derive(Clone, Debug)]
+pub struct ForeignKeyDefinition {
+    pub columns: Names,
+    pub parent: TableName,
+    /// None for the primary key.
+    pub referenced: Names,
+    pub match_full: bool,
+    pub on_update: Action,
+    pub on_delete: Action,
+    /// What ON DELETE SET sets; none for all columns.
+    pub set_on_delete: Names,
+}
+
+/// What becomes of children whose parent's key goes. Stored in the catalog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Action {
+    /// NO ACTION.
+    Refuse,
+    Restrict,
+    Cascade,
+    SetNull,
+    SetDefault,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct IndexDefinition {
+    pub unique: bool,
+    pub nulls_not_distinct: bool,
+    pub global: bool,
+    pub keys: Vec<IndexElement>,
+    pub include: Names,
+    pub predicate: Option<String>,
+}
+
+#[derive(Clone, Debug)]
+pub struct IndexElement {
+    pub indexed: Indexed<String>,
+    pub class: Option<String>,
+    pub descending: bool,
+    pub nulls_first: bool,
+}
+
+/// What a part of an index's key is made of; `C` names a column. Stored in the catalog.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Indexed<C> {
+    Column(C),
+    Expression(String),
+}
+
+/// `None` where nothing was said; `Some(None)` for NO MINVALUE, a bare RESTART, OWNED BY NONE and the like.
+#[derive(Clone, Debug, Default)]
+pub struct SequenceOptions {
+    pub ty: Option<Type>,
+    pub increment: Option<i64>,
+    pub min: Option<Option<i64>>,
+    pub max: Option<Option<i64>>,
+    pub start: Option<i64>,
+    pub restart: Option<Option<i64>>,
+    pub cache: Option<i64>,
+    pub cycle: Option<bool>,
+    pub owned_by: Option<Option<(TableName, String)>>,
+    /// SEQUENCE NAME, of an identity column.
+    pub name: Option<TableName>,
+}
+
+#[derive(Clone, Debug)]
+pub enum AlterOperation {
+    AddColumn { column: ColumnDefinition, constraints: Vec<ConstraintDefinition>, if_not_exists: bool },
+    DropColumn { name: String, if_exists: bool, cascade: bool },
+    AlterColumn(String, ColumnChange),
+    AlterType(TypeChange),
+    AddConstraint(ConstraintDefinition),
+    DropConstraint { name: String, if_exists: bool, cascade: bool },
+    RenameConstraint { from: String, to: String },
+    AlterConstraint(String, Timing),
+    ValidateConstraint(String),
+}
+
+#[derive(Clone, Debug)]
+pub enum ColumnChange {
+    Rename(String),
+
+    Default(Option<String>),
+    NotNull(bool),
+    AddIdentity(Generated, SequenceOptions),
+    SetIdentity(Option<Generated>, SequenceOptions),
+    DropIdentity { if_exists: bool },
+    DropExpression { if_exists: bool },
+}
+
+#[derive(Clone, Debug)]
+pub struct TypeChange {
+    pub column: String,
+    pub ty: Type,
+    pub using: Option<String>,
+}

@@ -1,0 +1,299 @@
+//! GRANT and REVOKE, default privileges, and owners.
+
+use std::ops::BitOr;
+
+use serde::{Deserialize, Serialize};
+use sqlparser::tokenizer::Token;
+
+use super::ddl::{Change, Ddl};
+use super::roles::RoleName;
+use super::{Reader, Statement, Stop, TableName};
+use crate::error::{Error, SqlState};
+
+/// A set of privileges. Stored in the catalog.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Privileges(u16);
+
+impl Privileges {
+    pub const INSERT: Privileges = Privileges(1);
+    pub const SELECT: Privileges = Privileges(1 << 1);
+    pub const UPDATE: Privileges = Privileges(1 << 2);
+    pub const DELETE: Privileges = Privileges(1 << 3);
+    pub const TRUNCATE: Privileges = Privileges(1 << 4);
+    pub const REFERENCES: Privileges = Privileges(1 << 5);
+    pub const TRIGGER: Privileges = Privileges(1 << 6);
+    pub const USAGE: Privileges = Privileges(1 << 7);
+    pub const CREATE: Privileges = Privileges(1 << 8);
+    pub const TEMPORARY: Privileges = Privileges(1 << 9);
+    pub const CONNECT: Privileges = Privileges(1 << 10);
+
+    /// In the order of the bits, each with the letter that PostgreSQL shows.
+    const NAMES: [(&str, char); 12] = [
+        ("INSERT", 'a'),
+        ("SELECT", 'r'),
+        ("UPDATE", 'w'),
+        ("DELETE", 'd'),
+        ("TRUNCATE", 'D'),
+        ("REFERENCES", 'x'),
+        ("TRIGGER", 't'),
+        ("USAGE", 'U'),
+        ("CREATE", 'C'),
+        ("TEMPORARY", 'T'),
+        ("CONNECT", 'c'),
+        ("EXECUTE", 'X'),
+    ];
+
+    pub fn named(word: &str) -> Option<Privileges> {
+        let word = if word.eq_ignore_ascii_case("TEMP") { "TEMPORARY" } else { word };
+        Self::NAMES.iter().position(|(name, _)| name.eq_ignore_ascii_case(word)).map(|bit| Privileges(1 << bit))
+    }
+
+    /// Each as a word and as a letter.
+    pub fn names(self) -> impl Iterator<Item = (&'static str, char)> {
+        Self::NAMES.into_iter().enumerate().filter(move |(bit, _)| self.0 & 1 << bit != 0).map(|(_, name)| name)
+    }
+
+    pub fn letters(self) -> String {
+        self.names().map(|(_, letter)| letter).collect()
+    }
+
+    pub fn has_any(self, others: Privileges) -> bool {
+        self.0 & others.0 != 0
+    }
+
+    pub fn without(self, others: Privileges) -> Privileges {
+        Privileges(self.0 & !others.0)
+    }
+
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+}
+
+impl BitOr for Privileges {
+    type Output = Privileges;
+
+    fn bitor(self, other: Privileges) -> Privileges {
+        Privileges(self.0 | other.0)
+    }
+}
+
+/// What privileges are held on. Stored in the catalog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ObjectKind {
+    Table,
+    Column,
+    Sequence,
+    Schema,
+    Database,
+}
+
+impl ObjectKind {
+    pub fn word(self) -> &'static str {
+        match self {
+            ObjectKind::Table => "table",
+            ObjectKind::Column => "column",
+            ObjectKind::Sequence => "sequence",
+            ObjectKind::Schema => "schema",
+            ObjectKind::Database => "database",
+        }
+    }
+
+    /// What ALL stands for.
+    pub fn privileges(self) -> Privileges {
+        use Privileges as P;
+        match self {
+            ObjectKind::Table => ObjectKind::Column.privileges() | P::DELETE | P::TRUNCATE | P::TRIGGER,
+            ObjectKind::Column => P::INSERT | P::SELECT | P::UPDATE | P::REFERENCES,
+            ObjectKind::Sequence => P::SELECT | P::UPDATE | P::USAGE,
+            ObjectKind::Schema => P::USAGE | P::CREATE,
+            ObjectKind::Database => P::CREATE | P::TEMPORARY | P::CONNECT,
+        }
+    }
+
+    /// Those that were written for it, `None` for ALL. Errors: 0LP01.
+    pub fn admit(self, written: Option<Privileges>) -> Result<Privileges, Error> {
+        let written = written.unwrap_or(self.privileges());
+        written.without(self.privileges()).names().next().map_or(Ok(written), |(name, _)| {
+            let message = format!("invalid privilege type {name} for {}", self.word());
+            Err(Error::new(SqlState::INVALID_GRANT_OPERATION, message))
+        })
+    }
+}
+
+/// GRANT or REVOKE of privileges.
+#[derive(Clone, Debug)]
+pub struct Grant {
+    /// GRANT.
+    pub gives: bool,
+    /// `None` for ALL; each with its columns, if any are named.
+    pub privileges: Vec<(Option<Privileges>, Vec<String>)>,
+    pub on: Objects,
+    pub grantees: Vec<RoleName>,
+}
+
+#[derive(Clone, Debug)]
+pub enum Objects {
+    /// Tables or sequences.
+    Relations(Vec<TableName>),
+    /// ALL … IN SCHEMA.
+    All(ObjectKind),
+    /// Those that these roles will make.
+    Future(ObjectKind, Vec<RoleName>),
+    Schema,
+    Database(String),
+    /// All functions or types: users have none, and scripts name them.
+    Nothing,
+}
+
+/// What gets another owner.
+#[derive(Clone, Debug)]
+pub enum Owned {
+    Relation {
+        name: TableName,
+        if_exists: bool,
+    },
+    Database(String),
+    /// All that these roles own.
+    By(Vec<RoleName>),
+}
+
+pub(super) fn ddl(tag: &'static str, change: Change) -> Statement {
+    Statement::Ddl(Box::new(Ddl { tag, concurrently: false, change }))
+}
+
+impl Reader<'_> {
+    /// GRANT or REVOKE, its first word already read.
+    pub(super) fn grant(&mut self, gives: bool) -> Result<Statement, Stop> {
+        let ahead = (self.parser.index()..).map(|at| self.parser.token_at(at));
+        if !ahead.take_while(|token| token.token != Token::EOF).any(|token| super::is_word(token, "ON")) {
+            return self.membership(gives);
+        }
+        let grant = self.privileges_on(gives, Self::objects)?;
+        Ok(ddl(if gives { "GRANT" } else { "REVOKE" }, Change::Grant(grant)))
+    }
+
+    /// What follows ALTER DEFAULT PRIVILEGES.
+    pub(super) fn default_privileges(&mut self) -> Result<Statement, Stop> {
+        let mut of = vec![RoleName::Current];
+        loop {
+            if self.words(&["FOR", "ROLE"]) || self.words(&["FOR", "USER"]) {
+                of = self.list(Self::role_name)?;
+            } else if self.words(&["IN", "SCHEMA"]) {
+                self.public_schema()?;
+            } else {
+                break;
+            }
+        }
+        let gives = self.word("GRANT");
+        if !gives {
+            self.expect_word("REVOKE")?;
+        }
+        let grant = self.privileges_on(gives, |reader| {
+            Ok(reader.plural_kind()?.map_or(Objects::Nothing, |kind| Objects::Future(kind, of)))
+        })?;
+        Ok(ddl("ALTER DEFAULT PRIVILEGES", Change::Grant(grant)))
+    }
+
+    /// What follows REASSIGN.
+    pub(super) fn reassign_owned(&mut self) -> Result<Statement, Stop> {
+        ["OWNED", "BY"].iter().try_for_each(|word| self.expect_word(word))?;
+        let from = self.list(Self::role_name)?;
+        self.expect_word("TO")?;
+        Ok(ddl("REASSIGN OWNED", Change::Owner(Owned::By(from), self.role_name()?)))
+    }
+
+    /// What follows DROP OWNED BY.
+    pub(super) fn drop_owned(&mut self) -> Result<Statement, Stop> {
+        Ok(ddl("DROP OWNED", Change::DropOwned { roles: self.list(Self::role_name)?, cascade: self.cascade() }))
+    }
+
+    fn privileges_on(
+        &mut self,
+        gives: bool,
+        objects: impl FnOnce(&mut Self) -> Result<Objects, Stop>,
+    ) -> Result<Grant, Stop> {
+        let no_option = || {
+            Error::unsupported(
+                "GRANT OPTION",
+                "Only owners and superusers grant: make a role the owner, and grant that.",
+            )
+        };
+        if self.words(&["GRANT", "OPTION", "FOR"]) {
+            return Err(no_option().into());
+        }
+        let privileges = self.list(Self::privilege)?;
+        self.expect_word("ON")?;
+        let on = objects(self)?;
+        self.expect_word(if gives { "TO" } else { "FROM" })?;
+        let grantees = self.list(|reader| {
+            reader.word("GROUP");
+            reader.role_name()
+        })?;
+        if self.words(&["WITH", "GRANT", "OPTION"]) {
+            return Err(no_option().into());
+        }
+        if !gives {
+            // Nothing depends on a grant.
+            self.cascade();
+        }
+        Ok(Grant { gives, privileges, on, grantees })
+    }
+
+    fn privilege(&mut self) -> Result<(Option<Privileges>, Vec<String>), Stop> {
+        let mut privilege = None;
+        if self.word("ALL") {
+            self.word("PRIVILEGES");
+        } else {
+            let word = self.identifier()?;
+            let unknown = || Error::syntax(format!("unrecognized privilege type \"{word}\""));
+            privilege = Some(Privileges::named(&word).ok_or_else(unknown)?);
+        }
+        let columns = self.sees_parenthesis().then(|| self.in_parentheses(|reader| reader.list(Self::identifier)));
+        Ok((privilege, columns.transpose()?.unwrap_or_default()))
+    }
+
+    fn objects(&mut self) -> Result<Objects, Stop> {
+        const OTHERS: [&str; 7] = ["FUNCTION", "PROCEDURE", "ROUTINE", "TYPE", "DOMAIN", "LANGUAGE", "TABLESPACE"];
+        // A table may be called so.
+        let is_kind = ["TO", "FROM"].iter().all(|word| !super::is_word(self.parser.peek_nth_token_ref(1), word))
+            && matches!(self.parser.peek_nth_token_ref(1).token, Token::Word(_));
+        if is_kind && self.word("ALL") {
+            let kind = self.plural_kind()?;
+            ["IN", "SCHEMA"].iter().try_for_each(|word| self.expect_word(word))?;
+            self.public_schema().map(|()| kind.map_or(Objects::Nothing, Objects::All))
+        } else if is_kind && self.word("SCHEMA") {
+            self.public_schema().map(|()| Objects::Schema)
+        } else if is_kind && self.word("DATABASE") {
+            self.identifier().map(Objects::Database)
+        } else if let Some(other) = OTHERS.iter().find(|word| is_kind && self.sees(word)) {
+            Err(Error::unsupported(
+                format_args!("a privilege on a {}", other.to_lowercase()),
+                "Everybody may use the built-in ones.",
+            )
+            .into())
+        } else {
+            let _ = is_kind && (self.word("TABLE") || self.word("SEQUENCE"));
+            self.list(Self::table_name).map(Objects::Relations)
+        }
+    }
+
+    fn plural_kind(&mut self) -> Result<Option<ObjectKind>, Stop> {
+        if self.word("TABLES") {
+            Ok(Some(ObjectKind::Table))
+        } else if self.word("SEQUENCES") {
+            Ok(Some(ObjectKind::Sequence))
+        } else if ["FUNCTIONS", "PROCEDURES", "ROUTINES", "TYPES", "SCHEMAS"].iter().any(|word| self.word(word)) {
+            Ok(None)
+        } else {
+            self.unexpected()
+        }
+    }
+
+    fn public_schema(&mut self) -> Result<(), Stop> {
+        match self.identifier()? {
+            name if name == "public" => Ok(()),
+            name => Err(Error::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist")).into()),
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! CREATE, ALTER and DROP ROLE, and membership. A password becomes its verifier here, and goes no further.
+
+use sqlparser::tokenizer::Token;
+
+use super::strings::text_of;
+use super::{Reader, Statement, Stop};
+use crate::error::{Error, SqlState};
+
+/// What a password is checked by: `SCRAM-SHA-256$iterations:salt$stored key:server key`. No log shows it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Verifier {
+    /// Of PBKDF2.
+    pub iterations: u32,
+    /// See RFC 5802, as for the keys.
+    pub salt: Vec<u8>,
+    /// StoredKey.
+    pub stored_key: [u8; 32],
+    /// ServerKey.
+    pub server_key: [u8; 32],
+}
+
+impl std::fmt::Debug for Verifier {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Verifier")
+    }
+}
+
+impl Verifier {
+    /// From PostgreSQL's text of one.
+    pub fn read(text: &str) -> Option<Verifier> {
+        use base64::prelude::{BASE64_STANDARD, Engine as _};
+
+        let (salting, keys) = text.strip_prefix("SCRAM-SHA-256$").filter(|_| text.len() < 256)?.split_once('$')?;
+        let ((iterations, salt), (stored, server)) = (salting.split_once(':')?, keys.split_once(':')?);
+        let key = |text: &str| BASE64_STANDARD.decode(text).ok()?.try_into().ok();
+        let (iterations, salt) =
+            (iterations.parse().ok().filter(|count| *count > 0)?, BASE64_STANDARD.decode(salt).ok()?);
+        Some(Verifier { iterations, salt, stored_key: key(stored)?, server_key: key(server)? })
+    }
+
+    /// That text.
+    pub fn text(&self) -> String {
+        use base64::prelude::{BASE64_STANDARD, Engine as _};
+
+        let [salt, stored, server] =
+            [&self.salt[..], &self.stored_key, &self.server_key].map(|bytes| BASE64_STANDARD.encode(bytes));
+        format!("SCRAM-SHA-256${}:{salt}${stored}:{server}", self.iterations)
+    }
+
+    /// A new one for a password.
+    pub fn of(password: &str) -> Verifier {
+        Verifier::read(&postgres_protocol::password::scram_sha_256(password.as_bytes()))
+            .expect("the library writes this form")
+    }
+}
+
+/// A role as a statement names it.
+#[derive(Clone, Debug)]
+pub enum RoleName {
+    Named(String),
+    Current,
+    Session,
+    Public,
+}
+
+/// A statement that changes the grid's roles.
+#[derive(Clone, Debug)]
+pub struct RoleStatement {
+    /// Its command tag.
+    pub tag: &'static str,
+    pub change: RoleChange,
+}
+
+#[derive(Clone, Debug)]
+pub enum RoleChange {
+    Create(String, RoleOptions),
+    Alter(RoleName, RoleOptions),
+    Drop {
+        names: Vec<String>,
+        if_exists: bool,
+    },
+    /// GRANT or REVOKE. With `admin`, REVOKE takes away only the option.
+    Membership {
+        gives: bool,
+        roles: Vec<String>,
+        members: Vec<RoleName>,
+        admin: bool,
+    },
+}
+
+/// `None` where nothing was said.
+#[derive(Clone, Debug, Default)]
+pub struct RoleOptions {
+    pub superuser: Option<bool>,
+    pub creates_roles: Option<bool>,
+    pub login: Option<bool>,
+    pub inherits: Option<bool>,
+    pub verifier: Option<Option<Verifier>>,
+    pub valid_until: Option<String>,
+    pub in_roles: Vec<String>,
+    /// Each with ADMIN OPTION or not.
+    pub members: Vec<(RoleName, bool)>,
+}
+
+fn statement(tag: &'static str, change: RoleChange) -> Statement {
+    Statement::Role(Box::new(RoleStatement { tag, change }))
+}
+
+impl Reader<'_> {
+    pub(super) fn role_name(&mut self) -> Result<RoleName, Stop> {
+        Ok(if self.word("CURRENT_USER") || self.word("CURRENT_ROLE") {
+            RoleName::Current
+        } else if self.word("SESSION_USER") {
+            RoleName::Session
+        } else {
+            Some(self.identifier()?).filter(|name| name != "public").map_or(RoleName::Public, RoleName::Named)
+        })
+    }
+
+    /// What follows CREATE.
+    pub(super) fn create_role(&mut self) -> Result<Statement, Stop> {
+        let is_user = self.sees("USER");
+        self.parser.next_token();
+        let (name, mut options) = (self.identifier()?, self.role_options(true)?);
+        if name.starts_with("pg_") || ["public", "none", ""].contains(&&*name) {
+            return Err(Error::new(SqlState::RESERVED_NAME, format!("role name \"{name}\" is reserved")).into());
+        }
+        options.login.get_or_insert(is_user);
+        Ok(statement("CREATE ROLE", RoleChange::Create(name, options)))
+    }
+
+    /// What follows the name in ALTER ROLE.
+    pub(super) fn alter_role(&mut self, name: RoleName) -> Result<Statement, Stop> {
+        if self.sees("RENAME") {
+            return Err(Error::unsupported("renaming a role", "Create another, and use REASSIGN OWNED.").into());
+        }
+        Ok(statement("ALTER ROLE", RoleChange::Alter(name, self.role_options(false)?)))
+    }
+
+    /// What follows DROP.
+    pub(super) fn drop_role(&mut self) -> Result<Statement, Stop> {
+        self.parser.next_token();
+        let (if_exists, names) = (self.words(&["IF", "EXISTS"]), self.list(Self::identifier)?);
+        Ok(statement("DROP ROLE", RoleChange::Drop { names, if_exists }))
+    }
+
+    /// What follows GRANT or REVOKE, of roles.
+    pub(super) fn membership(&mut self, gives: bool) -> Result<Statement, Stop> {
+        let only_option = !gives && self.words(&["ADMIN", "OPTION", "FOR"]);
+        let roles = self.list(Self::identifier)?;
+        self.expect_word(if gives { "TO" } else { "FROM" })?;
+        let members = self.list(Self::role_name)?;
+        let admin = if gives { self.words(&["WITH", "ADMIN", "OPTION"]) } else { only_option };
+        if !gives {
+            self.cascade();
+        }
+        Ok(statement(
+            if gives { "GRANT ROLE" } else { "REVOKE ROLE" },
+            RoleChange::Membership { gives, roles, members, admin },
+        ))
+    }
+
+    fn role_options(&mut self, is_new: bool) -> Result<RoleOptions, Stop> {
+        let mut options = RoleOptions::default();
+        self.word("WITH");
+        while !self.at_end() {
+            let flags = [
+                ("SUPERUSER", &mut options.superuser),
+                ("CREATEROLE", &mut options.creates_roles),
+                ("LOGIN", &mut options.login),
+                ("INHERIT", &mut options.inherits),
+            ];
+            if let Some((word, flag)) =
+                flags.into_iter().find(|(word, _)| self.sees(word) || self.sees(&format!("NO{word}")))
+            {
+                if flag.replace(self.sees(word)).is_some() {
+                    return Err(Error::syntax("conflicting or redundant options").into());
+                }
+                self.parser.next_token();
+            } else if self.word("PASSWORD") || self.words(&["ENCRYPTED", "PASSWORD"]) {
+                options.verifier = Some(if self.word("NULL") { None } else { self.password()? });
+            } else if self.words(&["VALID", "UNTIL"]) {
+                options.valid_until = Some(self.text()?);
+            } else if is_new && (self.words(&["IN", "ROLE"]) || self.words(&["IN", "GROUP"])) {
+                options.in_roles.extend(self.list(Self::identifier)?);
+            } else if is_new && (self.sees("ROLE") || self.sees("ADMIN")) {
+                let admin = self.sees("ADMIN");
+                self.parser.next_token();
+                options.members.extend(self.list(Self::role_name)?.into_iter().map(|member| (member, admin)));
+            } else if self.words(&["CONNECTION", "LIMIT"]) {
+                if self.setting_value()? != "-1" {
+                    return Err(Error::unsupported("CONNECTION LIMIT", "An instance has max_connections.").into());
+                }
+            } else if self.sees("REPLICATION") || self.sees("BYPASSRLS") {
+                return Err(Error::unsupported("a role with REPLICATION or BYPASSRLS", "Leave it out.").into());
+            } else if text_of(&self.parser.peek_token_ref().token).is_some() {
+                // The usual error would quote it.
+                return Err(Error::syntax("PASSWORD or VALID UNTIL has to stand before a text").into());
+            } else if !["CREATEDB", "NOCREATEDB", "NOREPLICATION", "NOBYPASSRLS"].iter().any(|word| self.word(word)) {
+                return self.unexpected();
+            }
+        }
+        Ok(options)
+    }
+
+    /// `None` for the empty one, as in PostgreSQL.
+    fn password(&mut self) -> Result<Option<Verifier>, Stop> {
+        let token: Token = self.parser.next_token().token;
+        // The usual error would quote it.
+        let text = text_of(&token).ok_or_else(|| Error::syntax("a password stands in single quotes"))?;
+        if text.len() == 35
+            && text.strip_prefix("md5").is_some_and(|hash| hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        {
+            return Err(
+                Error::unsupported("an MD5 hash of a password", "Give the password, or a SCRAM verifier.").into()
+            );
+        }
+        Ok((!text.is_empty()).then(|| Verifier::read(text).unwrap_or_else(|| Verifier::of(text))))
+    }
+}

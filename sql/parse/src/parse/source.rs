@@ -1,0 +1,137 @@
+//! A statement as its client wrote it, for those who watch: its text, and what it has in common with others that differ only in their constants.
+
+use std::fmt::Write as _;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use quorate_budget::Kept;
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
+
+use super::dialect::QuorateDialect;
+
+/// So much of a text is kept, as by PostgreSQL.
+const SHOWN_BYTES_MAX: usize = 1024;
+
+/// See the module's text. That of a statement within another is empty.
+#[derive(Debug, Default)]
+pub struct Source {
+    text: Box<str>,
+    is_cut: bool,
+    /// The same for statements that differ only in constants, comments, blanks and the case of key words; within one process.
+    pub fingerprint: u64,
+    /// The memory of its syntax tree.
+    pub(super) kept: Kept,
+}
+
+fn is_constant(token: &Token) -> bool {
+    super::strings::text_of(token).is_some()
+        || matches!(
+            token,
+            Token::Number(..)
+                | Token::NationalStringLiteral(_)
+                | Token::SingleQuotedByteStringLiteral(_)
+                | Token::HexStringLiteral(_)
+        )
+}
+
+impl Source {
+    pub(super) fn new(text: &str, tokens: &[TokenWithSpan]) -> Source {
+        let mut hasher = DefaultHasher::new();
+        for TokenWithSpan { token, .. } in tokens.iter().take(SHOWN_BYTES_MAX) {
+            match token {
+                constant if is_constant(constant) => hasher.write_u8(0),
+                Token::Word(word) if word.keyword != Keyword::NoKeyword => word.keyword.hash(&mut hasher),
+                other => other.hash(&mut hasher),
+            }
+        }
+        let (shown, fingerprint) = (&text[..text.floor_char_boundary(SHOWN_BYTES_MAX)], hasher.finish());
+        let mut source =
+            Source { text: shown.into(), is_cut: shown.len() < text.len(), fingerprint, ..Source::default() };
+        if tokens.iter().any(|token| super::is_word(token, "PASSWORD"))
+            && !matches!(super::first_word(tokens), Keyword::SELECT | Keyword::INSERT | Keyword::UPDATE)
+        {
+            (source.text, source.is_cut) = (source.normalised().into(), false);
+        }
+        source
+    }
+
+    /// Its beginning, but for the password of a role.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// The same in one line, with parameters for its constants and without comments: nothing of any row is in it.
+    pub fn normalised(&self) -> String {
+        let mut tokens = Vec::new();
+        // A constant that is cut off ends the text.
+        drop(Tokenizer::new(&QuorateDialect::new(0), &self.text).tokenize_with_location_into_buf(&mut tokens));
+        let given = tokens.iter().filter_map(|token| match &token.token {
+            Token::Placeholder(name) => name.get(1..)?.parse::<u16>().ok(),
+            _ => None,
+        });
+        let (mut parameter, mut text) = (given.max().map_or(0, u32::from), String::new());
+        for TokenWithSpan { token, .. } in &tokens {
+            parameter += u32::from(is_constant(token));
+            let written = match token {
+                Token::Whitespace(_) if text.ends_with(' ') => Ok(()),
+                Token::Whitespace(_) => text.write_char(' '),
+                constant if is_constant(constant) => write!(text, "${parameter}"),
+                other => write!(text, "{other}"),
+            };
+            written.expect("a string takes all");
+        }
+        text.trim().to_owned() + if self.is_cut { " …" } else { "" }
+    }
+}
+
+/// Finds the bytes of positions that are asked for in ascending order, in time that grows with the text.
+pub(super) struct Cutter<'a> {
+    rest: &'a str,
+    /// The position of its first character.
+    position: u32,
+}
+
+impl<'a> Cutter<'a> {
+    pub(super) fn new(text: &'a str) -> Cutter<'a> {
+        Cutter { rest: text, position: 1 }
+    }
+
+    /// The text from the last position up to this one, or up to the end.
+    pub(super) fn up_to(&mut self, position: Option<u32>) -> &'a str {
+        let characters =
+            position.map(|position| position.saturating_sub(std::mem::replace(&mut self.position, position)));
+        let end = characters.and_then(|count| self.rest.char_indices().nth(count as usize));
+        let (before, rest) = self.rest.split_at(end.map_or(self.rest.len(), |(at, _)| at));
+        self.rest = rest;
+        before
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::parse::parse;
+
+    #[test]
+    fn each_statement_has_its_own_text_and_none_shows_a_password() {
+        let all = parse(
+            "SELECT 'ä';\n  select  'b' -- c\n;; CREATE ROLE ann PASSWORD 'secret'; SELECT $2, 1.5, x'ff' FROM \"T\"",
+        )
+        .expect("parses");
+        let texts: Vec<_> = all.iter().map(|parsed| parsed.source.text()).collect();
+        assert_eq!(texts[..3], ["SELECT 'ä'", "select  'b' -- c", "CREATE ROLE ann PASSWORD $1"]);
+        assert_eq!(all[3].source.normalised(), "SELECT $2, $3, $4 FROM \"T\"");
+        assert_eq!(all[0].source.fingerprint, all[1].source.fingerprint);
+        assert_ne!(all[0].source.fingerprint, all[3].source.fingerprint);
+        let continued = parse("ALTER ROLE ann PASSWORD E'a'\n'b\\'secret'").expect("parses");
+        assert_eq!(continued[0].source.text(), "ALTER ROLE ann PASSWORD $1");
+    }
+
+    #[test]
+    fn nothing_is_shown_of_a_constant_wherever_the_text_is_cut() {
+        for blanks in 990..1024 {
+            let text = format!("SELECT{}'ä7', $a$ä7$a$, E'ä\\'7', 777 /* 7 */", " ".repeat(blanks));
+            let shown = parse(&text).expect("parses")[0].source.normalised();
+            assert!(shown.starts_with("SELECT") && !shown.contains(['ä', '7']), "{shown}");
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Expressions as the catalog keeps them: SQL text that names columns and sequences, and is rewritten when those are renamed.
+//!
+//! Every such text was parsed before it was stored. One that cannot be parsed names nothing here; binding it reports the damage.
+
+use std::ops::ControlFlow;
+
+use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments, VisitMut as _};
+
+use super::{Positions, fold, parse_expression};
+use crate::keywords::quote_ident;
+
+/// The text that is kept of an expression.
+pub fn text(mut expr: ast::Expr) -> String {
+    let _ = expr.visit(&mut PlainConstants);
+    expr.to_string()
+}
+
+/// Writes constants without an E. Of plain ones the library takes two quotes in a row for one that is escaped already, so such get one, and so do
+/// control characters.
+struct PlainConstants;
+
+impl ast::VisitorMut for PlainConstants {
+    type Break = ();
+
+    fn post_visit_value(&mut self, literal: &mut ast::ValueWithSpan) -> ControlFlow<()> {
+        if let ast::Value::EscapedStringLiteral(text) | ast::Value::SingleQuotedString(text) = &mut literal.value {
+            let text = std::mem::take(text);
+            literal.value = match text.contains("''") || text.contains("\\'") || text.contains(char::is_control) {
+                true => ast::Value::EscapedStringLiteral(text),
+                false => ast::Value::SingleQuotedString(text),
+            };
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// The library is as careless with quotes in names.
+    fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
+        if let ast::Expr::Identifier(name) = expr
+            && name.quote_style.take().is_some()
+        {
+            name.value = format!("\"{}\"", name.value.replace('"', "\"\""));
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+fn rewritten(stored: &str, change: &mut dyn FnMut(&mut ast::Expr)) -> String {
+    let Ok(mut expr) = parse_expression(stored) else { return stored.to_owned() };
+    let _ = ast::visit_expressions_mut(&mut expr, |part| {
+        change(part);
+        ControlFlow::<()>::Continue(())
+    });
+    text(expr)
+}
+
+/// Without the table's name before its columns, so that the table can be renamed.
+pub fn unqualified(stored: &str) -> String {
+    rewritten(stored, &mut |part| {
+        if let ast::Expr::CompoundIdentifier(names) = part
+            && let Some(column) = names.last()
+        {
+            *part = ast::Expr::Identifier(ast::Ident::with_quote('"', fold(column)));
+        }
+    })
+}
+
+/// The columns that it names, each once.
+pub fn columns(stored: &str) -> Vec<String> {
+    let mut names = Vec::new();
+    rewritten(stored, &mut |part| match part {
+        ast::Expr::Identifier(name) if !names.contains(&fold(name)) => names.push(fold(name)),
+        _ => {}
+    });
+    names
+}
+
+pub fn with_column_renamed(stored: &str, from: &str, to: &str) -> String {
+    rewritten(stored, &mut |part| match part {
+        ast::Expr::Identifier(name) if fold(name) == from => *name = ast::Ident::with_quote('"', to),
+        _ => {}
+    })
+}
+
+/// With the string constant at a place of the text, from 1, replaced where `other` has one for it.
+pub fn with_constants(stored: &str, other: &dyn Fn(u32) -> Option<String>) -> String {
+    let positions = Positions::new(stored);
+    rewritten(stored, &mut |part| {
+        if let ast::Expr::Value(literal) | ast::Expr::TypedString(ast::TypedString { value: literal, .. }) = part
+            && let Some(text) = positions.at(literal.span.start).and_then(other)
+        {
+            literal.value = ast::Value::SingleQuotedString(text);
+        }
+    })
+}
+
+/// What the column of an index over it is called.
+pub fn column_name(stored: &str) -> String {
+    parse_expression(stored).ok().and_then(|expr| super::column_name(&expr)).unwrap_or_else(|| "expr".to_owned())
+}
+
+/// Whether it is the call of a function, which needs no parentheses in an index.
+pub fn is_call(stored: &str) -> bool {
+    matches!(parse_expression(stored), Ok(ast::Expr::Function(_)))
+}
+
+/// Whether it is a string constant alone, which is of whatever type it is read as.
+pub fn is_bare_literal(stored: &str) -> bool {
+    let Ok(mut expr) = parse_expression(stored) else { return false };
+    while let ast::Expr::Nested(inner) = expr {
+        expr = *inner;
+    }
+    matches!(expr, ast::Expr::Value(literal) if literal.value.clone().into_string().is_some())
+}
+
+fn function_name(call: &ast::Function) -> Option<String> {
+    call.name.0.last()?.as_ident().map(fold)
+}
+
+/// The default that draws from a sequence.
+pub fn next_value_of(sequence: &str) -> String {
+    format!("nextval('{}'::regclass)", quote_ident(sequence).replace('\'', "''"))
+}
+
+/// The constant by which a call names a sequence.
+fn naming(part: &mut ast::Expr) -> Option<&mut String> {
+    let ast::Expr::Function(call) = part else { return None };
+    function_name(call).filter(|name| matches!(name.as_str(), "nextval" | "currval" | "setval"))?;
+    let FunctionArguments::List(list) = &mut call.args else { return None };
+    let FunctionArg::Unnamed(FunctionArgExpr::Expr(argument)) = list.args.first_mut()? else { return None };
+    let mut argument = argument;
+    while let ast::Expr::Cast { expr, .. } | ast::Expr::Nested(expr) = argument {
+        argument = expr;
+    }
+    let ast::Expr::Value(literal) = argument else { return None };
+    let (ast::Value::SingleQuotedString(name) | ast::Value::EscapedStringLiteral(name)) = &mut literal.value else {
+        return None;
+    };
+    Some(name)
+}
+
+/// The sequences that it names.
+pub fn sequences(stored: &str) -> Vec<String> {
+    let mut names = Vec::new();
+    rewritten(stored, &mut |part| names.extend(naming(part).and_then(|name| name_parts(name).pop())));
+    names
+}
+
+pub fn names_sequence(stored: &str, sequence: &str) -> bool {
+    sequences(stored).iter().any(|name| name == sequence)
+}
+
+pub fn with_sequence_renamed(stored: &str, from: &str, to: &str) -> String {
+    rewritten(stored, &mut |part| {
+        if let Some(name) = naming(part).filter(|name| name_parts(name).last().is_some_and(|name| name == from)) {
+            *name = quote_ident(to);
+        }
+    })
+}
+
+/// The parts of a relation's name within a string, as `regclass` reads it: `public."A.b"` has two.
+pub fn name_parts(written: &str) -> Vec<String> {
+    let mut quoted = false;
+    let parts = written.split(|character| {
+        quoted ^= character == '"';
+        character == '.' && !quoted
+    });
+    let folded = |part: &str| match part.strip_prefix('"').and_then(|part| part.strip_suffix('"')) {
+        Some(quoted) => quoted.replace("\"\"", "\""),
+        None => part.to_lowercase(),
+    };
+    parts.map(folded).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::seq::IndexedRandom as _;
+    use rand::{Rng as _, SeedableRng as _};
+
+    use super::*;
+
+    #[test]
+    fn any_name_survives_being_renamed_to() {
+        let mut rng = StdRng::seed_from_u64(16);
+        for _ in 0..500 {
+            let length = rng.random_range(1..6);
+            let name: String =
+                (0..length).filter_map(|_| ['a', 'B', '\'', '"', '.', ' ', '\\', 'ä'].choose(&mut rng)).collect();
+            let check = with_column_renamed("x > y AND 'x''''' <> x", "x", &name);
+            let check = with_column_renamed(&check, "y", "z");
+            assert_eq!(columns(&check), [name.as_str(), "z"], "{check}");
+            assert!(names_sequence(&next_value_of(&name), &name), "{name}");
+            let default = with_sequence_renamed("1 + nextval('public.s')", "s", &name);
+            assert!(names_sequence(&default, &name) && !names_sequence(&default, "s"), "{default}");
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! The binder and planner ([`plan`]), the system tables ([`virtual_tables`]), and the pushdown plans that replicas
+//! run during a scan ([`program`]).
+//!
+//! Planning reads a catalog snapshot and never touches storage, so a plan can be cached with its statement.
+//!
+//! Modules are layers: each uses only the groups declared above its own. `tests/tests/tidy.rs` checks that.
+
+#![allow(missing_docs, reason = "many fields and accessors are public only for the crates above")]
+
+use quorate_sql_catalog::{board, catalog, context, settings, statistics, storage};
+use quorate_sql_functions::{cast, functions};
+use quorate_sql_parse::parse;
+use quorate_sql_types::{answer, cancel, error, format, key, keywords, row, types, value};
+
+pub mod virtual_tables;
+
+pub mod plan;
+
+pub mod program;

@@ -1,0 +1,234 @@
+//! From statements to plans.
+//!
+//! A plan is made once for a statement's text and run many times: names are resolved to positions, types and conversions are settled,
+//! and the way to the rows is chosen ([`access`]). It holds no values but constants, so that prepared statements, the simple
+//! protocol's cache and retries share it. A plan is good as long as the tables it used are the same ([`Plan::fits`]).
+
+pub mod access;
+pub mod binder;
+pub mod explain;
+pub mod expression;
+pub mod from;
+pub mod index_path;
+pub mod level;
+pub mod locking;
+pub mod lookup;
+pub mod name_scope;
+pub mod needs;
+pub mod past;
+pub mod portable;
+pub mod pushdown;
+pub mod recorded;
+pub mod relational;
+pub mod select;
+pub mod series;
+pub mod target;
+pub mod upsert;
+pub mod write;
+
+mod assignment;
+mod calls;
+mod choice;
+mod deparse;
+mod grouping;
+mod implication;
+mod joins;
+mod literals;
+mod operators;
+mod outer;
+mod output;
+mod sequences;
+mod similar;
+mod stages;
+mod stand_ins;
+mod tree;
+mod volatile;
+mod windows;
+mod with;
+
+use std::sync::Arc;
+
+use binder::{Binder, Prerequisite};
+use select::SelectPlan;
+use write::{ChangePlan, CopyInPlan, InsertPlan};
+
+use crate::answer::Column;
+use crate::catalog::{Catalog, Sequence, Table};
+use crate::context::EvalContext;
+use crate::error::Error;
+use crate::parse::privileges::Privileges;
+use crate::parse::{Copy, CopyRelation, Parsed, Statement, TableLock};
+use crate::storage::Past;
+use crate::types::Type;
+
+/// A statement ready to run.
+#[derive(Debug)]
+pub struct Plan {
+    /// What to do.
+    pub body: Body,
+    /// The types of its parameters.
+    pub parameters: Vec<Type>,
+    /// The columns of its result; `None` if it has none.
+    pub columns: Option<Arc<[Column]>>,
+    /// To be worked out before the body, in order.
+    pub prerequisites: Vec<Prerequisite>,
+    /// Tables used.
+    pub tables: Vec<Arc<Table>>,
+    /// Sequences that it is known to draw from.
+    pub sequences: Vec<Arc<Sequence>>,
+    /// The catalog's stamp with which it was made.
+    pub stamp: u64,
+    /// Whether its answer shows what is in the catalog, so that an outdated one will not do.
+    pub shows_catalog: bool,
+    /// Whether FOR UPDATE or FOR SHARE locks rows anywhere in it.
+    pub locks: bool,
+    /// Whether it may wait for an advisory lock.
+    pub may_wait: bool,
+    /// Whether it signals other sessions, which cannot be taken back.
+    pub signals: bool,
+    /// The privileges that it takes.
+    pub needs: Vec<needs::Need>,
+}
+
+/// What a plan does.
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "each plan lives in an Arc of its own, and most are queries")]
+pub enum Body {
+    /// A query.
+    Select(SelectPlan),
+    /// INSERT.
+    Insert(Box<InsertPlan>),
+    /// UPDATE or DELETE.
+    Change(Box<ChangePlan>),
+    /// COPY FROM STDIN.
+    CopyIn(Box<CopyInPlan>),
+    /// COPY TO STDOUT.
+    CopyOut(Box<SelectPlan>, crate::format::copy::CopyOptions),
+    /// EXPLAIN: its lines.
+    Explain(Vec<String>),
+    /// Nothing to plan: the session or the catalog does it.
+    Utility(Arc<Statement>),
+}
+
+impl Plan {
+    /// Plans a statement. `pasts` has one for each of its clauses AS OF SYSTEM TIME; without, it is only good for describing the statement.
+    ///
+    /// # Errors
+    /// Whatever is wrong with its names, types and clauses, with positions.
+    pub fn new(
+        parsed: &Parsed,
+        catalog: &Arc<Catalog>,
+        context: &dyn EvalContext,
+        parameters: &[Option<Type>],
+        pasts: &[Arc<dyn Past>],
+    ) -> Result<Plan, Error> {
+        let mut binder = Binder::new(catalog, context, &parsed.positions, parameters);
+        binder.pasts = pasts;
+        for clause in parsed.positions.as_of() {
+            binder.moment(&clause.moment)?;
+        }
+        let mut statement = &*parsed.statement;
+        if let Statement::With(with, change) = statement {
+            binder.bind_with(with, None)?;
+            statement = change;
+        }
+        let body = match statement {
+            Statement::Query(query) => match recorded::without_expanded_keys(query) {
+                Some(query) => Body::Select(binder.query(&query)?),
+                None => Body::Select(binder.answer(query)?),
+            },
+            Statement::Insert(insert) => Body::Insert(Box::new(binder.insert(insert)?)),
+            Statement::Update(update) => Body::Change(Box::new(binder.update(update)?)),
+            Statement::Delete(delete) => Body::Change(Box::new(binder.delete(delete)?)),
+            Statement::Copy(copy) => copy_plan(&mut binder, copy)?,
+            Statement::Explain(explain) => {
+                let inner = Parsed::inner(explain.statement.clone(), parsed.positions.clone());
+                let plan = Plan::new(&inner, catalog, context, parameters, pasts)?;
+                binder.parameters = plan.parameters.iter().cloned().map(Some).collect();
+                binder.tables.clone_from(&plan.tables);
+                binder.needs.clone_from(&plan.needs);
+                Body::Explain(explain::lines(&plan, explain.verbose))
+            }
+            Statement::SetConstraints { names, .. } => {
+                binder.shows_catalog = !names.is_empty();
+                Body::Utility(parsed.statement.clone())
+            }
+            Statement::Lock(lock) => {
+                let changes = Privileges::UPDATE | Privileges::DELETE | Privileges::TRUNCATE;
+                let privileges = match lock.mode {
+                    TableLock::AccessShare => changes | Privileges::SELECT,
+                    TableLock::RowExclusive => changes | Privileges::INSERT,
+                    _ => changes,
+                };
+                for name in &lock.tables {
+                    let table = binder.table(name)?;
+                    binder.need(&table, privileges, needs::On::Table);
+                }
+                Body::Utility(parsed.statement.clone())
+            }
+            _ => Body::Utility(parsed.statement.clone()),
+        };
+        let columns = match &body {
+            Body::Select(select) => Some(select.columns.clone()),
+            Body::Insert(insert) => insert.returning.as_ref().map(|returning| returning.columns.clone()),
+            Body::Change(change) => change.returning.as_ref().map(|returning| returning.columns.clone()),
+            Body::Explain(_) => Some(Arc::from([Column::plain("QUERY PLAN", Type::Text)])),
+            Body::CopyIn(_) | Body::CopyOut(..) => None,
+            Body::Utility(statement) => utility_columns(statement),
+        };
+        Ok(Plan {
+            body,
+            parameters: binder.parameter_types()?,
+            columns,
+            prerequisites: std::mem::take(&mut binder.prerequisites),
+            tables: std::mem::take(&mut binder.tables),
+            sequences: std::mem::take(&mut binder.sequences),
+            stamp: catalog.stamp(),
+            shows_catalog: binder.shows_catalog,
+            locks: binder.locking > 0,
+            may_wait: binder.may_wait,
+            signals: binder.signals,
+            needs: std::mem::take(&mut binder.needs),
+        })
+    }
+
+    /// Whether the plan holds under `catalog`: all tables it used are there unchanged.
+    pub fn fits(&self, catalog: &Catalog) -> bool {
+        self.stamp == catalog.stamp()
+            || (!self.uses_catalog()
+                && self.sequences.iter().all(|used| catalog.sequence_by_id(used.id) == Some(used))
+                && self.tables.iter().all(|used| catalog.table_by_id(used.id).is_some_and(|table| **table == **used)))
+    }
+
+    /// Whether the plan depends on the catalog as a whole.
+    fn uses_catalog(&self) -> bool {
+        self.shows_catalog || matches!(self.body, Body::Utility(_))
+    }
+}
+
+/// The columns of the utilities that answer with rows. EXECUTE is replaced before it gets here.
+pub fn utility_columns(statement: &Statement) -> Option<Arc<[Column]>> {
+    match statement {
+        Statement::CreateEpoch => Some(Arc::from([Column::plain("epoch", Type::Int64)])),
+        Statement::Show(Some(name)) => {
+            Some(Arc::from([Column::plain(crate::settings::display_name(name), Type::Text)]))
+        }
+        Statement::Show(None) => {
+            let names = ["name", "setting", "description"];
+            Some(names.iter().map(|name| Column::plain(*name, Type::Text)).collect())
+        }
+        _ => None,
+    }
+}
+
+fn copy_plan(binder: &mut Binder<'_>, copy: &Copy) -> Result<Body, Error> {
+    match (&copy.relation, copy.from) {
+        (CopyRelation::Table { name, columns }, true) => {
+            Ok(Body::CopyIn(Box::new(binder.copy_in(name, columns, &copy.options)?)))
+        }
+        (CopyRelation::Table { name, columns }, false) => {
+            Ok(Body::CopyOut(Box::new(binder.copy_table(name, columns)?), copy.options.clone()))
+        }
+        (CopyRelation::Query(query), _) => Ok(Body::CopyOut(Box::new(binder.query(query)?), copy.options.clone())),
+    }
+}

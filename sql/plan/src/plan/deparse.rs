@@ -1,0 +1,237 @@
+//! Stored expressions as PostgreSQL prints them: with the types of literals, the conversions that nobody wrote, and its parentheses. Tools compare
+//! such text to find out whether a schema has changed.
+//!
+//! It is for display only. Forms that are not known here are printed as they were written.
+
+use sqlparser::ast::{self, BinaryOperator, FunctionArguments, UnaryOperator};
+
+use super::binder::{Binder, Typed};
+use super::calls::plain_argument;
+use super::expression::Expr;
+use super::name_scope::Clause;
+use super::operators::{binary_operator, like_operator, unnested};
+use crate::catalog::Table;
+use crate::format::{FormatSettings, decode_text, to_text};
+use crate::functions::{BinaryOp, resolve_binary};
+use crate::keywords::quote_ident;
+use crate::parse::{fold, parse_expression};
+use crate::types::{Category, Type};
+use crate::value::Value;
+
+/// Each level binds what is below it again, so deeper ones are printed as they were written.
+const DEPTH_MAX: usize = 64;
+
+/// How tightly a piece of text holds together.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+enum Rank {
+    Loose,
+    Or,
+    And,
+    Operator,
+    Sum,
+    Product,
+    Atom,
+}
+
+type Piece = (String, Rank);
+
+struct Printer<'a> {
+    binder: Binder<'a>,
+    pretty: bool,
+    depth: usize,
+}
+
+impl Binder<'_> {
+    /// See [`crate::context::EvalContext::deparse`].
+    pub fn deparse(&self, table: &Table, text: &str, ty: Option<&Type>, pretty: bool) -> Option<String> {
+        let mut printer = Printer { binder: self.over(table, Clause::Check), pretty, depth: 0 };
+        let expr = parse_expression(text).ok()?;
+        let piece = match ty {
+            Some(ty) if printer.bind(&expr)?.ty == Type::Unknown => printer.converted(&expr, ty),
+            _ => printer.piece(&expr),
+        };
+        Some(printer.within(piece?, Rank::Loose))
+    }
+}
+
+fn constant(value: &Value, ty: &Type) -> Piece {
+    let settings = FormatSettings::default();
+    // Times are left as they are stored: a default of an earlier release may be 'now', which is read anew each time.
+    let read = value
+        .as_str()
+        .filter(|_| ty.category() != Category::DateTime)
+        .and_then(|text| decode_text(text, &ty.base(), &settings).ok());
+    let value = read.as_ref().unwrap_or(value);
+    let (text, name) = (to_text(value, &settings), type_name(ty));
+    let text = match value {
+        Value::Null => format!("NULL::{name}"),
+        Value::Bool(truth) => truth.to_string(),
+        Value::Int32(0..) => text,
+        Value::Numeric(_) if text.contains('.') && !text.starts_with('-') => text,
+        _ => format!("'{}'::{name}", text.replace('\'', "''")),
+    };
+    (text, Rank::Atom)
+}
+
+fn type_name(ty: &Type) -> String {
+    if *ty == Type::Char(None) { "bpchar".to_owned() } else { ty.to_string() }
+}
+
+/// The type that PostgreSQL's operators take for values of this one.
+fn operand_type(ty: &Type) -> Type {
+    if let Type::Varchar(_) = ty { Type::Text } else { ty.base() }
+}
+
+impl Printer<'_> {
+    fn bind(&mut self, expr: &ast::Expr) -> Option<Typed> {
+        self.binder.expression(expr).ok()
+    }
+
+    /// As an operand of what needs at least this rank.
+    fn within(&self, (text, rank): Piece, least: Rank) -> String {
+        if rank == Rank::Atom || (self.pretty && rank >= least) { text } else { format!("({text})") }
+    }
+
+    fn operand(&mut self, expr: &ast::Expr, least: Rank) -> Option<String> {
+        self.piece(expr).map(|piece| self.within(piece, least))
+    }
+
+    fn cast(&self, piece: Piece, ty: &Type) -> Piece {
+        let (text, name) = (self.within(piece, Rank::Atom), type_name(ty));
+        (if self.pretty { format!("{text}::{name}") } else { format!("({text})::{name}") }, Rank::Atom)
+    }
+
+    /// With the conversion to `ty` that it gets unasked.
+    fn converted(&mut self, expr: &ast::Expr, ty: &Type) -> Option<Piece> {
+        match self.bind(expr)? {
+            Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. } => Some(constant(&value, &ty.base())),
+            Typed { ty: own, .. }
+                if own.same_base(ty) || (own.is_integer() && ty.is_integer()) || *ty == Type::Unknown =>
+            {
+                self.piece(expr)
+            }
+            _ => self.piece(expr).map(|piece| self.cast(piece, &ty.base())),
+        }
+    }
+
+    fn list<'e>(&mut self, items: impl Iterator<Item = (&'e ast::Expr, &'e Type)>) -> Option<String> {
+        let items = items.map(|(item, ty)| self.converted(item, ty).map(|piece| self.within(piece, Rank::Loose)));
+        Some(items.collect::<Option<Vec<_>>>()?.join(", "))
+    }
+
+    fn piece(&mut self, expr: &ast::Expr) -> Option<Piece> {
+        self.depth += 1;
+        let piece = if self.depth < DEPTH_MAX { self.form(unnested(expr)) } else { None };
+        self.depth -= 1;
+        piece
+    }
+
+    fn form(&mut self, expr: &ast::Expr) -> Option<Piece> {
+        use ast::Expr as E;
+
+        let Typed { expr: bound, ty, .. } = self.bind(expr)?;
+        let test = |printer: &mut Self, operand, words| {
+            Some((format!("{} IS {words}", printer.operand(operand, Rank::Atom)?), Rank::Operator))
+        };
+        Some(match (expr, &bound) {
+            (E::Identifier(name), Expr::Column(_)) => (quote_ident(&fold(name)), Rank::Atom),
+            (E::Value(_) | E::Interval(_) | E::UnaryOp { .. }, Expr::Constant(value)) => {
+                constant(value, if ty == Type::Unknown { &Type::Text } else { &ty })
+            }
+            (E::TypedString(typed), _) => self.converted(&E::Value(typed.value.clone()), &ty)?,
+            (E::Interval(interval), _) => self.converted(&interval.value, &ty)?,
+            (E::Cast { expr: operand, .. }, _) => match self.bind(operand)? {
+                Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. } => constant(&value, &ty),
+                own if own.ty == ty => self.piece(operand)?,
+                _ => self.piece(operand).map(|piece| self.cast(piece, &ty))?,
+            },
+            (E::BinaryOp { left, op: op @ (BinaryOperator::And | BinaryOperator::Or), right }, _) => {
+                let rank = if *op == BinaryOperator::And { Rank::And } else { Rank::Or };
+                let first = match unnested(left) {
+                    E::BinaryOp { op: before, .. } if before == op => self.piece(left)?.0,
+                    _ => self.operand(left, rank)?,
+                };
+                (format!("{first} {op} {}", self.operand(right, rank)?), rank)
+            }
+            (E::BinaryOp { left, op, right }, _) => self.binary(left, binary_operator(op).ok()?, right)?,
+            (
+                E::Like { negated, expr: text, pattern, .. } | E::ILike { negated, expr: text, pattern, .. },
+                Expr::Binary(_),
+            ) => {
+                let op = like_operator(matches!(expr, E::ILike { .. }), *negated);
+                self.binary(text, binary_operator(op).ok()?, pattern)?
+            }
+            (E::Between { expr, negated: false, low, high }, _) => {
+                let (low, high) =
+                    (self.binary(expr, BinaryOp::GreaterEqual, low)?, self.binary(expr, BinaryOp::LessEqual, high)?);
+                (format!("{} AND {}", self.within(low, Rank::And), self.within(high, Rank::And)), Rank::And)
+            }
+            (E::InList { expr, list, negated }, _) => self.among(expr, list, *negated)?,
+            (
+                E::AnyOp { left, compare_op, right, .. } | E::AllOp { left, compare_op, right },
+                Expr::Quantified(any),
+            ) => {
+                let (left, right) = (self.operand(left, Rank::Atom)?, self.operand(right, Rank::Loose)?);
+                (format!("{left} {compare_op} {} ({right})", if any.all { "ALL" } else { "ANY" }), Rank::Loose)
+            }
+            (E::Array(array), _) => {
+                (format!("ARRAY[{}]", self.list(array.elem.iter().zip(std::iter::repeat(ty.element()?)))?), Rank::Atom)
+            }
+            (E::UnaryOp { op: UnaryOperator::Not, expr }, _) => {
+                (format!("NOT {}", self.operand(expr, Rank::Operator)?), Rank::And)
+            }
+            (E::UnaryOp { op, expr }, _) => (format!("{op} {}", self.operand(expr, Rank::Atom)?), Rank::Operator),
+            (E::IsNull(operand), _) => test(self, operand, "NULL")?,
+            (E::IsNotNull(operand), _) => test(self, operand, "NOT NULL")?,
+            (E::IsTrue(operand), _) => test(self, operand, "TRUE")?,
+            (E::IsFalse(operand), _) => test(self, operand, "FALSE")?,
+            (E::Function(call), _) => (self.call(call, &bound, &ty)?, Rank::Atom),
+            _ => (expr.to_string(), Rank::Loose),
+        })
+    }
+
+    fn binary(&mut self, left: &ast::Expr, op: BinaryOp, right: &ast::Expr) -> Option<Piece> {
+        let function = resolve_binary(op, &self.bind(left)?.ty, &self.bind(right)?.ty).ok()?;
+        let (left, right) = (
+            self.converted(left, &operand_type(&function.left))?,
+            self.converted(right, &operand_type(&function.right))?,
+        );
+        let (rank, on_left, on_right) = match op {
+            BinaryOp::Add | BinaryOp::Subtract => (Rank::Sum, Rank::Sum, Rank::Product),
+            BinaryOp::Multiply | BinaryOp::Divide | BinaryOp::Modulo => (Rank::Product, Rank::Product, Rank::Atom),
+            _ => (Rank::Operator, Rank::Atom, Rank::Atom),
+        };
+        Some((format!("{} {} {}", self.within(left, on_left), op.symbol(), self.within(right, on_right)), rank))
+    }
+
+    fn among(&mut self, operand: &ast::Expr, list: &[ast::Expr], negated: bool) -> Option<Piece> {
+        if let [one] = list {
+            return self.binary(operand, if negated { BinaryOp::NotEqual } else { BinaryOp::Equal }, one);
+        }
+        let types =
+            std::iter::once(operand).chain(list).map(|item| Some(self.bind(item)?.ty)).collect::<Option<Vec<_>>>()?;
+        let common = crate::cast::common_type("IN", &types).ok()?.base();
+        let compared = operand_type(&common);
+        let mut array = (format!("ARRAY[{}]", self.list(list.iter().zip(std::iter::repeat(&common)))?), Rank::Atom);
+        if compared != common {
+            array = self.cast(array, &Type::Array(Box::new(compared.clone())));
+        }
+        let operand = self.converted(operand, &compared)?;
+        Some((
+            format!("{} {} ({})", self.within(operand, Rank::Atom), if negated { "<> ALL" } else { "= ANY" }, array.0),
+            Rank::Loose,
+        ))
+    }
+
+    fn call(&mut self, call: &ast::Function, bound: &Expr, result: &Type) -> Option<String> {
+        let name = fold(call.name.0.last()?.as_ident()?);
+        let FunctionArguments::List(list) = &call.args else { return Some(name.to_uppercase()) };
+        let arguments = list.args.iter().filter_map(|argument| plain_argument(argument).ok());
+        Some(match bound {
+            Expr::Function(function, _) => {
+                format!("{}({})", quote_ident(&name), self.list(arguments.zip(&function.arguments))?)
+            }
+            _ => format!("{}({})", name.to_uppercase(), self.list(arguments.zip(std::iter::repeat(result)))?),
+        })
+    }
+}

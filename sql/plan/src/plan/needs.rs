@@ -1,0 +1,93 @@
+//! The privileges that a plan needs. They are noted while it is bound, and checked each time that it runs: roles change without the catalog.
+//!
+//! A relation that is a stored table notes every column to which its level gives a place, so no clause can forget to.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use super::binder::Binder;
+use super::level::Relation;
+use crate::board::locked;
+use crate::catalog::{Acl, Catalog, PUBLIC, Rights, Table};
+use crate::error::Error;
+use crate::parse::privileges::{ObjectKind, Privileges};
+
+/// Positions of the columns of one relation that a statement names.
+#[derive(Clone, Debug, Default)]
+pub struct Named(Arc<Mutex<BTreeSet<usize>>>);
+
+impl Named {
+    pub(super) fn note(&self, columns: impl IntoIterator<Item = usize>) {
+        locked(&self.0).extend(columns);
+    }
+}
+
+/// On what a privilege is needed.
+#[derive(Clone, Debug)]
+pub(super) enum On {
+    Table,
+    /// On each of these; on any if there are none.
+    Columns(Named),
+    /// On each of these.
+    OnlyColumns(Named),
+}
+
+/// Any of some privileges on a table.
+#[derive(Clone, Debug)]
+pub struct Need {
+    table: Arc<Table>,
+    privileges: Privileges,
+    on: On,
+}
+
+impl Need {
+    /// By the privileges that there are in `present`, also where the table is read as it was. One that has been dropped is for its owner of then, if that owns the database now.
+    pub fn check(&self, rights: &Rights, present: &Catalog) -> Result<(), Error> {
+        let Need { table, privileges, on } = self;
+        rights.require(&present.acl().schema, Privileges::USAGE, ObjectKind::Schema, PUBLIC)?;
+        let of_dropped;
+        let acl = match present.table_by_id(table.id) {
+            Some(table) => &table.acl,
+            None => {
+                of_dropped = Acl {
+                    owner: table.acl.owner.clone().filter(|_| rights.owns(&present.acl().database)),
+                    grants: Vec::new(),
+                };
+                &of_dropped
+            }
+        };
+        let on_each = |named: &Named| {
+            locked(&named.0).iter().all(|position| rights.has(acl, *privileges, |id| id == table.columns[*position].id))
+        };
+        let is_allowed = match on {
+            On::Table => rights.has(acl, *privileges, |_| false),
+            On::Columns(named) => on_each(named) && rights.has(acl, *privileges, |_| true),
+            On::OnlyColumns(named) => on_each(named),
+        };
+        if is_allowed { Ok(()) } else { Err(Rights::refusal(ObjectKind::Table, &table.name)) }
+    }
+}
+
+impl Binder<'_> {
+    pub(super) fn need(&mut self, table: &Arc<Table>, privileges: Privileges, on: On) {
+        self.needs.push(Need { table: table.clone(), privileges, on });
+    }
+
+    pub(super) fn need_columns(&mut self, table: &Arc<Table>, privileges: Privileges, columns: &[usize]) {
+        let named = Named::default();
+        named.note(columns.iter().copied());
+        self.need(table, privileges, On::Columns(named));
+    }
+
+    /// Whether anything that is bound so far reads a table.
+    pub(super) fn reads(&self, table: &Table) -> bool {
+        self.needs.iter().any(|need| need.table.id == table.id && need.privileges == Privileges::SELECT)
+    }
+
+    /// The relation of a table that is read: `on` says whether SELECT is needed even if no column is named.
+    pub(super) fn reading(&mut self, table: &Arc<Table>, alias: Option<String>, on: fn(Named) -> On) -> Relation {
+        let named = Named::default();
+        self.need(table, Privileges::SELECT, on(named.clone()));
+        Relation { named: Some(named), ..Relation::of_table(table, alias) }
+    }
+}

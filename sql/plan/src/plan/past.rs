@@ -1,0 +1,128 @@
+//! Planning with AS OF SYSTEM TIME: which moment a clause means, and tables as they were then.
+//!
+//! The session finds the past of each clause before the statement is planned; such a plan serves one execution.
+
+use std::sync::Arc;
+
+use sqlparser::ast;
+
+use super::access::Access;
+use super::binder::{Binder, find_table};
+use super::expression::{Expr, Scope};
+use super::level::Relation;
+use super::name_scope::Clause;
+use super::select::Source;
+use crate::cast::CastContext;
+use crate::error::{Error, SqlState};
+use crate::format::{FormatSettings, parse_interval, parse_timestamptz};
+use crate::parse::TableName;
+use crate::storage::{Moment, Past};
+use crate::types::{Category, Type};
+use crate::value::{Interval, USECS_PER_SEC, Value};
+use crate::virtual_tables::VirtualTable;
+
+/// So far a client's clock may be ahead. A time beyond is most likely one of another zone, and must not quietly mean the newest epoch.
+const AHEAD_MAX: i64 = 5 * USECS_PER_SEC;
+
+impl Binder<'_> {
+    /// The moment of a clause, as a `bigint`, a `timestamptz`, an `interval` or the text of one of them.
+    ///
+    /// # Errors
+    /// 42804 for other types; 0A000 for what needs the database.
+    pub fn moment(&mut self, moment: &ast::Expr) -> Result<Expr, Error> {
+        let needed = self.prerequisites.len() + self.sequences.len();
+        let typed = self.within(Clause::AsOf, |binder| binder.expression(moment))?;
+        let ty = match &typed.ty {
+            ty if ty.is_integer() => Type::Int64,
+            Type::Date | Type::Timestamp(_) | Type::TimestampTz(_) => Type::TimestampTz(None),
+            Type::Interval => Type::Interval,
+            ty if *ty == Type::Unknown || ty.category() == Category::String => Type::Text,
+            other => {
+                let message = format!("AS OF SYSTEM TIME takes an epoch's number, a time or an interval, not {other}");
+                return Err(self.locate(Error::new(SqlState::DATATYPE_MISMATCH, message), moment));
+            }
+        };
+        if typed.expr.is_relational() || self.prerequisites.len() + self.sequences.len() > needed {
+            return Err(self.locate(Error::unsupported("a subquery in AS OF SYSTEM TIME", "Give its result."), moment));
+        }
+        self.coerce(typed, &ty, CastContext::Implicit)
+    }
+
+    /// The table of a name that stands where the past is read; `None` elsewhere.
+    pub(super) fn past_source(
+        &mut self,
+        name: &TableName,
+        alias: Option<&String>,
+    ) -> Result<Option<(Source, Relation)>, Error> {
+        let Some(past) = self.past_at(name.position).cloned() else { return Ok(None) };
+        let catalog = past.catalog();
+        if VirtualTable::find(name.schema.as_deref(), &name.name).is_some() || catalog.sequence(&name.name).is_some() {
+            let hint = "BEGIN AS OF SYSTEM TIME shows the catalog as it was.";
+            let refusal = Error::unsupported("AS OF SYSTEM TIME for a system table or a sequence", hint);
+            return Err(self.locate_at(refusal, name.position));
+        }
+        let table = find_table(&catalog, name).map_err(|error| error.with_detail("Not at the epoch that is read."))?;
+        let mut relation = self.reading(table, alias.cloned(), super::needs::On::Columns);
+        // What is concluded from its id is looked up in the present.
+        let now = self.catalog.table_by_id(table.id);
+        if now.is_none_or(|now| (&now.columns, &now.primary_key) != (&table.columns, &table.primary_key)) {
+            relation.table = 0;
+        }
+        let access = Access { past: Some(past.clone()), ..Access::everything(table.clone()) };
+        Ok(Some((Source::Table(Box::new(access)), relation)))
+    }
+
+    /// A query of WITH is planned once, where it is `made`: so it has the tables of that place, whatever holds where it is `used`.
+    pub(super) fn refuse_other_past(&self, made: Option<u32>, used: Option<u32>) -> Result<(), Error> {
+        if self.past_at(made).map(std::ptr::from_ref) == self.past_at(used).map(std::ptr::from_ref) {
+            return Ok(());
+        }
+        let what = "a name of WITH under another AS OF SYSTEM TIME than it was made under";
+        Err(self.locate_at(Error::unsupported(what, "Put the clause into the query of WITH."), used))
+    }
+
+    /// Of the innermost clause that holds at a position.
+    fn past_at(&self, position: Option<u32>) -> Option<&Arc<dyn Past>> {
+        let clauses = self.positions.as_of().iter().zip(self.pasts);
+        let around = clauses.filter(|(clause, _)| position.is_some_and(|position| clause.scope.contains(&position)));
+        around.max_by_key(|(clause, _)| clause.scope.start).map(|(_, past)| past)
+    }
+}
+
+/// What a bound moment means at `now`.
+///
+/// # Errors
+/// 22004 for NULL, 22007 for a text that is no moment, 22023 for one that has not come yet.
+pub fn meaning(moment: &Expr, scope: &Scope<'_>, now: i64, format: &FormatSettings) -> Result<Moment, Error> {
+    let future = || {
+        Error::new(SqlState::INVALID_PARAMETER_VALUE, "AS OF SYSTEM TIME lies in the future")
+            .with_hint("An interval has to be negative, and a time without a zone is in that of the session.")
+    };
+    let time = |time: i64| if time > now + AHEAD_MAX { Err(future()) } else { Ok(Moment::Time(time)) };
+    let ago = |interval: &Interval| match interval.span() {
+        1.. => Err(future()),
+        _ => interval.add_to_timestamptz(now, &format.time_zone).map(Moment::Time),
+    };
+    let epoch = |number: i64| {
+        let negative = || Error::new(SqlState::INVALID_PARAMETER_VALUE, "the number of an epoch is not negative");
+        u64::try_from(number).map(Moment::Epoch).map_err(|_| negative().with_hint("For an interval write '-10 s'."))
+    };
+    match moment.eval(scope, &[])? {
+        Value::Int64(number) => epoch(number),
+        Value::TimestampTz(at) => time(at),
+        Value::Interval(interval) => ago(&interval),
+        Value::Text(text) => {
+            if let Ok(number) = text.trim().parse() {
+                epoch(number)
+            } else if let Ok(at) = parse_timestamptz(&text, format) {
+                time(at)
+            } else if let Ok(interval) = parse_interval(&text, format.interval_style) {
+                ago(&interval)
+            } else {
+                let message = format!("\"{text}\" is no number of an epoch, no time and no interval");
+                Err(Error::new(SqlState::INVALID_DATETIME_FORMAT, message))
+            }
+        }
+        _ => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "AS OF SYSTEM TIME must not be NULL")),
+    }
+}

@@ -1,0 +1,108 @@
+//! ON CONFLICT: which unique indexes decide, and what becomes of the row that is in the way.
+
+use std::sync::Arc;
+
+use sqlparser::ast;
+
+use super::access::conjuncts;
+use super::binder::Binder;
+use super::expression::Expr;
+use super::implication::implies;
+use super::level::{Level, Relation};
+use super::name_scope::Clause;
+use super::select::same;
+use super::target::BoundIndex;
+use crate::catalog::{Constraint, Table};
+use crate::error::{Error, SqlState};
+use crate::parse::ddl::{IndexDefinition, Indexed, Timing};
+
+/// ON CONFLICT.
+#[derive(Clone, Debug)]
+pub struct Upsert {
+    pub arbiters: Vec<BoundIndex>,
+    /// DO UPDATE: the whole new row, over the old one followed by `excluded`.
+    pub new_row: Option<Vec<Expr>>,
+    /// Its WHERE, over the same.
+    pub filter: Option<Expr>,
+}
+
+impl Binder<'_> {
+    pub(super) fn upsert(
+        &mut self,
+        table: &Arc<Table>,
+        alias: Option<String>,
+        conflict: &ast::OnConflict,
+        inferred: Option<&IndexDefinition>,
+    ) -> Result<Upsert, Error> {
+        let unique = table.visible_indexes().filter(|index| index.unique && !index.building);
+        let mut arbiters = unique.map(|index| self.bound_index(table, &index)).collect::<Result<Vec<_>, _>>()?;
+        match (&conflict.conflict_target, inferred, &conflict.action) {
+            (Some(ast::ConflictTarget::OnConstraint(name)), ..) => {
+                let Constraint::Key(index) = table.find_constraint(&self.table_name(name)?.name)? else {
+                    return Err(Error::new(
+                        SqlState::WRONG_OBJECT_TYPE,
+                        "constraint in ON CONFLICT clause has no associated index",
+                    ));
+                };
+                arbiters.retain(|arbiter| arbiter.index.id == index.id);
+            }
+            (_, Some(inferred), _) => self.keep_inferred(table, inferred, &mut arbiters)?,
+            (_, None, ast::OnConflictAction::DoNothing) => {}
+            (_, None, ast::OnConflictAction::DoUpdate(_)) => {
+                let message = "ON CONFLICT DO UPDATE requires inference specification or constraint name";
+                return Err(Error::syntax(message).with_hint("For example, ON CONFLICT (column_name)."));
+            }
+        }
+        if arbiters.is_empty() && (inferred.is_some() || conflict.conflict_target.is_some()) {
+            let message = "there is no unique or exclusion constraint matching the ON CONFLICT specification";
+            return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
+        }
+        if arbiters.iter().any(|arbiter| arbiter.index.timing != Timing::NotDeferrable) {
+            let message = "ON CONFLICT does not support deferrable unique constraints as arbiters";
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        let ast::OnConflictAction::DoUpdate(update) = &conflict.action else {
+            return Ok(Upsert { arbiters, new_row: None, filter: None });
+        };
+        self.level = Level::new(Some(self.reading(table, alias, super::needs::On::OnlyColumns)), Clause::Set);
+        self.level.use_all();
+        self.level.relations.push(Relation::of_table(table, Some("excluded".to_owned())));
+        for column in 0..table.columns.len() {
+            self.level.place(1, column, None);
+        }
+        let new_row = self.new_row(table, &update.assignments)?;
+        let filter = update.selection.as_ref().map(|filter| self.bind_condition(filter, Clause::Where)).transpose()?;
+        if new_row.iter().chain(&filter).any(Expr::is_relational) {
+            let hint = "Work the value out in the inserted rows, and take it from \"excluded\".";
+            return Err(Error::unsupported("a subquery in DO UPDATE that refers to the row", hint));
+        }
+        Ok(Upsert { arbiters, new_row: Some(new_row), filter })
+    }
+
+    /// Keeps the indexes that have these keys in any order, and a predicate that follows from the one given.
+    fn keep_inferred(
+        &self,
+        table: &Table,
+        inferred: &IndexDefinition,
+        indexes: &mut Vec<BoundIndex>,
+    ) -> Result<(), Error> {
+        let mut binder = self.over(table, Clause::Index);
+        let keys = inferred.keys.iter().map(|key| match &key.indexed {
+            Indexed::Column(name) => table.find_column(name).map(Expr::Column),
+            Indexed::Expression(text) => Ok(binder.stored(&self.to_store(table, Clause::Index, text)?)?.expr),
+        });
+        let keys = keys.collect::<Result<Vec<_>, _>>()?;
+        let given = conjuncts(
+            inferred
+                .predicate
+                .as_ref()
+                .map(|text| binder.stored_condition(&self.to_store(table, Clause::Index, text)?))
+                .transpose()?,
+        );
+        let within = |some: &[Expr], all: &[Expr]| some.iter().all(|key| all.iter().any(|other| same(key, other)));
+        indexes.retain(|index| {
+            within(&keys, &index.keys) && within(&index.keys, &keys) && implies(&given, &index.predicate)
+        });
+        Ok(())
+    }
+}

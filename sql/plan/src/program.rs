@@ -1,0 +1,206 @@
+//! Programs of scans: what is done with rows where they are read, before anything of them travels.
+//!
+//! A program filters rows, keeps the columns wanted, and perhaps groups them and begins the work of their aggregates. The gateway makes it of a plan
+//! (`exec`), as bytes that only this module reads; an element runs it over the rows of one page ([`Runner`]), without a session, a catalog or a clock:
+//! expressions that would need one of them do not travel ([`portable`]); a search may bring a time zone. The gateway reads what comes out with [`rows`] and [`groups`]. Expressions
+//! and aggregates are the same code at both ends, so values and errors are the same wherever a row is met.
+//!
+//! A row that fails a program fails the scan, with the error that the gateway would have reported.
+
+mod run;
+mod wire;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+pub use run::{Runner, Stopped, over};
+pub use wire::{decode_error, encode_error};
+
+use crate::error::Error;
+use crate::plan::expression::Expr;
+use crate::plan::level::AggregateCall;
+use crate::plan::portable::{self, Call, Fixed, Form, Takes};
+use crate::row::RowCodec;
+use crate::types::Type;
+use crate::value::{Row, TimeZone, Value};
+use wire::{Raw, damaged, put, take};
+
+/// Larger programs are not sent: they go with every page.
+pub const PROGRAM_BYTES_MAX: usize = 64 << 10;
+
+/// A program as it travels.
+#[derive(Serialize, Deserialize)]
+struct Wire {
+    /// The columns of the stored row, and what those that a row lacks read as.
+    layout: Vec<(Type, Value)>,
+    /// The stored columns that expressions see.
+    ordinals: Vec<usize>,
+    filter: Option<Form>,
+    output: Output,
+    /// Ends the page once so many rows have come out.
+    limit: Option<u64>,
+}
+
+/// A time zone as it travels.
+#[derive(Serialize, Deserialize)]
+struct Zone {
+    name: String,
+    /// Seconds east, if that is always the same.
+    offset: Option<i32>,
+}
+
+impl Zone {
+    fn of(zone: &TimeZone) -> Zone {
+        let offset = if let TimeZone::Fixed { offset, .. } = zone { Some(*offset) } else { None };
+        Zone { name: zone.name().to_owned(), offset }
+    }
+
+    fn time_zone(self) -> Result<TimeZone, Error> {
+        match self.offset {
+            Some(offset) => Ok(TimeZone::Fixed { offset, name: self.name }),
+            None => self.name.parse().map(TimeZone::Named).map_err(damaged),
+        }
+    }
+}
+
+/// What comes out of a program.
+#[derive(Serialize, Deserialize)]
+enum Output {
+    /// Rows: the columns at these places, behind the row's key if that is wanted.
+    Rows { places: Vec<usize>, keyed: bool },
+    /// Groups: their keys, and the states of their aggregates.
+    Groups { keys: Vec<Form>, calls: Vec<Call> },
+}
+
+/// What a program is made of.
+#[derive(Clone, Copy, Debug)]
+pub struct Parts<'a> {
+    pub codec: &'a RowCodec,
+    pub ordinals: &'a [usize],
+    pub filter: &'a [Expr],
+    pub output: Wanted<'a>,
+    pub limit: Option<u64>,
+    /// Travels behind the rest. Only for conditions of searches: an instance of feature level 1 would not look there.
+    pub time_zone: Option<&'a TimeZone>,
+}
+
+/// What is to come out of it.
+#[derive(Clone, Copy, Debug)]
+pub enum Wanted<'a> {
+    Rows { places: &'a [usize], keyed: bool },
+    Groups { keys: &'a [Expr], calls: &'a [AggregateCall] },
+}
+
+/// The program as bytes; `None` if it cannot travel.
+pub fn encode(parts: &Parts<'_>, fixed: Fixed<'_>) -> Option<Bytes> {
+    let takes = if parts.time_zone.is_some() { Takes::TimeZone } else { Takes::Nothing };
+    let mut filter = Vec::with_capacity(parts.filter.len());
+    for condition in parts.filter {
+        filter.push(portable::of(condition, takes, fixed)?);
+    }
+    let filter = if filter.len() > 1 { Some(Form::And(filter)) } else { filter.pop() };
+    let output = match parts.output {
+        Wanted::Rows { places, keyed } => Output::Rows { places: places.to_vec(), keyed },
+        Wanted::Groups { keys, calls } => {
+            let mut forms = Vec::with_capacity(keys.len());
+            for key in keys {
+                forms.push(portable::of(key, takes, fixed)?);
+            }
+            let mut begun = Vec::with_capacity(calls.len());
+            for call in calls {
+                begun.push(portable::of_call(call, fixed)?);
+            }
+            Output::Groups { keys: forms, calls: begun }
+        }
+    };
+    let wire = Wire {
+        layout: parts.codec.layout().map(|(ty, missing)| (ty.clone(), missing.clone())).collect(),
+        ordinals: parts.ordinals.to_vec(),
+        filter,
+        output,
+        limit: parts.limit,
+    };
+    let mut bytes = postcard::to_allocvec(&wire).ok()?;
+    if let Some(zone) = parts.time_zone {
+        put(&Zone::of(zone), &mut bytes).ok()?;
+    }
+    (bytes.len() <= PROGRAM_BYTES_MAX).then(|| bytes.into())
+}
+
+/// Rows with their keys, as a program with keys gives them; the rows are still encoded.
+///
+/// # Errors
+/// XX000 for other bytes.
+pub fn keyed_rows(output: &Bytes) -> Result<Vec<(Bytes, Bytes)>, Error> {
+    let mut rest: &[u8] = output;
+    let mut rows = Vec::new();
+    while !rest.is_empty() {
+        let key: &[u8] = take(&mut rest)?;
+        let row: &[u8] = take(&mut rest)?;
+        rows.push((output.slice_ref(key), output.slice_ref(row)));
+    }
+    Ok(rows)
+}
+
+/// The output of a program with keys that gives these rows.
+///
+/// # Errors
+/// XX000 if there is too much of it.
+pub fn from_keyed_rows(rows: &[(Bytes, Bytes)]) -> Result<Bytes, Error> {
+    let mut out = Vec::with_capacity(rows.iter().map(|(key, row)| key.len() + row.len() + 6).sum());
+    for (key, row) in rows {
+        put(&Raw(key), &mut out)?;
+        put(&Raw(row), &mut out)?;
+    }
+    Ok(out.into())
+}
+
+/// The rows of a program's output, of this width; at other places than those that came is NULL.
+pub fn rows(output: &[u8], width: usize, places: &[usize], keyed: bool) -> Result<Vec<Row>, Error> {
+    let mut rest = output;
+    let mut rows = Vec::new();
+    if !keyed && places.is_empty() {
+        // Nothing of the rows was wanted but their number.
+        let count: u64 = take(&mut rest)?;
+        return Ok(vec![vec![Value::Null; width]; usize::try_from(count).map_err(damaged)?]);
+    }
+    while !rest.is_empty() {
+        let mut row = vec![Value::Null; width];
+        if keyed {
+            let _key: &[u8] = take(&mut rest)?;
+            let mut values: &[u8] = take(&mut rest)?;
+            for place in places {
+                row[*place] = take(&mut values)?;
+            }
+        } else {
+            for place in places {
+                row[*place] = take(&mut rest)?;
+            }
+        }
+        rows.push(row);
+    }
+    Ok(rows)
+}
+
+/// One group of a program's output: its keys, and what each aggregate has saved.
+pub struct Partial {
+    pub key: Row,
+    pub states: Vec<Row>,
+}
+
+/// The groups of a program's output, in the order of their first rows.
+pub fn groups(output: &[u8], keys: usize, calls: &[AggregateCall]) -> Result<Vec<Partial>, Error> {
+    let widths: Vec<usize> = calls.iter().map(|call| call.function.state_types().len()).collect();
+    let mut rest = output;
+    let mut groups = Vec::new();
+    let many = |count: usize, rest: &mut &[u8]| (0..count).map(|_| take(rest)).collect::<Result<Row, Error>>();
+    while !rest.is_empty() {
+        let key = many(keys, &mut rest)?;
+        let states = widths.iter().map(|width| many(*width, &mut rest)).collect::<Result<_, _>>()?;
+        groups.push(Partial { key, states });
+    }
+    Ok(groups)
+}
+
+#[cfg(test)]
+mod tests;

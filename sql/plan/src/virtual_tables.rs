@@ -1,0 +1,336 @@
+//! Tables of the system that are worked out from the catalog and the session: `pg_catalog` and `information_schema`.
+//!
+//! Every table is a [`Definition`]: its columns are those of PostgreSQL 15 with types that exist here (`regproc` is `name`, `int2vector` is
+//! `smallint[]`, `oidvector` is `oid[]`, `xid` is `oid`, `aclitem[]` is `text[]`, `pg_node_tree` is `text`). Tables about things that do
+//! not exist here, such as views and triggers, are there without rows, so that the queries of tools get an answer.
+
+mod activity;
+mod constraints;
+mod dependencies;
+mod empty;
+mod indexes;
+mod information_schema;
+mod procedures;
+mod relations;
+mod roles;
+mod sequences;
+mod server;
+mod types;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub use server::operator_class_name;
+
+use crate::board::Lock;
+use crate::catalog::{Acl, Catalog, Column, DatabaseAcl, PUBLIC, Rights, Table, oids};
+use crate::context::EvalContext;
+use crate::error::Error;
+use crate::parse::privileges::ObjectKind;
+use crate::settings::View;
+use crate::statistics::{Shown, StatementUse, TableUse};
+use crate::storage::Epoch;
+use crate::types::Type;
+use crate::value::{Row, Value};
+
+/// A table of the system with its columns and where its rows come from.
+pub struct Definition {
+    /// `pg_catalog` or `information_schema`.
+    schema: &'static str,
+    name: &'static str,
+    /// As in PostgreSQL, where it has a fixed one; unique among these tables.
+    oid: u32,
+    /// Names and types: `oid oid, relname name`.
+    columns: &'static str,
+    /// `None` for tables that never have rows.
+    rows: Option<MakeRows>,
+}
+
+type MakeRows = fn(&Sources<'_>) -> Result<Vec<Row>, Error>;
+
+/// A table of the system.
+#[derive(Clone, Copy)]
+pub struct VirtualTable(&'static Definition);
+
+impl std::fmt::Debug for VirtualTable {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}.{}", self.0.schema, self.0.name)
+    }
+}
+
+/// What the rows are worked out from.
+pub struct Sources<'a> {
+    /// The tables.
+    pub catalog: &'a Catalog,
+    /// The session's settings.
+    pub settings: &'a View,
+    /// The database's name.
+    pub database: &'a str,
+    /// Numbers and names of the host's databases; none if this is the only one.
+    pub databases: &'a [(u32, String)],
+    /// The roles, and the session's.
+    pub rights: &'a Rights,
+    /// Prints expressions, and reads sequences.
+    pub context: &'a dyn EvalContext,
+    /// Reads the builds of indexes.
+    pub builds: &'a dyn Fn() -> Result<Vec<Progress>, Error>,
+    /// Reads the epochs.
+    pub epochs: &'a dyn Fn() -> Result<Vec<Epoch>, Error>,
+    pub others: &'a dyn Gateways,
+}
+
+/// Asks all gateways of the database.
+pub trait Gateways {
+    fn sessions(&self) -> Result<Vec<Shown>, Error>;
+    fn locks(&self) -> Result<Vec<Lock>, Error>;
+    fn statements(&self) -> Result<Vec<StatementUse>, Error>;
+    fn tables(&self) -> Result<BTreeMap<u32, TableUse>, Error>;
+}
+
+/// The build of an index.
+pub struct Progress {
+    pub table: u32,
+    pub index: u32,
+    pub process_id: i32,
+    pub rows_done: u64,
+}
+
+impl Sources<'_> {
+    /// OID and name.
+    fn owner(&self, acl: Option<&Acl>) -> (u32, &str) {
+        self.rights.shown(acl.and_then(|acl| acl.owner.as_deref()))
+    }
+
+    /// See [`Acl::items`]; NULL if nothing was granted.
+    fn acl_items(&self, acl: Option<&Acl>, of: Result<ObjectKind, usize>) -> Value {
+        let items = acl.map(|acl| acl.items(self.owner(Some(acl)).1, of)).filter(|items| !items.is_empty());
+        items.map_or(Value::Null, |items| array(Type::Text, items.into_iter().map(Value::from)))
+    }
+
+    /// `None` as long as it is as in any database.
+    fn schema_acl(&self, oid: u32) -> Option<&Acl> {
+        Some(&self.catalog.acl().schema).filter(|acl| oid == oids::PUBLIC && **acl != DatabaseAcl::default().schema)
+    }
+
+    /// The same; that of another one is not known here.
+    fn database_acl(&self, name: &str) -> Option<&Acl> {
+        Some(&self.catalog.acl().database)
+            .filter(|acl| name == self.database && **acl != DatabaseAcl::default().database)
+    }
+
+    fn show(&self, table: &Table, text: &str) -> String {
+        self.context.deparse(table, text, None, false)
+    }
+
+    fn default_of(&self, table: &Table, column: &Column) -> Option<String> {
+        Some(self.context.deparse(table, column.shown_default()?, Some(&column.ty), false))
+    }
+}
+
+/// Defines a table: columns with their types, and beside each what a row has in it.
+macro_rules! system_table {
+    (
+        $name:ident = $schema:literal . $table:literal ($oid:literal),
+        |$sources:ident| $rows:expr, |$row:pat_param| { $($column:literal $ty:literal = $value:expr;)* }
+    ) => {
+        pub(super) static $name: $crate::virtual_tables::Definition =
+            $crate::virtual_tables::Definition {
+                schema: $schema,
+                name: $table,
+                oid: $oid,
+                columns: concat!($($column, " ", $ty, ",",)*),
+                rows: Some(|$sources| {
+                    $rows.into_iter().map(|$row| Ok(vec![$($crate::value::Value::from($value)),*])).collect()
+                }),
+            };
+    };
+}
+pub(crate) use system_table;
+
+/// All tables with names.
+fn definitions() -> impl Iterator<Item = &'static Definition> {
+    let filled = [
+        relations::TABLES,
+        indexes::TABLES,
+        constraints::TABLES,
+        sequences::TABLES,
+        dependencies::TABLES,
+        types::TABLES,
+        procedures::TABLES,
+        server::TABLES,
+        activity::TABLES,
+        roles::TABLES,
+        information_schema::TABLES,
+    ];
+    filled.into_iter().flatten().copied().chain(empty::TABLES)
+}
+
+impl Definition {
+    fn columns(&self) -> impl Iterator<Item = (&'static str, Type)> {
+        self.columns.split(',').filter_map(|column| {
+            let (name, ty) = column.trim().split_once(' ')?;
+            // In these tables `char` is the type of one byte.
+            let ty = match ty {
+                "char" => Type::InternalChar,
+                "char[]" => Type::Array(Box::new(Type::InternalChar)),
+                ty => Type::from_name(ty, &[]).unwrap_or(Type::Text),
+            };
+            Some((name, ty))
+        })
+    }
+}
+
+impl VirtualTable {
+    /// The table of this name; without a schema, those of `pg_catalog`.
+    pub fn find(schema: Option<&str>, name: &str) -> Option<VirtualTable> {
+        let schema = schema.unwrap_or("pg_catalog");
+        // What cannot be one costs as little as possible: every statement asks for each of its tables.
+        if schema == PUBLIC || !(schema != "pg_catalog" || name.starts_with("pg_") || name.starts_with("quorate_")) {
+            return None;
+        }
+        let found = definitions().find(|table| table.schema == schema && table.name == name);
+        found.map(VirtualTable)
+    }
+
+    /// The schema it is in.
+    pub fn schema(&self) -> &'static str {
+        self.0.schema
+    }
+
+    /// Its columns.
+    pub fn columns(&self) -> Vec<(&'static str, Type)> {
+        self.0.columns().collect()
+    }
+
+    /// Whether it is certain that it has no rows, now and later.
+    pub fn is_empty(&self) -> bool {
+        self.0.rows.is_none()
+    }
+
+    /// All rows.
+    pub fn rows(&self, sources: &Sources<'_>) -> Result<Vec<Row>, Error> {
+        self.0.rows.map_or(Ok(Vec::new()), |rows| rows(sources))
+    }
+}
+
+/// The OID of a relation: a table, an index, a sequence, or a table of the system.
+pub fn relation_oid(catalog: &Catalog, schema: Option<&str>, name: &str) -> Option<u32> {
+    if let Some(VirtualTable(table)) = VirtualTable::find(schema, name) {
+        return Some(oids::system_table(table.oid));
+    }
+    if !matches!(schema, None | Some(PUBLIC)) {
+        return None;
+    }
+    catalog.relation(name).map(|(_, oid)| oid)
+}
+
+/// The schema and name of a relation by its OID.
+pub fn relation_name(catalog: &Catalog, oid: u32) -> Option<(&'static str, String)> {
+    match definitions().find(|table| oids::system_table(table.oid) == oid) {
+        Some(table) => Some((table.schema, table.name.to_owned())),
+        None => catalog.relation_name(oid).map(|name| (PUBLIC, name)),
+    }
+}
+
+/// A list of values as an array.
+fn array(element: Type, values: impl IntoIterator<Item = Value>) -> Value {
+    Value::Array(Arc::new(crate::value::Array::new(element, values.into_iter().collect())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::board::LockTarget;
+    use crate::catalog::Description;
+    use crate::catalog::testing::table;
+    use crate::context::testing::test_context;
+
+    /// Whether a value is one that a column of this type holds.
+    fn fits(value: &Value, ty: &Type) -> bool {
+        match (value, ty) {
+            (Value::Null, _) => true,
+            (Value::Array(array), Type::Array(element)) => array.values().iter().all(|value| fits(value, element)),
+            (Value::Bool(_), Type::Bool)
+            | (Value::Int16(_), Type::Int16)
+            | (Value::Int32(_), Type::Int32)
+            | (Value::Int64(_), Type::Int64)
+            | (Value::Float4(_), Type::Float4)
+            | (Value::Float8(_), Type::Float8)
+            | (Value::Oid(_), Type::Oid)
+            | (Value::TimestampTz(_), Type::TimestampTz(_))
+            | (Value::Text(_), Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar) => true,
+            _ => false,
+        }
+    }
+
+    struct OneSession;
+
+    impl Gateways for OneSession {
+        fn sessions(&self) -> Result<Vec<Shown>, Error> {
+            Ok(vec![crate::statistics::Activity::new().shown(1, "ann")])
+        }
+
+        fn locks(&self) -> Result<Vec<Lock>, Error> {
+            let advisory =
+                LockTarget::Advisory(crate::board::AdvisoryLock { number: -1, is_pair: false, shared: true });
+            Ok([advisory, LockTarget::Transaction(7)]
+                .map(|target| Lock { process_id: 1, target, is_granted: false })
+                .into())
+        }
+
+        fn statements(&self) -> Result<Vec<StatementUse>, Error> {
+            Ok(vec![StatementUse::default()])
+        }
+
+        fn tables(&self) -> Result<BTreeMap<u32, TableUse>, Error> {
+            Ok(BTreeMap::new())
+        }
+    }
+
+    #[test]
+    fn rows_have_the_columns_that_are_announced() {
+        let catalog = Catalog::new(1, [Description::Table(table(7, "t"))]);
+        let settings = View::default();
+        let sources = Sources {
+            catalog: &catalog,
+            settings: &settings,
+            database: "test",
+            databases: &[(1, "other".to_owned()), (2, "test".to_owned())],
+            rights: &Rights::of_session(Default::default(), "ann", None, None).expect("the grid is open"),
+            context: &test_context(),
+            builds: &|| Ok(vec![Progress { table: 7, index: 8, process_id: 1, rows_done: 2 }]),
+            epochs: &|| Ok(vec![Epoch { number: 1, time: 0 }]),
+            others: &OneSession,
+        };
+        for table in definitions() {
+            let columns: Vec<(&str, Type)> = table.columns().collect();
+            assert_eq!(columns.len(), table.columns.split(',').filter(|column| !column.trim().is_empty()).count());
+            for row in VirtualTable(table).rows(&sources).expect(table.name) {
+                assert_eq!(row.len(), columns.len(), "{}", table.name);
+                for (value, (column, ty)) in row.iter().zip(&columns) {
+                    assert!(fits(value, ty), "{}.{column} is {ty}, not {value:?}", table.name);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn every_table_has_an_oid_of_its_own() {
+        let mut oids: Vec<u32> = definitions().map(|table| table.oid).collect();
+        let all = oids.len();
+        oids.sort_unstable();
+        oids.dedup();
+        assert_eq!(oids.len(), all);
+    }
+
+    #[test]
+    fn relations_are_found_by_name_and_named_by_oid() {
+        let catalog = Catalog::new(1, [Description::Table(table(7, "t"))]);
+        assert_eq!(relation_oid(&catalog, None, "t"), Some(7));
+        for (schema, name) in [("public", "t"), ("public", "t_pkey"), ("pg_catalog", "pg_class")] {
+            let oid = relation_oid(&catalog, Some(schema), name).expect(name);
+            assert_eq!(relation_name(&catalog, oid), Some((schema, name.to_owned())));
+        }
+        assert_eq!(relation_oid(&catalog, Some("pg_catalog"), "t"), None);
+    }
+}

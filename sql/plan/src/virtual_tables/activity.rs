@@ -1,0 +1,174 @@
+//! What the sessions of the database do, at all its gateways: their statements, their locks, and sums by statement and by table.
+//!
+//! Columns behind PostgreSQL's own are Quorate's. What cannot be told here is NULL. Only superusers and the members of its role see a statement.
+
+use std::time::Duration;
+
+use super::{Definition, Sources, system_table};
+use crate::board::{Lock, LockTarget};
+use crate::catalog::PUBLIC;
+use crate::error::Error;
+use crate::statistics::{Shown, State, TableUse};
+use crate::value::Value;
+
+pub(super) const TABLES: &[&Definition] = &[&ACTIVITY, &LOCKS, &STATEMENTS, &USER_TABLES, &ALL_TABLES];
+
+const HIDDEN: &str = "<insufficient privilege>";
+/// The size of a block in PostgreSQL.
+const BLOCK_BYTES: u64 = 8192;
+
+fn count(number: u64) -> Value {
+    i64::try_from(number).ok().into()
+}
+
+fn milliseconds(time: Duration) -> f64 {
+    time.as_secs_f64() * 1000.0
+}
+
+impl Sources<'_> {
+    fn may_see(&self, user: &str) -> bool {
+        self.rights.is_superuser || self.rights.inherited.contains(user)
+    }
+
+    fn user_oid(&self, user: &str) -> Value {
+        Value::Oid(self.rights.shown(Some(user)).0)
+    }
+
+    /// Each with the kind of lock that it waits for.
+    fn sessions(&self) -> Result<Vec<(Shown, Option<&'static str>)>, Error> {
+        let (sessions, locks) = (self.others.sessions()?, self.others.locks()?);
+        let awaited = |session: &Shown| {
+            locks.iter().find(|lock| !lock.is_granted && lock.process_id == session.process_id).map(kind)
+        };
+        Ok(sessions.iter().map(|session| (session.clone(), awaited(session))).collect())
+    }
+}
+
+system_table! {
+    ACTIVITY = "pg_catalog"."pg_stat_activity"(12222), |sources| sources.sessions()?, |(session, awaited)| {
+        "datid" "oid" = Value::Oid(sources.context.database_oid());
+        "datname" "name" = sources.database;
+        "pid" "int4" = session.process_id;
+        "leader_pid" "int4" = Value::Null;
+        "usesysid" "oid" = sources.user_oid(&session.user);
+        "usename" "name" = session.user.as_str();
+        "application_name" "text" = session.application_name;
+        "client_addr" "text" = session.client.filter(|_| sources.may_see(&session.user)).map(|at| at.ip().to_string());
+        "client_hostname" "text" = Value::Null;
+        "client_port" "int4" = session.client.filter(|_| sources.may_see(&session.user)).map(|at| i32::from(at.port()));
+        "backend_start" "timestamptz" = Value::TimestampTz(session.began);
+        "xact_start" "timestamptz" = session.transaction_began.map(Value::TimestampTz);
+        "query_start" "timestamptz" = session.statement_began.map(Value::TimestampTz);
+        "state_change" "timestamptz" = Value::TimestampTz(session.state.1);
+        "wait_event_type" "text" = if session.state.0 == State::Active { awaited.map(|_| "Lock") } else { Some("Client") };
+        "wait_event" "text" = if session.state.0 == State::Active { awaited } else { Some("ClientRead") };
+        "state" "text" = session.state.0.words();
+        "backend_xid" "int8" = Value::Null;
+        "backend_xmin" "int8" = Value::Null;
+        "query_id" "int8" = Value::Null;
+        "query" "text" = if sources.may_see(&session.user) { session.text.as_str() } else { HIDDEN };
+        "backend_type" "text" = "client backend";
+        "memory_bytes" "int8" = count(session.memory);
+        "temp_bytes" "int8" = count(session.spilled);
+        "cpu_time" "float8" = milliseconds(session.processor);
+    }
+}
+
+fn kind(lock: &Lock) -> &'static str {
+    match lock.target {
+        LockTarget::Advisory(_) => "advisory",
+        LockTarget::Transaction(_) => "transactionid",
+    }
+}
+
+/// `classid`, `objid` and `objsubid`.
+fn advisory(lock: &Lock) -> Option<(u32, u32, i16)> {
+    let LockTarget::Advisory(lock) = lock.target else { return None };
+    Some(((lock.number >> 32) as u32, lock.number as u32, 1 + i16::from(lock.is_pair)))
+}
+
+system_table! {
+    LOCKS = "pg_catalog"."pg_locks"(12073), |sources| sources.others.locks()?, |lock| {
+        "locktype" "text" = kind(&lock);
+        "database" "oid" = advisory(&lock).map(|_| Value::Oid(sources.context.database_oid()));
+        "relation" "oid" = Value::Null;
+        "page" "int4" = Value::Null;
+        "tuple" "int2" = Value::Null;
+        "virtualxid" "text" = Value::Null;
+        "transactionid" "int8" = if let LockTarget::Transaction(id) = lock.target { Some(id.cast_signed()) } else { None };
+        "classid" "oid" = advisory(&lock).map(|(high, ..)| Value::Oid(high));
+        "objid" "oid" = advisory(&lock).map(|(_, low, _)| Value::Oid(low));
+        "objsubid" "int2" = advisory(&lock).map(|(.., halves)| halves);
+        "virtualtransaction" "text" = Value::Null;
+        "pid" "int4" = lock.process_id;
+        "mode" "text" = match lock.target {
+            LockTarget::Advisory(advisory) if !advisory.shared => "ExclusiveLock",
+            LockTarget::Transaction(_) if lock.is_granted => "ExclusiveLock",
+            _ => "ShareLock",
+        };
+        "granted" "bool" = lock.is_granted;
+        "fastpath" "bool" = false;
+        "waitstart" "timestamptz" = Value::Null;
+    }
+}
+
+system_table! {
+    STATEMENTS = "pg_catalog"."pg_stat_statements"(19997), |sources| sources.others.statements()?, |sums| {
+        "userid" "oid" = sources.user_oid(&sums.user);
+        "dbid" "oid" = Value::Oid(sources.context.database_oid());
+        "toplevel" "bool" = true;
+        "queryid" "int8" = sources.may_see(&sums.user).then(|| xxhash_rust::xxh3::xxh3_64(sums.text.as_bytes()).cast_signed());
+        "query" "text" = if sources.may_see(&sums.user) { sums.text.as_str() } else { HIDDEN };
+        "calls" "int8" = count(sums.calls);
+        "total_exec_time" "float8" = milliseconds(sums.time);
+        "max_exec_time" "float8" = milliseconds(sums.longest);
+        "mean_exec_time" "float8" = milliseconds(sums.time) / sums.calls.max(1) as f64;
+        "rows" "int8" = count(sums.rows);
+        "temp_blks_written" "int8" = count(sums.spilled.div_ceil(BLOCK_BYTES));
+        "failures" "int8" = count(sums.failures);
+        "total_cpu_time" "float8" = milliseconds(sums.processor);
+    }
+}
+
+/// A table's id, name and use, and its rows as ANALYZE has counted them in an index.
+type Used<'a> = (u32, &'a str, TableUse, Option<u64>);
+
+fn used<'a>(sources: &Sources<'a>) -> Result<Vec<Used<'a>>, Error> {
+    let used = sources.others.tables()?;
+    let row = |table: &'a std::sync::Arc<crate::catalog::Table>| {
+        let counted = table.indexes.iter().filter_map(|index| Some(index.statistics.as_ref()?.entries)).max();
+        (table.id, table.name.as_str(), used.get(&table.id).copied().unwrap_or_default(), counted)
+    };
+    Ok(sources.catalog.tables().map(row).collect())
+}
+
+system_table! {
+    USER_TABLES = "pg_catalog"."pg_stat_user_tables"(12161), |sources| used(sources)?, |(oid, name, used, rows)| {
+        "relid" "oid" = Value::Oid(oid);
+        "schemaname" "name" = PUBLIC;
+        "relname" "name" = name;
+        "seq_scan" "int8" = count(used.scans);
+        "seq_tup_read" "int8" = Value::Null;
+        "idx_scan" "int8" = count(used.look_ups);
+        "idx_tup_fetch" "int8" = Value::Null;
+        "n_tup_ins" "int8" = count(used.inserted);
+        "n_tup_upd" "int8" = count(used.updated);
+        "n_tup_del" "int8" = count(used.deleted);
+        "n_tup_hot_upd" "int8" = 0i64;
+        "n_live_tup" "int8" = rows.map(count);
+        "n_dead_tup" "int8" = Value::Null;
+        "n_mod_since_analyze" "int8" = Value::Null;
+        "n_ins_since_vacuum" "int8" = Value::Null;
+        "last_vacuum" "timestamptz" = Value::Null;
+        "last_autovacuum" "timestamptz" = Value::Null;
+        "last_analyze" "timestamptz" = Value::Null;
+        "last_autoanalyze" "timestamptz" = Value::Null;
+        "vacuum_count" "int8" = 0i64;
+        "autovacuum_count" "int8" = 0i64;
+        "analyze_count" "int8" = Value::Null;
+        "autoanalyze_count" "int8" = 0i64;
+    }
+}
+
+/// Tables of the system are worked out, and not counted.
+static ALL_TABLES: Definition = Definition { name: "pg_stat_all_tables", oid: 12142, ..USER_TABLES };

@@ -1,0 +1,179 @@
+//! What is not about single tables: schemas, the database, access methods, tablespaces and settings.
+
+use super::{Definition, Sources, system_table};
+use crate::catalog::{IndexKey, PUBLIC, oids};
+use crate::error::{Error, SqlState};
+use crate::parse::privileges::ObjectKind;
+use crate::types::Type;
+use crate::value::Value;
+
+pub(super) const TABLES: &[&Definition] = &[&NAMESPACE, &DATABASE, &METHODS, &CLASSES, &TABLESPACE, &SETTINGS, &EPOCHS];
+
+/// The schemas with their OIDs.
+pub(super) const SCHEMAS: [(u32, &str); 3] =
+    [(oids::PG_CATALOG, "pg_catalog"), (oids::PUBLIC, PUBLIC), (oids::INFORMATION_SCHEMA, "information_schema")];
+
+system_table! {
+    EPOCHS = "pg_catalog"."quorate_epochs"(19998), |sources| (sources.epochs)()?, |epoch| {
+        "epoch" "int8" = i64::try_from(epoch.number).ok();
+        "created" "timestamptz" = Value::TimestampTz(epoch.time);
+    }
+}
+
+system_table! {
+    NAMESPACE = "pg_catalog"."pg_namespace"(2615), |sources| SCHEMAS, |(oid, name)| {
+        "oid" "oid" = Value::Oid(oid);
+        "nspname" "name" = name;
+        "nspowner" "oid" = Value::Oid(sources.owner(sources.schema_acl(oid)).0);
+        "nspacl" "text[]" = sources.acl_items(sources.schema_acl(oid), Ok(ObjectKind::Schema));
+    }
+}
+
+/// The databases with their OIDs, which are the same in all of them.
+fn databases<'a>(sources: &Sources<'a>) -> Vec<(u32, &'a str)> {
+    match sources.databases {
+        [] => vec![(oids::DATABASE, sources.database)],
+        all => all.iter().map(|(number, name)| (*number, name.as_str())).collect(),
+    }
+}
+
+system_table! {
+    DATABASE = "pg_catalog"."pg_database"(1262), |sources| databases(sources), |(oid, name)| {
+        "oid" "oid" = Value::Oid(oid);
+        "datname" "name" = name;
+        "datdba" "oid" = Value::Oid(sources.owner(sources.database_acl(name)).0);
+        "encoding" "int4" = 6;
+        "datlocprovider" "char" = "c";
+        "datistemplate" "bool" = false;
+        "datallowconn" "bool" = true;
+        "datconnlimit" "int4" = -1;
+        "datfrozenxid" "oid" = Value::Oid(0);
+        "datminmxid" "oid" = Value::Oid(0);
+        "dattablespace" "oid" = Value::Oid(oids::TABLESPACE);
+        "datcollate" "text" = "C";
+        "datctype" "text" = "C.UTF-8";
+        "daticulocale" "text" = Value::Null;
+        "datcollversion" "text" = Value::Null;
+        "datacl" "text[]" = sources.acl_items(sources.database_acl(name), Ok(ObjectKind::Database));
+    }
+}
+
+system_table! {
+    METHODS = "pg_catalog"."pg_am"(2601),
+    |_sources| [(oids::HEAP, "heap", "heap_tableam_handler", "t"), (oids::BTREE, "btree", "bthandler", "i")],
+    |(oid, name, handler, kind)| {
+        "oid" "oid" = Value::Oid(oid);
+        "amname" "name" = name;
+        "amhandler" "name" = handler;
+        "amtype" "char" = kind;
+    }
+}
+
+/// How keys are compared: of each type its OID, and its operator class with OID, name and family as PostgreSQL has them. Each is its type's only one.
+const KEY_CLASSES: [(u32, u32, &str, u32); 19] = [
+    (16, 10003, "bool_ops", 424),
+    (17, 10006, "bytea_ops", 428),
+    (18, 10007, "char_ops", 429),
+    (19, 10028, "name_ops", 1994),
+    (20, 3124, "int8_ops", 1976),
+    (21, 1979, "int2_ops", 1976),
+    (23, 1978, "int4_ops", 1976),
+    (25, 3126, "text_ops", 1994),
+    (26, 1981, "oid_ops", 1989),
+    (700, 10012, "float4_ops", 1970),
+    (701, 3123, "float8_ops", 1970),
+    (1042, 10004, "bpchar_ops", 426),
+    (1082, 3122, "date_ops", 434),
+    (1083, 10038, "time_ops", 1996),
+    (1114, 3128, "timestamp_ops", 434),
+    (1184, 3127, "timestamptz_ops", 434),
+    (1186, 10022, "interval_ops", 1982),
+    (1700, 3125, "numeric_ops", 1988),
+    (2950, 10065, "uuid_ops", 2968),
+];
+
+/// Those that have to be asked for by name. With text ordered by its bytes, they are as the default.
+const TEXT_CLASSES: [(u32, u32, &str, u32); 4] = [
+    (25, 10044, "varchar_ops", 1994),
+    (25, 4217, "text_pattern_ops", 2095),
+    (25, 4218, "varchar_pattern_ops", 2095),
+    (1042, 4219, "bpchar_pattern_ops", 2097),
+];
+
+fn default_class(ty: &Type) -> Option<(u32, u32, &'static str, u32)> {
+    let wanted = if let Type::Varchar(_) = ty { Type::Text.oid() } else { ty.oid() };
+    KEY_CLASSES.into_iter().find(|(of, ..)| *of == wanted)
+}
+
+/// The OID of the operator class of a part of an index.
+pub(super) fn operator_class(part: &IndexKey) -> u32 {
+    let named = TEXT_CLASSES.into_iter().find(|(_, _, name, _)| part.class.as_deref() == Some(name));
+    named.or_else(|| default_class(&part.ty)).map_or(0, |(_, class, ..)| class)
+}
+
+/// The name to keep of a class that was written for this type: none for its default. Errors: 42704, 42804.
+pub fn operator_class_name(written: String, ty: &Type) -> Result<Option<String>, Error> {
+    match KEY_CLASSES.into_iter().chain(TEXT_CLASSES).find(|(_, _, name, _)| *name == written) {
+        None => Err(Error::new(
+            SqlState::UNDEFINED_OBJECT,
+            format!("operator class \"{written}\" does not exist for access method \"btree\""),
+        )),
+        class if class == default_class(ty) => Ok(None),
+        Some(class) if TEXT_CLASSES.contains(&class) && ty.is_string() => Ok(Some(written)),
+        Some(_) => Err(Error::new(
+            SqlState::DATATYPE_MISMATCH,
+            format!("operator class \"{written}\" does not accept data type {}", ty.plain_name()),
+        )),
+    }
+}
+
+system_table! {
+    CLASSES = "pg_catalog"."pg_opclass"(2616),
+    |_sources| KEY_CLASSES.into_iter().chain(TEXT_CLASSES),
+    |(of, oid, name, family)| {
+        "oid" "oid" = Value::Oid(oid);
+        "opcmethod" "oid" = Value::Oid(oids::BTREE);
+        "opcname" "name" = name;
+        "opcnamespace" "oid" = Value::Oid(oids::PG_CATALOG);
+        "opcowner" "oid" = Value::Oid(oids::USER);
+        "opcfamily" "oid" = Value::Oid(family);
+        "opcintype" "oid" = Value::Oid(of);
+        "opcdefault" "bool" = KEY_CLASSES.contains(&(of, oid, name, family));
+        "opckeytype" "oid" = Value::Oid(if name == "name_ops" { 2275 } else { 0 });
+    }
+}
+
+system_table! {
+    TABLESPACE = "pg_catalog"."pg_tablespace"(1213), |_sources| ["pg_default"], |name| {
+        "oid" "oid" = Value::Oid(oids::TABLESPACE);
+        "spcname" "name" = name;
+        "spcowner" "oid" = Value::Oid(oids::USER);
+        "spcacl" "text[]" = Value::Null;
+        "spcoptions" "text[]" = Value::Null;
+    }
+}
+
+system_table! {
+    SETTINGS = "pg_catalog"."pg_settings"(12104), |sources| sources.settings.described(), |setting| {
+        "name" "text" = setting.name;
+        "setting" "text" = setting.value;
+        "unit" "text" = Value::Null;
+        "category" "text" = setting.category;
+        "short_desc" "text" = setting.description;
+        "extra_desc" "text" = Value::Null;
+        "context" "text" = setting.context;
+        "vartype" "text" = setting.kind;
+        "source" "text" = if setting.is_default { "default" } else { "session" };
+        "min_val" "text" = setting.least;
+        "max_val" "text" = setting.greatest;
+        "enumvals" "text[]" = match setting.words {
+            [] => Value::Null,
+            words => super::array(crate::types::Type::Text, words.iter().map(|word| Value::from(*word))),
+        };
+        "boot_val" "text" = setting.default;
+        "reset_val" "text" = setting.default;
+        "sourcefile" "text" = Value::Null;
+        "sourceline" "int4" = Value::Null;
+        "pending_restart" "bool" = false;
+    }
+}

@@ -1,0 +1,202 @@
+//! Interrupting a statement: cancel requests and `statement_timeout`, both 57014, and the end of its memory.
+//!
+//! The running statement's future is polled inside [`interruptible`], which looks at the cancel flag and the deadline at each
+//! wake-up, without allocating. Expressions cannot wait, and look by [`check_interrupt`]. A commit is never interrupted: its outcome would be unknown.
+
+use std::cell::RefCell;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use chrono::{DateTime, Utc};
+use futures::future::{BoxFuture, Either, select};
+use futures::task::AtomicWaker;
+
+use crate::error::{Error, SqlState};
+
+/// Time, as the session's host provides it: this crate has no runtime and no timers of its own.
+pub trait Timer: Send + Sync {
+    /// Completes after `duration` by a monotonic clock.
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
+
+    /// The wall clock, for `now()` and its kind. Only answers shown to people depend on it.
+    fn now(&self) -> DateTime<Utc> {
+        Utc::now()
+    }
+}
+
+/// What `work` gives, unless it takes longer than `limit`.
+pub async fn within<F: Future>(timer: &dyn Timer, limit: Duration, work: F) -> Option<F::Output> {
+    match select(Box::pin(work), timer.sleep(limit)).await {
+        Either::Left((output, _)) => Some(output),
+        Either::Right(_) => None,
+    }
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    cancelled: AtomicBool,
+    waker: AtomicWaker,
+}
+
+/// What the expressions of a statement are to know while it is polled.
+struct Polled {
+    cancel: CancelHandle,
+    deadline: Option<Instant>,
+    /// One of them was told to give up.
+    has_struck: bool,
+}
+
+thread_local! {
+    /// By thread and not by session: the query engine's threads may work for another cursor of it meanwhile.
+    static POLLED: RefCell<Option<Polled>> = const { RefCell::new(None) };
+}
+
+/// Ends a poll, also by a panic.
+struct Poller;
+
+impl Poller {
+    fn begin(cancel: &CancelHandle, deadline: Option<Instant>) -> Poller {
+        POLLED.set(Some(Polled { cancel: cancel.clone(), deadline, has_struck: false }));
+        Poller
+    }
+}
+
+impl Drop for Poller {
+    fn drop(&mut self) {
+        POLLED.set(None);
+    }
+}
+
+/// To be called before and during anything that may take long and cannot wait. Other sessions then get a thread of their own.
+///
+/// # Errors
+/// 57014 if the statement that this thread is polling has to end. It then ends with that interrupt, whatever the caller makes of the error.
+pub fn check_interrupt() -> Result<(), Error> {
+    quorate_budget::step_aside_if_long();
+    let is_due = POLLED.with_borrow_mut(|polled| {
+        let Some(Polled { cancel, deadline, has_struck }) = polled else { return false };
+        *has_struck |= cancel.is_cancelled() || deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        *has_struck
+    });
+    if is_due { Err(Error::new(SqlState::QUERY_CANCELED, "canceling statement")) } else { Ok(()) }
+}
+
+/// Cancels the statement that a session is running. Cheap to clone; usable from any thread.
+#[derive(Clone, Debug, Default)]
+pub struct CancelHandle(Arc<Shared>);
+
+impl CancelHandle {
+    /// Makes the running statement, if there is one, end with 57014. A session that runs nothing ignores it.
+    pub fn cancel(&self) {
+        self.0.cancelled.store(true, Ordering::SeqCst);
+        self.0.waker.wake();
+    }
+
+    /// Whether a cancel request has come since the statement began.
+    pub fn is_cancelled(&self) -> bool {
+        self.0.cancelled.load(Ordering::Relaxed)
+    }
+
+    /// Does work in a task of its own, in which [`check_interrupt`] fails once this is cancelled.
+    pub async fn heed<F: Future>(self, work: F) -> F::Output {
+        let mut work = std::pin::pin!(work);
+        std::future::poll_fn(|context| {
+            let _poller = Poller::begin(&self, None);
+            work.as_mut().poll(context)
+        })
+        .await
+    }
+
+    /// Forgets a request that came before a statement began.
+    pub fn clear(&self) {
+        self.0.cancelled.store(false, Ordering::SeqCst);
+    }
+}
+
+/// Why a statement was interrupted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Interrupt {
+    /// A cancel request.
+    Cancelled,
+    /// `statement_timeout`.
+    StatementTimedOut,
+    /// `transaction_timeout`.
+    TransactionTimedOut,
+    /// Its session holds more memory than it may.
+    Exhausted(quorate_budget::Exhausted),
+}
+
+/// The moment at which a statement or a transaction has to end.
+pub struct Deadline {
+    at: Instant,
+    /// The mutex is never locked; it makes streams that hold a deadline `Sync`.
+    sleep: Mutex<BoxFuture<'static, ()>>,
+}
+
+impl Deadline {
+    /// After `timeout` from now.
+    pub fn new(timer: &dyn Timer, timeout: Duration) -> Deadline {
+        Deadline { at: Instant::now() + timeout, sleep: Mutex::new(timer.sleep(timeout)) }
+    }
+
+    fn has_come(&mut self, context: &mut Context<'_>) -> bool {
+        self.sleep.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(context).is_ready()
+    }
+}
+
+/// Runs `work` until it is done, cancelled, or one of the deadlines completes: that of the statement, and that of the transaction.
+///
+/// The work is pinned already since it takes kilobytes, and would be copied in here.
+pub fn interruptible<F: Future>(
+    cancel: &CancelHandle,
+    mut statement: Option<&mut Deadline>,
+    mut transaction: Option<&mut Deadline>,
+    mut work: Pin<&mut F>,
+) -> impl Future<Output = Result<F::Output, Interrupt>> {
+    let deadlines = [(&statement, Interrupt::StatementTimedOut), (&transaction, Interrupt::TransactionTimedOut)];
+    let first = deadlines.into_iter().filter_map(|(deadline, why)| Some((deadline.as_ref()?.at, why)));
+    let (deadline, why) = first.min_by_key(|(at, _)| *at).unzip();
+    std::future::poll_fn(move |context| {
+        let _poller = Poller::begin(cancel, deadline);
+        let polled = work.as_mut().poll(context);
+        if POLLED.with_borrow(|polled| polled.as_ref().is_some_and(|polled| polled.has_struck)) {
+            return Poll::Ready(Err(why.filter(|_| !cancel.is_cancelled()).unwrap_or(Interrupt::Cancelled)));
+        }
+        if let Poll::Ready(output) = polled {
+            return Poll::Ready(Ok(output));
+        }
+        // Register before looking, else a request between the two would be lost.
+        cancel.0.waker.register(context.waker());
+        if cancel.is_cancelled() {
+            return Poll::Ready(Err(Interrupt::Cancelled));
+        }
+        if statement.as_mut().is_some_and(|deadline| deadline.has_come(context)) {
+            return Poll::Ready(Err(Interrupt::StatementTimedOut));
+        }
+        if transaction.as_mut().is_some_and(|deadline| deadline.has_come(context)) {
+            return Poll::Ready(Err(Interrupt::TransactionTimedOut));
+        }
+        match quorate_budget::admit(0) {
+            Ok(()) => Poll::Pending,
+            Err(exhausted) => Poll::Ready(Err(Interrupt::Exhausted(exhausted))),
+        }
+    })
+}
+
+/// Lets other tasks of the runtime run, and the interrupts be seen, in loops that wait for nothing else.
+pub async fn yield_now() {
+    let mut yielded = false;
+    std::future::poll_fn(move |context| {
+        if yielded {
+            return Poll::Ready(());
+        }
+        yielded = true;
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}

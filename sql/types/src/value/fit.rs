@@ -1,0 +1,83 @@
+//! Fitting values to the lengths and precisions of their types: what casts, assignments and the reading of text and binary forms share.
+
+use std::sync::Arc;
+
+use super::{Array, Value, check_timestamp, is_infinite};
+use crate::error::{Error, SqlState};
+use crate::types::Type;
+
+/// Fits a value that has the type's base already to its length or precision, as an assignment does: for values that come
+/// from outside in binary form.
+///
+/// # Errors
+/// 22001, 22003.
+pub fn fit(value: Value, to: &Type) -> Result<Value, Error> {
+    coerce_length(value, to, false)
+}
+
+/// Fits a value to the length or precision of its type. Explicit casts cut strings, assignments refuse what is no blank.
+pub fn coerce_length(value: Value, to: &Type, explicit: bool) -> Result<Value, Error> {
+    match (to, value) {
+        (Type::Varchar(Some(n)), Value::Text(text)) => match overlong(&text, *n) {
+            None => Ok(Value::Text(text)),
+            Some(cut) => Ok(Value::Text(cut_to(&text, cut, explicit, || format!("character varying({n})"))?.into())),
+        },
+        (Type::Char(Some(n)), Value::Char(text)) => match overlong(&text, *n) {
+            Some(cut) => Ok(Value::Char(cut_to(&text, cut, explicit, || format!("character({n})"))?.into())),
+            None if text.len() == *n as usize && text.is_ascii() => Ok(Value::Char(text)),
+            None => Ok(Value::Char(pad(text.to_string(), Some(*n)).into())),
+        },
+        (Type::Numeric(Some((precision, scale))), Value::Numeric(value)) => {
+            value.coerce(*precision, *scale).map(Value::Numeric)
+        }
+        (Type::Time(Some(digits)), Value::Time(micros)) => Ok(Value::Time(round_micros(micros, *digits))),
+        (Type::Timestamp(Some(digits)), Value::Timestamp(micros)) if !is_infinite(micros) => {
+            Ok(Value::Timestamp(check_timestamp(Some(round_micros(micros, *digits)))?))
+        }
+        (Type::TimestampTz(Some(digits)), Value::TimestampTz(micros)) if !is_infinite(micros) => {
+            Ok(Value::TimestampTz(check_timestamp(Some(round_micros(micros, *digits)))?))
+        }
+        (Type::Array(element), Value::Array(array)) if element.modifier() >= 0 => {
+            let values = array
+                .values()
+                .iter()
+                .map(|value| coerce_length(value.clone(), element, explicit))
+                .collect::<Result<_, _>>()?;
+            Ok(Value::Array(Arc::new(Array::new(array.element_type().clone(), values))))
+        }
+        (_, value) => Ok(value),
+    }
+}
+
+/// Where to cut a text of more than `n` characters; `None` if it has no more.
+fn overlong(text: &str, n: u32) -> Option<usize> {
+    if text.len() <= n as usize {
+        return None;
+    }
+    text.char_indices().nth(n as usize).map(|(at, _)| at)
+}
+
+fn cut_to(text: &str, at: usize, explicit: bool, ty: impl Fn() -> String) -> Result<&str, Error> {
+    if !explicit && text[at..].bytes().any(|byte| byte != b' ') {
+        return Err(Error::new(SqlState::STRING_DATA_RIGHT_TRUNCATION, format!("value too long for type {}", ty())));
+    }
+    Ok(&text[..at])
+}
+
+/// Rounds to so many digits of a second, halves away from zero.
+fn round_micros(micros: i64, digits: u8) -> i64 {
+    let unit = 10i64.pow(6 - u32::from(digits.min(6)));
+    let half = unit / 2;
+    let shifted = if micros >= 0 { micros.saturating_add(half) } else { micros.saturating_sub(half) };
+    shifted / unit * unit
+}
+
+/// A string filled up with blanks to the length of its `character(n)`.
+pub fn pad(mut text: String, length: Option<u32>) -> String {
+    if let Some(length) = length {
+        // As long in bytes as it should be in characters is common, and cheaper to see.
+        let missing = (length as usize).saturating_sub(if text.is_ascii() { text.len() } else { text.chars().count() });
+        text.extend(std::iter::repeat_n(' ', missing));
+    }
+    text
+}
