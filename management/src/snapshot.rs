@@ -11,13 +11,13 @@ use crate::model::Model;
 use crate::upgrade::{FIRST_LEVEL, FeatureLevel};
 
 /// The newest version that is understood here.
-pub const NEWEST: FeatureLevel = 2;
+pub const NEWEST: FeatureLevel = 3;
 
 /// Bytes that cannot be understood.
 #[derive(Debug, Error)]
 pub enum DecodeError {
     /// Damaged, or not ours.
-    #[error("decode management {what}: {source}")]
+    #[error("management {what} is damaged: {source}")]
     Damaged {
         /// `state` or `command`.
         what: &'static str,
@@ -26,7 +26,7 @@ pub enum DecodeError {
     },
     /// Written by another version of the product.
     #[error(
-        "management {what} has format {found}, this program knows those up to {NEWEST}: start the version that wrote it"
+        "management {what} has format {found}, but this version reads formats up to {NEWEST}: start the newer version that wrote it"
     )]
     Version {
         /// `state` or `command`.
@@ -113,10 +113,8 @@ mod tests {
     fn another_version_is_named() {
         let text = String::from_utf8(testing::a1_open().encode()).expect("JSON is UTF-8").replacen(":1,", ":7,", 1);
         let error = Model::decode(text.as_bytes()).expect_err("format 7 is unknown");
-        assert_eq!(
-            error.to_string(),
-            "management state has format 7, this program knows those up to 2: start the version that wrote it"
-        );
+        assert!(matches!(error, DecodeError::Version { what: "state", found: 7 }), "{error}");
+        assert!(error.to_string().contains(&format!("formats up to {NEWEST}")), "{error}");
     }
 
     #[test]

@@ -112,7 +112,7 @@ fn is_up(instance: &Instance, live: &LiveView) -> bool {
 mod tests {
     use super::*;
     use crate::command::Command;
-    use crate::snapshot::DecodeError;
+    use crate::snapshot::{DecodeError, NEWEST};
     use crate::status::Unreachable;
     use crate::testing::{self, THEN};
 
@@ -173,8 +173,21 @@ mod tests {
         testing::accept(&mut model, Command::FinalizeUpgrade { level: 2, at_ms: THEN });
         assert!(text(model.encode()).starts_with(r#"{"format":2,"#));
         assert_eq!(Model::decode(&model.encode()).expect("own bytes"), model);
-        let finalize = Command::FinalizeUpgrade { level: 3, at_ms: THEN }.encode();
-        assert!(matches!(Command::decode(&finalize), Err(DecodeError::Version { found: 3, .. })), "a later program's");
+        let finalize = Command::FinalizeUpgrade { level: NEWEST + 1, at_ms: THEN }.encode();
+        assert!(matches!(Command::decode(&finalize), Err(DecodeError::Version { .. })), "a later version's");
+    }
+
+    #[test]
+    fn a_grid_at_level_2_writes_format_2_until_it_is_finalized() {
+        let mut model = Model { level: 2, ..testing::grid(3, 3) };
+        assert!(model.encode().starts_with(br#"{"format":2,"#));
+        let mixed = next_level(&model, &live(&[(1, 3), (2, 3), (3, 2)]));
+        assert!(matches!(mixed, Err(Refused::NotUpgraded { level: 3, .. })), "{mixed:?}");
+        assert_eq!(next_level(&model, &live(&[(1, 3), (2, 3), (3, 3)])), Ok(Some(3)));
+        let finalize = Command::FinalizeUpgrade { level: 3, at_ms: THEN };
+        testing::accept(&mut model, Command::decode(&finalize.encode()).expect("level 3 is known"));
+        assert!(model.encode().starts_with(br#"{"format":3,"#));
+        assert_eq!(Model::decode(&model.encode()).expect("own bytes"), model);
     }
 
     #[test]

@@ -161,10 +161,13 @@ async fn both_sides_hear_that_a_program_is_too_old() {
     upgraded.call(2, Class::Consensus, NOTE, number(2)).await.expect("it can work at this level");
     upgraded.require_level(FEATURE_LEVEL + 1);
     until("it is cut off", || other.unreachable(1) == Some(true) && upgraded.incoming().borrow().is_empty()).await;
-    let text = "instance 2 runs a program of feature level 2; this grid has been upgraded to level 3";
+    let required = FEATURE_LEVEL + 1;
+    let text = format!(
+        "instance 2 runs a program of feature level {FEATURE_LEVEL}; this grid has been upgraded to level {required}"
+    );
     for call in [other.call(1, Class::Bulk, NOTE, number(3)), upgraded.call(2, Class::Bulk, NOTE, number(3))] {
         let call = call.await;
-        assert!(refusal(&call).starts_with(text), "{call:?}");
+        assert!(refusal(&call).starts_with(&text), "{call:?}");
     }
     assert_eq!(*notes.arrived.lock(), [1, 2]);
 }

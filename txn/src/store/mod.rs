@@ -47,7 +47,7 @@ const MAGIC: &[u8; 8] = b"QUORELEM";
 
 /// The newest version of a store that is understood here. It is the feature level at which the log of the replica set is applied, and begins with
 /// [`FIRST_VERSION`].
-pub const STORE_VERSION: u32 = 2;
+pub const STORE_VERSION: u32 = 3;
 
 /// Version of a store whose log has not said otherwise: that of the first released programs.
 const FIRST_VERSION: u32 = 1;
