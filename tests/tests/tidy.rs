@@ -209,6 +209,27 @@ fn crates_stay_free_of_what_they_must_never_hear_of() {
     refuse(offences, "a library that a crate must never hear of");
 }
 
+#[test]
+fn our_dialect_answers_everything_that_postgresqls_does() {
+    let metadata = metadata();
+    let mut packages = metadata["packages"].as_array().unwrap().iter();
+    let ours = packages.clone().find(|package| package["name"] == "quorate-sql-parse").unwrap();
+    let wanted = ours["dependencies"].as_array().unwrap().iter().find(|on| on["name"] == "sqlparser").unwrap();
+    let version = wanted["req"].as_str().unwrap().trim_start_matches('=');
+    let library = packages.find(|package| package["name"] == "sqlparser" && package["version"] == version).unwrap();
+    let plain = Path::new(library["manifest_path"].as_str().unwrap()).with_file_name("src/dialect/postgresql.rs");
+    let plain = std::fs::read_to_string(plain).unwrap();
+    let dialect = std::fs::read_to_string(root().join("sql/parse/src/parse/dialect.rs")).unwrap();
+    let words: Vec<&str> = dialect.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
+    let methods = plain.lines().filter_map(|line| line.strip_prefix("    fn ")?.split('(').next());
+    assert!(methods.clone().count() > 50, "the library's source is read wrongly");
+    let missing = methods.filter(|method| !words.contains(method)).map(str::to_owned).collect();
+    refuse(
+        missing,
+        "a method that our dialect neither forwards nor overrides takes a default that is not PostgreSQL's",
+    );
+}
+
 /// The first names of the paths in a file that begin at the root of its crate, which is `depth` modules above it. A list there is an empty name.
 fn modules_named(text: &str, depth: usize) -> Vec<&str> {
     let mut upwards = "super::".repeat(depth);

@@ -13,6 +13,7 @@ mod check;
 mod clause;
 mod column_name;
 mod command;
+mod compat;
 mod constraint;
 mod coordination;
 mod copy;
@@ -37,17 +38,17 @@ use std::sync::Arc;
 use quorate_budget::Kept;
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
+use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 
 pub use as_of::AsOf;
-pub use clause::refuse_clauses;
+pub use clause::{SortOrder, refuse_clauses, sort_order};
 pub use column_name::column_name;
 pub use coordination::{LockTables, Role, SetDefault, TableLock};
 pub use copy::{Copy, CopyRelation};
 pub use data_type::data_type;
 pub use ddl::Ddl;
 pub use insert::Insert;
-pub use insert::{MoreRows, Overriding};
+pub use insert::MoreRows;
 pub use roles::{RoleStatement, Verifier};
 pub use source::Source;
 pub use statement::{Declare, Explain, Fetch, SetScope, SetValue, Statement, TableName, TransactionModes};
@@ -127,40 +128,11 @@ pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
     let tokens = tokens(&text, &positions)?;
     let mut statements = Vec::new();
     let mut piece = Vec::with_capacity(tokens.iter().take_while(|token| token.token != Token::SemiColon).count());
-    for mut token in tokens {
+    for token in tokens {
         quorate_budget::check()?;
-        strings::settle(&mut token, &piece);
         match token.token {
-            // `FOR NO KEY UPDATE` and `FOR KEY SHARE`, which the library does not know. There are no weaker locks here.
-            Token::Word(ref word)
-                if word.keyword == Keyword::UPDATE && ends_with(&piece, &[Keyword::FOR, Keyword::NO, Keyword::KEY]) =>
-            {
-                piece.truncate(piece.len() - 2);
-                piece.push(token);
-            }
-            Token::Word(ref word)
-                if word.keyword == Keyword::SHARE && ends_with(&piece, &[Keyword::FOR, Keyword::KEY]) =>
-            {
-                piece.truncate(piece.len() - 1);
-                piece.push(token);
-            }
-            // `FOR UPDATE OF a, b`, of which the library takes one name: they become the parts of one.
-            Token::Comma if ends_with_locked_names(&piece) => piece.push(TokenWithSpan::new(Token::Period, token.span)),
-            // `TRIM(BOTH FROM a)`, as pg_dump writes it, which the library knows without FROM.
-            Token::Word(ref word)
-                if word.keyword == Keyword::FROM
-                    && matches!(&piece[..], [.., trim, _, side] if is_word(trim, "TRIM") && ["BOTH", "LEADING", "TRAILING"].iter().any(|word| is_word(side, word))) =>
-                {}
             Token::SemiColon => statements.push((std::mem::take(&mut piece), Some(token))),
-            _ => match without_sign(&token.token) {
-                Some((operator, sign)) => {
-                    let Span { start, end } = token.span;
-                    let between = Location { column: end.column.saturating_sub(1), ..end };
-                    piece.push(TokenWithSpan::new(operator, Span::new(start, between)));
-                    piece.push(TokenWithSpan::new(sign, Span::new(between, end)));
-                }
-                None => piece.push(token),
-            },
+            _ => compat::append(&mut piece, token),
         }
     }
     statements.push((piece, None));
@@ -208,32 +180,6 @@ fn tokens(text: &str, positions: &Positions) -> Result<Vec<TokenWithSpan>, Error
         quorate_budget::admit(size_of_val(&tokens[..]))?;
     }
     Ok(tokens)
-}
-
-/// An operator and the sign of the operand behind it, of a token that holds both: `a>-1`. Only operators with one of the characters below may
-/// end in a sign, so that this can be written without a space.
-fn without_sign(token: &Token) -> Option<(Token, Token)> {
-    let Token::CustomBinaryOperator(text) = token else { return None };
-    if text.contains(['~', '!', '@', '#', '%', '^', '&', '|', '`', '?']) {
-        return None;
-    }
-    let (operator, sign) = match text.strip_suffix('-') {
-        Some(operator) => (operator, Token::Minus),
-        None => (text.strip_suffix('+')?, Token::Plus),
-    };
-    let operator = match operator {
-        ">" => Token::Gt,
-        ">=" => Token::GtEq,
-        "<>" => Token::Neq,
-        "-" => Token::Minus,
-        "+" => Token::Plus,
-        "*" => Token::Mul,
-        "/" => Token::Div,
-        "<<" => Token::ShiftLeft,
-        ">>" => Token::ShiftRight,
-        _ => return None,
-    };
-    Some((operator, sign))
 }
 
 /// Gives an error at the end of a statement its place: at the semicolon, else behind the last character.
@@ -291,6 +237,7 @@ fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Res
     if let Some(refusal) = refuse::by_first_words(&tokens) {
         return Err(at(refusal, tokens.first(), positions));
     }
+    compat::fetch_as_limit(&mut tokens);
     check::refuse_long_chains(&tokens)?;
     check::refuse_repeated_reading(&tokens)?;
     let as_of = as_of::take(&mut tokens, positions)?;
@@ -317,28 +264,6 @@ fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Res
         Stop::Refusal(error) => error,
         Stop::Grammar(error) => grammar_error(&error, &reader.parser.into_tokens(), positions),
     })
-}
-
-/// Whether the last tokens are these words.
-fn ends_with(tokens: &[TokenWithSpan], words: &[Keyword]) -> bool {
-    let is = |(token, word): (&TokenWithSpan, &Keyword)| matches!(&token.token, Token::Word(w) if w.keyword == *word);
-    tokens.len() >= words.len() && tokens[tokens.len() - words.len()..].iter().zip(words).all(is)
-}
-
-fn ends_with_locked_names(mut tokens: &[TokenWithSpan]) -> bool {
-    // Bounded, since it is asked at every comma.
-    for _ in 0..64 {
-        let [before @ .., TokenWithSpan { token: Token::Word(_), .. }] = tokens else { return false };
-        match before {
-            [rest @ .., TokenWithSpan { token: Token::Period, .. }] => tokens = rest,
-            _ => {
-                return [Keyword::UPDATE, Keyword::SHARE]
-                    .iter()
-                    .any(|how| ends_with(before, &[Keyword::FOR, *how, Keyword::OF]));
-            }
-        }
-    }
-    false
 }
 
 fn first_word(tokens: &[TokenWithSpan]) -> Keyword {

@@ -1,6 +1,6 @@
 //! Clauses that `sqlparser` reads and this product does not have: refused by name, never ignored.
 
-use sqlparser::ast::{GroupByExpr, LimitClause, Query, Select, SelectFlavor, SetExpr};
+use sqlparser::ast::{GroupByExpr, LimitClause, OrderByOptions, OrderBySort, Query, Select, SelectFlavor, SetExpr};
 
 use crate::error::Error;
 
@@ -36,6 +36,30 @@ pub fn refuse_clauses(query: &Query) -> Result<(), Error> {
             Err(Error::unsupported("a row change inside a query or inside WITH", hint))
         }
     }
+}
+
+/// The direction of one ORDER BY key.
+#[derive(Clone, Copy, Debug)]
+pub struct SortOrder {
+    pub descending: bool,
+    pub nulls_first: bool,
+}
+
+/// Resolves the options of an ORDER BY key, with PostgreSQL's defaults.
+///
+/// # Errors
+/// 0A000 for USING with an operator other than `<` and `>`.
+pub fn sort_order(options: &OrderByOptions) -> Result<SortOrder, Error> {
+    let descending = match &options.sort {
+        None | Some(OrderBySort::Asc) => false,
+        Some(OrderBySort::Desc) => true,
+        Some(OrderBySort::Using(operator)) => match operator.to_string().trim_start_matches("pg_catalog.") {
+            "<" => false,
+            ">" => true,
+            other => return Err(Error::unsupported(format_args!("ORDER BY ... USING {other}"), "Use ASC or DESC.")),
+        },
+    };
+    Ok(SortOrder { descending, nulls_first: options.nulls_first.unwrap_or(descending) })
 }
 
 fn refuse_select_clauses(select: &Select) -> Result<(), Error> {

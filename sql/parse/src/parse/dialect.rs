@@ -8,8 +8,8 @@
 use std::any::TypeId;
 use std::cell::Cell;
 
-use sqlparser::ast::{Expr, UnaryOperator};
-use sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};
+use sqlparser::ast::{Expr, InTarget, UnaryOperator};
+use sqlparser::dialect::{BindPlaceholderStyle, Dialect, PostgreSqlDialect, Precedence};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
@@ -64,6 +64,9 @@ const READINGS: usize = 16;
 const READINGS_FREE: usize = 10_000;
 /// So many tokens looked at ahead count as one operand read.
 const LOOKED_AT: usize = 64;
+/// How many joins of a statement may nest without parentheses, and the stack that one more level needs.
+const NESTED_JOINS_MAX: usize = 100;
+const NESTED_JOIN_STACK: usize = 64 << 10;
 
 /// The dialect of one statement.
 #[derive(Debug)]
@@ -71,6 +74,8 @@ pub(super) struct QuorateDialect {
     postgresql: PostgreSqlDialect,
     /// How many more operands may be read.
     left: Cell<usize>,
+    /// The joins parsed so far.
+    joins: Cell<usize>,
     /// Why the reading was stopped, if that was for want of memory.
     pub(super) exhausted: Cell<Option<quorate_budget::Exhausted>>,
 }
@@ -79,7 +84,7 @@ impl QuorateDialect {
     /// For a statement of so many tokens.
     pub(super) fn new(tokens: usize) -> QuorateDialect {
         let left = Cell::new(tokens.saturating_mul(READINGS).saturating_add(READINGS_FREE));
-        QuorateDialect { postgresql: PostgreSqlDialect {}, left, exhausted: Cell::new(None) }
+        QuorateDialect { postgresql: PostgreSqlDialect {}, left, joins: Cell::new(0), exhausted: Cell::new(None) }
     }
 
     /// Looks behind the parentheses that open after so many further tokens. Reads no further than that.
@@ -126,6 +131,57 @@ impl Dialect for QuorateDialect {
 
     fn supports_named_fn_args_with_expr_name(&self) -> bool {
         false
+    }
+
+    /// PostgreSQL 15 has no `0x1F`.
+    fn supports_non_decimal_integer_literals(&self) -> bool {
+        false
+    }
+
+    /// COPY data arrives in protocol messages. Text after `COPY … FROM STDIN;` is more statements.
+    fn supports_copy_from_stdin_data(&self) -> bool {
+        false
+    }
+
+    /// `f(a AS b)` is valid only in XML functions, which we do not have.
+    fn supports_aliased_function_args(&self) -> bool {
+        false
+    }
+
+    /// False enables `a JOIN b JOIN c ON … ON …`. The library asks once for each join and then recurses without a
+    /// limit, so the form is switched off, and becomes a syntax error, before the stack can overflow.
+    fn supports_left_associative_joins_without_parens(&self) -> bool {
+        self.joins.set(self.joins.get() + 1);
+        self.joins.get() > NESTED_JOINS_MAX || stacker::remaining_stack().is_some_and(|left| left < NESTED_JOIN_STACK)
+    }
+
+    /// In `SELECT 1 FOR UPDATE` the library would take FOR for an alias.
+    fn is_column_alias(&self, keyword: &Keyword, parser: &mut Parser) -> bool {
+        *keyword != Keyword::FOR && self.postgresql.is_column_alias(keyword, parser)
+    }
+
+    fn is_table_alias(&self, keyword: &Keyword, parser: &mut Parser) -> bool {
+        self.postgresql.is_table_alias(keyword, parser)
+    }
+
+    fn supports_string_literal_column_alias(&self, explicit: bool) -> bool {
+        self.postgresql.supports_string_literal_column_alias(explicit)
+    }
+
+    fn supports_string_literal_table_alias(&self, explicit: bool) -> bool {
+        self.postgresql.supports_string_literal_table_alias(explicit)
+    }
+
+    fn is_interval_qualifier(&self, keyword: Keyword) -> bool {
+        self.postgresql.is_interval_qualifier(keyword)
+    }
+
+    fn is_custom_type_typed_string(&self, first: Keyword, qualified: bool) -> bool {
+        self.postgresql.is_custom_type_typed_string(first, qualified)
+    }
+
+    fn ordered_bind_placeholder_style(&self) -> Option<BindPlaceholderStyle> {
+        self.postgresql.ordered_bind_placeholder_style()
     }
 
     fn identifier_quote_style(&self, identifier: &str) -> Option<char> {
@@ -209,13 +265,8 @@ impl Dialect for QuorateDialect {
         Some(operand.map(|operand| Expr::UnaryOp { op, expr: Box::new(operand) }))
     }
 
-    /// The library takes all that follows `DISTINCT FROM` for its operand, AND and OR included, and a list behind IN that begins with a subquery
-    /// for that subquery. It knows no COLLATE behind a cast.
-    fn parse_infix(&self, parser: &mut Parser, expr: &Expr, precedence: u8) -> Option<Result<Expr, ParserError>> {
-        if parser.parse_keyword(Keyword::COLLATE) {
-            let collation = parser.parse_object_name(false);
-            return Some(collation.map(|collation| Expr::Collate { expr: Box::new(expr.clone()), collation }));
-        }
+    /// The library takes an IN list that begins with a subquery for that subquery.
+    fn parse_infix(&self, parser: &mut Parser, expr: &Expr, _: u8) -> Option<Result<Expr, ParserError>> {
         let negated = parser.peek_keyword(Keyword::NOT);
         let word = usize::from(negated);
         if matches!(&parser.peek_nth_token_ref(word).token, Token::Word(word) if word.keyword == Keyword::IN)
@@ -227,17 +278,10 @@ impl Dialect for QuorateDialect {
             let list = parser.parse_comma_separated(Parser::parse_expr);
             return Some(list.and_then(|list| {
                 parser.expect_token(&Token::RParen)?;
-                Ok(Expr::InList { expr: Box::new(expr.clone()), list, negated })
+                Ok(Expr::In { expr: Box::new(expr.clone()), target: InTarget::List(list), negated, global: false })
             }));
         }
-        let make = if parser.parse_keywords(&[Keyword::IS, Keyword::DISTINCT, Keyword::FROM]) {
-            Expr::IsDistinctFrom
-        } else if parser.parse_keywords(&[Keyword::IS, Keyword::NOT, Keyword::DISTINCT, Keyword::FROM]) {
-            Expr::IsNotDistinctFrom
-        } else {
-            return None;
-        };
-        Some(parser.parse_subexpr(precedence).map(|other| make(Box::new(expr.clone()), Box::new(other))))
+        None
     }
 
     fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
@@ -278,5 +322,48 @@ impl Dialect for QuorateDialect {
         supports_comma_separated_trim
         supports_xml_expressions
         supports_comment_optimizer_hint
+        supports_cte_materialization
+        supports_drop_group
+        supports_alter_user_as_alter_role
+        supports_create_group
+        supports_create_role_if_not_exists
+        supports_sql_option_without_value
+        supports_exclude_constraint
+        supports_tilde_like_match_operator
+        supports_comparison_in_between_low_bound
+        supports_named_fn_args_with_assignment_operator
+        supports_order_by_using_operator
+        supports_add_column_if_not_exists
+        supports_attach_partition_of
+        supports_detach_partition_of
+        supports_table_inheritance_markers
+        supports_column_generic_options
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queries_parse_as_in_the_plain_dialect() {
+        for text in [
+            "WITH w AS MATERIALIZED (SELECT 1), v AS NOT MATERIALIZED (SELECT 2) SELECT * FROM w, v",
+            "SELECT a ~~ 'x', a !~~* 'y', b BETWEEN 1 AND 2, c IS DISTINCT FROM d AND e",
+            "SELECT a::text COLLATE \"C\", TRIM(BOTH FROM a), name 'x', interval '1' day FROM ONLY t ORDER BY a USING >",
+            "SELECT * FROM a LEFT JOIN b JOIN c ON b.x = c.x ON a.x = b.x JOIN d start USING (x)",
+            "INSERT INTO t AS u (a) OVERRIDING SYSTEM VALUE VALUES ($1)",
+        ] {
+            let ours = Parser::parse_sql(&QuorateDialect::new(text.len()), text);
+            assert_eq!(ours.unwrap(), Parser::parse_sql(&PostgreSqlDialect {}, text).unwrap(), "{text}");
+        }
+    }
+
+    #[test]
+    fn joins_nested_without_parentheses_cannot_overflow_the_stack() {
+        let nested = |depth| format!("SELECT * FROM t{}{}", " JOIN t".repeat(depth), " ON true".repeat(depth));
+        assert!(crate::parse::parse(&nested(5)).is_ok());
+        assert!(crate::parse::parse(&nested(100_000)).is_err());
+        assert!(crate::parse::parse(&format!("SELECT * FROM t{}", " JOIN t ON true".repeat(500))).is_ok());
     }
 }

@@ -1,4 +1,4 @@
-//! The clauses of INSERT that the library does not know: OVERRIDING, and targets of ON CONFLICT with expressions and WHERE. Their tokens are taken out
+//! The clauses of INSERT that the library does not know: targets of ON CONFLICT with expressions and WHERE. Their tokens are taken out
 //! before it reads the rest. So are most rows of a long VALUES list, whose tree would take several times the memory of its tokens.
 
 use sqlparser::ast;
@@ -17,7 +17,6 @@ const LONG: usize = 20_000;
 #[derive(Clone, Debug)]
 pub struct Insert {
     pub syntax: ast::Insert,
-    pub overriding: Option<Overriding>,
     /// The keys and the predicate by which ON CONFLICT names unique indexes.
     pub arbiter: Option<IndexDefinition>,
     pub more_rows: MoreRows,
@@ -82,13 +81,6 @@ fn row(parser: &mut Parser<'_>) -> Result<Vec<ast::Expr>, ParserError> {
     Ok(values)
 }
 
-/// Whose values give way in identity columns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Overriding {
-    System,
-    User,
-}
-
 /// Where these words first stand outside all parentheses.
 fn find(tokens: &[TokenWithSpan], words: &[&str]) -> Option<usize> {
     let mut depth = 0;
@@ -104,12 +96,6 @@ impl Reader<'_> {
         let read = self.parser.index();
         let mut tokens = self.replace_tokens(Vec::new());
         tokens.drain(..read);
-        let overriding =
-            [("SYSTEM", Overriding::System), ("USER", Overriding::User)].into_iter().find_map(|(word, whose)| {
-                let at = find(&tokens, &["OVERRIDING", word, "VALUE"])?;
-                tokens.drain(at..at + 3);
-                Some(whose)
-            });
         let mut arbiter = None;
         if let Some(start) = find(&tokens, &["ON", "CONFLICT"]).map(|at| at + 2)
             && tokens.get(start).is_some_and(|token| token.token == Token::LParen)
@@ -137,6 +123,6 @@ impl Reader<'_> {
         }
         self.replace_tokens(tokens);
         let ast::Statement::Insert(syntax) = self.parser.parse_statement()? else { return self.unexpected() };
-        Ok(Statement::Insert(Box::new(Insert { syntax, overriding, arbiter, more_rows })))
+        Ok(Statement::Insert(Box::new(Insert { syntax, arbiter, more_rows })))
     }
 }

@@ -436,8 +436,7 @@ fn start_of(mut expr: &ast::Expr) -> Option<Location> {
             ast::Expr::UnaryOp { expr, .. }
             | ast::Expr::Cast { expr, .. }
             | ast::Expr::Between { expr, .. }
-            | ast::Expr::InList { expr, .. }
-            | ast::Expr::InSubquery { expr, .. }
+            | ast::Expr::In { expr, .. }
             | ast::Expr::Like { expr, .. }
             | ast::Expr::ILike { expr, .. }
             | ast::Expr::SimilarTo { expr, .. }

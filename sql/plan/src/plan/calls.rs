@@ -17,7 +17,7 @@ use crate::error::{Error, SqlState};
 use crate::functions::{
     BinaryOp, is_aggregate, resolve_aggregate, resolve_binary, resolve_function, subscript_function,
 };
-use crate::parse::fold;
+use crate::parse::{SortOrder, fold, sort_order};
 use crate::types::Type;
 use crate::value::Value;
 
@@ -70,7 +70,9 @@ impl Binder<'_> {
             }
             ast::Expr::Subquery(query) => self.scalar_subquery(query),
             ast::Expr::Exists { subquery, negated } => self.exists(subquery, *negated),
-            ast::Expr::InSubquery { expr, subquery, negated } => self.in_subquery(expr, subquery, *negated),
+            ast::Expr::In { expr, target: ast::InTarget::Subquery(subquery), negated, global: false } => {
+                self.in_subquery(expr, subquery, *negated)
+            }
             ast::Expr::Tuple(_) => Err(Error::unsupported("a row value here", "Name the columns one by one.")),
             ast::Expr::CompoundFieldAccess { root, access_chain } => {
                 if let Some((name, array)) = expanded(root, access_chain) {
@@ -412,9 +414,9 @@ impl Binder<'_> {
             };
             for key in keys {
                 let typed = self.expression(&key.expr)?;
-                let descending = key.options.asc == Some(false);
+                let SortOrder { descending, nulls_first } = sort_order(&key.options)?;
                 let Typed { expr, ty, .. } = self.settle(typed)?;
-                order_by.push((expr, ty, descending, key.options.nulls_first.unwrap_or(descending)));
+                order_by.push((expr, ty, descending, nulls_first));
             }
         }
         // As PostgreSQL has it, which finds what is distinct by sorting; what is put together in an order shows that one.

@@ -166,7 +166,7 @@ impl Printer<'_> {
                     (self.binary(expr, BinaryOp::GreaterEqual, low)?, self.binary(expr, BinaryOp::LessEqual, high)?);
                 (format!("{} AND {}", self.within(low, Rank::And), self.within(high, Rank::And)), Rank::And)
             }
-            (E::InList { expr, list, negated }, _) => self.among(expr, list, *negated)?,
+            (E::In { expr, target: ast::InTarget::List(list), negated, .. }, _) => self.among(expr, list, *negated)?,
             (
                 E::AnyOp { left, compare_op, right, .. } | E::AllOp { left, compare_op, right },
                 Expr::Quantified(any),

@@ -171,6 +171,9 @@ impl Binder<'_> {
                         ident.cloned().ok_or_else(|| Error::syntax(format!("syntax error at or near \"{name}\"")))
                     })
                     .collect::<Result<_, _>>()?,
+                JoinConstraint::UsingAlias(..) => {
+                    return Err(Error::unsupported("an alias after USING", "Leave the columns unqualified."));
+                }
                 JoinConstraint::Natural => self.common_names(&star, &right_star),
                 JoinConstraint::None => Vec::new(),
             };

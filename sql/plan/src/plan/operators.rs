@@ -64,12 +64,14 @@ impl Binder<'_> {
             ast::Expr::IsDistinctFrom(left, right) => self.distinct(left, right, false),
             ast::Expr::IsNotDistinctFrom(left, right) => self.distinct(left, right, true),
             ast::Expr::Between { expr, negated, low, high } => self.between(expr, *negated, low, high),
-            ast::Expr::InList { expr, list, negated } => self.in_list(expr, list, *negated),
+            ast::Expr::In { expr, target: ast::InTarget::List(list), negated, global: false } => {
+                self.in_list(expr, list, *negated)
+            }
             ast::Expr::Like { negated, any: false, expr, pattern, escape_char } => {
-                self.like(expr, pattern, escape_char.as_ref(), *negated, false)
+                self.like(expr, pattern, escape_char.as_deref(), *negated, false)
             }
             ast::Expr::ILike { negated, any: false, expr, pattern, escape_char } => {
-                self.like(expr, pattern, escape_char.as_ref(), *negated, true)
+                self.like(expr, pattern, escape_char.as_deref(), *negated, true)
             }
             ast::Expr::Like { negated, any: true, expr, pattern, escape_char: None } => {
                 self.quantified(expr, like_operator(false, *negated), pattern, false)
@@ -99,8 +101,11 @@ impl Binder<'_> {
                 Ok(Typed::new(self.coerce(operand, &target, CastContext::Explicit)?, target))
             }
             ast::Expr::TypedString(typed) => {
-                let target = data_type(&typed.data_type)?;
                 let literal = Typed { at: self.place_of_expr(expr), ..self.literal(&typed.value.value)? };
+                if let Some(function) = alias_type(&typed.data_type) {
+                    return self.call(function, vec![literal]);
+                }
+                let target = data_type(&typed.data_type)?;
                 Ok(Typed::new(self.coerce(literal, &target, CastContext::Explicit)?, target))
             }
             ast::Expr::Interval(interval) => self.interval(interval),
@@ -344,7 +349,7 @@ impl Binder<'_> {
         &mut self,
         text: &ast::Expr,
         pattern: &ast::Expr,
-        escape: Option<&ast::ValueWithSpan>,
+        escape: Option<&ast::Expr>,
         negated: bool,
         insensitive: bool,
     ) -> Result<Typed, Error> {
@@ -356,7 +361,8 @@ impl Binder<'_> {
         let (text, pattern) = (self.expression(text)?, self.expression(pattern)?);
         let op = binary_operator(like_operator(insensitive, negated))?;
         let Some(escape) = escape else { return self.binary(op, text, pattern) };
-        let Some(escape) = text_of(&escape.value) else {
+        let literal = if let ast::Expr::Value(escape) = escape { text_of(&escape.value) } else { None };
+        let Some(escape) = literal else {
             return Err(Error::unsupported("an ESCAPE that is no string literal", "Write the escape character out."));
         };
         let mut characters = escape.chars();

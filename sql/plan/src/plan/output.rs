@@ -11,7 +11,7 @@ use super::name_scope::Clause;
 use super::select::{SortKey, same};
 use crate::answer::Column;
 use crate::error::{Error, SqlState};
-use crate::parse::{column_name, fold};
+use crate::parse::{SortOrder, column_name, fold, sort_order};
 use crate::types::Type;
 
 /// The select list while it is being bound: the visible columns, then hidden sort keys.
@@ -147,8 +147,7 @@ impl Binder<'_> {
     pub(super) fn order_items(&mut self, query: &ast::Query, output: &mut Output) -> Result<Vec<SortKey>, Error> {
         let mut items = Vec::new();
         for key in order_expressions(query)? {
-            let descending = key.options.asc == Some(false);
-            let nulls_first = key.options.nulls_first.unwrap_or(descending);
+            let SortOrder { descending, nulls_first } = sort_order(&key.options)?;
             let place = match self.output_reference(&key.expr, &output.columns, &output.exprs, "ORDER BY")? {
                 Some(place) => place,
                 None => {

@@ -22,7 +22,7 @@ use super::volatile::refuse_acting;
 use crate::answer::Column;
 use crate::cast::{CastContext, common_type};
 use crate::error::{Error, SqlState};
-use crate::parse::refuse_clauses;
+use crate::parse::{SortOrder, refuse_clauses, sort_order};
 use crate::types::Type;
 use crate::value::Value;
 use crate::virtual_tables::VirtualTable;
@@ -159,14 +159,9 @@ impl Binder<'_> {
                 let plan = self.query(inner)?;
                 self.over_subquery(query, plan)
             }
-            // The library does not say where its name stands.
-            SetExpr::Table(_) if !self.positions.as_of().is_empty() => {
-                Err(Error::unsupported("TABLE in a statement with AS OF SYSTEM TIME", "Write SELECT * FROM."))
-            }
             SetExpr::Table(table) => {
-                let name = table.table_name.clone().unwrap_or_default();
-                let ident = |text: &String| ast::ObjectNamePart::Identifier(ast::Ident::new(text));
-                let parts = table.schema_name.iter().chain([&name]).map(ident).collect();
+                let parts = table.schema_name.iter().chain(&table.table_name).cloned();
+                let parts = parts.map(ast::ObjectNamePart::Identifier).collect();
                 let plan = self.whole_table(&ast::ObjectName(parts))?;
                 self.over_subquery(query, plan)
             }
@@ -445,8 +440,7 @@ impl Binder<'_> {
         let columns = inner.columns.clone();
         let mut keys = Vec::new();
         for key in order_expressions(query)? {
-            let descending = key.options.asc == Some(false);
-            let nulls_first = key.options.nulls_first.unwrap_or(descending);
+            let SortOrder { descending, nulls_first } = sort_order(&key.options)?;
             let own: Vec<Expr> = (0..columns.len()).map(Expr::Column).collect();
             let place = self.output_reference(&key.expr, &columns, &own, "ORDER BY")?.ok_or_else(|| {
                 let error =

@@ -11,7 +11,7 @@ use super::relational::{Frame, FrameBound, FrameUnit, WindowFunction};
 use crate::cast::{CastContext, common_type};
 use crate::error::{Error, SqlState};
 use crate::functions::is_aggregate;
-use crate::parse::fold;
+use crate::parse::{SortOrder, fold, sort_order};
 use crate::types::Type;
 use crate::value::Value;
 
@@ -113,10 +113,10 @@ impl Binder<'_> {
         }
         let mut order_by = Vec::with_capacity(spec.order_by.len());
         for key in &spec.order_by {
-            let descending = key.options.asc == Some(false);
+            let SortOrder { descending, nulls_first } = sort_order(&key.options)?;
             let typed = self.expression(&key.expr)?;
             let typed = self.settle(typed)?;
-            order_by.push((typed.expr, typed.ty, descending, key.options.nulls_first.unwrap_or(descending)));
+            order_by.push((typed.expr, typed.ty, descending, nulls_first));
         }
         let frame = self.frame(spec.window_frame.as_ref(), &order_by)?;
         Ok(WindowCall { function, arguments, filter, partition_by, order_by, frame, ty })

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use sqlparser::ast::{self, SetExpr};
+use sqlparser::ast::{self, InsertOverriding, SetExpr};
 
 use super::access::{Access, Path, conjuncts};
 use super::assignment::assigned_pairs;
@@ -26,7 +26,7 @@ use crate::error::{Error, SqlState};
 use crate::format::copy::CopyOptions;
 use crate::parse::ddl::Generated;
 use crate::parse::privileges::Privileges;
-use crate::parse::{Insert, MoreRows, Overriding, TableName, fold, parse_expression};
+use crate::parse::{Insert, MoreRows, TableName, fold, parse_expression};
 use crate::storage::RowLock;
 use crate::types::Type;
 use crate::virtual_tables::VirtualTable;
@@ -140,16 +140,14 @@ impl Binder<'_> {
     ///
     /// # Errors
     /// What is wrong with it.
-    pub fn insert(
-        &mut self,
-        Insert { syntax: insert, overriding, arbiter, more_rows }: &Insert,
-    ) -> Result<InsertPlan, Error> {
+    pub fn insert(&mut self, Insert { syntax: insert, arbiter, more_rows }: &Insert) -> Result<InsertPlan, Error> {
         let ast::TableObject::TableName(name) = &insert.table else {
             return Err(Error::unsupported("INSERT into anything but a table", ""));
         };
         let foreign = insert.or.is_some()
             || insert.ignore
             || insert.overwrite
+            || insert.by_name
             || insert.partitioned.is_some()
             || insert.replace_into
             || insert.output.is_some()
@@ -181,7 +179,9 @@ impl Binder<'_> {
         let source = match &insert.source {
             // DEFAULT VALUES.
             None => InsertSource::Rows(vec![self.defaults(&table, &[])?]),
-            Some(query) => self.insert_source(query, more_rows, &table, &columns, !named.is_empty(), *overriding)?,
+            Some(query) => {
+                self.insert_source(query, more_rows, &table, &columns, !named.is_empty(), insert.overriding)?
+            }
         };
         let reads_itself = self.reads(&table);
         let alias = insert.table_alias.as_ref().map(|alias| fold(&alias.alias));
@@ -202,7 +202,7 @@ impl Binder<'_> {
         value: Expr,
         table: &Table,
         position: usize,
-        overriding: Option<Overriding>,
+        overriding: Option<InsertOverriding>,
     ) -> Result<Expr, Error> {
         let column = &table.columns[position];
         let refusal =
@@ -212,7 +212,7 @@ impl Binder<'_> {
             (Some(Generated::IdentityAlways), None) => {
                 Err(refusal().with_hint("Use OVERRIDING SYSTEM VALUE to override."))
             }
-            (Some(_), Some(Overriding::User)) => self.default_of(table, position),
+            (Some(_), Some(InsertOverriding::User)) => self.default_of(table, position),
             _ => Ok(value),
         }
     }
@@ -241,7 +241,7 @@ impl Binder<'_> {
         table: &Arc<Table>,
         columns: &[usize],
         explicit: bool,
-        overriding: Option<Overriding>,
+        overriding: Option<InsertOverriding>,
     ) -> Result<InsertSource, Error> {
         let too_many = || Error::syntax("INSERT has more expressions than target columns");
         let too_few = || Error::syntax("INSERT has more target columns than expressions");
@@ -399,7 +399,12 @@ impl Binder<'_> {
                 return Err(Error::syntax("syntax error at or near \"FROM\""));
             }
         };
-        if update.or.is_some() || update.limit.is_some() || !update.order_by.is_empty() || update.output.is_some() {
+        if update.or.is_some()
+            || update.limit.is_some()
+            || !update.order_by.is_empty()
+            || update.output.is_some()
+            || update.on_cluster.is_some()
+        {
             return Err(Error::unsupported("this clause of UPDATE", ""));
         }
         let (table, relation) = self.target_relation(&update.table, "UPDATE")?;
@@ -450,7 +455,11 @@ impl Binder<'_> {
     /// # Errors
     /// What is wrong with it; 0A000 for USING.
     pub fn delete(&mut self, delete: &ast::Delete) -> Result<ChangePlan, Error> {
-        if !delete.tables.is_empty() || delete.limit.is_some() || !delete.order_by.is_empty() || delete.output.is_some()
+        if !delete.tables.is_empty()
+            || delete.limit.is_some()
+            || !delete.order_by.is_empty()
+            || delete.output.is_some()
+            || delete.on_cluster.is_some()
         {
             return Err(Error::unsupported("this clause of DELETE", ""));
         }

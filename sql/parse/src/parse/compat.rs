@@ -1,0 +1,144 @@
+//! Token rewrites for PostgreSQL syntax that `sqlparser` rejects.
+//!
+//! A rewrite keeps the meaning and the source positions of what it touches, and takes time linear in the statement.
+//! The test at the end fails once the library accepts a form: delete its rewrite then.
+
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan};
+
+use super::strings;
+
+/// Appends the next token of a statement, rewriting it or the tokens before it.
+pub(super) fn append(tokens: &mut Vec<TokenWithSpan>, mut token: TokenWithSpan) {
+    strings::settle(&mut token, tokens);
+    match keyword(&token) {
+        // We have no weaker row locks: FOR NO KEY UPDATE is FOR UPDATE, and FOR KEY SHARE is FOR SHARE.
+        Keyword::UPDATE if ends_with(tokens, &[Keyword::FOR, Keyword::NO, Keyword::KEY]) => {
+            tokens.truncate(tokens.len() - 2);
+        }
+        Keyword::SHARE if ends_with(tokens, &[Keyword::FOR, Keyword::KEY]) => tokens.truncate(tokens.len() - 1),
+        _ => {}
+    }
+    if token.token == Token::Comma && ends_with_locked_names(tokens) {
+        // The library takes one name after FOR UPDATE OF, so `a, b` becomes `a.b`. The binder splits it again.
+        token.token = Token::Period;
+    } else if let Some((operator, sign)) = split_sign(&token.token) {
+        let Span { start, end } = token.span;
+        let between = Location { column: end.column.saturating_sub(1), ..end };
+        tokens.push(TokenWithSpan::new(operator, Span::new(start, between)));
+        token = TokenWithSpan::new(sign, Span::new(between, end));
+    }
+    tokens.push(token);
+}
+
+/// Rewrites `FETCH FIRST count ROWS ONLY` as `LIMIT count`. The library accepts only a bare literal as the count, and
+/// no FETCH after FOR UPDATE.
+pub(super) fn fetch_as_limit(tokens: &mut Vec<TokenWithSpan>) {
+    // The FETCH clauses whose end is still to come, with their parenthesis depth.
+    let mut open: Vec<(usize, isize)> = Vec::new();
+    let (mut depth, mut dropped) = (0, false);
+    for at in 1..tokens.len() {
+        depth += isize::from(tokens[at].token == Token::LParen) - isize::from(tokens[at].token == Token::RParen);
+        match (keyword(&tokens[at - 1]), keyword(&tokens[at])) {
+            (Keyword::FETCH, Keyword::FIRST | Keyword::NEXT) => open.push((at - 1, depth)),
+            (Keyword::ROW | Keyword::ROWS, end @ (Keyword::ONLY | Keyword::WITH)) => {
+                let Some((fetch, _)) = open.pop_if(|(_, opened_at)| *opened_at == depth) else { continue };
+                // WITH TIES and PERCENT stay as they are, to be refused by name.
+                if end == Keyword::WITH || keyword(&tokens[at - 2]) == Keyword::PERCENT {
+                    continue;
+                }
+                let has_count = fetch + 2 < at - 1;
+                tokens[fetch].token = Token::make_keyword("LIMIT");
+                tokens[fetch + 1].token = if has_count { Token::EOF } else { Token::Number("1".to_owned(), false) };
+                (tokens[at - 1].token, tokens[at].token) = (Token::EOF, Token::EOF);
+                dropped = true;
+            }
+            _ => {}
+        }
+    }
+    if dropped {
+        tokens.retain(|token| token.token != Token::EOF);
+    }
+}
+
+fn keyword(token: &TokenWithSpan) -> Keyword {
+    match &token.token {
+        Token::Word(word) => word.keyword,
+        _ => Keyword::NoKeyword,
+    }
+}
+
+fn ends_with(tokens: &[TokenWithSpan], words: &[Keyword]) -> bool {
+    tokens.len() >= words.len() && tokens[tokens.len() - words.len()..].iter().map(keyword).eq(words.iter().copied())
+}
+
+/// Whether the tokens end with `FOR UPDATE OF` or `FOR SHARE OF` and a list of names.
+fn ends_with_locked_names(mut tokens: &[TokenWithSpan]) -> bool {
+    // Bounded, because this runs at every comma.
+    for _ in 0..64 {
+        let [before @ .., TokenWithSpan { token: Token::Word(_), .. }] = tokens else { return false };
+        match before {
+            [rest @ .., TokenWithSpan { token: Token::Period, .. }] => tokens = rest,
+            _ => {
+                return [Keyword::UPDATE, Keyword::SHARE]
+                    .iter()
+                    .any(|how| ends_with(before, &[Keyword::FOR, *how, Keyword::OF]));
+            }
+        }
+    }
+    false
+}
+
+/// Splits a token such as the `>-` of `a>-1` into its operator and the operand's sign. In PostgreSQL an operator can
+/// end in a sign only if it contains one of the characters listed here.
+fn split_sign(token: &Token) -> Option<(Token, Token)> {
+    let Token::CustomBinaryOperator(text) = token else { return None };
+    if text.contains(['~', '!', '@', '#', '%', '^', '&', '|', '`', '?']) {
+        return None;
+    }
+    let (operator, sign) = match text.strip_suffix('-') {
+        Some(operator) => (operator, Token::Minus),
+        None => (text.strip_suffix('+')?, Token::Plus),
+    };
+    let operator = match operator {
+        ">" => Token::Gt,
+        ">=" => Token::GtEq,
+        "<>" => Token::Neq,
+        "-" => Token::Minus,
+        "+" => Token::Plus,
+        "*" => Token::Mul,
+        "/" => Token::Div,
+        "<<" => Token::ShiftLeft,
+        ">>" => Token::ShiftRight,
+        _ => return None,
+    };
+    Some((operator, sign))
+}
+
+#[cfg(test)]
+mod tests {
+    use sqlparser::dialect::PostgreSqlDialect;
+    use sqlparser::parser::Parser;
+
+    use crate::parse::{Statement, parse};
+
+    #[test]
+    fn each_rewrite_is_right_and_still_needed() {
+        for (written, meant) in [
+            ("SELECT a FROM t FOR NO KEY UPDATE", "SELECT a FROM t FOR UPDATE"),
+            ("SELECT a FROM t FOR KEY SHARE", "SELECT a FROM t FOR SHARE"),
+            ("SELECT a FROM t, u FOR UPDATE OF t, u", "SELECT a FROM t, u FOR UPDATE OF t.u"),
+            ("SELECT a>-1", "SELECT a > -1"),
+            ("SELECT a FROM t FETCH FIRST (2) ROWS ONLY", "SELECT a FROM t LIMIT (2)"),
+            ("SELECT a FROM t OFFSET 1 ROW FETCH NEXT ($1) ROWS ONLY", "SELECT a FROM t LIMIT ($1) OFFSET 1 ROW"),
+            ("SELECT a FROM t FOR UPDATE FETCH FIRST ROW ONLY", "SELECT a FROM t LIMIT 1 FOR UPDATE"),
+            ("SELECT a FETCH FIRST (SELECT 2 FETCH NEXT ROW ONLY) ROWS ONLY", "SELECT a LIMIT (SELECT 2 LIMIT 1)"),
+        ] {
+            let Statement::Query(query) = &*parse(written).unwrap()[0].statement else { panic!("{written}") };
+            assert_eq!(query.to_string(), meant);
+            let plain = Parser::parse_sql(&PostgreSqlDialect {}, written).map(|statements| statements[0].to_string());
+            let is_understood = plain.is_ok_and(|plain| plain == meant || plain == written);
+            assert!(!is_understood, "the library now accepts this, so its rewrite can go: {written}");
+        }
+    }
+}
