@@ -42,7 +42,7 @@
 57014 [slow reader] SELECT repeat('x', 100000) FROM generate_series(1, 100000000000)
 -- Texts of statements
 53200 SELECT 1 IN (⟨7000000×1,⟩1)
-53200 INSERT INTO greedy VALUES ⟨1000000×(1,''),⟩(1,'')
+53200 INSERT INTO greedy VALUES ⟨1500000×(1+1,''),⟩(1,'')
 53200 ⟨400000×SELECT 1;⟩
 -- Disk
 53100 SELECT repeat(md5(g::text), 30) FROM generate_series(1, 100000000000) g ORDER BY -g

@@ -23,6 +23,7 @@ pub mod ddl;
 mod dialect;
 mod index;
 mod insert;
+pub mod long_list;
 pub mod privileges;
 mod refuse;
 pub mod roles;
@@ -38,7 +39,7 @@ use std::sync::Arc;
 use quorate_budget::Kept;
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
+use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
 
 pub use as_of::AsOf;
 pub use clause::{SortOrder, refuse_clauses, sort_order};
@@ -48,7 +49,6 @@ pub use copy::{Copy, CopyRelation};
 pub use data_type::data_type;
 pub use ddl::Ddl;
 pub use insert::Insert;
-pub use insert::MoreRows;
 pub use roles::{RoleStatement, Verifier};
 pub use source::Source;
 pub use statement::{Declare, Explain, Fetch, SetScope, SetValue, Statement, TableName, TransactionModes};
@@ -60,6 +60,8 @@ use crate::error::{Error, SqlState};
 const END_OF_INPUT: &str = "syntax error at end of input";
 /// How deep parentheses and subqueries may be nested.
 const MAX_NESTING: usize = 150;
+/// The location of a text's first character.
+const START: Location = Location { line: 1, column: 1 };
 
 /// Maps the parser's line and column to a character position, and says at which positions a statement reads the past.
 #[derive(Debug)]
@@ -125,7 +127,7 @@ pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
     let text = strings::join_lines(text)?;
     let mut cutter = source::Cutter::new(&text);
     let positions = Arc::new(Positions::new(&text));
-    let tokens = tokens(&text, &positions)?;
+    let tokens = long_list::tokens(&text, &positions)?;
     let mut statements = Vec::new();
     let mut piece = Vec::with_capacity(tokens.iter().take_while(|token| token.token != Token::SemiColon).count());
     for token in tokens {
@@ -157,24 +159,31 @@ pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
         .collect()
 }
 
-/// The tokens of a text that mean something.
-fn tokens(text: &str, positions: &Positions) -> Result<Vec<TokenWithSpan>, Error> {
+/// Tokenizes a text that begins at `start`, and drops whitespace and comments.
+fn tokenize(text: &str, start: Location, positions: &Positions) -> Result<Vec<TokenWithSpan>, Error> {
     let mut tokens = Vec::new();
     let is_long = text.len() * size_of::<TokenWithSpan>() > quorate_budget::SMALL;
     if is_long {
-        // The library cannot be stopped half way.
+        // The tokenizer cannot be interrupted, so its memory is checked in advance.
         let most = strings::tokens_at_most(text);
         quorate_budget::admit(most * size_of::<TokenWithSpan>())?;
         tokens.reserve_exact(most);
     }
+    let shift = |Location { line, column }| match line {
+        1 => Location { line: start.line, column: start.column + column - 1 },
+        _ => Location { line: start.line + line - 1, column },
+    };
     Tokenizer::new(&QuorateDialect::new(0), text).tokenize_with_location_into_buf(&mut tokens).map_err(|error| {
         let refusal = Error::syntax(error.message);
-        match positions.at(error.location) {
+        match positions.at(shift(error.location)) {
             Some(position) => refusal.at(position),
             None => refusal,
         }
     })?;
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_) | Token::EOF));
+    if start != START {
+        tokens.iter_mut().for_each(|token| token.span = Span::new(shift(token.span.start), shift(token.span.end)));
+    }
     if is_long {
         tokens.shrink_to_fit();
         quorate_budget::admit(size_of_val(&tokens[..]))?;
@@ -232,14 +241,19 @@ impl From<Error> for Stop {
     }
 }
 
+/// Makes tokens fit for the library: rewrites what it rejects, and refuses what would exhaust its stack or time.
+fn prepare(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
+    compat::fetch_as_limit(tokens);
+    check::refuse_long_chains(tokens)?;
+    check::refuse_repeated_reading(tokens)
+}
+
 /// Reads one statement's tokens. Used by the grammar's own files through [`statement`].
 fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Result<(Statement, Vec<AsOf>), Error> {
     if let Some(refusal) = refuse::by_first_words(&tokens) {
         return Err(at(refusal, tokens.first(), positions));
     }
-    compat::fetch_as_limit(&mut tokens);
-    check::refuse_long_chains(&tokens)?;
-    check::refuse_repeated_reading(&tokens)?;
+    prepare(&mut tokens)?;
     let as_of = as_of::take(&mut tokens, positions)?;
     if let Some(word) = check::misplaced_word(&tokens) {
         return Err(unexpected(word, positions));

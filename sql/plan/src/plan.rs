@@ -24,6 +24,7 @@ pub mod select;
 pub mod series;
 pub mod target;
 pub mod upsert;
+pub mod values;
 pub mod write;
 
 mod assignment;

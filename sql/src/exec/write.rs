@@ -102,9 +102,10 @@ pub async fn insert(plan: &InsertPlan, run: &Run, transaction: &mut dyn Transact
     let at_once = if upserter.is_some() { BATCH_ROWS } else { 1 };
     match &plan.source {
         InsertSource::Rows(rows) => {
-            for rows in rows.chunks(at_once) {
-                let rows = rows.iter().map(|row| evaluate(row, run, &[])).collect::<Result<_, _>>()?;
-                changes.insert(rows, &mut upserter, transaction).await?;
+            for first in (0..rows.count()).step_by(at_once) {
+                let batch = first..rows.count().min(first + at_once);
+                let batch = batch.map(|row| evaluate(rows.row(row), run, &[])).collect::<Result<_, _>>()?;
+                changes.insert(batch, &mut upserter, transaction).await?;
             }
         }
         InsertSource::Query(query, whole) => {
@@ -241,7 +242,11 @@ async fn change_found(
     Ok(())
 }
 
-pub(super) fn evaluate(expressions: &[Expr], run: &Run, row: &[Value]) -> Result<Row, Error> {
+pub(super) fn evaluate<'e>(
+    expressions: impl IntoIterator<Item = &'e Expr>,
+    run: &Run,
+    row: &[Value],
+) -> Result<Row, Error> {
     let scope = run.scope();
-    expressions.iter().map(|expr| expr.eval(&scope, row)).collect()
+    expressions.into_iter().map(|expr| expr.eval(&scope, row)).collect()
 }

@@ -170,7 +170,7 @@ async fn an_insert_of_very_many_values_has_room_and_is_read_like_a_short_one() {
     for rest in [", (0, 1 +, '', 0)", ", (0, 1)", ", (0, 'x', '', 0)", ", (0, a, '', 0)", ", ()", ", (0", ", 0", " ON"]
     {
         let mut refusals = Vec::new();
-        for sql in [insert(2, rest), insert(5000, rest)] {
+        for sql in [insert(2, rest), insert(10_000, rest)] {
             let error = session.client().await.unwrap().batch_execute(&sql).await.unwrap_err();
             let error = error.as_db_error().unwrap();
             let before_the_end = error.position().map(|position| match position {
@@ -196,9 +196,55 @@ async fn an_insert_of_very_many_values_has_room_and_is_read_like_a_short_one() {
     let backfill = "UPDATE t SET c = length(u.b) + t.a FROM t u WHERE t.id = u.id - 100000 AND u.id < 0";
     session.batch(backfill).await.unwrap();
     assert_eq!(session.number("SELECT count(*) FROM t WHERE c = 307").await.unwrap(), 80_000);
-    session.batch("TRUNCATE t").await.unwrap();
-    session.batch(&insert(200_000, "")).await.unwrap();
-    assert_eq!(session.number("SELECT sum(a) FROM t").await.unwrap(), 200_000);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_lists_give_the_answers_of_short_ones() {
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+    let mut session = grid.session(1);
+    let table = "CREATE TABLE t (id smallint PRIMARY KEY, v varchar(3), c char(3), at timestamptz, n int)";
+    let rows = "INSERT INTO t VALUES (1, 'a', 'a', '2024-01-01', 1), (2, 'b', 'b', '2024-01-02', NULL)";
+    session.batch(&format!("{table}; {rows}")).await.unwrap();
+    // `…` stands for the filler, once or very many times.
+    for (query, filler) in [
+        ("SELECT id FROM t WHERE id IN (0, …2, …0)", "70000, "),
+        ("SELECT id, id NOT IN (0, …2, …NULL), n IN (0, …1.0, …0) FROM t", "70000, "),
+        ("SELECT id FROM t WHERE v IN ('', …'a', …'') AND c IN ('', …'a ', …'')", "'abcd', "),
+        ("SELECT id FROM t WHERE at IN (NULL, …'2024-01-02', …NULL)", "'2020-01-01', "),
+        ("SELECT id FROM t WHERE id IN (0, …n, …(SELECT 2), …0)", "70000, "),
+        ("SELECT id FROM t WHERE (id, v) IN ((0, ''), …(2, 'b'), …(0, ''))", "(1, 'z'), "),
+        ("SELECT id FROM t WHERE id = ANY (ARRAY[0, …n, …0])", "70000, "),
+        ("SELECT id, w FROM t JOIN (VALUES (0, ''), …(2.0, 'x'), …(0, '')) v (k, w) ON k = id", "(9, 'z'), "),
+        ("WITH w AS (SELECT 5 k) SELECT max(k) FROM (VALUES (0), …((SELECT k FROM w)), …(0)) v (k) ", "(1 + 1), "),
+    ] {
+        let query = format!("SELECT * FROM ({query}) q ORDER BY 1");
+        let short = session.rows(&query.replace('…', filler)).await.unwrap();
+        let long = session.rows(&query.replace('…', &filler.repeat(10_000))).await.unwrap();
+        assert!(!short.is_empty() && long == short, "{query}: {long:?}, not {short:?}");
+    }
+    grid.finish().await;
+}
+
+/// Release 496a7fb accepted these with default settings.
+#[tokio::test(flavor = "multi_thread")]
+async fn lists_of_many_megabytes_fit_in_the_default_memory_limit() {
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+    let mut session = grid.session(1);
+    let list = |count: i64, item: fn(i64) -> String| Vec::from_iter((0..count).map(item)).join(", ");
+    session.batch("CREATE TABLE t (id int PRIMARY KEY, a int, b int, c int, d int DEFAULT 7)").await.unwrap();
+
+    let rows = list(250_000, |id| format!("({id}, 1, {}, 0)", id % 100));
+    session.batch(&format!("INSERT INTO t VALUES {rows}")).await.unwrap();
+    assert_eq!(session.number("SELECT sum(a + d) FROM t").await.unwrap(), 250_000 * 8);
+
+    let rows = list(400_000, |id| format!("({id}, 2, 0, 0)"));
+    let sum = format!("SELECT sum(a) FROM (VALUES {rows}) v (id, a, b, c)");
+    assert_eq!(session.number(&sum).await.unwrap(), 800_000);
+
+    let even = list(1_500_000, |half| (2 * half).to_string());
+    assert_eq!(session.number(&format!("SELECT cardinality(ARRAY[{even}])")).await.unwrap(), 1_500_000);
+    assert_eq!(session.number(&format!("SELECT count(*) FROM t WHERE b IN ({even})")).await.unwrap(), 125_000);
     grid.finish().await;
 }
 

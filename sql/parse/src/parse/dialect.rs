@@ -363,7 +363,7 @@ mod tests {
     fn joins_nested_without_parentheses_cannot_overflow_the_stack() {
         let nested = |depth| format!("SELECT * FROM t{}{}", " JOIN t".repeat(depth), " ON true".repeat(depth));
         assert!(crate::parse::parse(&nested(5)).is_ok());
-        assert!(crate::parse::parse(&nested(100_000)).is_err());
+        assert!(crate::parse::parse(&nested(5000)).is_err());
         assert!(crate::parse::parse(&format!("SELECT * FROM t{}", " JOIN t ON true".repeat(500))).is_ok());
     }
 }

@@ -25,6 +25,7 @@ pub struct Source {
 
 fn is_constant(token: &Token) -> bool {
     super::strings::text_of(token).is_some()
+        || matches!(token, Token::Placeholder(text) if super::long_list::is_chunk(text))
         || matches!(
             token,
             Token::Number(..)

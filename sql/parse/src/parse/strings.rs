@@ -9,6 +9,7 @@
 //! `E'x'`. So all are of that kind, but for the one place where a field's name may be a string.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
@@ -54,6 +55,15 @@ pub(super) fn join_lines(text: &str) -> Result<Cow<'_, str>, Error> {
 pub(super) fn tokens_at_most(text: &str) -> usize {
     let scanner = Scanner::through(text);
     scanner.steps + 2 * scanner.gaps.len() + 1
+}
+
+/// The byte ranges of the words, constants and punctuation of a text, without allocating tokens.
+pub(super) fn lexemes(text: &str) -> impl Iterator<Item = Range<usize>> {
+    let mut scanner = Scanner::new(text);
+    std::iter::from_fn(move || scanner.step()).filter(|range| {
+        !matches!(text.as_bytes()[range.clone()], [b'-', b'-', ..] | [b'/', b'*', ..])
+            && !is_blank(text.as_bytes()[range.start])
+    })
 }
 
 /// What is to be made of a token that follows `before` in its statement.
@@ -136,38 +146,44 @@ fn is_of_word(byte: u8) -> bool {
 }
 
 impl Scanner<'_> {
+    fn new(text: &str) -> Scanner<'_> {
+        Scanner { bytes: text.as_bytes(), at: 0, gaps: Vec::new(), nul: None, steps: 0 }
+    }
+
     fn through(text: &str) -> Scanner<'_> {
-        let mut scanner = Scanner { bytes: text.as_bytes(), at: 0, gaps: Vec::new(), nul: None, steps: 0 };
-        scanner.run();
+        let mut scanner = Scanner::new(text);
+        while scanner.step().is_some() {}
         scanner
     }
 
-    fn run(&mut self) {
-        while let Some(&byte) = self.bytes.get(self.at) {
-            self.steps += 1;
-            let rest = &self.bytes[self.at..];
-            match byte {
-                b'\'' => self.constant(Backslash::Nothing),
-                b'"' => self.skip_behind(1, b"\""),
-                b'$' => self.dollars(),
-                b'0'..=b'9' => self.at += rest.iter().take_while(|byte| byte.is_ascii_digit()).count(),
-                _ if rest.starts_with(b"--") => self.at = self.line_end(self.at),
-                _ if rest.starts_with(b"/*") => self.comment(),
-                _ if begins_word(byte) => {
-                    let length = rest.iter().take_while(|byte| is_of_word(**byte)).count();
-                    let (word, behind) = rest.split_at(length);
-                    self.at += length;
-                    if behind.starts_with(b"'") {
-                        let escapes = word.eq_ignore_ascii_case(b"e");
-                        self.constant(if escapes { Backslash::Escapes } else { Backslash::Nothing });
-                    } else if behind.starts_with(b"&'") && word.eq_ignore_ascii_case(b"u") {
-                        self.at += 1;
-                        self.constant(Backslash::Numbers);
-                    }
+    /// Advances over one word, constant, comment or other byte, and returns its range.
+    fn step(&mut self) -> Option<Range<usize>> {
+        let start = self.at;
+        let byte = *self.bytes.get(start)?;
+        self.steps += 1;
+        let rest = &self.bytes[self.at..];
+        match byte {
+            b'\'' => self.constant(Backslash::Nothing),
+            b'"' => self.skip_behind(1, b"\""),
+            b'$' => self.dollars(),
+            b'0'..=b'9' => self.at += rest.iter().take_while(|byte| byte.is_ascii_digit()).count(),
+            _ if rest.starts_with(b"--") => self.at = self.line_end(self.at),
+            _ if rest.starts_with(b"/*") => self.comment(),
+            _ if begins_word(byte) => {
+                let length = rest.iter().take_while(|byte| is_of_word(**byte)).count();
+                let (word, behind) = rest.split_at(length);
+                self.at += length;
+                if behind.starts_with(b"'") {
+                    let escapes = word.eq_ignore_ascii_case(b"e");
+                    self.constant(if escapes { Backslash::Escapes } else { Backslash::Nothing });
+                } else if behind.starts_with(b"&'") && word.eq_ignore_ascii_case(b"u") {
+                    self.at += 1;
+                    self.constant(Backslash::Numbers);
                 }
-                _ => self.at += 1,
             }
+            _ => self.at += 1,
         }
+        Some(start..self.at.min(self.bytes.len()))
     }
 
     /// Goes behind the next `end`, which is looked for from so many bytes on.

@@ -403,7 +403,7 @@ impl Lines {
                 ));
             }
             match &plan.source {
-                InsertSource::Rows(rows) => out.line(&format!("Values: {} rows", rows.len())),
+                InsertSource::Rows(rows) => out.line(&format!("Values: {} rows", rows.count())),
                 InsertSource::Query(query, _) => out.select(query),
             }
         });

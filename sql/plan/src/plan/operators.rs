@@ -5,10 +5,11 @@ use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 use super::binder::{Binder, Typed};
 use super::expression::{Comparison, Expr, Quantified, Special};
 use super::literals::{number, or_empty, text_of};
+use super::values::{constant_array, distinct_runs};
 use crate::cast::{CastContext, common_type, resolve_cast};
 use crate::error::{Error, SqlState};
 use crate::functions::{BinaryOp, UnaryOp, resolve_binary, resolve_unary};
-use crate::parse::data_type;
+use crate::parse::{data_type, long_list};
 use crate::types::Type;
 use crate::value::{Array, Value};
 
@@ -281,7 +282,22 @@ impl Binder<'_> {
             return self.row_in_list(left, list, negated);
         }
         let mut operand = self.expression(operand)?;
-        let mut values = list.iter().map(|value| self.expression(value)).collect::<Result<Vec<_>, _>>()?;
+        let mut values = self.list_items(list)?;
+        // A long list of constants becomes `= ANY (array)`, which takes far less memory and is searched by hash.
+        if long_list::is_long(list)
+            && let Ok(ty) = common_type("IN", &distinct_runs([&operand].into_iter().chain(&values).map(|v| &v.ty)))
+            && ty.element().is_none()
+        {
+            let ty = ty.base();
+            let converted = values.into_iter().map(|value| self.coerce(value, &ty, CastContext::Implicit));
+            match constant_array(&ty, converted.collect::<Result<_, _>>()?) {
+                Ok(array) => {
+                    let array = Typed::new(array, Type::Array(Box::new(ty)));
+                    return self.quantified_over(BinaryOp::Equal, operand, array, false, negated);
+                }
+                Err(converted) => values = converted.into_iter().map(|value| Typed::new(value, ty.clone())).collect(),
+            }
+        }
         if matches!(operand.ty, Type::Unknown) {
             let types: Vec<Type> = values.iter().map(|value| value.ty.clone()).collect();
             let ty = common_type("IN", &types)?;
@@ -335,8 +351,9 @@ impl Binder<'_> {
 
     fn row_in_list(&mut self, left: &[ast::Expr], list: &[ast::Expr], negated: bool) -> Result<Typed, Error> {
         let mut parts = Vec::with_capacity(list.len());
-        for row in list {
-            let ast::Expr::Tuple(right) = unnested(row) else {
+        for row in long_list::items(list) {
+            let row = row?;
+            let ast::Expr::Tuple(right) = unnested(&row) else {
                 return Err(Error::syntax("unequal number of entries in row expressions"));
             };
             parts.push(self.row_comparison(BinaryOp::Equal, left, right)?.expr);
@@ -496,7 +513,7 @@ impl Binder<'_> {
     }
 
     fn array(&mut self, array: &ast::Array) -> Result<Typed, Error> {
-        let values = array.elem.iter().map(|value| self.expression(value)).collect::<Result<Vec<_>, _>>()?;
+        let values = self.list_items(&array.elem)?;
         if values.is_empty() {
             return Err(Error::new(SqlState::INDETERMINATE_DATATYPE, "cannot determine type of empty array")
                 .with_hint("Explicitly cast to the desired type, for example ARRAY[]::integer[]."));
@@ -505,7 +522,9 @@ impl Binder<'_> {
         if matches!(element, Type::Array(_)) {
             return Err(Error::unsupported("an array of arrays", ""));
         }
-        Ok(Typed::new(Expr::Array(element.clone(), values), Type::Array(Box::new(element))))
+        let folded = if long_list::is_long(&array.elem) { constant_array(&element, values) } else { Err(values) };
+        let array = folded.unwrap_or_else(|values| Expr::Array(element.clone(), values));
+        Ok(Typed::new(array, Type::Array(Box::new(element))))
     }
 }
 

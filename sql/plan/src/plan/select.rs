@@ -8,7 +8,7 @@ use std::sync::Arc;
 use sqlparser::ast::{self, SetExpr};
 
 use super::access::{Access, conjuncts};
-use super::binder::{Binder, Typed};
+use super::binder::Binder;
 use super::choice::Order;
 use super::expression::Expr;
 use super::level::{AggregateCall, Level};
@@ -20,7 +20,7 @@ use super::series::SeriesPlan;
 use super::stages::Stages;
 use super::volatile::refuse_acting;
 use crate::answer::Column;
-use crate::cast::{CastContext, common_type};
+use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
 use crate::parse::{SortOrder, refuse_clauses, sort_order};
 use crate::types::Type;
@@ -403,33 +403,6 @@ impl Binder<'_> {
             offset: None,
         };
         self.over_subquery(query, plan)
-    }
-
-    /// The rows of VALUES, each column converted to its common type.
-    fn value_rows(&mut self, values: &ast::Values) -> Result<(Vec<Vec<Expr>>, Vec<Type>), Error> {
-        let width = values.rows.first().map_or(0, |row| row.content.len());
-        let mut bound: Vec<Vec<Typed>> = Vec::with_capacity(values.rows.len());
-        for row in &values.rows {
-            if row.content.len() != width {
-                return Err(Error::syntax("VALUES lists must all be the same length"));
-            }
-            bound.push(row.content.iter().map(|value| self.expression(value)).collect::<Result<_, _>>()?);
-        }
-        let mut types = Vec::with_capacity(width);
-        for column in 0..width {
-            let all: Vec<Type> = bound.iter().map(|row| row[column].ty.clone()).collect();
-            types.push(common_type("VALUES", &all)?);
-        }
-        let mut rows = Vec::with_capacity(bound.len());
-        for row in bound {
-            let converted = row
-                .into_iter()
-                .zip(&types)
-                .map(|(value, ty)| self.coerce(value, ty, CastContext::Implicit))
-                .collect::<Result<_, _>>()?;
-            rows.push(converted);
-        }
-        Ok((rows, types))
     }
 
     /// Adds the outer ORDER BY and LIMIT to a plan whose output has none of its own in use.

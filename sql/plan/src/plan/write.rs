@@ -19,6 +19,7 @@ use super::relational::Node;
 use super::select::{SelectPlan, Source, conjunction, null};
 use super::target::Target;
 use super::upsert::Upsert;
+use super::values::{InsertRows, too_few_values, too_many_values};
 use crate::answer::Column;
 use crate::cast::CastContext;
 use crate::catalog::Table;
@@ -26,7 +27,7 @@ use crate::error::{Error, SqlState};
 use crate::format::copy::CopyOptions;
 use crate::parse::ddl::Generated;
 use crate::parse::privileges::Privileges;
-use crate::parse::{Insert, MoreRows, TableName, fold, parse_expression};
+use crate::parse::{Insert, TableName, fold, parse_expression};
 use crate::storage::RowLock;
 use crate::types::Type;
 use crate::virtual_tables::VirtualTable;
@@ -58,8 +59,8 @@ pub struct InsertPlan {
 /// Rows to insert.
 #[derive(Clone, Debug)]
 pub enum InsertSource {
-    /// VALUES: whole rows, in the table's order.
-    Rows(Vec<Vec<Expr>>),
+    /// VALUES or DEFAULT VALUES.
+    Rows(InsertRows),
     /// A query, and over its output the whole rows.
     Query(Box<SelectPlan>, Vec<Expr>),
 }
@@ -140,7 +141,7 @@ impl Binder<'_> {
     ///
     /// # Errors
     /// What is wrong with it.
-    pub fn insert(&mut self, Insert { syntax: insert, arbiter, more_rows }: &Insert) -> Result<InsertPlan, Error> {
+    pub fn insert(&mut self, Insert { syntax: insert, arbiter }: &Insert) -> Result<InsertPlan, Error> {
         let ast::TableObject::TableName(name) = &insert.table else {
             return Err(Error::unsupported("INSERT into anything but a table", ""));
         };
@@ -178,10 +179,8 @@ impl Binder<'_> {
         self.need_columns(&table, Privileges::INSERT, &[]);
         let source = match &insert.source {
             // DEFAULT VALUES.
-            None => InsertSource::Rows(vec![self.defaults(&table, &[])?]),
-            Some(query) => {
-                self.insert_source(query, more_rows, &table, &columns, !named.is_empty(), insert.overriding)?
-            }
+            None => InsertSource::Rows(InsertRows::of_defaults(self.defaults(&table, &[])?)),
+            Some(query) => self.insert_source(query, &table, &columns, !named.is_empty(), insert.overriding)?,
         };
         let reads_itself = self.reads(&table);
         let alias = insert.table_alias.as_ref().map(|alias| fold(&alias.alias));
@@ -197,7 +196,7 @@ impl Binder<'_> {
     }
 
     /// What INSERT puts into a column for which it has a `value`.
-    fn inserted(
+    pub(super) fn inserted(
         &mut self,
         value: Expr,
         table: &Table,
@@ -237,47 +236,16 @@ impl Binder<'_> {
     fn insert_source(
         &mut self,
         query: &ast::Query,
-        more_rows: &MoreRows,
         table: &Arc<Table>,
         columns: &[usize],
         explicit: bool,
         overriding: Option<InsertOverriding>,
     ) -> Result<InsertSource, Error> {
-        let too_many = || Error::syntax("INSERT has more expressions than target columns");
-        let too_few = || Error::syntax("INSERT has more target columns than expressions");
         let plain =
             query.order_by.is_none() && query.limit_clause.is_none() && query.fetch.is_none() && query.with.is_none();
         if let (SetExpr::Values(values), true) = (&*query.body, plain) {
-            self.level = Level::new(None, Clause::Values);
-            let mut rows = Vec::with_capacity(values.rows.len());
-            let width = values.rows.first().map_or(0, |row| row.content.len());
-            let first_rows = values.rows.iter().map(|row| Ok(Cow::Borrowed(&row.content[..])));
-            for row in first_rows.chain(more_rows.trees().map(|row| row.map(Cow::Owned))) {
-                let row = row?;
-                if row.len() != width {
-                    return Err(Error::syntax("VALUES lists must all be the same length"));
-                }
-                if row.len() > columns.len() {
-                    return Err(self.locate(too_many(), &row[columns.len()]));
-                }
-                // Without a list of columns, those left over get their defaults.
-                if explicit && row.len() < columns.len() {
-                    return Err(too_few());
-                }
-                let given = &columns[..row.len()];
-                let mut whole = self.defaults(table, given)?;
-                for (value, column) in row.iter().zip(given) {
-                    let target = &table.columns[*column];
-                    whole[*column] = if is_default(value) {
-                        self.default_of(table, *column)?
-                    } else {
-                        let value = self.assigned(value, &target.name, &target.ty)?;
-                        self.inserted(value, table, *column, overriding)?
-                    };
-                }
-                rows.push(whole);
-            }
-            self.need_columns(table, Privileges::INSERT, &columns[..width]);
+            let rows = self.insert_rows(values, table, columns, explicit, overriding)?;
+            self.need_columns(table, Privileges::INSERT, &columns[..rows.width]);
             return Ok(InsertSource::Rows(rows));
         }
         if let SetExpr::Select(select) = &*query.body {
@@ -285,11 +253,11 @@ impl Binder<'_> {
         }
         let plan = self.query(query)?;
         if plan.columns.len() > columns.len() {
-            return Err(too_many());
+            return Err(too_many_values());
         }
         self.need_columns(table, Privileges::INSERT, &columns[..plan.columns.len()]);
         if explicit && plan.columns.len() < columns.len() {
-            return Err(too_few());
+            return Err(too_few_values());
         }
         let given = &columns[..plan.columns.len()];
         let mut whole = self.defaults(table, given)?;
@@ -311,7 +279,7 @@ impl Binder<'_> {
     }
 
     /// A whole row of defaults, NULL for the columns in `given`.
-    fn defaults(&mut self, table: &Arc<Table>, given: &[usize]) -> Result<Vec<Expr>, Error> {
+    pub(super) fn defaults(&mut self, table: &Arc<Table>, given: &[usize]) -> Result<Vec<Expr>, Error> {
         (0..table.columns.len())
             .map(|column| if given.contains(&column) { Ok(null()) } else { self.default_of(table, column) })
             .collect()
@@ -637,7 +605,7 @@ fn generated_always(column: &crate::catalog::Column, message: String) -> Error {
 }
 
 /// DEFAULT where a value may stand; the library reads the word as a name.
-fn is_default(value: &ast::Expr) -> bool {
+pub(super) fn is_default(value: &ast::Expr) -> bool {
     matches!(value, ast::Expr::Identifier(ident) if ident.quote_style.is_none() && ident.value.eq_ignore_ascii_case("default"))
 }
 

@@ -1,0 +1,189 @@
+//! Binding of lists that can have millions of entries: VALUES, and the items of IN and ARRAY.
+//!
+//! Lists are read through [`long_list`], one chunk of syntax at a time. A bound list takes memory only for the values
+//! that the statement gives.
+
+use std::sync::Arc;
+
+use sqlparser::ast::{self, InsertOverriding};
+
+use super::binder::{Binder, Typed};
+use super::expression::Expr;
+use super::level::Level;
+use super::name_scope::Clause;
+use super::write::is_default;
+use crate::cast::{CastContext, common_type};
+use crate::catalog::Table;
+use crate::error::Error;
+use crate::parse::long_list;
+use crate::types::Type;
+use crate::value::{Array, Value};
+
+/// The rows of `INSERT … VALUES`. The defaults of omitted columns are held once, not once for each row.
+#[derive(Clone, Debug)]
+pub struct InsertRows {
+    /// One entry for each column of the table.
+    columns: Vec<ColumnSource>,
+    /// The given values, row after row, `width` in each.
+    values: Vec<Expr>,
+    pub(super) width: usize,
+    count: usize,
+}
+
+#[derive(Clone, Debug)]
+enum ColumnSource {
+    /// The value at this ordinal of the row.
+    Given(usize),
+    Default(Expr),
+}
+
+impl InsertRows {
+    /// The one row of DEFAULT VALUES.
+    pub(super) fn of_defaults(defaults: Vec<Expr>) -> InsertRows {
+        let columns = defaults.into_iter().map(ColumnSource::Default).collect();
+        InsertRows { columns, values: Vec::new(), width: 0, count: 1 }
+    }
+
+    /// The number of rows.
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// The expressions of one whole row, in the table's column order.
+    pub fn row(&self, row: usize) -> impl Iterator<Item = &Expr> {
+        self.columns.iter().map(move |column| match column {
+            ColumnSource::Given(ordinal) => &self.values[row * self.width + ordinal],
+            ColumnSource::Default(default) => default,
+        })
+    }
+}
+
+pub(super) fn too_many_values() -> Error {
+    Error::syntax("INSERT has more expressions than target columns")
+}
+
+pub(super) fn too_few_values() -> Error {
+    Error::syntax("INSERT has more target columns than expressions")
+}
+
+fn uneven_rows() -> Error {
+    Error::syntax("VALUES lists must all be the same length")
+}
+
+fn width_of(values: &ast::Values) -> usize {
+    values.rows.first().map_or(0, |row| row.content.len())
+}
+
+/// Appends to a list that may fill most of the session's memory, where doubling its capacity would not fit.
+fn push<T>(list: &mut Vec<T>, item: T) -> Result<(), Error> {
+    if list.len() == list.capacity() && size_of_val(&list[..]) > quorate_budget::SMALL {
+        let more = list.len() / 4;
+        quorate_budget::admit(more * size_of::<T>())?;
+        list.reserve_exact(more);
+    }
+    list.push(item);
+    Ok(())
+}
+
+/// The array of `elements` as one constant, or the elements back if one of them is not constant.
+pub(super) fn constant_array(element: &Type, elements: Vec<Expr>) -> Result<Expr, Vec<Expr>> {
+    let constant = |expr: &Expr| if let Expr::Constant(value) = expr { Some(value.clone()) } else { None };
+    match elements.iter().map(constant).collect() {
+        Some(values) => Ok(Expr::Constant(Value::Array(Arc::new(Array::new(element.clone(), values))))),
+        None => Err(elements),
+    }
+}
+
+impl Binder<'_> {
+    /// Binds the VALUES list of an INSERT into `columns`. `explicit`: the statement names those columns.
+    pub(super) fn insert_rows(
+        &mut self,
+        list: &ast::Values,
+        table: &Arc<Table>,
+        columns: &[usize],
+        explicit: bool,
+        overriding: Option<InsertOverriding>,
+    ) -> Result<InsertRows, Error> {
+        self.level = Level::new(None, Clause::Values);
+        let width = width_of(list);
+        let Some(given) = columns.get(..width) else {
+            return Err(self.locate(too_many_values(), &list.rows[0].content[columns.len()]));
+        };
+        // Without a column list, the remaining columns get their defaults.
+        if explicit && width < columns.len() {
+            return Err(too_few_values());
+        }
+        let mut rows = InsertRows { width, count: 0, ..InsertRows::of_defaults(self.defaults(table, given)?) };
+        for (ordinal, column) in given.iter().enumerate() {
+            rows.columns[*column] = ColumnSource::Given(ordinal);
+        }
+        rows.values.reserve(width);
+        for row in long_list::rows(list) {
+            let row = row?;
+            if row.len() != width {
+                return Err(uneven_rows());
+            }
+            for (value, column) in row.iter().zip(given) {
+                let target = &table.columns[*column];
+                let value = if is_default(value) {
+                    self.default_of(table, *column)?
+                } else {
+                    let value = self.assigned(value, &target.name, &target.ty)?;
+                    self.inserted(value, table, *column, overriding)?
+                };
+                push(&mut rows.values, value)?;
+            }
+            rows.count += 1;
+        }
+        Ok(rows)
+    }
+
+    /// Binds the VALUES list of a query, and converts each column to its common type.
+    pub(super) fn value_rows(&mut self, list: &ast::Values) -> Result<(Vec<Vec<Expr>>, Vec<Type>), Error> {
+        let width = width_of(list);
+        let mut bound: Vec<Vec<Typed>> = Vec::new();
+        for row in long_list::rows(list) {
+            let row = row?;
+            if row.len() != width {
+                return Err(uneven_rows());
+            }
+            let mut values = Vec::with_capacity(width);
+            for value in row.iter() {
+                values.push(self.expression(value)?);
+            }
+            push(&mut bound, values)?;
+        }
+        let mut types = Vec::with_capacity(width);
+        for column in 0..width {
+            types.push(common_type("VALUES", &distinct_runs(bound.iter().map(|row| &row[column].ty)))?);
+        }
+        let convert = |row: Vec<Typed>| {
+            let mut converted = Vec::with_capacity(width);
+            for (value, ty) in row.into_iter().zip(&types) {
+                converted.push(self.coerce(value, ty, CastContext::Implicit)?);
+            }
+            Ok(converted)
+        };
+        Ok((bound.into_iter().map(convert).collect::<Result<_, Error>>()?, types))
+    }
+
+    /// Binds the items of an IN or ARRAY list.
+    pub(super) fn list_items(&mut self, list: &[ast::Expr]) -> Result<Vec<Typed>, Error> {
+        let mut bound = Vec::with_capacity(list.len());
+        for item in long_list::items(list) {
+            push(&mut bound, self.expression(&*item?)?)?;
+        }
+        Ok(bound)
+    }
+}
+
+/// The types without immediate repetitions, which cannot change their common type.
+pub(super) fn distinct_runs<'a>(types: impl Iterator<Item = &'a Type>) -> Vec<Type> {
+    let mut runs: Vec<Type> = Vec::new();
+    for ty in types {
+        if runs.last() != Some(ty) {
+            runs.push(ty.clone());
+        }
+    }
+    runs
+}
