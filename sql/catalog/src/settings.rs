@@ -549,7 +549,7 @@ impl Values {
             }
             "TimeZone" => {
                 self.format.set_time_zone(value)?;
-                Ok(value.to_owned())
+                Ok(self.format.time_zone.name().to_owned())
             }
             _ => {
                 self.format.set_bytea_output(value)?;

@@ -17,6 +17,7 @@ mod date_make;
 mod date_parts;
 mod dates;
 mod hashes;
+mod json;
 mod math;
 mod numeric_format;
 mod operators;
@@ -308,6 +309,18 @@ pub fn subscript_function(array: Type, element: Type) -> FunctionSig {
         volatility: Volatility::Immutable,
         strict: true,
         body: Body::Code(arrays::subscript),
+    }
+}
+
+/// The rounding of a cast to `interval(p)`, which takes the interval and p. `Type::Interval` carries no precision.
+pub fn interval_rounding_function() -> FunctionSig {
+    FunctionSig {
+        name: "interval".to_owned(),
+        arguments: vec![Type::Interval, Type::Int32],
+        result: Type::Interval,
+        volatility: Volatility::Immutable,
+        strict: true,
+        body: Body::Code(dates::round_interval),
     }
 }
 

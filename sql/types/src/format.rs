@@ -12,12 +12,14 @@ mod date_output;
 mod float;
 mod interval_input;
 mod text;
+mod type_name;
 
 pub use binary::{decode_binary, encode_binary};
-pub use date_input::{parse_date, parse_time, parse_timestamp, parse_timestamptz};
+pub use date_input::{parse_date, parse_time, parse_timestamp, parse_timestamptz, parse_zone_offset};
 pub use float::{write_float4, write_float8};
 pub use interval_input::{IntervalFields, parse_interval, parse_interval_fields};
 pub use text::{decode_text, encode_text, to_text};
+pub use type_name::parse_type_name;
 
 pub use text::{parse_escaped, parse_hex, parse_value, undefined_relation};
 

@@ -5,6 +5,7 @@
 //!
 //! Modules are layers: each uses only the groups declared above its own. `tests/tests/tidy.rs` checks that.
 
+pub mod corrections;
 pub mod error;
 pub mod keywords;
 

@@ -7,6 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
 
 /// Digits that `numeric` keeps exactly; a result that needs more is 22003.
@@ -392,6 +393,14 @@ impl fmt::Display for Type {
 }
 
 impl Type {
+    /// The name that `regtype` prints: without a modifier, and `character` for `bpchar`.
+    pub fn regtype_name(&self) -> String {
+        if !Correction::TypeNames.is_active() {
+            return self.to_string();
+        }
+        self.element().map_or_else(|| self.plain_name(), |element| format!("{}[]", element.plain_name()))
+    }
+
     /// The name as it appears in error messages, without modifier: `character varying`, `character`.
     pub fn plain_name(&self) -> String {
         match self {

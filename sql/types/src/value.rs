@@ -17,6 +17,7 @@ mod numeric;
 mod numeric_math;
 mod time_zone;
 mod wire;
+mod zone_abbreviations;
 
 use std::sync::Arc;
 
@@ -35,7 +36,6 @@ pub use time_zone::TimeZone;
 pub(crate) use compare::canonical_bits;
 pub use datetime::is_infinite;
 pub use fit::{coerce_length, fit, pad};
-pub(crate) use time_zone::abbreviation_offset;
 
 use crate::error::Error;
 

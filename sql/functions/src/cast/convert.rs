@@ -79,7 +79,9 @@ fn text_of(context: &dyn EvalContext, value: &Value, from: &Type) -> String {
         (Value::Bool(value), _) => value.to_string(),
         (Value::Oid(0), Type::Regclass | Type::Regtype) => "-".to_owned(),
         (Value::Oid(oid), Type::Regclass) => context.relation_name(*oid).unwrap_or_else(|| oid.to_string()),
-        (Value::Oid(oid), Type::Regtype) => Type::from_oid(*oid).map_or_else(|| oid.to_string(), |ty| ty.to_string()),
+        (Value::Oid(oid), Type::Regtype) => {
+            Type::from_oid(*oid).map_or_else(|| oid.to_string(), |ty| ty.regtype_name())
+        }
         _ => to_text(value, context.format()),
     }
 }

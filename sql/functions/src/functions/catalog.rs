@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::catalog::{PUBLIC, Table, definition, oids};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
+use crate::format::parse_type_name;
 use crate::functions::listed;
 use crate::functions::procedure::Procedure;
 use crate::types::Type;
@@ -212,10 +213,15 @@ pub(super) fn bare_name(_: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(Value::text(name.strip_prefix("pg_catalog.").unwrap_or(name)))
 }
 
-/// `to_regtype(name)`: NULL where the cast would fail.
+/// `to_regtype(name)`: NULL for a type that does not exist. Bad syntax is an error, as in PostgreSQL.
 pub(super) fn to_type(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    let name = a[0].as_str().unwrap_or("").trim().to_lowercase();
-    Ok(Type::from_name(&name, &[]).map_or(Value::Null, |ty| Value::Oid(ty.oid())))
+    match parse_type_name(a[0].as_str().unwrap_or("")) {
+        Ok(ty) => Ok(Value::Oid(ty.oid())),
+        Err(error) if [SqlState::UNDEFINED_OBJECT, SqlState::INVALID_SCHEMA_NAME].contains(&error.code) => {
+            Ok(Value::Null)
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// `pg_char_to_encoding(name)`

@@ -2,10 +2,11 @@
 
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
+use crate::format::parse_zone_offset;
 use crate::functions::dates::named_zone;
 use crate::value::{
-    TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, UNIX_EPOCH_DAYS, USECS_PER_SEC, Value, check_date, check_timestamp,
-    days_from_civil, days_in_month, mismatch, timestamp_from_parts,
+    TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, TimeZone, UNIX_EPOCH_DAYS, USECS_PER_SEC, Value, check_date,
+    check_timestamp, days_from_civil, days_in_month, mismatch, timestamp_from_parts,
 };
 
 type Result<T> = std::result::Result<T, Error>;
@@ -70,10 +71,20 @@ pub(super) fn make_timestamptz(context: Context<'_>, arguments: &[Value]) -> Res
         return Err(Error::internal("make_timestamp"));
     };
     let zone = match arguments.get(6) {
-        Some(name) => named_zone(name.as_str().unwrap_or(""))?,
+        Some(name) => zone_or_offset(name.as_str().unwrap_or(""))?,
         None => context.format().time_zone.clone(),
     };
     check_timestamp(Some(zone.to_utc(local))).map(Value::TimestampTz)
+}
+
+/// Unlike in `AT TIME ZONE`, a number is an ISO 8601 offset here: `+02:00` is east of Greenwich.
+fn zone_or_offset(text: &str) -> Result<TimeZone> {
+    if text.starts_with(|first: char| first.is_ascii_digit()) {
+        let message = format!("invalid input syntax for type numeric time zone: \"{text}\"");
+        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+            .with_hint("Numeric time zones must have \"-\" or \"+\" as first character."));
+    }
+    parse_zone_offset(text)?.map_or_else(|| named_zone(text), |offset| Ok(TimeZone::fixed(offset)))
 }
 
 /// `to_timestamp(double precision)`: seconds since 1970.

@@ -287,7 +287,8 @@ pub(super) fn date_trunc_zone(_: Context<'_>, arguments: &[Value]) -> Result<Val
     match &arguments[1] {
         Value::TimestampTz(micros) if is_infinite(*micros) => Ok(arguments[1].clone()),
         Value::TimestampTz(utc) => {
-            truncate_zoned(arguments[0].as_str().unwrap_or(""), *utc, &named_zone(arguments[2].as_str().unwrap_or(""))?)
+            let zone = named_zone(arguments[2].as_str().unwrap_or(""))?.into_calendar_zone();
+            truncate_zoned(arguments[0].as_str().unwrap_or(""), *utc, &zone)
         }
         other => Err(mismatch("timestamptz", other)),
     }

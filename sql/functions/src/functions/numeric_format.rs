@@ -1,375 +1,231 @@
 //! `to_char` and `to_number` for numbers: the patterns `9 0 . , D G S MI PL SG PR L FM EEEE V TH RN` and quoted text.
 
+mod pattern;
+
+use bigdecimal::{BigDecimal, RoundingMode};
+
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
+use crate::functions::arithmetic::as_numeric;
 use crate::value::{Numeric, Value, mismatch};
+use pattern::{Anchor, Part, Pattern};
 
 type Result<T> = std::result::Result<T, Error>;
 type Context<'a> = &'a dyn EvalContext;
 
-#[derive(Clone, Debug, PartialEq)]
-enum Part {
-    /// `9`
-    Digit,
-    /// `0`
-    Zero,
-    /// `.` and `D`
-    Point,
-    /// `,` and `G`
-    Group,
-    /// `S`: a sign where it stands
-    Sign,
-    /// `MI`: a minus or a blank
-    Minus,
-    /// `PL`: a plus or a blank
-    Plus,
-    /// `SG`: a sign always
-    SignHere,
-    /// `L`: the currency's sign, which the C locale does not have
-    Currency,
-    /// `TH`, `th`
-    Ordinal(bool),
-    /// `V`
-    Shift,
-    /// Anything else, as it is
-    Literal(String),
-}
-
-#[derive(Default)]
-struct Pattern {
-    parts: Vec<Part>,
-    fill: bool,
-    angle: bool,
-    scientific: bool,
-    /// `RN`: capitals or not
-    roman: Option<bool>,
-}
-
-impl Pattern {
-    fn parse(text: &str) -> Result<Pattern> {
-        let mut pattern = Pattern { fill: true, ..Pattern::default() };
-        let mut rest = text;
-        let mut literal = String::new();
-        while !rest.is_empty() {
-            let upper = rest.get(..2).unwrap_or(rest).to_ascii_uppercase();
-            let (part, length) = match upper.as_str() {
-                "FM" => {
-                    pattern.fill = false;
-                    (None, 2)
-                }
-                "PR" => {
-                    pattern.angle = true;
-                    (None, 2)
-                }
-                "RN" => {
-                    pattern.roman = Some(rest.starts_with('R'));
-                    (None, 2)
-                }
-                "EE" if rest.get(..4).is_some_and(|four| four.eq_ignore_ascii_case("EEEE")) => {
-                    pattern.scientific = true;
-                    (None, 4)
-                }
-                "MI" => (Some(Part::Minus), 2),
-                "PL" => (Some(Part::Plus), 2),
-                "SG" => (Some(Part::SignHere), 2),
-                "TH" => (Some(Part::Ordinal(rest.starts_with('T'))), 2),
-                _ => match rest.as_bytes()[0] {
-                    b'9' => (Some(Part::Digit), 1),
-                    b'0' => (Some(Part::Zero), 1),
-                    b'.' | b'D' | b'd' => (Some(Part::Point), 1),
-                    b',' | b'G' | b'g' => (Some(Part::Group), 1),
-                    b'S' | b's' => (Some(Part::Sign), 1),
-                    b'L' | b'l' => (Some(Part::Currency), 1),
-                    b'V' | b'v' => (Some(Part::Shift), 1),
-                    b'"' => {
-                        let end = rest[1..].find('"').map_or(rest.len(), |at| at + 2);
-                        literal.push_str(rest[1..end].trim_end_matches('"'));
-                        (None, end)
-                    }
-                    _ => {
-                        let c = rest.chars().next().expect("the rest is not empty");
-                        literal.push(c);
-                        rest = &rest[c.len_utf8()..];
-                        continue;
-                    }
-                },
-            };
-            if !literal.is_empty() {
-                pattern.parts.push(Part::Literal(std::mem::take(&mut literal)));
-            }
-            pattern.parts.extend(part);
-            rest = &rest[length..];
-        }
-        if !literal.is_empty() {
-            pattern.parts.push(Part::Literal(literal));
-        }
-        if pattern.parts.iter().filter(|part| **part == Part::Point).count() > 1 {
-            return Err(Error::syntax("multiple decimal points"));
-        }
-        Ok(pattern)
-    }
-
-    /// Digits before and after the point.
-    fn digits(&self) -> (usize, usize) {
-        let point =
-            self.parts.iter().position(|part| matches!(part, Part::Point | Part::Shift)).unwrap_or(self.parts.len());
-        let count = |parts: &[Part]| parts.iter().filter(|part| matches!(part, Part::Digit | Part::Zero)).count();
-        (count(&self.parts[..point]), count(&self.parts[point..]))
-    }
-}
-
 /// `to_char(number, pattern)`
 pub(super) fn to_char(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    let pattern = Pattern::parse(a[1].as_str().ok_or_else(|| mismatch("text", &a[1]))?)?;
+    let mut pattern = Pattern::parse(a[1].as_str().ok_or_else(|| mismatch("text", &a[1]))?)?;
+    let float = match &a[0] {
+        Value::Float4(value) => Some((f64::from(*value), f32::DIGITS)),
+        Value::Float8(value) => Some((*value, f64::DIGITS)),
+        _ => None,
+    };
     if pattern.scientific {
-        let number = match &a[0] {
-            Value::Float4(value) => Numeric::from_f32(*value)?,
-            Value::Float8(value) => Numeric::from_f64(*value)?,
-            other => crate::functions::arithmetic::as_numeric(other)?,
-        };
-        return scientific(&number, &pattern).map(Value::text);
+        return Ok(Value::text(match (float, &a[0]) {
+            (Some((value, _)), _) => scientific_float(value, &pattern),
+            (None, Value::Int32(value)) => scientific_float(f64::from(*value), &pattern),
+            (None, other) => scientific(&as_numeric(other)?, &pattern)?,
+        }));
     }
-    let shown = match &a[0] {
-        Value::Float4(value) => rounded_float(f64::from(*value), f32::DIGITS, &pattern)?,
-        Value::Float8(value) => rounded_float(*value, f64::DIGITS, &pattern)?,
-        other => {
-            let number = crate::functions::arithmetic::as_numeric(other)?;
-            Shown { number, digits: pattern.digits().1, below_zero: false }
-        }
+    let text = match (pattern.roman_upper_case, float) {
+        (Some(upper_case), Some((value, _))) => roman(value.round_ties_even() as i64, upper_case),
+        (Some(upper_case), None) => roman(as_numeric(&a[0])?.to_i64().unwrap_or(0), upper_case),
+        (None, Some((value, significant))) => float_text(value, significant as usize, &mut pattern),
+        (None, None) => numeric_text(&as_numeric(&a[0])?, &pattern),
     };
-    Ok(Value::text(match pattern.roman {
-        Some(capitals) => roman(&shown.number, pattern.fill, capitals),
-        None => write(&shown, &pattern)?,
-    }))
+    Writer::new(&pattern, &text).write().map(Value::text)
 }
 
-/// What is to be written by a pattern.
-struct Shown {
-    number: Numeric,
-    /// So many of the pattern's digits after the point.
-    digits: usize,
-    /// Whether it has a minus even if nothing but zeros is left of it.
-    below_zero: bool,
-}
-
-/// A floating point number with the digits after the point that the pattern shows of it: rounded as C's printf does it, the exact value to the
-/// nearest and halves to even digits, and with no more digits in all than the type is good for.
-fn rounded_float(value: f64, good: u32, pattern: &Pattern) -> Result<Shown> {
-    let fraction_places = pattern.digits().1;
-    if !value.is_finite() {
-        return Ok(Shown { number: Numeric::from_f64(value)?, digits: fraction_places, below_zero: false });
+/// The number, shifted by `V` and rounded to the pattern's digits. The pattern may have more than a `numeric` holds.
+fn numeric_text(number: &Numeric, pattern: &Pattern) -> String {
+    if !number.is_finite() {
+        return number.to_string();
     }
-    let shifted = pattern.parts.contains(&Part::Shift);
-    let power = if shifted { 10f64.powi(fraction_places as i32) } else { 1.0 };
-    let whole_digits = format!("{:.0}", value.abs()).len();
-    let left = if shifted || pattern.roman.is_some() { 0 } else { (good as usize).saturating_sub(whole_digits) };
-    let places = fraction_places.min(left);
-    // More digits than a numeric has are more than any pattern shows.
-    let beyond = if value < 0.0 { Numeric::NEG_INFINITY } else { Numeric::INFINITY };
-    let number = Numeric::parse(&format!("{:.places$}", value * power)).unwrap_or(beyond);
-    let below_zero = value.is_sign_negative();
-    if shifted {
-        let number = number.div(&Numeric::from(10i32).power(&Numeric::from(fraction_places as i64))?)?;
-        return Ok(Shown { number, digits: fraction_places, below_zero });
+    let scale = i64::from(number.scale()) - pattern.shift.unwrap_or(0) as i64;
+    let places = pattern.fraction_digits;
+    // Zeros beyond the number's own digits are added as text, which is cheaper than multiplying.
+    let kept = scale.min(places as i64);
+    let exact = BigDecimal::new(number.coefficient().into(), scale);
+    let (rounded, _) = exact.with_scale_round(kept, RoundingMode::HalfUp).into_bigint_and_exponent();
+    let mut digits = rounded.magnitude().to_string();
+    let is_zero = digits == "0";
+    if !is_zero {
+        digits.push_str(&"0".repeat((places as i64 - kept) as usize));
     }
-    Ok(Shown { number, digits: places, below_zero })
+    digits.insert_str(0, &"0".repeat((places + 1).saturating_sub(digits.len())));
+    if places > 0 {
+        digits.insert(digits.len() - places, '.');
+    }
+    if number.signum() < 0 && !is_zero { format!("-{digits}") } else { digits }
 }
 
-fn write(shown: &Shown, pattern: &Pattern) -> Result<String> {
-    let (number, digits) = (&shown.number, shown.digits);
-    let (whole_places, fraction_places) = pattern.digits();
-    let shifted = pattern.parts.contains(&Part::Shift);
-    let rounded = if shifted {
-        number.mul(&Numeric::from(10i32).power(&Numeric::from(fraction_places as i64))?)?.round(0)?
-    } else {
-        number.round(digits as i32)?
+/// The same for a float, whose exact value is rounded, halves to even. The pattern loses the digits after the point
+/// that are beyond the type's `significant` ones.
+fn float_text(value: f64, significant: usize, pattern: &mut Pattern) -> String {
+    let value = value * 10f64.powf(pattern.shift.unwrap_or(0) as f64);
+    let text = |value: f64, places: usize| match value {
+        f64::INFINITY => "Infinity".to_owned(),
+        f64::NEG_INFINITY => "-Infinity".to_owned(),
+        _ => format!("{value:.places$}"),
     };
-    let text = rounded.abs().to_string();
-    let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
-    let mut writer = Writer::new(pattern, whole, fraction, whole_places, fraction_places);
-    writer.fraction_digits = digits;
-    writer.negative = rounded.signum() < 0 || shown.below_zero;
-    writer.overflow |= !number.is_finite();
-    for part in &pattern.parts {
-        writer.part(part);
-    }
-    Ok(writer.finish())
+    pattern.fraction_digits = pattern.fraction_digits.min(significant.saturating_sub(text(value.abs(), 0).len()));
+    text(value, pattern.fraction_digits)
 }
 
-/// A number being written by a pattern, part by part.
+/// Writes a number's text through a pattern. Each digit and the point of the pattern is one position.
 struct Writer<'a> {
     pattern: &'a Pattern,
-    negative: bool,
-    /// More digits than places: every digit is shown as `#`.
-    overflow: bool,
-    /// Digits before the point, and how many places of the pattern there are for them.
-    whole: &'a str,
-    places: usize,
-    /// Which place comes next, and from which on zeros are shown instead of blanks.
-    place: usize,
-    first_zero: Option<usize>,
-    fraction: std::str::Chars<'a>,
-    fraction_places: usize,
-    /// How many of these places are written.
-    fraction_digits: usize,
-    /// Digits after the point written so far, and how many are to be.
-    fraction_at: usize,
-    shown_fraction: usize,
-    after_point: bool,
-    shifted: bool,
-    /// The sign goes before the first digit, and has not been written.
-    sign_due: bool,
+    is_negative: bool,
+    /// Without its sign; all `#` if the pattern has too few digits.
+    number: String,
+    /// Positions before the number's first digit.
+    padding: usize,
+    /// In fill mode, the index in `number` after which zeros are left out.
+    last_shown: Option<usize>,
+    /// A sign, or a blank in its place, is still to be written before the first digit.
+    sign_pending: bool,
+    /// A closing bracket or a trailing sign follows this many positions.
+    end: usize,
+    /// The next position of the pattern, and the next index in `number`.
+    position: usize,
+    index: usize,
+    /// The last position showed a digit, so a group separator is shown too.
+    after_digit: bool,
     out: String,
 }
 
 impl<'a> Writer<'a> {
-    fn new(
-        pattern: &'a Pattern,
-        whole: &'a str,
-        fraction: &'a str,
-        whole_places: usize,
-        fraction_places: usize,
-    ) -> Self {
-        let shifted = pattern.parts.contains(&Part::Shift);
-        let places = whole_places + if shifted { fraction_places } else { 0 };
-        // Without filling, zeros at the end of the fraction go, down to the last 0 of the pattern.
-        let shown_fraction = if pattern.fill {
-            fraction_places
+    fn new(pattern: &'a Pattern, text: &str) -> Writer<'a> {
+        let (is_negative, number) = text.strip_prefix('-').map_or((false, text), |number| (true, number));
+        let (places, length) = (pattern.all_whole_digits(), number.find('.').unwrap_or(number.len()));
+        let number = if length > places && pattern.roman_upper_case.is_none() {
+            format!("{}.{}", "#".repeat(places), "#".repeat(pattern.fraction_digits))
         } else {
-            fraction.trim_end_matches('0').len().max(last_zero_after_point(pattern))
+            number.to_owned()
         };
-        // A zero before the point is not shown, unless nothing else would be.
-        let hidden_zero = whole == "0" && places > 0 && fraction_places > 0 && !shifted && shown_fraction > 0;
-        let whole = if hidden_zero { "" } else { whole };
-        let digits = pattern.parts.iter().filter(|part| matches!(part, Part::Digit | Part::Zero | Part::Point));
-        let first_zero = digits.clone().position(|part| *part == Part::Zero).filter(|at| *at < places);
-        let is_digit = |part: &Part| matches!(part, Part::Digit | Part::Zero);
-        let sign = pattern.parts.iter().position(|part| *part == Part::Sign);
-        let leading = sign.is_some() && sign < pattern.parts.iter().position(is_digit);
-        let placed = pattern.parts.iter().any(|part| matches!(part, Part::Sign | Part::Minus | Part::SignHere));
+        let padding = places.saturating_sub(length);
+        let last_shown = (pattern.fill_mode && pattern.has_point && number.contains('.')).then(|| {
+            let demanded = pattern.zeros_end.saturating_sub(padding).min(number.len() - 1);
+            demanded.max(number.trim_end_matches('0').len() - 1)
+        });
+        let sign_pending = !pattern.has_minus && (is_negative || !pattern.omits_plus());
+        let positions = places + pattern.fraction_digits + usize::from(pattern.has_point);
+        let end = positions.saturating_sub(usize::from(!sign_pending && padding == 0));
+        let (position, index, after_digit, out) = (0, 0, false, String::new());
         Writer {
             pattern,
-            negative: false,
-            overflow: whole.len() > places,
-            whole,
-            places,
-            place: 0,
-            first_zero,
-            fraction: fraction.chars(),
-            fraction_places,
-            fraction_digits: fraction_places,
-            fraction_at: 0,
-            shown_fraction,
-            after_point: false,
-            shifted,
-            sign_due: leading || !placed,
-            out: String::new(),
+            is_negative,
+            number,
+            padding,
+            last_shown,
+            sign_pending,
+            end,
+            position,
+            index,
+            after_digit,
+            out,
         }
     }
 
-    /// Pushes `shown`, or a blank in its place if the pattern fills up.
-    fn push_or_blank(&mut self, shown: Option<char>) {
-        match shown {
-            Some(c) => self.out.push(c),
-            None if self.pattern.fill => self.out.push(' '),
-            None => {}
-        }
-    }
-
-    /// The sign, if it goes before what comes next.
-    fn push_sign(&mut self) {
-        if !std::mem::take(&mut self.sign_due) {
-            return;
-        }
-        let plus = if self.pattern.parts.contains(&Part::Sign) { Some('+') } else { None };
-        match (self.negative, self.pattern.angle) {
-            (true, true) => self.out.push('<'),
-            (true, false) => self.out.push('-'),
-            (false, _) => self.push_or_blank(plus),
-        }
-    }
-
-    fn part(&mut self, part: &Part) {
-        match part {
-            Part::Digit | Part::Zero if self.after_point && !self.shifted => self.fraction_digit(),
-            Part::Digit | Part::Zero => self.whole_digit(),
-            Part::Point => {
-                self.after_point = true;
-                self.push_sign();
-                // A number of so many digits that none is left for the fraction has no point either.
-                if self.overflow || self.fraction_digits > 0 || self.fraction_places == 0 {
-                    self.out.push('.');
+    fn write(mut self) -> Result<String> {
+        let pattern = self.pattern;
+        let is_roman = pattern.roman_upper_case.is_some();
+        for part in &pattern.parts {
+            match part {
+                Part::Digit | Part::Zero | Part::Point if is_roman => {}
+                Part::Digit | Part::Zero | Part::Point => {
+                    // As in PostgreSQL, the output ends at a position for which the number has no character.
+                    if !self.write_position(part) {
+                        break;
+                    }
                 }
-            }
-            Part::Group => {
-                let missing = self.places.saturating_sub(self.whole.len());
-                let zeros = self.first_zero.is_some_and(|zero| self.place > zero);
-                let begun = self.overflow || self.place > missing || zeros;
-                self.push_or_blank(begun.then_some(','));
-            }
-            Part::Sign if self.sign_due || self.place == 0 => {}
-            Part::Sign | Part::SignHere => self.out.push(if self.negative { '-' } else { '+' }),
-            Part::Minus => self.push_or_blank(self.negative.then_some('-')),
-            Part::Plus => self.push_or_blank((!self.negative).then_some('+')),
-            Part::Currency => self.out.push(' '),
-            Part::Ordinal(capitals) => {
-                if !self.negative && !self.overflow && self.fraction_places == 0 {
-                    let ending = ordinal(self.whole);
-                    self.out.push_str(&if *capitals { ending.to_uppercase() } else { ending.to_owned() });
+                Part::Group => self.push_or_pad(self.after_digit.then_some(',')),
+                Part::Minus => self.push_or_pad(self.is_negative.then_some('-')),
+                Part::Plus => self.push_or_pad((!self.is_negative).then_some('+')),
+                Part::Sign => self.out.push(self.sign()),
+                Part::Roman if pattern.fill_mode => self.out.push_str(&self.number),
+                Part::Roman => self.out.push_str(&format!("{:>15}", self.number)),
+                Part::Ordinal { .. }
+                    if is_roman || self.is_negative || pattern.has_point || self.number.starts_with('#') => {}
+                Part::Ordinal { .. } if !self.number.ends_with(|last: char| last.is_ascii_digit()) => {
+                    let message = format!("\"{}\" is not a number", self.number);
+                    return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
                 }
+                Part::Ordinal { upper_case: true } => self.out.push_str(&ordinal(&self.number).to_uppercase()),
+                Part::Ordinal { upper_case: false } => self.out.push_str(ordinal(&self.number)),
+                Part::Literal(text) => self.out.push_str(text),
             }
-            Part::Shift => self.after_point = true,
-            Part::Literal(text) => self.out.push_str(text),
         }
+        Ok(self.out)
     }
 
-    fn fraction_digit(&mut self) {
-        let digit = self.fraction.next().unwrap_or('0');
-        if self.fraction_at >= self.fraction_digits {
-            return;
-        }
-        if self.overflow {
-            self.out.push('#');
-        } else if self.fraction_at < self.shown_fraction {
-            self.out.push(digit);
-        }
-        self.fraction_at += 1;
+    fn sign(&self) -> char {
+        if self.is_negative { '-' } else { '+' }
     }
 
-    /// Each digit of the pattern takes one of the number's, from the right; those in front are blank, or zero from the first 0 on.
-    fn whole_digit(&mut self) {
-        let missing = self.places.saturating_sub(self.whole.len());
-        let digit = if self.overflow {
-            Some('#')
-        } else if self.place >= missing {
-            self.whole[self.place - missing..].chars().next()
+    /// Pushes `shown`, or a blank in its place unless in fill mode.
+    fn push_or_pad(&mut self, shown: Option<char>) {
+        self.out.extend(shown.or((!self.pattern.fill_mode).then_some(' ')));
+    }
+
+    /// Whether the number had a character for the position.
+    fn write_position(&mut self, part: &Part) -> bool {
+        let pattern = self.pattern;
+        let is_padding = self.position < self.padding;
+        let is_zero_padding = pattern.first_zero.is_some_and(|first| first <= self.position);
+        // The zero of `0.5` is shown only if the pattern asks for it, or if no fraction follows.
+        let is_leading_zero = pattern.first_zero.is_none() && self.index == 0 && self.number.starts_with("0.");
+        let has_no_fraction = self.last_shown.is_some_and(|last| self.number.as_bytes()[last] == b'.');
+        if self.sign_pending && (!is_padding || is_zero_padding) && (!is_leading_zero || has_no_fraction) {
+            self.write_leading_sign();
+        }
+        self.after_digit = false;
+        if is_padding {
+            self.push_or_pad(is_zero_padding.then_some('0'));
+            self.after_digit = is_zero_padding;
         } else {
-            self.first_zero.is_some_and(|zero| self.place >= zero).then_some('0')
-        };
-        if digit.is_some() {
-            self.push_sign();
+            let is_dropped = self.last_shown.is_some_and(|last| self.index > last) && *part != Part::Zero;
+            match self.number.as_bytes().get(self.index).copied() {
+                Some(b'.') => self.out.push('.'),
+                _ if is_dropped => {}
+                _ if is_leading_zero => self.push_or_pad(has_no_fraction.then_some('0')),
+                Some(digit) => {
+                    self.out.push(char::from(digit));
+                    self.after_digit = true;
+                }
+                None => return false,
+            }
+            self.index = (self.index + 1).min(self.number.len());
         }
-        self.push_or_blank(digit);
-        self.place += 1;
+        self.position += 1;
+        if self.position == self.end {
+            self.write_trailing_sign();
+        }
+        true
     }
 
-    fn finish(mut self) -> String {
-        if self.sign_due && self.negative {
-            self.push_sign();
-        }
-        if self.pattern.angle {
-            self.push_or_blank(self.negative.then_some('>'));
-        }
-        self.out
+    fn has_brackets(&self) -> bool {
+        self.pattern.angle_brackets && (self.is_negative || !self.pattern.fill_mode)
     }
-}
 
-/// Up to which digit after the point a `0` of the pattern demands one.
-fn last_zero_after_point(pattern: &Pattern) -> usize {
-    let Some(point) = pattern.parts.iter().position(|part| *part == Part::Point) else { return 0 };
-    let digits: Vec<&Part> =
-        pattern.parts[point..].iter().filter(|part| matches!(part, Part::Digit | Part::Zero)).collect();
-    digits.iter().rposition(|part| **part == Part::Zero).map_or(0, |last| last + 1)
+    fn write_leading_sign(&mut self) {
+        match self.pattern.anchored_sign {
+            Some(Anchor::After) => return,
+            Some(Anchor::Before) => self.out.push(self.sign()),
+            None if self.has_brackets() => self.out.push(if self.is_negative { '<' } else { ' ' }),
+            None => self.push_or_pad(self.is_negative.then_some('-')),
+        }
+        self.sign_pending = false;
+    }
+
+    fn write_trailing_sign(&mut self) {
+        if self.has_brackets() && !self.sign_pending {
+            self.out.push(if self.is_negative { '>' } else { ' ' });
+        } else if self.pattern.anchored_sign == Some(Anchor::After) {
+            self.out.push(self.sign());
+        }
+    }
 }
 
 pub(super) fn ordinal(number: &str) -> &'static str {
@@ -383,30 +239,39 @@ pub(super) fn ordinal(number: &str) -> &'static str {
     }
 }
 
+/// What `EEEE` writes for NaN and the infinities.
+fn scientific_overflow(pattern: &Pattern) -> String {
+    format!(" {}.{}", "#".repeat(pattern.whole_digits), "#".repeat(pattern.fraction_digits + 4))
+}
+
+fn scientific_float(value: f64, pattern: &Pattern) -> String {
+    if !value.is_finite() {
+        return scientific_overflow(pattern);
+    }
+    // The exact value of a double has fewer digits than this, and `format!` takes no precision above 65,535.
+    let places = pattern.fraction_digits.min(1000);
+    let text = format!("{:.places$e}", value.abs());
+    let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
+    let (sign, zeros) =
+        (if value.is_sign_negative() { '-' } else { ' ' }, "0".repeat(pattern.fraction_digits - places));
+    format!("{sign}{mantissa}{zeros}e{:+03}", exponent.parse::<i32>().unwrap_or(0))
+}
+
 fn scientific(number: &Numeric, pattern: &Pattern) -> Result<String> {
-    let (_, fraction_places) = pattern.digits();
     if !number.is_finite() {
-        return Ok(format!(" {}", "#".repeat(fraction_places + 6)));
+        return Ok(scientific_overflow(pattern));
     }
     let coefficient = number.coefficient().unsigned_abs();
     let digits = coefficient.to_string();
     let exponent = if coefficient == 0 { 0 } else { digits.len() as i32 - 1 - i32::from(number.scale()) };
     // Rounded to the digits shown; what carries into one more stays there (10.0e+01), as in PostgreSQL.
     let scale = digits.len() as u8 - 1;
-    let mantissa =
-        Numeric::new(coefficient as i128, if coefficient == 0 { 0 } else { scale })?.round(fraction_places as i32)?;
-    let sign = if number.signum() < 0 {
-        "-"
-    } else if pattern.fill {
-        " "
-    } else {
-        ""
-    };
-    let exponent_sign = if exponent < 0 { '-' } else { '+' };
-    Ok(format!("{sign}{mantissa}e{exponent_sign}{:02}", exponent.abs()))
+    let mantissa = numeric_text(&Numeric::new(coefficient as i128, scale)?, pattern);
+    let sign = if number.signum() < 0 { '-' } else { ' ' };
+    Ok(format!("{sign}{mantissa}e{exponent:+03}"))
 }
 
-fn roman(number: &Numeric, fill: bool, capitals: bool) -> String {
+fn roman(number: i64, upper_case: bool) -> String {
     const NUMERALS: [(i64, &str); 13] = [
         (1000, "M"),
         (900, "CM"),
@@ -423,8 +288,8 @@ fn roman(number: &Numeric, fill: bool, capitals: bool) -> String {
         (1, "I"),
     ];
     let mut out = String::new();
-    match number.to_i64() {
-        Some(mut rest @ 1..=3999) => {
+    match number {
+        mut rest @ 1..=3999 => {
             for (value, numeral) in NUMERALS {
                 while rest >= value {
                     out.push_str(numeral);
@@ -434,22 +299,21 @@ fn roman(number: &Numeric, fill: bool, capitals: bool) -> String {
         }
         _ => out = "#".repeat(15),
     }
-    let out = if capitals { out } else { out.to_lowercase() };
-    if fill { format!("{out:>15}") } else { out }
+    if upper_case { out } else { out.to_lowercase() }
 }
 
 /// `to_number(text, pattern)`: the digits, sign and point found in the text, at the scale of the pattern.
 pub(super) fn to_number(_: Context<'_>, a: &[Value]) -> Result<Value> {
     let input = a[0].as_str().ok_or_else(|| mismatch("text", &a[0]))?;
     let pattern = Pattern::parse(a[1].as_str().ok_or_else(|| mismatch("text", &a[1]))?)?;
-    let (whole_places, fraction_places) = pattern.digits();
-    let negative = input.contains('-') || (pattern.angle && input.contains('<'));
+    let (whole_places, fraction_places) = (pattern.whole_digits, pattern.fraction_digits);
+    let negative = input.contains('-') || (pattern.angle_brackets && input.contains('<'));
     let (mut whole, mut fraction, mut after_point) = (String::new(), String::new(), false);
     for c in input.chars() {
         match c {
             '0'..='9' if after_point && fraction.len() < fraction_places => fraction.push(c),
             '0'..='9' if !after_point && whole.len() < whole_places => whole.push(c),
-            '.' if pattern.parts.contains(&Part::Point) => after_point = true,
+            '.' if pattern.has_point => after_point = true,
             _ => {}
         }
     }

@@ -8,7 +8,7 @@ use crate::functions::procedure::Procedure;
 use crate::functions::resolve::{ANY, Choice, choose};
 use crate::functions::system::{ambiguous_function, no_function};
 use crate::functions::{
-    Body, FunctionEval, FunctionSig, Volatility, aggregate, arrays, catalog, date_make, date_parts, dates, math,
+    Body, FunctionEval, FunctionSig, Volatility, aggregate, arrays, catalog, date_make, date_parts, dates, json, math,
     numeric_format, regexp, strings, system, time_format,
 };
 use crate::types::Type;
@@ -435,7 +435,7 @@ const VARIADIC: &[(&str, &[Type], Type, FunctionEval)] = &[
     ("concat", &[], TEXT, strings::concat_all),
     ("concat_ws", &[TEXT], TEXT, strings::concat_ws),
     ("format", &[TEXT], TEXT, strings::format_function),
-    ("json_build_object", &[], TEXT, system::json_build_object),
+    ("json_build_object", &[], TEXT, json::build_object),
     ("num_nulls", &[], INT4, system::num_nulls),
     ("num_nonnulls", &[], INT4, system::num_nonnulls),
 ];

@@ -1,5 +1,6 @@
 //! The fields of date and time input: how a text is split before its parts are given a meaning.
 
+use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
 
 /// Why an input is refused.
@@ -126,6 +127,11 @@ pub(super) fn split(input: &str) -> Result<Vec<Field<'_>>, Fault> {
                     }
                     (Field::Offset(&rest[..used]), used)
                 }
+            }
+            // Other punctuation only separates fields, so `now()` is `now`.
+            b if b.is_ascii_punctuation() && Correction::DateTimeInput.is_active() => {
+                rest = &rest[1..];
+                continue;
             }
             _ => return Err(Fault::Format),
         };

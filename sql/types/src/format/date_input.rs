@@ -3,6 +3,7 @@
 //!
 //! The input is split into fields as PostgreSQL's `ParseDateTime` splits it, and each field is given its meaning by what came before.
 
+use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
 use crate::format::date_fields::{Fault, Field, is_day_of_week, month, split};
 use crate::format::{DateOrder, FormatSettings};
@@ -50,8 +51,12 @@ struct Reader {
     day_of_year: Option<i64>,
     before_christ: bool,
     time: Option<i64>,
+    /// The hour as written, before a 60th second carries into it.
+    hour: Option<i64>,
     afternoon: Option<bool>,
     zone: Option<Zone>,
+    /// The zone was given by a name whose offset depends on the date.
+    zone_needs_date: bool,
     /// A `T` has announced the time.
     time_next: bool,
 }
@@ -70,8 +75,10 @@ impl Reader {
             day_of_year: None,
             before_christ: false,
             time: None,
+            hour: None,
             afternoon: None,
             zone: None,
+            zone_needs_date: false,
             time_next: false,
         };
         let fields = split(input)?;
@@ -92,7 +99,7 @@ impl Reader {
             Field::Word(word) => self.word(word),
             Field::ZoneName(name) => {
                 let zone = TimeZone::parse(name).ok_or_else(|| Fault::Zone(name.to_owned()))?;
-                self.set_zone(Zone::Named(zone))
+                self.set_named_zone(zone)
             }
             Field::Offset(text) => {
                 if self.time.is_none() && self.seen != WHOLE_DATE {
@@ -107,6 +114,11 @@ impl Reader {
 
     fn set_zone(&mut self, zone: Zone) -> Result<(), Fault> {
         if self.zone.replace(zone).is_some() { Err(Fault::Format) } else { Ok(()) }
+    }
+
+    fn set_named_zone(&mut self, zone: TimeZone) -> Result<(), Fault> {
+        self.zone_needs_date = self.seen != WHOLE_DATE && !zone.has_one_offset();
+        self.set_zone(Zone::Named(zone))
     }
 
     fn set(&mut self, part: u8, value: i64) -> Result<(), Fault> {
@@ -129,11 +141,28 @@ impl Reader {
 
     fn clock(&mut self, text: &str) -> Result<(), Fault> {
         let time = clock(text)?;
+        if Correction::DateTimeInput.is_active() {
+            if time > USECS_PER_DAY {
+                return Err(Fault::Range);
+            }
+            // `mm:ss.fff` has no hour.
+            let has_hour = !text.contains('.') || text.matches(':').count() == 2;
+            self.hour = text.split(':').next().filter(|_| has_hour).map(digits).transpose()?;
+        }
         if self.time.replace(time).is_some() { Err(Fault::Format) } else { Ok(()) }
     }
 
     /// `1999-01-08`, `1/8/1999`, `08-Jan-1999`
     fn date(&mut self, text: &str) -> Result<(), Fault> {
+        // `040506-08` where the time is due: a packed time and a zone.
+        if (self.time_next || self.seen == WHOLE_DATE)
+            && self.time.is_none()
+            && Correction::DateTimeInput.is_active()
+            && let Some(sign) = text.find('-').filter(|sign| text.rfind('-') == Some(*sign))
+        {
+            self.number(&text[..sign])?;
+            return self.set_zone(Zone::Offset(offset(&text[sign..])?));
+        }
         let parts: Vec<&str> = text.split(['-', '/', '.']).filter(|part| !part.is_empty()).collect();
         if parts.len() > 3 {
             return Err(Fault::Format);
@@ -259,12 +288,12 @@ impl Reader {
                     self.month_by_name = true;
                     self.set(MONTH, number)?;
                 } else if is_day_of_week(&lower) {
-                } else if let Some(zone) = crate::value::abbreviation_offset(&lower) {
-                    self.set_zone(Zone::Offset(zone))?;
+                } else if let Some(zone) = TimeZone::of_abbreviation(&lower) {
+                    self.set_zone(Zone::Named(zone))?;
                 } else if let Some(zone) =
                     TimeZone::parse(&lower).filter(|_| self.time.is_some() || self.seen == WHOLE_DATE)
                 {
-                    self.set_zone(Zone::Named(zone))?;
+                    self.set_named_zone(zone)?;
                 } else {
                     return Err(Fault::Format);
                 }
@@ -275,12 +304,13 @@ impl Reader {
 
     fn finish(mut self) -> Result<Reader, Fault> {
         if let (Some(afternoon), Some(time)) = (self.afternoon, self.time) {
-            let hour = time / (3600 * USECS_PER_SEC);
-            if !(1..=12).contains(&hour) {
+            let hour = self.hour.unwrap_or(time / (3600 * USECS_PER_SEC));
+            if hour > 12 || (hour == 0 && !Correction::DateTimeInput.is_active()) {
                 return Err(Fault::Range);
             }
             let noon = 12 * 3600 * USECS_PER_SEC;
-            self.time = Some(time % noon + if afternoon { noon } else { 0 });
+            let morning = if hour == 12 { time - noon } else { time };
+            self.time = Some(if afternoon { morning + noon } else { morning });
         }
         if self.seen == WHOLE_DATE {
             if self.before_christ {
@@ -386,6 +416,23 @@ fn offset(text: &str) -> Result<i32, Fault> {
     Ok(if negative { -total } else { total })
 }
 
+/// Reads an offset from Greenwich such as `+02` or `-05:30`: seconds east. `None` if the text is not a signed number.
+///
+/// # Errors
+/// 22023 if it is out of range.
+pub fn parse_zone_offset(text: &str) -> Result<Option<i32>, Error> {
+    if !text.starts_with(['+', '-']) {
+        return Ok(None);
+    }
+    match offset(text) {
+        Ok(seconds) => Ok(Some(seconds)),
+        Err(Fault::Format) => Ok(None),
+        Err(_) => {
+            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("numeric time zone \"{text}\" out of range")))
+        }
+    }
+}
+
 /// Reads a date: days since 2000-01-01.
 ///
 /// # Errors
@@ -417,8 +464,20 @@ pub fn parse_time(input: &str, settings: &FormatSettings) -> Result<i64, Error> 
         let part = |i: usize| packed.get(2 * i..2 * i + 2).map_or(Ok(0), digits);
         return part(0).and_then(|h| time_of(h, part(1)?, part(2)?, "")).map_err(fault);
     }
-    let reader = Reader::read(input, settings.date_order).map_err(fault)?;
+    let is_corrected = Correction::DateTimeInput.is_active();
+    let reader = match Reader::read(input, settings.date_order) {
+        // "040506.789" and "040506-08" are times here, too.
+        Err(first) if is_corrected && !input.contains(':') => {
+            Reader::read(&format!("T {input}"), settings.date_order).map_err(|_| first)
+        }
+        read => read,
+    };
+    let reader = reader.map_err(fault)?;
+    if is_corrected && reader.zone_needs_date && reader.seen != WHOLE_DATE {
+        return Err(fault(Fault::Format));
+    }
     match (reader.moment, reader.time) {
+        (Moment::Fields, Some(time)) if is_corrected && time > USECS_PER_DAY => Err(fault(Fault::Range)),
         (Moment::Now, _) => Ok(split_timestamp(settings.time_zone.to_local(settings.now())).1),
         (Moment::Fields, Some(time)) => Ok(time),
         _ => Err(fault(Fault::Format)),

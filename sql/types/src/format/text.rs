@@ -5,13 +5,14 @@ use std::fmt::Write as _;
 use bytes::{BufMut, BytesMut};
 use uuid::Uuid;
 
+use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
 use crate::format::array_text::{parse_array, write_array};
 use crate::format::date_input::{parse_date, parse_time, parse_timestamp, parse_timestamptz};
 use crate::format::date_output::{write_date, write_interval, write_time, write_timestamp};
 use crate::format::float::{write_float4, write_float8};
 use crate::format::interval_input::parse_interval;
-use crate::format::{ByteaOutput, FormatSettings};
+use crate::format::{ByteaOutput, FormatSettings, parse_type_name};
 use crate::types::Type;
 use crate::value::{Numeric, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, Value};
 
@@ -28,7 +29,7 @@ pub fn encode_text(value: &Value, ty: &Type, settings: &FormatSettings, out: &mu
         Value::Int32(value) => write!(out, "{value}"),
         Value::Int64(value) => write!(out, "{value}"),
         Value::Oid(oid) => match (ty, Type::from_oid(*oid)) {
-            (Type::Regtype, Some(named)) => write!(out, "{named}"),
+            (Type::Regtype, Some(named)) => out.write_str(&named.regtype_name()),
             (Type::Regtype | Type::Regclass, _) if *oid == 0 => out.write_str("-"),
             _ => write!(out, "{oid}"),
         },
@@ -183,7 +184,10 @@ fn parse_regtype(text: &str) -> Result<u32, Error> {
     if trim(text) == "-" {
         return Ok(0);
     }
-    parse_oid(text).or_else(|_| Type::from_name(&trim(text).to_ascii_lowercase(), &[]).map(|ty| ty.oid()))
+    if !Correction::TypeNames.is_active() {
+        return parse_oid(text).or_else(|_| Type::from_name(&trim(text).to_ascii_lowercase(), &[]).map(|ty| ty.oid()));
+    }
+    parse_oid(text).or_else(|_| parse_type_name(text).map(|ty| ty.oid()))
 }
 
 fn float_text<'a>(text: &'a str, name: &str) -> Result<&'a str, Error> {

@@ -29,6 +29,18 @@ fn out_of_range() -> Error {
 }
 
 impl Interval {
+    /// Rounded to `digits` decimal places of a second, halves away from zero.
+    ///
+    /// # Errors
+    /// 22008 if the result is out of range.
+    pub fn round_seconds(&self, digits: u32) -> Result<Interval, Error> {
+        let unit = 10i128.pow(6 - digits.min(6));
+        let micros = i128::from(self.micros);
+        let micros = i64::try_from((micros + micros.signum() * (unit / 2)) / unit * unit)
+            .map_err(|_| Error::new(SqlState::DATETIME_FIELD_OVERFLOW, "interval out of range"))?;
+        Ok(Interval { micros, ..*self })
+    }
+
     /// Its length in microseconds, as it is compared.
     pub fn span(&self) -> i128 {
         (i128::from(self.months) * DAYS_PER_MONTH + i128::from(self.days)) * i128::from(USECS_PER_DAY)

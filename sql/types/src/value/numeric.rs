@@ -12,6 +12,7 @@ use std::hash::{Hash, Hasher};
 use bigdecimal::ToPrimitive;
 use bigdecimal::num_bigint::{BigInt, Sign};
 
+use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
 use crate::types::NUMERIC_MAX_DIGITS;
 
@@ -568,6 +569,8 @@ impl Ord for Numeric {
         let scale = self.scale.max(other.scale);
         match (self.scaled_to(scale), other.scaled_to(scale)) {
             (Some(a), Some(b)) => a.cmp(&b),
+            // The signs are the same, so both are zero.
+            _ if a == 0 && Correction::NumericZero.is_active() => Ordering::Equal,
             // What does not fit when scaled up is larger in magnitude than what does.
             (None, Some(_)) => {
                 if a > 0 {

@@ -6,9 +6,11 @@
 use chrono::{DateTime, LocalResult, NaiveDateTime, Offset, TimeDelta, TimeZone as _, Utc};
 use chrono_tz::{OffsetName, TZ_VARIANTS, Tz};
 
+use crate::corrections::Correction;
 use crate::value::datetime::{
     UNIX_EPOCH_DAYS, USECS_PER_DAY, USECS_PER_SEC, civil_from_days, days_from_civil, days_in_month, split_timestamp,
 };
+use crate::value::zone_abbreviations::{changing_zone, common_offset, rare_offset};
 
 /// A time zone.
 #[derive(Clone, Debug, PartialEq)]
@@ -22,57 +24,12 @@ pub enum TimeZone {
         /// As shown.
         name: String,
     },
+    /// `MSK`: the standard time of Moscow, whose offset has changed. It is never the zone of a session.
+    MoscowStandard,
 }
 
-/// Abbreviations of PostgreSQL's default set that are in wide use, with hours and minutes east.
-const ABBREVIATIONS: &[(&str, i32, i32)] = &[
-    ("utc", 0, 0),
-    ("gmt", 0, 0),
-    ("z", 0, 0),
-    ("zulu", 0, 0),
-    ("ut", 0, 0),
-    ("wet", 0, 0),
-    ("west", 1, 0),
-    ("bst", 1, 0),
-    ("cet", 1, 0),
-    ("cest", 2, 0),
-    ("met", 1, 0),
-    ("mest", 2, 0),
-    ("eet", 2, 0),
-    ("eest", 3, 0),
-    ("msk", 3, 0),
-    ("ist", 2, 0),
-    ("sast", 2, 0),
-    ("est", -5, 0),
-    ("edt", -4, 0),
-    ("cst", -6, 0),
-    ("cdt", -5, 0),
-    ("mst", -7, 0),
-    ("mdt", -6, 0),
-    ("pst", -8, 0),
-    ("pdt", -7, 0),
-    ("akst", -9, 0),
-    ("akdt", -8, 0),
-    ("hst", -10, 0),
-    ("ast", -4, 0),
-    ("adt", -3, 0),
-    ("nst", -3, -30),
-    ("ndt", -2, -30),
-    ("brt", -3, 0),
-    ("art", -3, 0),
-    ("clt", -4, 0),
-    ("jst", 9, 0),
-    ("kst", 9, 0),
-    ("hkt", 8, 0),
-    ("sgt", 8, 0),
-    ("awst", 8, 0),
-    ("acst", 9, 30),
-    ("acdt", 10, 30),
-    ("aest", 10, 0),
-    ("aedt", 11, 0),
-    ("nzst", 12, 0),
-    ("nzdt", 13, 0),
-];
+/// Moscow time outside the periods for which the IANA database gives the abbreviation `MSK` an offset.
+const MSK_OFFSET: i32 = 3 * 3600;
 
 impl TimeZone {
     /// Coordinated universal time
@@ -80,7 +37,8 @@ impl TimeZone {
 
     /// A fixed offset, seconds east, shown as PostgreSQL shows a numeric `TIME ZONE`: `<+02>-02`.
     pub fn fixed(offset: i32) -> TimeZone {
-        let name = format!("<{}>{}", signed_hours(offset), signed_hours(-offset));
+        let west = if offset == 0 { "-00".to_owned() } else { signed_hours(-offset) };
+        let name = format!("<{}>{west}", signed_hours(offset));
         TimeZone::Fixed { offset, name }
     }
 
@@ -89,11 +47,42 @@ impl TimeZone {
         if let Some(zone) = TZ_VARIANTS.iter().find(|zone| zone.name().eq_ignore_ascii_case(name)) {
             return Some(TimeZone::Named(*zone));
         }
-        if let Some(offset) = abbreviation_offset(name) {
+        if let Some(offset) = common_offset(name) {
             return Some(TimeZone::Fixed { offset, name: name.to_ascii_uppercase() });
         }
         let offset = posix_offset(name)?;
-        Some(TimeZone::Fixed { offset, name: name.to_owned() })
+        Some(TimeZone::Fixed { offset, name: name.to_ascii_uppercase() })
+    }
+
+    /// The zone that an abbreviation such as `CEST` stands for, in any case.
+    pub fn of_abbreviation(name: &str) -> Option<TimeZone> {
+        let fixed = |offset| TimeZone::Fixed { offset, name: name.to_ascii_uppercase() };
+        if !Correction::ZoneAbbreviations.is_active() {
+            return common_offset(name).map(fixed);
+        }
+        match changing_zone(name) {
+            // The IANA database has no other of these abbreviations, so they follow their zones all year.
+            Some(Tz::Europe__Moscow) => Some(TimeZone::MoscowStandard),
+            Some(zone) => Some(TimeZone::Named(zone)),
+            None => common_offset(name).or_else(|| rare_offset(name)).map(fixed),
+        }
+    }
+
+    /// The zone argument of a function. An abbreviation takes precedence over a zone of the same name, so `CET` has no
+    /// daylight saving time here.
+    pub fn parse_argument(name: &str) -> Option<TimeZone> {
+        let is_utc = ["utc", "uct", "gmt", "zulu"].iter().any(|utc| utc.eq_ignore_ascii_case(name));
+        if is_utc || !Correction::ZoneAbbreviations.is_active() {
+            return TimeZone::parse(name);
+        }
+        TimeZone::of_abbreviation(name).or_else(|| TimeZone::parse(name))
+    }
+
+    /// Whether the offset is the same at all dates.
+    pub fn has_one_offset(&self) -> bool {
+        // Every geographical zone begins with local mean time.
+        let offset_in = |year, month| self.offset_at(days_from_civil(year, month, 1) * USECS_PER_DAY);
+        offset_in(1800, 1) == offset_in(2000, 1) && offset_in(2000, 1) == offset_in(2000, 7)
     }
 
     /// The value of the setting `TimeZone`: a name, or hours east, perhaps with a fraction.
@@ -112,7 +101,13 @@ impl TimeZone {
         match self {
             TimeZone::Named(zone) => zone.name(),
             TimeZone::Fixed { name, .. } => name,
+            TimeZone::MoscowStandard => "MSK",
         }
+    }
+
+    /// The zone whose calendar `date_trunc` uses, which for `MSK` includes Moscow's daylight saving time.
+    pub fn into_calendar_zone(self) -> TimeZone {
+        if self == TimeZone::MoscowStandard { TimeZone::Named(Tz::Europe__Moscow) } else { self }
     }
 
     /// Seconds east of Greenwich at an instant (microseconds since 2000-01-01 UTC).
@@ -121,6 +116,10 @@ impl TimeZone {
             TimeZone::Named(Tz::UTC) => 0,
             TimeZone::Named(zone) => zone.offset_from_utc_datetime(&naive(utc)).fix().local_minus_utc(),
             TimeZone::Fixed { offset, .. } => *offset,
+            TimeZone::MoscowStandard => {
+                let moscow = TimeZone::Named(Tz::Europe__Moscow);
+                if moscow.abbreviation_at(utc) == self.name() { moscow.offset_at(utc) } else { MSK_OFFSET }
+            }
         }
     }
 
@@ -131,13 +130,11 @@ impl TimeZone {
                 let offset = zone.offset_from_utc_datetime(&naive(utc));
                 offset.abbreviation().map_or_else(|| signed_hours(offset.fix().local_minus_utc()), str::to_owned)
             }
-            TimeZone::Fixed { offset, name } => {
-                if name.starts_with('<') {
-                    signed_hours(*offset)
-                } else {
-                    name.trim_end_matches(|c: char| !c.is_alphabetic()).to_owned()
-                }
-            }
+            TimeZone::Fixed { name, .. } => match name.strip_prefix('<').and_then(|rest| rest.split_once('>')) {
+                Some((quoted, _)) => quoted.to_owned(),
+                None => name.trim_end_matches(|c: char| !c.is_alphabetic()).to_owned(),
+            },
+            TimeZone::MoscowStandard => self.name().to_owned(),
         }
     }
 
@@ -155,6 +152,7 @@ impl TimeZone {
     fn offset_of_local(&self, local: i64) -> i32 {
         let zone = match self {
             TimeZone::Fixed { offset, .. } => return *offset,
+            TimeZone::MoscowStandard => return self.offset_at(TimeZone::Named(Tz::Europe__Moscow).to_utc(local)),
             TimeZone::Named(Tz::UTC) => return 0,
             TimeZone::Named(zone) => zone,
         };
@@ -169,12 +167,6 @@ impl TimeZone {
             }
         }
     }
-}
-
-/// The offset of an abbreviation such as `CEST`, seconds east.
-pub(crate) fn abbreviation_offset(name: &str) -> Option<i32> {
-    let (_, hours, minutes) = ABBREVIATIONS.iter().find(|(known, ..)| known.eq_ignore_ascii_case(name))?;
-    Some(hours * 3600 + minutes * 60)
 }
 
 /// `UTC+2`, `<+02>-02`, `-05:30`: an optional name, then hours WEST, as POSIX has it.

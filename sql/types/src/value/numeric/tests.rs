@@ -1,6 +1,11 @@
 //! What exact numbers answer, compared with PostgreSQL.
 
+use bigdecimal::{BigDecimal, RoundingMode};
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+
 use super::*;
+use crate::corrections::Semantics;
 
 fn n(text: &str) -> Numeric {
     Numeric::parse(text).expect("a number")
@@ -124,4 +129,55 @@ fn floats_convert_with_the_digits_postgres_trusts() {
     assert_eq!(n("12345678901234567890.123").to_f64(), 12345678901234567890.123);
     assert_eq!(n("2.5").to_i64(), Some(3));
     assert_eq!(n("9223372036854775807.5").to_i64(), None);
+}
+
+/// Any finite number; a third are zeros, and scales differ by more than 38 as often as by less.
+fn random_number(rng: &mut StdRng) -> Numeric {
+    let digits = if rng.random_ratio(1, 3) { 0 } else { rng.random_range(1..=38) };
+    let coefficient = rng.random::<i128>() % power_of_ten(digits);
+    let scale = [rng.random_range(0..4), rng.random_range(36..44), rng.random()][rng.random_range(0..3)];
+    Numeric::raw(coefficient, scale)
+}
+
+fn exact(number: &Numeric) -> BigDecimal {
+    BigDecimal::new(number.coefficient().into(), number.scale().into())
+}
+
+#[test]
+fn comparison_and_arithmetic_agree_with_bigdecimal() {
+    let mut rng = StdRng::seed_from_u64(44);
+    for _ in 0..5000 {
+        let (a, b) = (random_number(&mut rng), random_number(&mut rng));
+        let (x, y) = (exact(&a), exact(&b));
+        assert_eq!(a.cmp(&b), x.cmp(&y), "{a} and {b}");
+        assert_eq!(a.ceil().map(|n| exact(&n)), Ok(x.with_scale_round(0, RoundingMode::Ceiling)), "ceil({a})");
+        assert_eq!(a.floor().map(|n| exact(&n)), Ok(x.with_scale_round(0, RoundingMode::Floor)), "floor({a})");
+        let scale = rng.random_range(-3..=i32::from(a.scale()));
+        if let Ok(rounded) = a.round(scale) {
+            assert_eq!(exact(&rounded), x.with_scale_round(scale.into(), RoundingMode::HalfUp), "round({a}, {scale})");
+        }
+        let sum = &x + &y;
+        let fits = sum.normalized().digits() <= 38 && sum.abs() < exact(&n(&"9".repeat(38)));
+        match a.add(&b) {
+            Ok(found) => assert_eq!(exact(&found), sum, "{a} + {b}"),
+            Err(_) => assert!(!fits, "{a} + {b}"),
+        }
+        if b.is_zero() {
+            assert_eq!(a.mul(&b), Ok(Numeric::ZERO), "{a} * {b}");
+            assert_eq!(a.div(&b).map_err(|error| error.code), Err(SqlState::DIVISION_BY_ZERO));
+            assert_eq!(a.rem(&b).map_err(|error| error.code), Err(SqlState::DIVISION_BY_ZERO));
+        } else if a.is_zero() {
+            assert_eq!((a.div(&b), a.rem(&b)), (Ok(Numeric::ZERO), Ok(Numeric::ZERO)), "{a} / {b}");
+        }
+    }
+}
+
+#[test]
+fn level_2_orders_zeros_of_distant_scales_as_its_release_did() {
+    let (zero, long) = (Numeric::ZERO, Numeric::raw(0, 40));
+    Semantics::of_level(2).apply(|| {
+        assert_eq!((long.cmp(&zero), zero.cmp(&long)), (Ordering::Greater, Ordering::Less));
+        assert_eq!(long.cmp(&n("0.00")), Ordering::Equal);
+        assert_eq!(long.ceil(), Ok(Numeric::ONE));
+    });
 }

@@ -1,0 +1,114 @@
+//! Results that a later feature level corrected, and evaluation with the results of an earlier level.
+//!
+//! An index entry is removed by computing it again, so an index must be maintained with the results it was built with,
+//! by every binary in the grid. Each index therefore records its [`Semantics`] and is evaluated inside
+//! [`Semantics::apply`]. Everything else gets the corrected results.
+//!
+//! To correct a result: add a [`Correction`], keep the old code behind [`Correction::is_active`] if an index can
+//! contain the operation, and make the planner's `corrections` module recognize the affected expressions.
+
+use std::cell::Cell;
+
+use serde::{Deserialize, Serialize};
+
+/// The results of operators, functions and literals at one feature level. Stored in the catalog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Semantics(u32);
+
+thread_local! {
+    // Not part of the evaluation context, because `Ord for Value` has none.
+    static ACTIVE: Cell<Semantics> = const { Cell::new(Semantics::CURRENT) };
+}
+
+/// The semantics of an object that records none: those of level 2, which introduced indexes and constraints.
+impl Default for Semantics {
+    fn default() -> Semantics {
+        Semantics(2)
+    }
+}
+
+impl Semantics {
+    /// All corrections apply.
+    pub const CURRENT: Semantics = Semantics(3);
+
+    /// The newest semantics that all binaries of a grid at this feature level implement.
+    pub fn of_level(level: u32) -> Semantics {
+        Semantics(level).clamp(Semantics::default(), Semantics::CURRENT)
+    }
+
+    /// Whether the correction is part of these semantics.
+    pub fn includes(self, correction: Correction) -> bool {
+        self.0 >= correction.level()
+    }
+
+    /// Runs `evaluate` with these semantics.
+    pub fn apply<T>(self, evaluate: impl FnOnce() -> T) -> T {
+        struct Restore(Semantics);
+        impl Drop for Restore {
+            fn drop(&mut self) {
+                ACTIVE.set(self.0);
+            }
+        }
+        let _restore = Restore(ACTIVE.replace(self));
+        evaluate()
+    }
+}
+
+/// A group of results that was corrected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Correction {
+    /// Two numeric zeros whose scales differ by more than 38 were not equal.
+    NumericZero,
+    /// `MSK`, `ART`, `CLT` and `SGT` had one offset at all dates, `CET` and others followed daylight saving time, and
+    /// most abbreviations were unknown.
+    ZoneAbbreviations,
+    /// Date and time input mishandled a 60th second, punctuation, and zones after a time without a date.
+    DateTimeInput,
+    /// `regtype` read only plain names, accepted `pg_catalog.integer`, and printed `character` as `bpchar`.
+    TypeNames,
+    /// `to_char`, `to_date`, `to_timestamp`, `make_timestamptz` and `json_build_object`. No index can contain them,
+    /// so their old results are not kept.
+    Formatting,
+}
+
+impl Correction {
+    /// The feature level that introduced it.
+    fn level(self) -> u32 {
+        match self {
+            Self::NumericZero | Self::ZoneAbbreviations | Self::DateTimeInput | Self::TypeNames | Self::Formatting => 3,
+        }
+    }
+
+    /// Whether the running evaluation must give the corrected result.
+    pub fn is_active(self) -> bool {
+        ACTIVE.get().includes(self)
+    }
+
+    /// Names the corrected operations for the operator.
+    pub fn description(self) -> &'static str {
+        match self {
+            Self::NumericZero => "comparison of numeric zeros with more than 38 decimal places",
+            Self::ZoneAbbreviations => "time zone abbreviations",
+            Self::DateTimeInput => "date and time input",
+            Self::TypeNames => "casts between regtype and text",
+            Self::Formatting => "to_char, to_date, to_timestamp, make_timestamptz or json_build_object",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_semantics_end_with_their_evaluation() {
+        let old = Semantics::of_level(1);
+        assert_eq!(old, Semantics::of_level(2));
+        old.apply(|| {
+            assert!(Semantics::CURRENT.apply(|| Correction::NumericZero.is_active()));
+            assert!(!Correction::NumericZero.is_active());
+        });
+        assert!(std::panic::catch_unwind(|| old.apply(|| panic!("an evaluation fails"))).is_err());
+        assert!(Correction::NumericZero.is_active());
+    }
+}
