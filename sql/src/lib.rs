@@ -16,7 +16,7 @@ pub use quorate_sql_functions::{cast, functions};
 pub use quorate_sql_parse::parse;
 pub use quorate_sql_plan::{plan, program, virtual_tables};
 use quorate_sql_types::{answer, cancel};
-pub use quorate_sql_types::{error, format, key, keywords, row, types, value};
+pub use quorate_sql_types::{corrections, error, format, key, keywords, row, types, value};
 
 mod coordination;
 mod sequences;

@@ -55,6 +55,7 @@ struct State {
     /// Each with the newest commit in it. None is ever let go of.
     epochs: Vec<(Epoch, u64)>,
     roles: Arc<Roles>,
+    feature_level: u32,
 }
 
 impl State {
@@ -109,6 +110,7 @@ impl MemoryDatabase {
             races_to_lose: 0,
             epochs: Vec::new(),
             roles: Arc::default(),
+            feature_level: u32::MAX,
         };
         MemoryDatabase::gateway(Arc::new(Mutex::new(state)), catalog)
     }
@@ -132,6 +134,11 @@ impl MemoryDatabase {
     pub fn secure(&self) {
         let state = &mut *lock(&self.state);
         state.roles = Arc::new(Roles { seed: Some(rand::random::<[u8; 16]>().into()), ..(*state.roles).clone() });
+    }
+
+    /// Sets the feature level that sessions see, which at first is above all.
+    pub fn set_feature_level(&self, level: u32) {
+        lock(&self.state).feature_level = level;
     }
 
     /// Makes the next `count` commits fail with 40001.
@@ -229,6 +236,10 @@ impl Database for MemoryDatabase {
 
     fn gateways(&self) -> &dyn Gateways {
         self
+    }
+
+    fn feature_level(&self) -> u32 {
+        lock(&self.state).feature_level
     }
 
     fn roles(&self) -> Arc<Roles> {

@@ -192,6 +192,11 @@ impl Database {
 }
 
 impl Inner {
+    /// The grid's feature level, as far as this instance has heard.
+    pub(super) fn feature_level(&self) -> FeatureLevel {
+        self.level.load(Ordering::Relaxed)
+    }
+
     /// Whether it is loaded, and may have indexes and epochs.
     pub(super) fn works_at_level_2(&self) -> bool {
         self.loaded.load(Ordering::Relaxed) && self.level.load(Ordering::Relaxed) >= LEVEL_2
@@ -348,6 +353,10 @@ impl storage::Database for Database {
 
     fn require(&self, feature: &str) -> Result<(), Error> {
         self.inner.require_level_2(feature)
+    }
+
+    fn feature_level(&self) -> u32 {
+        self.inner.feature_level()
     }
 
     fn write_count(&self) -> u64 {

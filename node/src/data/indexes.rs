@@ -12,6 +12,7 @@ use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::SetId;
 
 use super::database::{Access, Database, Inner};
+use super::outdated::OutdatedObjects;
 
 /// A build that has not moved between two looks is gone on with. If its session was only held up, it is left to that again.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -40,7 +41,7 @@ pub(super) async fn verify(database: &Arc<Inner>) -> Result<Vec<IndexReport>, Er
 
 /// Never ends.
 pub(super) async fn keep_building(database: Arc<Inner>) {
-    let (mut seen, mut looked_after) = (Vec::new(), None);
+    let (mut seen, mut looked_after, mut outdated) = (Vec::new(), None, OutdatedObjects::default());
     loop {
         // Instances look at different times, so that mostly one goes on and the others see it move.
         tokio::time::sleep(LOOK_EVERY.mul_f64(1.0 + rand::random::<f64>() / 2.0)).await;
@@ -49,10 +50,10 @@ pub(super) async fn keep_building(database: Arc<Inner>) {
         }
         // A leader that is read keeps its horizon ahead through the log, so a database that is looked at would never rest.
         let written = last_writes(&database).await;
-        if written.is_some() && written == looked_after && seen.is_empty() {
+        if written.is_some() && written == looked_after && seen.is_empty() && !outdated.is_due(&database) {
             continue;
         }
-        match look(&database, &mut seen).await {
+        match look(&database, &mut seen, &mut outdated).await {
             Ok(()) => looked_after = written,
             Err(error) => {
                 tracing::debug!(database = database.name, %error, "builds of indexes are looked at again later");
@@ -68,7 +69,7 @@ async fn last_writes(database: &Inner) -> Option<Vec<(SetId, Timestamp)>> {
     Some(sets.into_iter().zip(standings.iter().map(|standing| standing.written)).collect())
 }
 
-async fn look(database: &Arc<Inner>, seen: &mut Vec<Build>) -> Result<(), Error> {
+async fn look(database: &Arc<Inner>, seen: &mut Vec<Build>, outdated: &mut OutdatedObjects) -> Result<(), Error> {
     // Statistics and quiet changes of the map are compared by no transaction, so this is how a gateway comes by them.
     database.refresh_anywhere().await?;
     let mut session = own_session(database, Access::Open)?;
@@ -82,5 +83,5 @@ async fn look(database: &Arc<Inner>, seen: &mut Vec<Build>) -> Result<(), Error>
             }
         }
     }
-    Ok(())
+    outdated.review(database, &mut session).await
 }

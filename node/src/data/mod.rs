@@ -22,6 +22,7 @@ mod indexes;
 mod membership;
 mod optimism;
 mod outcomes;
+mod outdated;
 mod program;
 mod retention;
 mod revival;

@@ -69,6 +69,10 @@ impl Database for Shaky {
         self.commits.load(Ordering::Relaxed)
     }
 
+    fn feature_level(&self) -> u32 {
+        self.memory.feature_level()
+    }
+
     fn cached_catalog(&self) -> Arc<Catalog> {
         self.memory.cached_catalog()
     }

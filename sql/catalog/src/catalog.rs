@@ -14,6 +14,7 @@ mod edit;
 mod index;
 mod keys;
 pub mod oids;
+mod outdated;
 mod roles;
 mod sequence;
 mod successor;
@@ -33,12 +34,14 @@ pub use description::{Description, TableStatistics};
 pub use edit::admit_key;
 pub use index::{Index, IndexKey, Role, Statistics, entry_value, split_entry_value};
 pub use keys::show_values;
+pub use outdated::{OutdatedKind, OutdatedObject};
 pub use roles::{GridRole, Rights, Roles, RolesChange};
 pub use roles::{denied, no_role};
 pub use sequence::Sequence;
 pub use sequence::Steps;
 pub use successor::Successor;
 
+use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{Generated, RelationKind};
 use crate::parse::stored;
@@ -124,6 +127,9 @@ pub struct Column {
     pub missing: Option<String>,
     #[serde(skip)]
     pub generated: Option<Generated>,
+    /// Of a stored generated column: the oldest semantics that may have computed a value of it.
+    #[serde(skip)]
+    pub semantics: Semantics,
 }
 
 /// Where a table's rows are.
@@ -379,7 +385,11 @@ mod tests {
         let mut constrained = plain.clone();
         constrained.indexes.extend(plain.row_index());
         constrained.columns[1].generated = Some(Generated::Stored);
-        for (form, table) in [(1, Description::Table(plain)), (2, Description::Table(constrained))] {
+        let mut corrected = constrained.clone();
+        (corrected.indexes[0].semantics, corrected.indexes[0].replaces) = (Semantics::CURRENT, Some(9));
+        corrected.columns[1].semantics = Semantics::CURRENT;
+        for (form, table) in [(1, plain), (2, constrained), (6, corrected)] {
+            let table = Description::Table(table);
             assert_eq!(table.encode()[0], form);
             assert_eq!(Description::decode(&table.encode()), Ok(table));
         }

@@ -3,7 +3,8 @@
 pub mod testing;
 
 use crate::board::{AdvisoryLock, Signal};
-use crate::catalog::{Catalog, Rights, Table};
+use crate::catalog::{Catalog, OutdatedObject, Rights, Table};
+use crate::corrections::Semantics;
 use crate::error::Error;
 use crate::format::FormatSettings;
 use crate::types::Type;
@@ -120,6 +121,14 @@ pub trait EvalContext: Send + Sync {
     fn deparse(&self, table: &Table, text: &str, ty: Option<&Type>, pretty: bool) -> String {
         let _ = (table, ty, pretty);
         text.to_owned()
+    }
+    /// The newest semantics that every binary in the grid implements.
+    fn grid_semantics(&self) -> Semantics {
+        Semantics::CURRENT
+    }
+    /// The objects of the catalog that predate a correction of their results.
+    fn outdated_objects(&self) -> Vec<OutdatedObject> {
+        Vec::new()
     }
     /// The tables; `None` where there are none to tell of.
     fn catalog(&self) -> Option<&Catalog> {

@@ -188,6 +188,8 @@ pub trait Database: Send + Sync {
         let _ = feature;
         Ok(())
     }
+    /// The grid's feature level, as far as this gateway has heard. It only rises.
+    fn feature_level(&self) -> u32;
     /// Rises with the transactions that write to copies on this instance, through whichever gateway: by one at most for each.
     fn write_count(&self) -> u64 {
         0

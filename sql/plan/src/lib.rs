@@ -10,7 +10,7 @@
 use quorate_sql_catalog::{board, catalog, context, settings, statistics, storage};
 use quorate_sql_functions::{cast, functions};
 use quorate_sql_parse::parse;
-use quorate_sql_types::{answer, cancel, error, format, key, keywords, row, types, value};
+use quorate_sql_types::{answer, cancel, corrections, error, format, key, keywords, row, types, value};
 
 pub mod virtual_tables;
 

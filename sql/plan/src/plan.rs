@@ -30,6 +30,7 @@ pub mod write;
 mod assignment;
 mod calls;
 mod choice;
+mod corrections;
 mod deparse;
 mod grouping;
 mod implication;
@@ -148,7 +149,7 @@ impl Plan {
                 binder.parameters = plan.parameters.iter().cloned().map(Some).collect();
                 binder.tables.clone_from(&plan.tables);
                 binder.needs.clone_from(&plan.needs);
-                Body::Explain(explain::lines(&plan, explain.verbose))
+                Body::Explain(explain::lines(&plan, explain.verbose, context.grid_semantics()))
             }
             Statement::SetConstraints { names, .. } => {
                 binder.shows_catalog = !names.is_empty();

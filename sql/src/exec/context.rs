@@ -9,9 +9,10 @@ use super::Build;
 use super::deferred::Deferred;
 use crate::board::Lock;
 use crate::cancel::CancelHandle;
-use crate::catalog::{Catalog, PUBLIC, Rights, Table, oids};
+use crate::catalog::{Catalog, OutdatedObject, PUBLIC, Rights, Table, oids};
 use crate::context::{EvalContext, SequenceCall, SessionCall};
 use crate::coordination::{Coordination, Mark};
+use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::format::FormatSettings;
 use crate::keywords::quote_ident;
@@ -226,6 +227,14 @@ impl EvalContext for StatementContext {
 
     fn deparse(&self, table: &Table, text: &str, ty: Option<&Type>, pretty: bool) -> String {
         self.binder().deparse(table, text, ty, pretty).unwrap_or_else(|| text.to_owned())
+    }
+
+    fn grid_semantics(&self) -> Semantics {
+        Semantics::of_level(self.database.feature_level())
+    }
+
+    fn outdated_objects(&self) -> Vec<OutdatedObject> {
+        self.binder().outdated_objects()
     }
 
     fn catalog(&self) -> Option<&Catalog> {

@@ -24,6 +24,7 @@ use super::{Build, StatementContext};
 use crate::answer::Notice;
 use crate::catalog::{Catalog, Description, Rights, Sequence, Table};
 use crate::context::EvalContext as _;
+use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::parse::Ddl;
 use crate::parse::ddl::Change;
@@ -44,7 +45,9 @@ pub(crate) async fn run(
     let published = catalog.stamp();
     let context = StatementContext { catalog, ..context.clone() };
     let rights = context.rights()?;
-    let mut editor = Editor { context, rights, transaction, notices, published, alone, created: None, build: None };
+    let semantics = context.grid_semantics();
+    let mut editor =
+        Editor { context, rights, semantics, transaction, notices, published, alone, created: None, build: None };
     editor.authorize(&ddl.change)?;
     match &ddl.change {
         Change::CreateTable(create) => editor.create_table(create).await?,
@@ -79,6 +82,8 @@ struct Editor<'a> {
     /// With the catalog as far as it is edited.
     context: StatementContext,
     rights: Arc<Rights>,
+    /// The semantics that new objects record.
+    semantics: Semantics,
     transaction: &'a mut dyn Transaction,
     notices: &'a mut Vec<Notice>,
     /// The stamp of the catalog that the transaction has.

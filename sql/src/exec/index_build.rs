@@ -3,6 +3,9 @@
 //! No two schemas live at once (rule 14), so from the commit that put the index into the catalog every writer maintains it. What is left are the rows
 //! from before: they are listed without validation, and then, a few at a time, locked, read as they are now, and given their entries. Every step can
 //! be repeated, also by several instances at once, so whoever finds that a [`Build`] stands still goes on with it.
+//!
+//! An outdated index is rebuilt the same way. A replacement with today's semantics is built beside it, so that it keeps
+//! enforcing uniqueness meanwhile and stays as it was if the build fails. At the end it takes over the new entries.
 
 use std::sync::Arc;
 
@@ -13,7 +16,8 @@ use super::StatementContext;
 use super::old_rows::of_old_row;
 use super::row_writer::twin;
 use super::source::fetch;
-use crate::catalog::{Catalog, Description, Table};
+use crate::catalog::{Catalog, Description, Index, Table};
+use crate::corrections::Semantics;
 use crate::error::Error;
 use crate::parse::ddl::SequenceOptions;
 use crate::plan::access::Access;
@@ -58,6 +62,32 @@ impl Build {
             builds.extend(page.iter().map(|row| decode(&row.value)));
         }
         builds.into_iter().collect()
+    }
+
+    /// Begins to rebuild an index with `semantics`. `None` if it has them, is gone, or is part of another build.
+    pub(crate) async fn begin_rebuild(
+        index: u32,
+        semantics: Semantics,
+        database: &dyn Database,
+    ) -> Result<Option<Build>, Error> {
+        let mut transaction = database.begin(&TransactionOptions::default())?;
+        let catalog = current_catalog(&mut *transaction).await?;
+        let Some((table, old)) = catalog.index(index) else { return Ok(None) };
+        let is_replaced = table.indexes.iter().any(|other| other.replaces == Some(index));
+        if old.semantics >= semantics || old.building || is_replaced || table.successor.is_some() {
+            return Ok(None);
+        }
+        let id = transaction.new_storage_id().await?;
+        let mut names = (id..).map(|number| format!("quorate_rebuild_{number}"));
+        let name = names.find(|name| catalog.relation(name).is_none()).unwrap_or_default();
+        let mut new = Index { id, name, building: true, statistics: None, replaces: Some(index), ..old.into_owned() };
+        new.renew_storage(id, semantics);
+        let mut table = Table { version: table.version + 1, ..table.clone() };
+        table.indexes.push(new);
+        let build = Build { table: table.id, index: id, process_id: 0, rows_done: 0, from: None };
+        transaction.alter_catalog(Arc::new(catalog.with(Description::Table(table)))).await?;
+        build.write(&mut *transaction).await?;
+        transaction.commit().await.map(|()| Some(build))
     }
 
     pub(super) async fn write(&self, transaction: &mut dyn Transaction) -> Result<(), Error> {
@@ -129,9 +159,10 @@ impl Build {
             catalog = Arc::new(self.ended(&catalog, table, complete)?);
             transaction.alter_catalog(catalog.clone()).await?;
         }
-        let is_there = catalog
-            .table_by_id(self.table)
-            .is_some_and(|table| table.storage_id == self.index || table.index(self.index).is_some());
+        let is_there = catalog.table_by_id(self.table).is_some_and(|table| {
+            table.storage_id == self.index
+                || table.indexes.iter().any(|index| index.id == self.index || index.storage_id == self.index)
+        });
         SystemRow::build(self.index).write(None, &mut *transaction).await?;
         transaction.commit().await.map(|()| is_there)
     }
@@ -141,6 +172,13 @@ impl Build {
         let Some(successor) = table.successor.take().filter(|_| complete) else {
             table.indexes.retain(|index| complete || index.id != self.index);
             table.indexes.iter_mut().for_each(|index| index.building &= index.id != self.index);
+            if let Some(at) = table.indexes.iter().position(|index| index.id == self.index && index.replaces.is_some())
+            {
+                let new = table.indexes.remove(at);
+                if let Some(old) = table.indexes.iter_mut().find(|index| Some(index.id) == new.replaces) {
+                    old.renew_storage(new.storage_id, new.semantics);
+                }
+            }
             return Ok(catalog.with(Description::Table(table)));
         };
         table = successor.table(&table);

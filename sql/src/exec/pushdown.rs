@@ -3,11 +3,12 @@
 use bytes::Bytes;
 
 use super::Run;
+use crate::context::EvalContext as _;
 use crate::error::Error;
 use crate::plan::access::Access;
 use crate::plan::expression::Expr;
 use crate::plan::portable::{self, Takes};
-use crate::plan::pushdown::{Pushdown, conditions, pushdown};
+use crate::plan::pushdown::{Pushdown, conditions, pushdown, replicas_agree};
 use crate::plan::select::{SelectPlan, Source};
 use crate::program::{self, Parts, Wanted};
 use crate::value::Row;
@@ -25,7 +26,8 @@ impl Pushed {
     /// For a query with this LIMIT and OFFSET together; `None` if all of it is done here.
     pub(super) fn new(plan: &SelectPlan, run: &Run, limit: Option<u64>) -> Option<Pushed> {
         let Source::Table(access) = &plan.source else { return None };
-        let what = pushdown(plan)?;
+        let scope = run.scope();
+        let what = pushdown(plan, run.context.grid_semantics(), &mut |expr| expr.eval(&scope, &[]).ok())?;
         let program = encode(plan, access, &what, run, limit)?;
         Some(Pushed { program, what, keyed: is_keyed(access), width: access.columns.len() })
     }
@@ -54,15 +56,18 @@ impl Pushed {
 /// The [condition](crate::storage::Scan::condition) of a scan whose rows are filtered here: as much of the filter as can travel.
 pub(super) fn condition(access: &Access, filter: &Option<Expr>, run: &Run) -> Option<Bytes> {
     let all = conditions(filter);
-    let filter = &all[..all.iter().take_while(|condition| portable::travels(condition, Takes::TimeZone)).count()];
+    let (scope, replicas) = (run.scope(), run.context.grid_semantics());
+    let mut fixed = |expr: &Expr| expr.eval(&scope, &[]).ok();
+    let is_pushed =
+        |part: &&Expr| portable::travels(part, Takes::TimeZone) && replicas_agree(part, access, replicas, &mut fixed);
+    let filter = &all[..all.iter().take_while(is_pushed).count()];
     if filter.is_empty() {
         return None;
     }
     let output = Wanted::Rows { places: &[], keyed: false };
     let time_zone = Some(&run.context.format.time_zone);
     let parts = Parts { codec: &access.codec, ordinals: &access.ordinals, filter, output, limit: None, time_zone };
-    let scope = run.scope();
-    program::encode(&parts, &mut |expr| expr.eval(&scope, &[]).ok())
+    program::encode(&parts, &mut fixed)
 }
 
 /// Whether rows may have to be put in order before they are decoded.

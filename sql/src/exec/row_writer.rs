@@ -338,8 +338,10 @@ async fn remove(index: &Index, entry: Record, transaction: &mut dyn Transaction)
 /// The twin of a row, as it is stored and whole.
 pub(super) fn twin(twins: &Twins, (key, old): Keyed<'_>, context: &StatementContext) -> Result<(Record, Row), Error> {
     let (table, scope, mut row) = (&twins.target.table, Scope::of(context), old.to_vec());
-    row[twins.column] = twins.value.eval(&scope, old)?;
-    complete(&twins.target, &scope, &mut row)?;
+    twins.semantics.apply(|| {
+        row[twins.column] = twins.value.eval(&scope, old)?;
+        complete(&twins.target, &scope, &mut row)
+    })?;
     let key = table.twin_key(key);
     Ok((
         Record {

@@ -9,6 +9,8 @@ use super::Session;
 use super::savepoints::ends_transaction;
 use super::statement::interrupted;
 use crate::cancel::{Deadline, Timer, interruptible};
+use crate::catalog::OutdatedObject;
+use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::exec::{Build, IndexReport, StatementContext, verify};
 use crate::storage::{Placement, repeated};
@@ -56,6 +58,21 @@ impl Session {
             Ok(false) => Ok(false),
             filled => self.end_build(&build, filled.map(drop)).await.map(|()| true),
         }
+    }
+
+    /// The indexes, check constraints and generated columns that predate a correction of their results.
+    pub fn outdated_objects(&self) -> Vec<OutdatedObject> {
+        self.own_context().outdated_objects()
+    }
+
+    /// Begins to rebuild an outdated index online, for [`Session::continue_build`] to complete. `None` if the grid's
+    /// feature level has no newer semantics for it, or another build is in the way.
+    ///
+    /// # Errors
+    /// Those of transactions.
+    pub async fn begin_rebuild(&mut self, index: u32) -> Result<Option<Build>, Error> {
+        let (semantics, database) = (self.own_context().grid_semantics(), &*self.database);
+        repeated(|| Build::begin_rebuild(index, semantics, database)).await
     }
 
     /// Builds what this session has begun. Errors as of [`Session::continue_build`]; an interrupt takes the index back too.

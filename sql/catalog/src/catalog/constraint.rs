@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, Index, IndexKey, Role, Table, oids};
+use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{Action, Timing};
 use crate::parse::stored;
@@ -16,6 +17,9 @@ pub struct Check {
     pub expression: String,
     /// It holds for the rows from before it, too.
     pub valid: bool,
+    /// The oldest semantics under which a row may have passed it.
+    #[serde(skip)]
+    pub semantics: Semantics,
 }
 
 /// A foreign key, kept with the child table.

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{Acl, Catalog, DatabaseAcl, Sequence, Statistics, Table, oids};
+use crate::corrections::Semantics;
 use crate::error::Error;
 
 const TABLE: u8 = 1;
@@ -16,6 +17,9 @@ const CONSTRAINED_TABLE: u8 = 2;
 const SEQUENCE: u8 = 3;
 const STATISTICS: u8 = 4;
 const ACL: u8 = 5;
+/// As [`CONSTRAINED_TABLE`], with [`TableSemantics`] before the privileges. Only a grid at feature level 3 or above
+/// creates objects that need it.
+const TABLE_WITH_SEMANTICS: u8 = 6;
 
 /// What one row of the catalog describes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +39,48 @@ pub enum Description {
 pub struct TableStatistics {
     pub(super) table: u32,
     pub(super) by_index: Vec<(u32, Arc<Statistics>)>,
+}
+
+/// The semantics that the objects of a table record, in the order of the objects.
+#[derive(Serialize, Deserialize)]
+struct TableSemantics {
+    /// With [`super::Index::replaces`]. The successor's indexes follow the table's.
+    indexes: Vec<(Semantics, Option<u32>)>,
+    checks: Vec<Semantics>,
+    columns: Vec<Semantics>,
+    successor: Option<Semantics>,
+}
+
+impl TableSemantics {
+    /// `None` if all are the default.
+    fn of(table: &Table) -> Option<TableSemantics> {
+        let own = TableSemantics {
+            indexes: table.stored_indexes().map(|index| (index.semantics, index.replaces)).collect(),
+            checks: table.checks.iter().map(|check| check.semantics).collect(),
+            columns: table.columns.iter().map(|column| column.semantics).collect(),
+            successor: table.successor.as_ref().map(|successor| successor.semantics),
+        };
+        let of_indexes = own.indexes.iter().map(|(semantics, _)| semantics);
+        let mut all = of_indexes.chain(&own.checks).chain(&own.columns).chain(&own.successor);
+        let is_needed = all.any(|semantics| *semantics != Semantics::default());
+        is_needed.then_some(own)
+    }
+
+    fn restore(self, table: &mut Table) {
+        let of_successor = table.successor.iter_mut().flat_map(|successor| &mut successor.indexes);
+        for (index, stored) in table.indexes.iter_mut().chain(of_successor).zip(self.indexes) {
+            (index.semantics, index.replaces) = stored;
+        }
+        for (check, semantics) in table.checks.iter_mut().zip(self.checks) {
+            check.semantics = semantics;
+        }
+        for (column, semantics) in table.columns.iter_mut().zip(self.columns) {
+            column.semantics = semantics;
+        }
+        if let (Some(successor), Some(semantics)) = (&mut table.successor, self.successor) {
+            successor.semantics = semantics;
+        }
+    }
 }
 
 fn write(form: u8, value: &impl Serialize) -> Vec<u8> {
@@ -102,8 +148,9 @@ impl Description {
             Description::Table(table) if self.feature_of_level_2().is_none() => write(TABLE, table),
             Description::Table(table) => {
                 let generated: Vec<_> = table.columns.iter().map(|column| column.generated).collect();
-                let row = write(
-                    CONSTRAINED_TABLE,
+                let semantics = TableSemantics::of(table);
+                let mut row = write(
+                    if semantics.is_some() { TABLE_WITH_SEMANTICS } else { CONSTRAINED_TABLE },
                     &(
                         table,
                         &table.indexes,
@@ -114,6 +161,9 @@ impl Description {
                         generated,
                     ),
                 );
+                if let Some(semantics) = semantics {
+                    row = postcard::to_extend(&semantics, row).expect("a description always serialises");
+                }
                 with_acl(row, &table.acl)
             }
         }
@@ -132,13 +182,16 @@ impl Description {
             }
             ACL => return take(&mut bytes).map(Description::Acl),
             STATISTICS => return take(&mut bytes).map(Description::Statistics),
-            TABLE | CONSTRAINED_TABLE => take(&mut bytes)?,
+            TABLE | CONSTRAINED_TABLE | TABLE_WITH_SEMANTICS => take(&mut bytes)?,
             _ => return Err(Error::corrupted("a row of the catalog has an unknown format")),
         };
-        if form == CONSTRAINED_TABLE {
+        if form != TABLE {
             (table.indexes, table.checks, table.foreign_keys, table.references, table.successor) = take(&mut bytes)?;
             for (column, generated) in table.columns.iter_mut().zip(take::<Vec<_>>(&mut bytes)?) {
                 column.generated = generated;
+            }
+            if form == TABLE_WITH_SEMANTICS {
+                take::<TableSemantics>(&mut bytes)?.restore(&mut table);
             }
             table.acl = take_acl(bytes)?;
         }

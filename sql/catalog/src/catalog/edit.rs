@@ -145,6 +145,7 @@ impl Table {
             default: None,
             missing: None,
             generated: None,
+            semantics: Default::default(),
         });
         self.layout.push(definition.ty.clone());
         Ok(())

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Distribution, Table, oids};
+use crate::corrections::Semantics;
 use crate::error::Error;
 use crate::key;
 use crate::parse::ddl::{Indexed, Timing};
@@ -43,6 +44,12 @@ pub struct Index {
     /// Stored apart, so that ANALYZE changes nothing that transactions compare.
     #[serde(skip)]
     pub statistics: Option<Arc<Statistics>>,
+    /// The semantics with which its entries are computed. They change only together with `storage_id`.
+    #[serde(skip)]
+    pub semantics: Semantics,
+    /// The id of the outdated index that takes over its entries when its build is complete.
+    #[serde(skip)]
+    pub replaces: Option<u32>,
 }
 
 /// What an index is there for.
@@ -168,6 +175,20 @@ impl Index {
         oids::table_of_index(self.id).is_some()
     }
 
+    /// Whether its entries depend on an expression or a predicate.
+    pub fn has_expressions(&self) -> bool {
+        self.predicate.is_some() || self.keys.iter().any(|part| part.column().is_none())
+    }
+
+    /// Gives it new, empty storage, whose entries will be computed with `semantics`.
+    pub fn renew_storage(&mut self, storage_id: u32, semantics: Semantics) {
+        self.storage_id = storage_id;
+        // Without expressions it keeps the default, and its table keeps the older on-disk format.
+        if self.has_expressions() {
+            self.semantics = self.semantics.max(semantics);
+        }
+    }
+
     pub fn is_constraint(&self) -> bool {
         matches!(self.role, Role::Unique | Role::Primary)
     }
@@ -243,6 +264,8 @@ impl Table {
             predicate: None,
             building: false,
             statistics: None,
+            semantics: Semantics::default(),
+            replaces: None,
         })
     }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Index, Table};
+use crate::corrections::Semantics;
 use crate::key;
 use crate::types::Type;
 
@@ -20,6 +21,9 @@ pub struct Successor {
     pub using: String,
     /// All being built.
     pub indexes: Vec<Index>,
+    /// Every gateway computes the twins with these, so that each finds the index entries of the others' twins.
+    #[serde(skip)]
+    pub semantics: Semantics,
 }
 
 impl Successor {

@@ -13,6 +13,7 @@ pub fn table(id: u32, name: &str) -> Table {
         default: None,
         missing: None,
         generated: None,
+        semantics: Default::default(),
     };
     Table {
         columns: vec![column(0, "a", true), column(1, "b", false)],

@@ -78,6 +78,9 @@ fn weak_name(expr: &ast::Expr) -> Option<String> {
 
 /// What a cast calls its result: an array as its elements.
 fn type_name(data_type: &ast::DataType) -> Option<String> {
+    if matches!(data_type, ast::DataType::Interval { .. }) {
+        return Some("interval".to_owned());
+    }
     match super::data_type(data_type).ok()? {
         Type::Array(element) => Some(element.internal_name()),
         ty => Some(ty.internal_name()),

@@ -8,11 +8,31 @@
 use std::any::TypeId;
 use std::cell::Cell;
 
-use sqlparser::ast::{Expr, InTarget, UnaryOperator};
+use sqlparser::ast::{CastKind, Expr, InTarget, UnaryOperator};
 use sqlparser::dialect::{BindPlaceholderStyle, Dialect, PostgreSqlDialect, Precedence};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
+
+/// `INTERVAL(p) 'text'` as the cast that it stands for. The library would drop the precision.
+fn interval_with_precision(parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
+    let token = |n| &parser.peek_nth_token_ref(n).token;
+    let is_keyword =
+        |n, keywords: &[Keyword]| matches!(token(n), Token::Word(word) if keywords.contains(&word.keyword));
+    let fields = [Keyword::YEAR, Keyword::MONTH, Keyword::DAY, Keyword::HOUR, Keyword::MINUTE, Keyword::SECOND];
+    if !is_keyword(0, &[Keyword::INTERVAL])
+        || !matches!((token(1), token(2), token(3)), (Token::LParen, Token::Number(..), Token::RParen))
+    {
+        return None;
+    }
+    if is_keyword(5, &fields) {
+        return Some(parser.expected("no field after INTERVAL(p)", parser.peek_nth_token(5)));
+    }
+    Some(parser.parse_data_type().and_then(|data_type| {
+        let expr = Box::new(Expr::Value(parser.parse_value()?));
+        Ok(Expr::Cast { kind: CastKind::Cast, expr, data_type, format: None })
+    }))
+}
 
 /// Whether the word may follow a query in parentheses: an operator between queries, or a clause for all of them.
 fn continues_query(word: Keyword) -> bool {
@@ -237,6 +257,9 @@ impl Dialect for QuorateDialect {
                     Ok(Expr::Subquery(query))
                 }));
             }
+        }
+        if let Some(literal) = interval_with_precision(parser) {
+            return Some(literal);
         }
         // A column of this name, unless a literal follows.
         if matches!(&parser.peek_token_ref().token, Token::Word(word) if word.keyword == Keyword::INTERVAL && word.quote_style.is_none())

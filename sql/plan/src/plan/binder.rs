@@ -8,6 +8,7 @@ use std::sync::Arc;
 use sqlparser::ast;
 use sqlparser::tokenizer::Location;
 
+use super::corrections::is_read_alike;
 use super::expression::Expr;
 use super::level::Level;
 use super::name_scope::{Clause, NameScope};
@@ -18,6 +19,7 @@ use super::with::WithQuery;
 use crate::cast::{CastContext, resolve_cast};
 use crate::catalog::{Catalog, Sequence, Table};
 use crate::context::EvalContext;
+use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::parse::{Positions, TableName, fold};
 use crate::storage::Past;
@@ -108,6 +110,8 @@ pub struct Binder<'a> {
     pub(super) recursions: usize,
     /// If they are asked for: literals that depend on the session, by their places, as it reads them.
     pub(super) readings: Option<Vec<(u32, Value)>>,
+    /// The text comes from the catalog, so an earlier release may have written it.
+    pub(super) binds_stored_text: bool,
     depth: usize,
 }
 
@@ -139,6 +143,7 @@ impl<'a> Binder<'a> {
             untyped: Vec::new(),
             recursions: 0,
             readings: None,
+            binds_stored_text: false,
             depth: 0,
         }
     }
@@ -309,13 +314,23 @@ impl<'a> Binder<'a> {
                 Expr::Constant(Value::Null) => return Ok(expr),
                 Expr::Constant(value) => {
                     let cast = resolve_cast(&Type::Unknown, target, context)?;
-                    let read = cast.apply(self.context, value.clone()).map_err(|error| self.locate_at(error, at))?;
+                    let read = match cast.apply(self.context, value.clone()) {
+                        // Refusing a stored literal that its release accepted would stop all writes to the table.
+                        Err(error) if self.binds_stored_text => {
+                            let read = Semantics::default().apply(|| cast.apply(self.context, value));
+                            return read.map(Expr::Constant).map_err(|_| self.locate_at(error, at));
+                        }
+                        read => read.map_err(|error| self.locate_at(error, at))?,
+                    };
                     if let (Some(readings), Some(at)) = (&mut self.readings, at)
                         && matches!(
                             target.element().unwrap_or(target).category(),
                             Category::DateTime | Category::Timespan
                         )
-                        && !is_unambiguous(&cast, &Expr::Constant(value.clone()))
+                        && !(is_unambiguous(&cast, &Expr::Constant(value.clone()))
+                            && value
+                                .as_str()
+                                .is_some_and(|text| is_read_alike(text, target, self.context.grid_semantics())))
                     {
                         readings.push((at, read.clone()));
                     }

@@ -73,7 +73,8 @@ impl Binder<'_> {
         let of_rows = table.row_index();
         let usable = table.indexes.iter().filter(|index| !index.building && index.role != Role::Anchor);
         let paths = of_rows.iter().chain(usable).filter_map(|index| {
-            let mut path = IndexPath::new(self.bound_index(table, index).ok()?, &conditions)?;
+            let bound = self.bound_index(table, index).ok().filter(|bound| bound.outdated_by(table).is_none())?;
+            let mut path = IndexPath::new(bound, &conditions)?;
             if index.is_of_rows() && !path.has_list() && path.pattern.is_none() {
                 return None;
             }

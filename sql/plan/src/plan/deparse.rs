@@ -140,6 +140,15 @@ impl Printer<'_> {
             }
             (E::TypedString(typed), _) => self.converted(&E::Value(typed.value.clone()), &ty)?,
             (E::Interval(interval), _) => self.converted(&interval.value, &ty)?,
+            (E::Cast { expr: operand, data_type: target @ ast::DataType::Interval { fields, precision }, .. }, _)
+                if fields.is_some() || precision.is_some() =>
+            {
+                let operand = match self.bind(operand)? {
+                    Typed { ty: Type::Unknown, .. } => operand.to_string(),
+                    _ => format!("({})", self.piece(operand)?.0),
+                };
+                (format!("{operand}::{}", target.to_string().to_lowercase()), Rank::Atom)
+            }
             (E::Cast { expr: operand, .. }, _) => match self.bind(operand)? {
                 Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. } => constant(&value, &ty),
                 own if own.ty == ty => self.piece(operand)?,

@@ -14,14 +14,15 @@ use super::select::{SelectPlan, Source};
 use super::write::{ChangePlan, InsertPlan, InsertSource};
 use super::{Body, Plan};
 use crate::catalog::Distribution;
+use crate::corrections::Semantics;
 use crate::format::{FormatSettings, to_text};
 use crate::key::{SLOTS, slot};
 use crate::storage::{IfLocked, Placement, RowLock};
 use crate::value::Value;
 
 /// The lines for a plan.
-pub fn lines(plan: &Plan, verbose: bool) -> Vec<String> {
-    let mut out = Lines { lines: Vec::new(), depth: 0, verbose };
+pub fn lines(plan: &Plan, verbose: bool, replicas: Semantics) -> Vec<String> {
+    let mut out = Lines { lines: Vec::new(), depth: 0, verbose, replicas };
     match &plan.body {
         Body::Select(select) => out.select(select),
         Body::Insert(insert) => out.insert(insert),
@@ -59,6 +60,8 @@ struct Lines {
     lines: Vec<String>,
     depth: usize,
     verbose: bool,
+    /// The semantics that all replicas implement.
+    replicas: Semantics,
 }
 
 impl Lines {
@@ -122,7 +125,7 @@ impl Lines {
             (part, Some(filter)) if part.len() == all.len() => show(filter, names),
             (part, _) => show(&Expr::And(part.to_vec()), names),
         };
-        let pushed = pushdown(plan);
+        let pushed = pushdown(plan, self.replicas, &mut |_| Some(Value::Null));
         let (there, here) = all.split_at(pushed.as_ref().map_or(0, |pushed| pushed.conditions));
         if !there.is_empty() {
             self.line(&format!("Filter (at the replicas): {}", shown(there)));

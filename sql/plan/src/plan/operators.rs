@@ -90,6 +90,9 @@ impl Binder<'_> {
                     let operand = self.expression(expr)?;
                     return self.call(function, vec![operand]);
                 }
+                if let ast::DataType::Interval { fields, precision } = target {
+                    return self.interval_cast(expr, *fields, *precision);
+                }
                 let target = data_type(target)?;
                 // An empty array has the type that it is cast to, and no other.
                 if let (ast::Expr::Array(array), Type::Array(element)) = (unnested(expr), &target)

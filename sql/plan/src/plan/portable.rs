@@ -73,7 +73,7 @@ pub(crate) struct Call {
 }
 
 /// Works out what is the same for all rows; `None` if that fails, and then the rows shall say so, if there are any.
-pub(crate) type Fixed<'f> = &'f mut dyn FnMut(&Expr) -> Option<Value>;
+pub type Fixed<'f> = &'f mut dyn FnMut(&Expr) -> Option<Value>;
 
 /// What a program takes along of its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,10 +4,12 @@
 //! first one that cannot stay with it, so that no row is asked what an earlier condition keeps from it. Of the columns, those go to the gateway that
 //! something there refers to. Reads by key and reads under locks are as they are: there is little to gain, and a lock is about the row as it is then.
 
-use super::access::{Access, Path};
+use super::access::{Access, Path, is_fixed};
+use super::corrections::Analysis;
 use super::expression::Expr;
-use super::portable::{self, Takes};
+use super::portable::{self, Fixed, Takes};
 use super::select::{SelectPlan, Source};
+use crate::corrections::Semantics;
 use crate::types::Type;
 
 /// Bytes a row that have to be saved before leaving out columns is worth a program of its own.
@@ -35,14 +37,31 @@ pub fn conditions(filter: &Option<Expr>) -> &[Expr] {
     }
 }
 
-/// What of a query is done at the replicas; `None` if nothing is.
-pub fn pushdown(plan: &SelectPlan) -> Option<Pushdown> {
+/// Whether replicas that implement only `replicas` compute `expr` over the rows of `access` as this gateway does.
+pub fn replicas_agree(expr: &Expr, access: &Access, replicas: Semantics, fixed: Fixed<'_>) -> bool {
+    if replicas == Semantics::CURRENT {
+        return true;
+    }
+    // The gateway computes what is the same for all rows, and the values tell more than their types.
+    let mut expr = expr.clone();
+    expr.rewrite(&mut |part| match part {
+        Expr::Constant(_) => None,
+        _ if is_fixed(part) => fixed(part).map(Expr::Constant),
+        _ => None,
+    });
+    let columns = access.columns.iter().map(|column| &access.table.columns[*column].ty).collect();
+    Analysis { old: replicas, columns }.correction(&expr).is_none()
+}
+
+/// What of a query is done at replicas that implement the semantics `replicas`; `None` if nothing is.
+pub fn pushdown(plan: &SelectPlan, replicas: Semantics, fixed: Fixed<'_>) -> Option<Pushdown> {
     let Source::Table(access) = &plan.source else { return None };
     if access.lock.is_some() || !matches!(access.path, Path::Range(_)) {
         return None;
     }
     let all = conditions(&plan.filter);
-    let pushed = all.iter().take_while(|condition| portable::travels(condition, Takes::Nothing)).count();
+    let mut agree = |expr: &Expr| replicas_agree(expr, access, replicas, fixed);
+    let pushed = all.iter().take_while(|part| portable::travels(part, Takes::Nothing) && agree(part)).count();
     let mut used = vec![false; access.columns.len()];
     for condition in &all[pushed..] {
         note(condition, &mut used);
@@ -54,8 +73,10 @@ pub fn pushdown(plan: &SelectPlan) -> Option<Pushdown> {
             groups = pushed == all.len()
                 && grouping.sets.is_none()
                 && grouping.groupings.is_empty()
-                && grouping.keys.iter().all(|key| portable::travels(key, Takes::Nothing))
-                && grouping.aggregates.iter().all(portable::call_travels);
+                && grouping.keys.iter().all(|key| portable::travels(key, Takes::Nothing) && agree(key))
+                && grouping.aggregates.iter().all(|call| {
+                    portable::call_travels(call) && call.arguments.iter().chain(&call.filter).all(&mut agree)
+                });
             if !groups {
                 grouping.keys.iter().for_each(|expr| note(expr, &mut used));
                 for call in &grouping.aggregates {

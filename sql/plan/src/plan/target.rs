@@ -11,6 +11,7 @@ use super::level::{Level, Relation};
 use super::name_scope::Clause;
 use crate::cast::Cast;
 use crate::catalog::{Column, Index, Table, entry_value};
+use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::format::{DateOrder, FormatSettings, IntervalStyle, decode_text, to_text};
 use crate::functions::Volatility;
@@ -41,6 +42,7 @@ pub struct Twins {
     pub target: Arc<Target>,
     pub column: usize,
     pub value: Expr,
+    pub semantics: Semantics,
 }
 
 /// An index with what makes its entries.
@@ -66,10 +68,10 @@ pub struct Record {
 impl BoundIndex {
     /// The parts of the key for a whole row; `None` if the row has no entry.
     pub fn values(&self, scope: &Scope<'_>, row: &[Value]) -> Result<Option<Row>, Error> {
-        match &self.predicate {
+        self.index.semantics.apply(|| match &self.predicate {
             Some(predicate) if !predicate.holds(scope, row)? => Ok(None),
             _ => self.keys.iter().map(|key| key.eval(scope, row)).collect::<Result<_, _>>().map(Some),
-        }
+        })
     }
 
     /// Whether a row that keeps its key keeps its entry too, as far as that is seen without making the two. Equal values have equal keys, but an
@@ -114,6 +116,7 @@ impl<'a> Binder<'a> {
         let mut binder = Binder::new(self.catalog, self.context, Positions::NONE, &[]);
         binder.level = Level::new(Some(Relation::of_table(table, None)), clause);
         binder.level.use_all();
+        binder.binds_stored_text = true;
         binder
     }
 
@@ -177,7 +180,12 @@ impl<'a> Binder<'a> {
         self.assign(typed, &column.name, &column.ty)
     }
 
+    /// Binds with the index's own semantics, because binding evaluates casts of constants.
     pub fn bound_index(&self, table: &Table, index: &Index) -> Result<BoundIndex, Error> {
+        index.semantics.apply(|| self.bind_index(table, index))
+    }
+
+    fn bind_index(&self, table: &Table, index: &Index) -> Result<BoundIndex, Error> {
         let keys = index.keys.iter().map(|part| match &part.indexed {
             Indexed::Column(id) => Ok(Expr::Column(table.position(*id))),
             Indexed::Expression(text) => Ok(self.over(table, Clause::Index).stored(text)?.expr),
@@ -210,7 +218,12 @@ impl<'a> Binder<'a> {
             new.checks.retain(|check| check.valid);
             let value =
                 self.over(&table, Clause::Generation).stored_value(&successor.using, &new.columns[successor.column])?;
-            self.target(Arc::new(new)).map(|target| Twins { target, column: successor.column, value })
+            self.target(Arc::new(new)).map(|target| Twins {
+                target,
+                column: successor.column,
+                value,
+                semantics: successor.semantics,
+            })
         });
         Ok(Arc::new(Target {
             twins: twins.transpose()?,

@@ -290,7 +290,12 @@ impl Binder<'_> {
         let column = &table.columns[column];
         match column.default.as_ref().filter(|_| column.generation().is_none()) {
             None => Ok(null()),
-            Some(text) => self.default_expression(text, &column.name, &column.ty),
+            Some(text) => {
+                let before = std::mem::replace(&mut self.binds_stored_text, true);
+                let bound = self.default_expression(text, &column.name, &column.ty);
+                self.binds_stored_text = before;
+                bound
+            }
         }
     }
 

@@ -7,7 +7,8 @@ use crate::parse::privileges::ObjectKind;
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] = &[&NAMESPACE, &DATABASE, &METHODS, &CLASSES, &TABLESPACE, &SETTINGS, &EPOCHS];
+pub(super) const TABLES: &[&Definition] =
+    &[&NAMESPACE, &DATABASE, &METHODS, &CLASSES, &TABLESPACE, &SETTINGS, &EPOCHS, &OUTDATED];
 
 /// The schemas with their OIDs.
 pub(super) const SCHEMAS: [(u32, &str); 3] =
@@ -17,6 +18,16 @@ system_table! {
     EPOCHS = "pg_catalog"."quorate_epochs"(19998), |sources| (sources.epochs)()?, |epoch| {
         "epoch" "int8" = i64::try_from(epoch.number).ok();
         "created" "timestamptz" = Value::TimestampTz(epoch.time);
+    }
+}
+
+system_table! {
+    OUTDATED = "pg_catalog"."quorate_outdated_objects"(19990), |sources| sources.context.outdated_objects(), |object| {
+        "table_name" "name" = object.table;
+        "kind" "text" = object.kind.name();
+        "name" "name" = object.name;
+        "correction" "text" = object.correction.description();
+        "advice" "text" = object.kind.advice();
     }
 }
 

@@ -29,7 +29,7 @@ impl Editor<'_> {
                 column.default = Some(self.context.binder().default_to_store(text, column)?)
             }
             Some(Filling::Stored(text)) => {
-                column.generated = Some(Generated::Stored);
+                (column.generated, column.semantics) = (Some(Generated::Stored), self.semantics);
                 table.columns[position].default =
                     Some(self.context.binder().to_store(table, Clause::Generation, text)?);
             }

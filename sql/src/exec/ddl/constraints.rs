@@ -79,7 +79,13 @@ impl Editor<'_> {
                 let columns =
                     Some(stored::columns(&expression)).filter(|columns| columns.len() == 1).unwrap_or_default();
                 let name = named(self, &table, &columns, "check");
-                let check = Check { id: self.transaction.new_storage_id().await?, name, expression, valid };
+                let check = Check {
+                    id: self.transaction.new_storage_id().await?,
+                    name,
+                    expression,
+                    valid,
+                    semantics: self.semantics,
+                };
                 table.checks.push(check.clone());
                 // A row that fails several is refused in the name of the first.
                 table.checks.sort_by(|a, b| a.name.cmp(&b.name));

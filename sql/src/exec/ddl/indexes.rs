@@ -45,7 +45,7 @@ impl Editor<'_> {
             };
             Ok(IndexKey { indexed, ty: Type::Unknown, descending, nulls_first, class })
         };
-        let index = Index {
+        let mut index = Index {
             id,
             storage_id: id,
             name: String::new(),
@@ -59,7 +59,10 @@ impl Editor<'_> {
             predicate: definition.predicate.as_deref().map(to_store).transpose()?,
             building: false,
             statistics: None,
+            semantics: Default::default(),
+            replaces: None,
         };
+        index.renew_storage(id, self.semantics);
         let columns: Vec<String> = index.attributes(table).into_iter().map(|(name, _)| name).collect();
         let made_up = || self.made_up_name(table, &columns, if role == Role::Unique { "key" } else { "idx" });
         self.typed_index(table, Index { name: name.map_or_else(made_up, str::to_owned), ..index })
@@ -78,7 +81,7 @@ impl Editor<'_> {
         admit_key("an index", index.keys.iter().map(|part| &part.ty))?;
         let bound = binder.bound_index(table, &index)?;
         for (what, expressions) in [("expression", &bound.keys[..]), ("predicate", bound.predicate.as_slice())] {
-            if !expressions.iter().all(|expr| expr.is_immutable()) {
+            if !index.semantics.apply(|| expressions.iter().all(|expr| expr.is_immutable())) {
                 let message = format!("functions in index {what} must be marked IMMUTABLE");
                 return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
             }
@@ -149,8 +152,11 @@ impl Editor<'_> {
         let one = catalog.index(self.find(name)?.1);
         let id = one.as_ref().map_or_else(|| self.find_table(name), |(table, _)| Ok(table.id))?;
         for (at, old) in self.table(id).indexes.into_iter().enumerate() {
-            if one.as_ref().is_none_or(|(_, one)| one.id == old.id || (one.is_of_rows() && old.role == Role::Anchor)) {
-                let index = Index { storage_id: self.transaction.new_storage_id().await?, building: false, ..old };
+            let is_named = |one: &Index| one.id == old.id || (one.is_of_rows() && old.role == Role::Anchor);
+            // A replacement is left to its build, which is what removes it from the table.
+            if old.replaces.is_none() && one.as_ref().is_none_or(|(_, one)| is_named(one)) {
+                let mut index = Index { building: false, ..old };
+                index.renew_storage(self.transaction.new_storage_id().await?, self.semantics);
                 self.edit(id, |table| table.indexes[at] = index.clone())?;
                 let table = self.table(id);
                 Box::pin(self.fill(&table, &index)).await.map_err(|error| of_old_row(&table, error))?;

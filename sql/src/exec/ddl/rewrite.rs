@@ -16,9 +16,10 @@ impl Editor<'_> {
     pub(super) async fn renew_storage(&mut self, table: &mut Table) -> Result<(), Error> {
         table.storage_id = self.transaction.new_storage_id().await?;
         table.columns.iter_mut().for_each(|column| column.missing = None);
+        table.indexes.retain(|index| index.replaces.is_none());
         for index in &mut table.indexes {
-            (index.storage_id, index.building, index.statistics) =
-                (self.transaction.new_storage_id().await?, false, None);
+            index.renew_storage(self.transaction.new_storage_id().await?, self.semantics);
+            (index.building, index.statistics) = (false, None);
         }
         Ok(())
     }
@@ -43,11 +44,12 @@ impl Editor<'_> {
         self.context.binder().target(Arc::new(new.clone()))?;
         self.renew_storage(&mut new).await?;
         new.indexes.iter_mut().for_each(|index| index.building = true);
-        let (ty, using) = (new.columns[column].ty.clone(), using.to_owned());
+        let (ty, using, semantics) = (new.columns[column].ty.clone(), using.to_owned(), self.semantics);
         self.edit(new.id, |table| {
             // It means the same under both types.
             table.columns[column].default.clone_from(&new.columns[column].default);
-            table.successor = Some(Successor { storage_id: new.storage_id, column, ty, using, indexes: new.indexes })
+            table.successor =
+                Some(Successor { storage_id: new.storage_id, column, ty, using, indexes: new.indexes, semantics })
         })?;
         self.begin_build(new.id, new.storage_id).await
     }

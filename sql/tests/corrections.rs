@@ -1,0 +1,266 @@
+//! Schema objects that predate a correction of their results: before, during and after the upgrade to feature level 3.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::executor::block_on;
+use futures::future::{BoxFuture, pending};
+use quorate_sql::catalog::OutdatedKind;
+use quorate_sql::error::{Error, SqlState};
+use quorate_sql::exec::Build;
+use quorate_sql::exec::relational::NoEngine;
+use quorate_sql::format::to_text;
+use quorate_sql::memory::MemoryDatabase;
+use quorate_sql::session::{Environment, Execution, Session, Timer};
+
+/// A zero with 40 decimal places, which level 2 takes for greater than 0.
+const LONG_ZERO: &str = "(0 / 100.0) * (5 / 100.0)";
+
+/// Short pauses end at once, and timeouts never.
+struct NoTime;
+
+impl Timer for NoTime {
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        if duration < Duration::from_secs(1) { Box::pin(async {}) } else { Box::pin(pending()) }
+    }
+}
+
+struct Client {
+    database: MemoryDatabase,
+    session: Session,
+}
+
+impl Client {
+    fn at_level(level: u32) -> Client {
+        let database = MemoryDatabase::new();
+        database.set_feature_level(level);
+        let environment = Environment {
+            timer: Arc::new(NoTime),
+            process_id: 1,
+            startup_parameters: Vec::new(),
+            work_memory: 64 << 20,
+            engine: Arc::new(NoEngine),
+        };
+        let session = Session::new(Arc::new(database.clone()), "ann".into(), "test".into(), environment).unwrap();
+        Client { database, session }
+    }
+
+    /// The values of all rows, separated by commas.
+    fn try_run(&mut self, sql: &str) -> Result<String, Error> {
+        let session = &mut self.session;
+        block_on(async {
+            let (mut script, mut values) = (session.script(sql)?, Vec::new());
+            while let Some(execution) = script.next(session).await? {
+                let Execution::Rows(mut stream) = execution else { continue };
+                while let Some(rows) = stream.next(session, usize::MAX).await? {
+                    values.extend(rows.iter().flatten().map(|value| to_text(value, session.format_settings())));
+                }
+            }
+            Ok(values.join(","))
+        })
+    }
+
+    fn run(&mut self, sql: &str) -> String {
+        self.try_run(sql).unwrap_or_else(|error| panic!("{sql}: {error}"))
+    }
+
+    fn refused(&mut self, sql: &str) -> SqlState {
+        self.try_run(sql).expect_err(sql).code
+    }
+
+    fn outdated(&mut self) -> String {
+        self.run("select name from quorate_outdated_objects order by name")
+    }
+
+    /// The number of entries of each index, all of which must match their tables.
+    fn entries(&mut self) -> Vec<u64> {
+        let reports = block_on(self.session.verify_indexes()).unwrap();
+        assert!(reports.iter().all(|report| report.missing + report.surplus == 0), "{reports:?}");
+        reports.iter().map(|report| report.entries).collect()
+    }
+
+    fn begin_rebuild(&mut self, name: &str) -> Option<Build> {
+        let object = self.session.outdated_objects().into_iter().find(|object| object.name == name).unwrap();
+        let OutdatedKind::Index(index) = object.kind else { panic!("{object:?}") };
+        block_on(self.session.begin_rebuild(index)).unwrap()
+    }
+
+    fn finish(&mut self, build: Build) -> Result<bool, SqlState> {
+        block_on(self.session.continue_build(build)).map_err(|error| error.code)
+    }
+}
+
+#[test]
+fn an_outdated_index_keeps_its_results_and_answers_no_query_until_it_is_rebuilt() {
+    let mut client = Client::at_level(2);
+    client.run("create table t (id int primary key, v numeric); create index zeros on t (v) where v = 0");
+    client.run(&format!("insert into t values (1, 0), (2, {LONG_ZERO}), (3, {LONG_ZERO}), (4, 1)"));
+    let query = "select id from t where v = 0 order by id";
+    assert_eq!(client.entries(), [1], "the entries that a binary of level 2 would write");
+    assert_eq!(client.run(query), "1,2,3");
+    assert_eq!(client.begin_rebuild("zeros"), None, "older binaries may still write");
+    client.run("reindex index zeros");
+    assert_eq!(client.entries(), [1]);
+
+    client.database.set_feature_level(3);
+    client.run(&format!("insert into t values (5, {LONG_ZERO})"));
+    assert_eq!((client.entries(), client.run(query)), (vec![1], "1,2,3,5".to_owned()));
+    let build = client.begin_rebuild("zeros").unwrap();
+    assert_eq!(client.begin_rebuild("zeros"), None, "one rebuild at a time");
+    client.run(&format!("delete from t where id = 2; update t set v = {LONG_ZERO} where id = 4"));
+    assert_eq!(client.finish(build), Ok(true));
+
+    assert_eq!((client.entries(), client.run(query)), (vec![4], "1,3,4,5".to_owned()));
+    assert!(client.run(&format!("explain {query}")).contains("zeros"));
+    assert_eq!(client.run("select indexname from pg_indexes where tablename = 't' order by 1"), "t_pkey,zeros");
+    assert_eq!(client.outdated(), "");
+}
+
+#[test]
+fn a_unique_index_that_cannot_be_rebuilt_stays_in_force() {
+    let mut client = Client::at_level(2);
+    client.run("create table t (id int primary key, at timestamp, zone text)");
+    client.run("create unique index instants on t ((at at time zone zone))");
+    // The same instant, but not at level 2.
+    client.run("insert into t values (1, '2012-06-01 12:00', 'MSK'), (2, '2012-06-01 08:00', 'UTC')");
+    client.database.set_feature_level(3);
+    let duplicate = "insert into t values (3, '2012-06-01 08:00', 'UTC')";
+    let build = client.begin_rebuild("instants").unwrap();
+    assert_eq!(client.refused(duplicate), SqlState::UNIQUE_VIOLATION);
+    assert_eq!(client.finish(build), Err(SqlState::UNIQUE_VIOLATION));
+
+    assert_eq!((client.entries(), client.outdated()), (vec![2], "instants".to_owned()));
+    client.run(&format!("{duplicate} on conflict ((at at time zone zone)) do nothing"));
+    assert_eq!(client.run("select count(*) from t where at at time zone zone = '2012-06-01 08:00+00'"), "2");
+    assert_eq!(client.refused("reindex index instants"), SqlState::UNIQUE_VIOLATION);
+    client.run("delete from t where id = 2; reindex index instants");
+    assert_eq!((client.entries(), client.outdated()), (vec![1], String::new()));
+    assert_eq!(client.refused(duplicate), SqlState::UNIQUE_VIOLATION);
+}
+
+#[test]
+fn ddl_during_a_rebuild_leaves_no_second_index() {
+    for (ddl, indexes) in [
+        ("drop index positive", ""),
+        ("alter index positive rename to other", "other"),
+        ("reindex table t", "positive"),
+        ("truncate t", "positive"),
+        ("alter table t alter id type bigint", "positive"),
+    ] {
+        let mut client = Client::at_level(2);
+        client.run("create table t (id int, v numeric); create index positive on t (id) where v > 0");
+        client.run(&format!("insert into t values (1, {LONG_ZERO})"));
+        client.database.set_feature_level(3);
+        let build = client.begin_rebuild("positive").unwrap();
+        client.run(ddl);
+        // It fails if the statement has left nothing to rebuild.
+        let _ = client.finish(build);
+        assert_eq!(client.run("select indexname from pg_indexes where tablename = 't'"), indexes, "{ddl}");
+        assert_eq!((client.entries().iter().sum::<u64>(), client.outdated()), (0, String::new()), "{ddl}");
+        assert_eq!(block_on(client.session.index_builds()), Ok(Vec::new()), "{ddl}");
+    }
+}
+
+const COLUMNS: &str = "id int primary key, v numeric, price numeric(10, 2), at timestamp, zone text";
+
+/// Conditions over [`COLUMNS`], and whether a correction of level 3 may change their result.
+const CONDITIONS: &[(&str, bool)] = &[
+    ("v > 0", true),
+    ("v > price", true),
+    ("v in (1, 0)", true),
+    ("v = any('{1,0}')", true),
+    ("v is distinct from 0", true),
+    ("nullif(v, 0) is null", true),
+    ("case v when 0 then true end", true),
+    ("scale(least(v, 0)) = 1", true),
+    ("ceil(v) = 1", true),
+    ("array_position(array[v], 0) = 1", true),
+    ("(id / 100.0) * (price / 100.0) > 0", true),
+    ("at at time zone 'MSK' > '2012-01-01 00:00+00'", true),
+    ("timezone('cet', at) > '2012-01-01 00:00+00'", true),
+    ("at at time zone zone > '2012-01-01 00:00+00'", true),
+    ("v > 1", false),
+    ("v is null", false),
+    ("price > 0", false),
+    ("price * price - id > 0", false),
+    ("round(v, 2) = 0", false),
+    ("ceil(price) = 1", false),
+    ("id > 0 and lower(zone) = 'utc'", false),
+    ("at > '2012-01-01'", false),
+    ("at at time zone 'UTC' > '2012-01-01 00:00+00'", false),
+    ("at at time zone 'Europe/Moscow' > '2012-01-01 00:00+00'", false),
+    ("at at time zone 'PDT' > '2012-01-01 00:00+00'", false),
+];
+
+#[test]
+fn only_affected_objects_from_before_level_3_are_outdated() {
+    for (level, (condition, is_affected)) in
+        [2, 3].into_iter().flat_map(|level| CONDITIONS.iter().map(move |c| (level, c)))
+    {
+        let mut client = Client::at_level(level);
+        client.run(&format!(
+            "create table t ({COLUMNS}, constraint c check ({condition}),
+                             g bool generated always as ({condition}) stored);
+             create index k on t (({condition})); create index p on t (id) where {condition}; create index on t (v, g)"
+        ));
+        client.database.set_feature_level(3);
+        assert_eq!(client.outdated(), if *is_affected && level == 2 { "c,g,k,p" } else { "" }, "{condition}");
+    }
+}
+
+#[test]
+fn affected_operations_are_not_pushed_down_below_level_3() {
+    for level in [2, 3] {
+        let mut client = Client::at_level(level);
+        client.run(&format!("create table t ({COLUMNS})"));
+        for (condition, is_affected) in CONDITIONS {
+            for query in [
+                format!("select * from t where ({condition}) is true"),
+                format!("select count(*) filter (where {condition}) from t"),
+                format!("select count(*) from t group by {condition}"),
+            ] {
+                let plan = client.run(&format!("explain {query}"));
+                assert_eq!(plan.contains("(at the replicas)"), !is_affected || level == 3, "{query}: {plan}");
+            }
+        }
+    }
+}
+
+#[test]
+fn below_level_3_only_what_older_binaries_read_alike_is_stored() {
+    let mut client = Client::at_level(2);
+    client.run("create table t (at timestamptz default '2012-06-01 12:00 MSK', day date default '(2020-01-02)')");
+    let defaults = client.run("select column_default from information_schema.columns where table_name = 't'");
+    assert_eq!(defaults, "'2012-06-01 08:00:00+00'::timestamp with time zone,'2020-01-02'::date");
+    let rounded = "create table i (v interval default interval(0) '1.6 s')";
+    assert_eq!(client.refused(rounded), SqlState::FEATURE_NOT_SUPPORTED);
+    client.database.set_feature_level(3);
+    assert_eq!(client.run(&format!("{rounded}; insert into i default values returning v")), "00:00:02");
+}
+
+#[test]
+fn stored_literals_that_are_refused_today_keep_their_tables_writable() {
+    let mut client = Client::at_level(2);
+    let create = "create table t (id int, at time default '15:36:39 America/New_York' check (at < '23:59:60.5'));
+                  create index on t (id) where at < '23:59:60.5'";
+    assert_eq!(client.refused(create), SqlState::INVALID_DATETIME_FORMAT);
+    // As the release of level 2 ran it.
+    quorate_sql::corrections::Semantics::of_level(2).apply(|| client.run(create));
+    client.database.set_feature_level(3);
+    assert_eq!(client.run("insert into t (id) values (1) returning at"), "15:36:39");
+    let build = client.begin_rebuild("t_id_idx").unwrap();
+    assert_eq!((client.finish(build), client.entries()), (Ok(true), vec![1]));
+}
+
+#[test]
+fn an_index_on_type_names_keeps_the_old_names_until_it_is_rebuilt() {
+    let mut client = Client::at_level(2);
+    client.run("create table t (name text); create index names on t ((name::regtype::text))");
+    client.run("insert into t values ('char'), ('pg_catalog.integer')");
+    client.database.set_feature_level(3);
+    client.run("delete from t where name <> 'char'");
+    let query = "select name from t where name::regtype::text = 'character'";
+    assert_eq!(client.run(query), "char");
+    let build = client.begin_rebuild("names").unwrap();
+    assert_eq!((client.finish(build), client.entries(), client.run(query)), (Ok(true), vec![1], "char".to_owned()));
+}
