@@ -220,7 +220,7 @@ pub(super) fn misplaced_word(tokens: &[TokenWithSpan]) -> Option<&TokenWithSpan>
     {
         return Some(second);
     }
-    let pair = tokens.windows(2).find(|pair| {
+    let (_, pair) = tokens.windows(2).enumerate().find(|(at, pair)| {
         // No `*`, which may be all columns.
         let wants_operand = matches!(
             pair[0].token,
@@ -249,7 +249,8 @@ pub(super) fn misplaced_word(tokens: &[TokenWithSpan]) -> Option<&TokenWithSpan>
             ),
             _ => false,
         };
-        wants_operand && clause
+        // `ORDER BY a USING <` ends with an operator.
+        wants_operand && clause && at.checked_sub(1).is_none_or(|before| keyword(&tokens[before]) != Keyword::USING)
     })?;
     Some(&pair[1])
 }
