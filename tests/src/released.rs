@@ -1,7 +1,8 @@
 //! Released programs, for tests of the promises that data keeps opening and that neighbouring versions work in one grid.
 //!
 //! The variable `QUORATE_RELEASED` names a folder that has one for each release, named after its commit, with `quorate.zst` and
-//! `quorate-admin.zst` in it. Without the variable such tests have nothing to compare with, and say so.
+//! `quorate-admin.zst` in it. Tests that use this belong in the module `released`, which `make test` skips when the
+//! variable is not set.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,14 +16,16 @@ pub struct Released {
 }
 
 impl Released {
-    /// The programs of the release of this commit; `None`, with a message, where there are no released programs.
+    /// The programs of the release of this commit.
     ///
     /// # Panics
-    /// When there are some, and these are not among them or cannot be unpacked.
-    pub fn unpack(commit: &str) -> Option<Released> {
+    /// When `QUORATE_RELEASED` is not set, or the release is not there.
+    pub fn unpack(commit: &str) -> Released {
         let Some(releases) = std::env::var_os("QUORATE_RELEASED").filter(|folder| !folder.is_empty()) else {
-            eprintln!("skipped: QUORATE_RELEASED names no folder of released programs");
-            return None;
+            panic!(
+                "QUORATE_RELEASED is not set: this test needs a directory with {commit}/quorate.zst and \
+                 {commit}/quorate-admin.zst. Set it, or skip the tests named released::*, as `make test` does"
+            );
         };
         let release = Path::new(&releases).join(commit);
         let folder =
@@ -35,7 +38,7 @@ impl Released {
             let executable = Command::new("chmod").arg("+x").arg(&target).status();
             assert!(executable.is_ok_and(|status| status.success()), "{} can be made executable", target.display());
         }
-        Some(Released { folder })
+        Released { folder }
     }
 
     /// The server of that release.

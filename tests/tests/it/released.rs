@@ -1,16 +1,23 @@
-//! A grid of released programs becomes one of today's, instance by instance, under load; until that is finalised there is a way back.
+//! A grid of each released version is upgraded instance by instance under load, and can go back until it is finalized.
+//!
+//! Every test here needs the released binaries (`QUORATE_RELEASED`). The tests in `formats` need none.
 
 use std::path::Path;
 
+use quorate_proto::admin::GridUpgradeReply;
 use quorate_tests::check::bank::Bank;
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::released::Released;
 use quorate_tests::wait::eventually;
 
+use crate::distribution::{ALL_KINDS, contents};
+use crate::formats::NEWEST_LEVEL;
 use crate::topology::second_returns_among_strangers;
 
 /// The first release; it knows no feature levels.
 const FIRST: &str = "496a7fb";
+/// The release of feature level 2.
+const SECOND: &str = "83fbcf3";
 const ACCOUNTS: i64 = 60;
 
 /// Ends an instance as an operator would, and starts it with another program.
@@ -48,9 +55,120 @@ async fn write_all_kinds(grid: &Grid, gateway: usize, table: &str) {
     assert_eq!(session.number(&format!("SELECT sum(w) FROM {table}")).await.unwrap(), 28_000);
 }
 
+async fn upgrade_status(grid: &Grid) -> anyhow::Result<GridUpgradeReply> {
+    Ok(serde_json::from_str(&grid.admin().run(&["--json", "gridUpgrade"]).await.done()?)?)
+}
+
+/// Waits until all instances are known to run this build, while the grid is still at `level`.
+async fn await_finalizable(grid: &Grid, level: u32) {
+    eventually("the upgrade can be finalized", SETTLE, async || {
+        let status = upgrade_status(grid).await?;
+        anyhow::ensure!((status.level, status.next_level) == (level, NEWEST_LEVEL), "{status:?}");
+        Ok(())
+    })
+    .await;
+}
+
+/// The active manager may be of either version, and one of the first has no such command.
+async fn assert_not_finalizable(grid: &Grid, level: u32) {
+    let refused = grid.admin().run(&["gridUpgrade", "-finalize"]).await;
+    assert_eq!(refused.code, 1, "{refused:?}");
+    assert!(refused.err.contains("older") || refused.err.contains(&format!("feature level {level}")), "{refused:?}");
+}
+
+/// Finalizes the upgrade, and waits until every instance has recorded the new level.
+async fn finalize(grid: &mut Grid) {
+    let identities = [1, 2, 3].map(|number| grid.instance(number).data().join("identity"));
+    eventually("the upgrade is finalized", SETTLE, async || {
+        grid.admin().run(&["gridUpgrade", "-finalize"]).await.done()?;
+        for path in &identities {
+            let identity: serde_json::Value = serde_json::from_slice(&std::fs::read(path)?)?;
+            anyhow::ensure!(identity["format"] == NEWEST_LEVEL, "{identity}");
+        }
+        Ok(())
+    })
+    .await;
+}
+
+/// A released version refuses the finalized data directory of instance 3 by its format. The instance stays stopped.
+async fn assert_third_refuses(grid: &mut Grid, old: &Path) {
+    let instance = grid.instance(3);
+    instance.signal("TERM");
+    assert!(instance.ended(SETTLE).await.success());
+    instance.set_program(Some(old));
+    grid.restart(3);
+    let (ended, log) = (grid.instance(3).ended(SETTLE).await, grid.log_text(3));
+    assert!(!ended.success() && log.contains(&format!("has format {NEWEST_LEVEL}; this program reads")), "{log}");
+}
+
+/// Uses the features of level 2 through one gateway. `name` makes the objects unique.
+async fn use_level_2(grid: &Grid, gateway: usize, name: &str, backups: &Path) {
+    let mut session = grid.session(gateway);
+    for statement in [
+        format!("CREATE TABLE {name} (id serial PRIMARY KEY, parent int REFERENCES parent, n int CHECK (n > 0))"),
+        format!("INSERT INTO {name} (parent, n) SELECT i, i FROM generate_series(1, 50) AS g(i)"),
+        format!("CREATE UNIQUE INDEX ON {name} (n)"),
+        format!("CREATE ROLE {name}"),
+        format!("GRANT SELECT ON {name} TO {name}"),
+        format!("BEGIN ISOLATION LEVEL READ COMMITTED; SELECT id FROM {name} FOR UPDATE SKIP LOCKED; COMMIT"),
+        "SELECT pg_advisory_xact_lock(1)".to_owned(),
+        "NOTIFY upgraded".to_owned(),
+    ] {
+        session.batch(&statement).await.unwrap_or_else(|failure| panic!("{statement}: {failure}"));
+    }
+    assert_eq!(session.refused(&format!("INSERT INTO {name} (n) VALUES (7)")).await, "23505");
+    grid.admin().must(&format!("dbBackup demo -to {} -incremental", backups.display())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_grid_at_level_2_keeps_its_features_while_it_is_upgraded_under_load_and_back() {
+    let (released, backups) = (Released::unpack(SECOND), tempfile::tempdir().unwrap());
+    let (old, backups) = (released.server(), backups.path());
+    let config = "transaction_memory = \"1MiB\"\nleaders_follow_load = false".to_owned();
+    let mut grid = Grid::start_with(Options { program: Some(old.clone()), config, ..Options::default() }).await;
+    grid.session(1).batch(ALL_KINDS).await.unwrap();
+    let (before, gateways) = (contents(&grid).await, grid.gateways());
+    Bank::create(&gateways, ACCOUNTS).await.unwrap();
+    let bank = Bank::start_persistent(&gateways, ACCOUNTS, 2, 1, 16);
+
+    change_program(&mut grid, 1, None).await;
+    write_all_kinds(&grid, 1, "kinds").await;
+    use_level_2(&grid, 1, "mixed", backups).await;
+    grid.verify().await;
+    for number in [2, 3] {
+        change_program(&mut grid, number, None).await;
+    }
+    await_finalizable(&grid, 2).await;
+    use_level_2(&grid, 2, "upgraded", backups).await;
+    bank.progress(50).await;
+    assert_eq!(grid.admin().using(&released.admin()).status("demo").await.unwrap().open, "open");
+
+    // The released version reads what this one wrote, as a gateway, a leader and the active manager.
+    change_program(&mut grid, 3, Some(&old)).await;
+    assert_not_finalizable(&grid, 2).await;
+    grid.admin().must("mgmtActiveSwitch localhost.instance3").await;
+    assert_eq!(grid.session(3).number("SELECT n FROM upgraded WHERE n = 7").await.unwrap(), 7);
+    use_level_2(&grid, 3, "back", backups).await;
+    grid.admin().must(&format!("dbBackup demo -to {} -verify", backups.display())).await;
+    grid.verify().await;
+
+    change_program(&mut grid, 3, None).await;
+    finalize(&mut grid).await;
+    bank.progress(50).await;
+    assert_third_refuses(&mut grid, &old).await;
+    grid.instance(3).set_program(None);
+    grid.restart(3);
+    grid.settled().await;
+    grid.leaders_spread().await;
+    use_level_2(&grid, 3, "finalized", backups).await;
+    assert_eq!(contents(&grid).await, before);
+    bank.finish().await.unwrap();
+    grid.finish().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grid_is_upgraded_under_load_and_back() {
-    let Some(released) = Released::unpack(FIRST) else { return };
+    let released = Released::unpack(FIRST);
     let old = released.server();
     // So little that the larger transactions are sent ahead in batches.
     let config = "transaction_memory = \"1MiB\"".to_owned();
@@ -71,12 +189,7 @@ async fn a_grid_is_upgraded_under_load_and_back() {
         bank.progress(100).await;
         grid.verify().await;
     }
-    eventually("the upgrade can be finalised", SETTLE, async || {
-        let shown = grid.admin().run(&["gridUpgrade"]).await.done()?;
-        anyhow::ensure!(shown.contains("feature level 1") && shown.contains("can be finalised"), "{shown}");
-        Ok(())
-    })
-    .await;
+    await_finalizable(&grid, 1).await;
 
     for new in ["CREATE INDEX ON kinds1 (w)", "CREATE SEQUENCE s", "ALTER TABLE kinds1 ADD CHECK (w > 0)"] {
         let refusal = grid.session(1).batch(new).await.unwrap_err();
@@ -90,40 +203,15 @@ async fn a_grid_is_upgraded_under_load_and_back() {
     }
     write_all_kinds(&grid, 2, "back").await;
     grid.verify().await;
-    let refused = grid.admin().run(&["gridUpgrade", "-finalize"]).await;
-    assert_eq!(refused.code, 1, "{refused:?}");
-    assert!(refused.err.contains("older program") || refused.err.contains("feature level 1"), "{refused:?}");
+    assert_not_finalizable(&grid, 1).await;
 
     keep_spread(&mut grid, 2);
     for number in [2, 3] {
         change_program(&mut grid, number, None).await;
     }
-    eventually("the upgrade is finalised", SETTLE, async || {
-        let shown = grid.admin().run(&["gridUpgrade", "-finalize"]).await.done()?;
-        anyhow::ensure!(shown.contains("works at feature level 2"), "{shown}");
-        Ok(())
-    })
-    .await;
+    finalize(&mut grid).await;
     bank.progress(100).await;
-    let identity = grid.instance(3).data().join("identity");
-    eventually("instance3 knows the level", SETTLE, async || {
-        anyhow::ensure!(std::fs::read_to_string(&identity)?.contains("\"format\": 2"), "not yet");
-        Ok(())
-    })
-    .await;
-
-    // An older program finds data that is not for it, says so, and leaves it as it is.
-    let instance = grid.instance(3);
-    instance.signal("TERM");
-    assert!(instance.ended(SETTLE).await.success());
-    instance.set_program(Some(&old));
-    grid.restart(3);
-    let ended = grid.instance(3).ended(SETTLE).await;
-    assert!(
-        !ended.success() && grid.log_text(3).contains("has format 2; this program reads 1"),
-        "{}",
-        grid.log_text(3)
-    );
+    assert_third_refuses(&mut grid, &old).await;
     keep_spread(&mut grid, 3);
     grid.instance(3).set_program(None);
     grid.restart(3);
@@ -142,7 +230,7 @@ async fn a_grid_is_upgraded_under_load_and_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn operators_tools_of_both_versions_understand_both_grids() {
-    let Some(released) = Released::unpack(FIRST) else { return };
+    let released = Released::unpack(FIRST);
     let mut grid = Grid::start_with(Options { program: Some(released.server()), ..Options::default() }).await;
     for number in 1..=3 {
         for (name, tool) in [("today's", grid.admin()), ("the released", &grid.admin().using(&released.admin()))] {
@@ -174,7 +262,7 @@ async fn operators_tools_of_both_versions_understand_both_grids() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_instance_that_missed_the_end_of_the_upgrade_finds_the_grid_by_its_configuration() {
-    let Some(released) = Released::unpack(FIRST) else { return };
+    let released = Released::unpack(FIRST);
     let program = Some(released.server());
     let mut grid = Grid::start_with(Options {
         instances: 2,

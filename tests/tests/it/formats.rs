@@ -1,0 +1,186 @@
+//! Data directories and backups that released versions wrote open with all their rows, and take writes.
+//!
+//! The fixtures are checked in under `tests/formats`, with the script that made them, so these tests run in every clone.
+
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::ensure;
+use quorate_node::demo::config_file::InstanceConfig;
+use quorate_proto::admin::GridUpgradeReply;
+use quorate_tests::admin::Admin;
+use quorate_tests::grid::{DATABASE, Grid, Options, SETTLE};
+use quorate_tests::instance::Instance;
+use quorate_tests::ports::Ports;
+use quorate_tests::sql::{Gateways, Session};
+use quorate_tests::wait::eventually;
+use tempfile::TempDir;
+
+/// The feature level of this build.
+pub(super) const NEWEST_LEVEL: u32 = 3;
+
+fn fixture(release: &str, file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("formats").join(release).join(file)
+}
+
+fn unpack(release: &str, archive: &str) -> TempDir {
+    let (folder, archive) = (tempfile::tempdir().unwrap(), fixture(release, archive));
+    let status = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(folder.path()).status().unwrap();
+    assert!(status.success(), "tar unpacks {}", archive.display());
+    folder
+}
+
+/// Compares the rows with those that the release itself returned.
+async fn assert_rows(session: &mut Session, release: &str) {
+    let expected = std::fs::read_to_string(fixture(release, "rows.txt")).unwrap();
+    let mut found = Vec::new();
+    for query in expected.lines().filter_map(|line| line.strip_prefix("> ")) {
+        found.push(format!("> {query}"));
+        for row in session.rows(query).await.unwrap_or_else(|failure| panic!("{query}: {failure}")) {
+            found.push(Vec::from_iter(row.iter().map(|value| value.as_deref().unwrap_or("<null>"))).join("|"));
+        }
+    }
+    assert!(!found.is_empty());
+    assert_eq!(found.join("\n"), expected.trim_end());
+}
+
+/// Writes to the tables of `format1.sql`.
+async fn write_format_1(session: &mut Session) {
+    assert_eq!(session.refused("INSERT INTO account (id) VALUES (12)").await, "23505");
+    assert_eq!(session.refused("INSERT INTO keyed SELECT * FROM keyed WHERE note = 'note 4'").await, "23505");
+    assert_eq!(session.refused("INSERT INTO country VALUES ('fr', NULL)").await, "23502");
+    assert_eq!(session.number("INSERT INTO account (id) VALUES (22) RETURNING tier").await.unwrap(), 7);
+    assert_eq!(session.number("UPDATE account SET balance = 5 WHERE id = 12 RETURNING tier").await.unwrap(), 7);
+    assert_eq!(session.rows("DELETE FROM keyed WHERE name = 'name 1' RETURNING note").await.unwrap().len(), 3);
+    session.batch("INSERT INTO heap SELECT * FROM heap").await.unwrap();
+    assert_eq!(session.number("SELECT count(*) FROM heap").await.unwrap(), 18);
+}
+
+/// Writes to the tables of `format2.sql`: their constraints hold, and their sequences continue.
+async fn write_format_2(session: &mut Session) {
+    for (statement, code) in [
+        ("INSERT INTO customer (email) VALUES ('USER3@example.com')", "23505"),
+        ("INSERT INTO customer (country) VALUES ('xx')", "23503"),
+        ("INSERT INTO customer (age) VALUES (-1)", "23514"),
+        ("DELETE FROM country", "23503"),
+    ] {
+        assert_eq!(session.refused(statement).await, code, "{statement}");
+    }
+    assert_eq!(session.number("INSERT INTO customer (age) VALUES (2) RETURNING months").await.unwrap(), 24);
+    assert!(session.number("INSERT INTO purchase (customer) VALUES (1) RETURNING id").await.unwrap() > 20);
+    assert!(session.number("SELECT nextval('ticket')").await.unwrap() > 1000);
+    session.batch("DELETE FROM customer WHERE id = 4").await.unwrap();
+    assert_eq!(session.number("SELECT count(*) FROM purchase").await.unwrap(), 19);
+}
+
+/// This build, running on the data directory of a release.
+struct Reopened {
+    instance: Instance,
+    admin: Admin,
+    session: Session,
+    /// The peer address that the directory records. Held so that the instance reaches nobody else there.
+    _recorded: TcpListener,
+    _ports: Ports,
+    _folder: TempDir,
+}
+
+impl Reopened {
+    async fn start(release: &str) -> Reopened {
+        let (folder, mut ports) = (unpack(release, "data.tar.gz"), Ports::reserve());
+        let (data, sql_port, peer_port) = (folder.path().join("data"), ports.take(), ports.take());
+        let identity: serde_json::Value =
+            serde_json::from_slice(&std::fs::read(data.join("identity")).unwrap()).unwrap();
+        // A directory of format 1 cannot change its addresses, but the instance may listen on others.
+        let [sql_address, peer_address] =
+            ["sql_address", "peer_address"].map(|key| identity["spec"][key].as_str().unwrap().to_owned());
+        let recorded =
+            eventually("the recorded address is free", SETTLE, async || Ok(TcpListener::bind(&peer_address)?)).await;
+        let config = InstanceConfig {
+            instance: "instance1".to_owned(),
+            data,
+            sql_listen: format!("127.0.0.1:{sql_port}"),
+            peer_listen: format!("127.0.0.1:{peer_port}"),
+            peer_address: peer_address.clone(),
+            management: true,
+            management_peers: vec![peer_address],
+            extra: toml::Table::from_iter([("sql_address".to_owned(), sql_address.into())]),
+        };
+        let mut reopened = Reopened {
+            instance: Instance::new(1, sql_port, peer_port, folder.path().to_owned(), &config.to_toml()),
+            admin: Admin::new([peer_port]),
+            session: Gateways { ports: vec![sql_port], database: DATABASE.to_owned() }.only(0),
+            _recorded: recorded,
+            _ports: ports,
+            _folder: folder,
+        };
+        reopened.restart().await;
+        reopened
+    }
+
+    async fn restart(&mut self) {
+        self.instance.kill();
+        self.session.disconnect();
+        self.instance.start(&[]);
+        eventually("the database is open", SETTLE, async || {
+            let status = self.admin.status(DATABASE).await;
+            let is_open = status.is_ok_and(|status| status.settled && status.open == "open");
+            ensure!(is_open && self.instance.start_is_recorded()?, "{}", self.instance.log_text());
+            Ok(())
+        })
+        .await;
+    }
+
+    async fn level(&self, arguments: &str) -> u32 {
+        serde_json::from_str::<GridUpgradeReply>(&self.admin.must(&format!("--json {arguments}")).await).unwrap().level
+    }
+
+    /// Finalizes the upgrade, builds an index on old rows, and checks that a crash loses nothing.
+    async fn finalize(mut self) {
+        assert_eq!(self.level("gridUpgrade -finalize").await, NEWEST_LEVEL);
+        let gateways = Gateways { ports: vec![self.instance.sql_port], database: DATABASE.to_owned() };
+        eventually("the gateway knows the level", SETTLE, async || {
+            Ok(gateways.only(0).batch("CREATE INDEX ON typed (bounded, exact, day)").await?)
+        })
+        .await;
+        self.restart().await;
+        assert_eq!(self.level("gridUpgrade").await, NEWEST_LEVEL);
+        assert_eq!(self.session.number("SELECT id FROM typed WHERE bounded = 'Grüße'").await.unwrap(), 1);
+        assert_eq!(self.session.number("SELECT balance FROM account WHERE id = 12").await.unwrap(), 5);
+        self.admin.must("dbVerify demo").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_data_directory_of_format_1_opens() {
+    let mut reopened = Reopened::start("496a7fb").await;
+    assert_rows(&mut reopened.session, "496a7fb").await;
+    write_format_1(&mut reopened.session).await;
+    assert_eq!(reopened.level("gridUpgrade").await, 1);
+    reopened.finalize().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_data_directory_of_format_2_opens() {
+    let mut reopened = Reopened::start("83fbcf3").await;
+    assert_rows(&mut reopened.session, "83fbcf3").await;
+    write_format_1(&mut reopened.session).await;
+    write_format_2(&mut reopened.session).await;
+    assert_eq!(reopened.level("gridUpgrade").await, 2);
+    reopened.finalize().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_format_2_is_restored() {
+    let folder = unpack("83fbcf3", "backup.tar.gz");
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+    let location = folder.path().join("backup");
+    grid.admin().must(&format!("dbRestore demo -from {} -as restored -replicaSets 3", location.display())).await;
+    grid.admin().must("dbOpen restored -wait").await;
+    let mut session = Gateways { database: "restored".to_owned(), ..grid.gateways() }.only(0);
+    assert_rows(&mut session, "83fbcf3").await;
+    write_format_1(&mut session).await;
+    write_format_2(&mut session).await;
+    grid.admin().must("dbVerify restored").await;
+    grid.finish().await;
+}
