@@ -8,6 +8,7 @@
 //! - [`supervise`]: runs the instances of a host
 //! - [`demo`]: a whole grid on one machine
 //! - [`files`]: what its files have in common
+//! - [`signals`]: signals that must not end a server
 //! - [`logging`]: the process's log, which nobody waits for
 
 pub mod certificates;
@@ -19,4 +20,5 @@ pub mod files;
 pub mod instance;
 pub mod logging;
 pub mod management;
+pub mod signals;
 pub mod supervise;

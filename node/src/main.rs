@@ -11,7 +11,7 @@ use quorate_budget::Counted;
 use quorate_node::cli::{Arguments, Command};
 use quorate_node::config::{Config, ConfigError};
 use quorate_node::logging::Log;
-use quorate_node::{certificates, demo, instance, supervise};
+use quorate_node::{certificates, demo, instance, signals, supervise};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tracing_subscriber::EnvFilter;
@@ -59,7 +59,7 @@ fn main() -> ExitCode {
 fn logs_wanted(log: &Log) -> EnvFilter {
     let Ok(wanted) = std::env::var("QUORATE_LOG") else { return EnvFilter::new(LOGS) };
     EnvFilter::try_new(&wanted).unwrap_or_else(|error| {
-        let why = format!("QUORATE_LOG is {wanted:?}, which is not understood ({error}): logging as without it");
+        let why = format!("invalid value {wanted:?} for QUORATE_LOG ({error}); using the default log level");
         log.say(&format!("quorate: {why}"));
         EnvFilter::new(LOGS)
     })
@@ -77,7 +77,7 @@ fn report_panics(log: Log, is_server: bool) {
             log.say(&format!("stack backtrace:\n{trace}"));
         }
         match name {
-            "consensus" | "log-writer" if is_server => quorate_raft::fatal("a thread of consensus panicked"),
+            "consensus" | "log-writer" if is_server => quorate_raft::fatal("a Raft thread panicked"),
             // The process ends with it.
             "main" => log.flush(),
             _ => {}
@@ -94,6 +94,15 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         .enable_all()
         .build()
         .context("start the runtime")?;
+    // Not for the demo, which stops its instances when its terminal is closed.
+    if matches!(command, Command::Start { .. } | Command::Supervise(_)) {
+        let _context = runtime.enter();
+        signals::ignore(SignalKind::hangup(), "SIGHUP")?;
+        signals::ignore(SignalKind::user_defined2(), "SIGUSR2")?;
+        if matches!(command, Command::Supervise(_)) {
+            signals::ignore(SignalKind::user_defined1(), "SIGUSR1")?;
+        }
+    }
     match command {
         Command::Start { config, exit_with_parent, failpoint } => {
             quorate_txn::failpoint::arm(&failpoint).map_err(anyhow::Error::msg)?;

@@ -59,9 +59,14 @@ impl Demo {
     }
 
     /// Ctrl-C, and the end.
-    pub(super) async fn interrupt(mut self) -> Vec<String> {
+    pub(super) async fn interrupt(self) -> Vec<String> {
+        self.stop_with("-INT").await
+    }
+
+    /// Sends a signal that stops the demo, and returns its last lines.
+    async fn stop_with(mut self, signal: &str) -> Vec<String> {
         let pid = self.process.id().unwrap().to_string();
-        assert!(std::process::Command::new("kill").args(["-INT", &pid]).status().unwrap().success());
+        assert!(std::process::Command::new("kill").args([signal, &pid]).status().unwrap().success());
         let mut rest = Vec::new();
         while let Some(line) = self.lines.next_line().await.unwrap() {
             rest.push(line);
@@ -109,7 +114,10 @@ async fn a_demo_comes_up_with_sample_data_and_comes_back_with_ours() {
 
     let second = demo(folder.path(), &[]).await;
     assert_eq!(gateways(base).session(2).number("SELECT count(*) FROM mine").await.unwrap(), 2);
-    second.interrupt().await;
+    // As when its terminal is closed. The instances ignore this signal, so the demo has to stop them.
+    let pids = [second.pid("instance1"), second.pid("instance2"), second.pid("instance3")];
+    second.stop_with("-HUP").await;
+    assert!(pids.iter().all(|pid| !runs(pid)), "an instance outlived its terminal");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -333,3 +333,24 @@ fn d13_the_manual_has_every_key_and_every_state_of_supervision() {
         assert!(manual.contains(&format!("`{state}`")), "{state}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn signals_for_reloading_end_neither_an_instance_nor_its_supervisor() {
+    let (grid, supervisor) = single("").await;
+    let before = supervisor.status().await.unwrap().process_id;
+    let instance = quorate_node::instance::presence::of(&grid.folder().join("instance1/data")).unwrap().0.unwrap().pid;
+    let sent = [(instance, "HUP"), (instance, "USR2")]
+        .into_iter()
+        .chain(["HUP", "USR1", "USR2"].map(|name| (supervisor.pid(), name)));
+    for (count, (pid, name)) in (1..).zip(sent) {
+        assert!(signal(pid, name));
+        eventually(&format!("SIG{name} is logged"), SETTLE, async || {
+            ensure!(supervisor.log_text().matches("and ignored it").count() == count);
+            Ok(())
+        })
+        .await;
+    }
+    assert_eq!(supervisor.status().await.unwrap().process_id, before);
+    assert_eq!(grid.session(1).number("SELECT id FROM t").await.unwrap(), 7);
+    finish(grid, [supervisor]).await;
+}
