@@ -3,29 +3,35 @@
 /// Why work on a backup has stopped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// What names the location, or the key, makes no sense.
+    /// The text of the location is not valid.
     #[error("{0}")]
     Invalid(String),
+    /// The environment or the key file of this instance is not usable; an operator can correct it.
+    #[error("{0}")]
+    Configuration(String),
+    /// A panic, with its message.
+    #[error("internal error: {0} (see the log of the active management instance)")]
+    Internal(String),
     /// The location has not answered, or has refused.
-    #[error("the location cannot be used: {0}")]
+    #[error("could not access the backup location: {0}")]
     Storage(String),
     /// The database has not.
     #[error("{0}")]
     Database(String),
     /// The epoch that was being read cannot be any more.
-    #[error("the epoch is no longer kept")]
+    #[error("the epoch that was being backed up has expired")]
     EpochGone,
     /// An object that a backup needs is not there.
-    #[error("{0} is missing")]
+    #[error("{0} is missing from the backup location")]
     Missing(String),
     /// An object is not as it was written.
     #[error("{0} is damaged")]
     Damaged(String),
     /// An object, and why the key does not fit it.
-    #[error("{0} {1}")]
+    #[error("backup file {0} {1}")]
     Key(String, &'static str),
     /// An object is of a later format.
-    #[error("{0} was written by a newer program")]
+    #[error("backup file {0} was written by a newer version of Quorate")]
     Newer(String),
 }
 
@@ -33,7 +39,14 @@ impl Error {
     /// Whether another attempt may succeed although no backup is touched meanwhile.
     #[must_use]
     pub fn is_transient(&self) -> bool {
-        matches!(self, Error::Storage(_) | Error::Database(_) | Error::EpochGone)
+        matches!(self, Error::Configuration(_) | Error::Storage(_) | Error::Database(_) | Error::EpochGone)
+    }
+}
+
+impl From<tokio::task::JoinError> for Error {
+    fn from(error: tokio::task::JoinError) -> Self {
+        // A task is cancelled when the instance stops, and the next manager resumes the job.
+        if error.is_panic() { Error::Internal(error.to_string()) } else { Error::Storage(error.to_string()) }
     }
 }
 

@@ -4,8 +4,9 @@
 //! any later program. An incremental one has what differs from the one before it. It exists once its manifest does, which is written last.
 //!
 //! This crate knows no SQL and no transactions: a database is a [`Source`] or a [`Destination`]. Read in this order: `manifest` (what is stored), `seal`
-//! (each object's bytes), `location` and `repository` (where), `take`, `restore`.
+//! (each object's bytes), `location`, `cloud` and `repository` (where), `take`, `restore`.
 
+mod cloud;
 mod error;
 mod expiry;
 mod location;

@@ -1,20 +1,19 @@
 //! From what an operator names to a store of objects: a directory, S3, Google Cloud Storage or Azure.
 //!
-//! A location is recorded and shown, so it holds no secrets: credentials are those of the process, found as each provider's own tools find them.
+//! A location is recorded and shown, so it holds no secrets: credentials come from the environment of the process.
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
+use object_store::ObjectStore;
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectStore, RetryConfig};
 use url::Url;
 
-use crate::Error;
+use crate::{Error, cloud};
 
 /// What may stand behind `?`.
 const OPTIONS: [&str; 6] =
@@ -36,39 +35,24 @@ impl Location {
         }
         let unknown = || {
             let forms = "an absolute path, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH";
-            Error::Invalid(format!("a location is {forms}"))
+            Error::Invalid(format!("a location must be {forms}"))
         };
         let url = Url::parse(text).map_err(|_| unknown())?;
-        let mut options: Vec<(String, String)> = url.query_pairs().into_owned().collect();
         if !url.username().is_empty()
             || url.password().is_some()
-            || !options.iter().all(|(name, _)| OPTIONS.contains(&&**name))
+            || !url.query_pairs().all(|(name, _)| OPTIONS.contains(&&*name))
         {
             return Err(Error::Invalid(format!(
-                "a location takes the options {}; credentials come from the environment of the instances",
+                "a location accepts only the options {}; set credentials in the environment \
+                 of the management instances",
                 OPTIONS.join(", ")
             )));
         }
-        if options.iter().any(|(name, value)| name == "endpoint" && value.starts_with("http://")) {
-            options.push(("allow_http".to_owned(), "true".to_owned()));
-        }
-        // Briefly: whoever waits for an answer is told what fails, and tries again later.
-        let retry = RetryConfig { max_retries: 3, retry_timeout: Duration::from_secs(10), ..RetryConfig::default() };
-        let invalid = |error: object_store::Error| Error::Invalid(error.to_string());
-        macro_rules! build {
-            ($builder:ty) => {{
-                let mut builder = <$builder>::from_env().with_url(url.as_str()).with_retry(retry);
-                for (name, value) in options {
-                    builder = builder.with_config(name.parse().map_err(invalid)?, value);
-                }
-                Arc::new(builder.build().map_err(invalid)?)
-            }};
-        }
         let store: Arc<dyn ObjectStore> = match url.scheme() {
             "file" => return Location::directory(url.to_file_path().map_err(|()| unknown())?),
-            "s3" => build!(AmazonS3Builder),
-            "gs" => build!(GoogleCloudStorageBuilder),
-            "az" => build!(MicrosoftAzureBuilder),
+            "s3" => cloud::s3(AmazonS3Builder::from_env(), &url)?,
+            "gs" => cloud::google(GoogleCloudStorageBuilder::from_env(), &url)?,
+            "az" => cloud::azure(MicrosoftAzureBuilder::from_env(), &url)?,
             _ => return Err(unknown()),
         };
         let root = Path::from_url_path(url.path()).map_err(|error| Error::Invalid(error.to_string()))?;
@@ -89,7 +73,7 @@ impl Location {
 
 /// It has to exist: where a volume is not mounted, backups must not go to the disk below it.
 fn check_directory(path: &std::path::Path) -> Result<(), Error> {
-    if path.is_dir() { Ok(()) } else { Err(Error::Storage(format!("there is no directory {}", path.display()))) }
+    if path.is_dir() { Ok(()) } else { Err(Error::Storage(format!("directory {} does not exist", path.display()))) }
 }
 
 #[cfg(test)]

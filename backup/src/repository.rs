@@ -31,7 +31,7 @@ pub struct Repository {
 
 /// Work for a processor or a disk, beside the threads that serve.
 async fn aside<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Error::Storage(error.to_string()))?
+    tokio::task::spawn_blocking(work).await?
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
@@ -47,7 +47,8 @@ impl Repository {
     /// Of the database with this name at `location`, encrypted with what is in `key_file`. Nothing is asked of a bucket yet.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for what is no location or no key; [`Error::Storage`] for a directory that is not there.
+    /// [`Error::Invalid`] for a malformed location, [`Error::Configuration`] for unusable credentials or key files,
+    /// [`Error::Storage`] for a missing directory.
     pub async fn open(location: &str, database: &str, key_file: Option<&str>) -> Result<Repository, Error> {
         let (location, database, key_file) = (location.to_owned(), database.into(), key_file.map(str::to_owned));
         aside(move || {
@@ -173,7 +174,7 @@ impl Repository {
             let (file, depth) = (files.path_to_filesystem(&path)?, path.parts().count());
             let sync =
                 move || file.ancestors().take(depth + 1).try_for_each(|path| std::fs::File::open(path)?.sync_all());
-            aside(move || sync().map_err(|error| Error::Storage(format!("{path} cannot be synced: {error}")))).await?;
+            aside(move || sync().map_err(|error| Error::Storage(format!("could not fsync {path}: {error}")))).await?;
         }
         Ok(bytes)
     }

@@ -116,7 +116,7 @@ impl Chain {
                 ));
             }
             let Some((chunk, read)) = reads.pop_front() else { break };
-            let records = read.await.map_err(|error| Error::Storage(error.to_string()))??;
+            let records = read.await??;
             bytes += records.iter().map(Record::weight).sum::<usize>();
             gathered.extend((number..).zip(records).filter(|(_, record)| is_known(record)));
             number += chunk.records;

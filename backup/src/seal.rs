@@ -36,17 +36,17 @@ pub(crate) struct Key(Vec<u8>);
 impl Key {
     /// The content of a file, without blanks around it.
     pub(crate) fn read(path: &Path) -> Result<Key, Error> {
-        let invalid = |why: String| Error::Invalid(format!("the key file {} {why}", path.display()));
+        let invalid = |why: String| Error::Configuration(format!("the key file {} {why}", path.display()));
         let mut bytes = Vec::new();
         if !path.is_file() {
-            return Err(invalid("is not there".to_owned()));
+            return Err(invalid("does not exist".to_owned()));
         }
         let read = std::fs::File::open(path).and_then(|file| file.take(1 << 16).read_to_end(&mut bytes));
         read.map_err(|error| invalid(format!("cannot be read: {error}")))?;
         if !KEY_BYTES.contains(&bytes.trim_ascii().len()) {
             let (least, most) = KEY_BYTES.into_inner();
             return Err(invalid(format!(
-                "has to hold {least} to {most} random bytes, as from: openssl rand -base64 32"
+                "must contain {least} to {most} random bytes; create one with: openssl rand -base64 32"
             )));
         }
         Ok(Key(bytes.trim_ascii().to_vec()))
@@ -87,8 +87,8 @@ pub(crate) fn open(name: &str, object: &[u8], key: Option<&Key>) -> Result<Vec<u
     let mut decrypted;
     let body = match (rest.ok_or_else(damaged)?, key) {
         ([VERSION, 0, body @ ..], None) => body,
-        ([VERSION, 0, ..], Some(_)) => return unfit("is not encrypted, and a key was given"),
-        ([VERSION, 1, ..], None) => return unfit("is encrypted, and no key was given"),
+        ([VERSION, 0, ..], Some(_)) => return unfit("is not encrypted: leave out -keyFile"),
+        ([VERSION, 1, ..], None) => return unfit("is encrypted: name its key with -keyFile"),
         ([VERSION, 1, rest @ ..], Some(key)) => {
             let (salt, body) = rest.split_at_checked(SALT_BYTES).ok_or_else(damaged)?;
             let (key, nonce) = key.of_object(salt);

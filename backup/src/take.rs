@@ -268,7 +268,7 @@ impl<'a> Taker<'a> {
                 }
             }
             let Some((upload, behind)) = uploads.pop_front() else { break };
-            let chunk = upload.await.map_err(|error| Error::Storage(error.to_string()))??;
+            let chunk = upload.await??;
             let (rows, bytes) = (chunk.records, chunk.bytes);
             pending.manifest.chunks.push(chunk);
             pending.cursor = behind;

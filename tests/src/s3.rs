@@ -76,8 +76,19 @@ impl S3 {
     /// As `dbBackup -to` takes it. Without signatures no credentials are looked for anywhere.
     #[must_use]
     pub fn location(&self) -> String {
-        let (port, timeout) = (self.port, TIMEOUT.as_secs());
-        format!("s3://{BUCKET}/backups?endpoint=http://127.0.0.1:{port}&skip_signature=true&timeout={timeout}s")
+        format!("{}&skip_signature=true&timeout={}s", self.signed_location(), TIMEOUT.as_secs())
+    }
+
+    /// Its URL.
+    #[must_use]
+    pub fn endpoint(&self) -> String {
+        format!("http://127.0.0.1:{}", self.port)
+    }
+
+    /// A location for which requests are signed. The instances need static keys, or they look for credentials.
+    #[must_use]
+    pub fn signed_location(&self) -> String {
+        format!("s3://{BUCKET}/backups?endpoint={}", self.endpoint())
     }
 
     /// Requests are served in these ways in turn from now on.

@@ -27,6 +27,9 @@ pub const CRASHES: &[&str] = &[
     "element.while_destroying",
 ];
 
+/// Jobs of the active manager that panic in every attempt: `NAME=panic`.
+pub const JOBS: &[&str] = &["job.backup", "job.distribution"];
+
 /// Steps of an element that fail once: `NAME=fail`.
 pub const STEPS: &[&str] = &["element.open", "element.close", "element.destroy"];
 
@@ -68,7 +71,14 @@ pub fn arm(specs: &[String]) -> Result<(), String> {
     let mut actions = HashMap::new();
     for spec in specs {
         let (name, action) = spec.split_once('=').ok_or_else(|| format!("failpoint {spec} is not NAME=ACTION"))?;
-        let kinds = [("exit", CRASHES), ("panic", CRASHES), ("fail", STEPS), ("hold", PAUSES), ("break", RULES)];
+        let kinds = [
+            ("exit", CRASHES),
+            ("panic", CRASHES),
+            ("panic", JOBS),
+            ("fail", STEPS),
+            ("hold", PAUSES),
+            ("break", RULES),
+        ];
         let can: Vec<&str> = kinds.iter().filter(|(_, points)| points.contains(&name)).map(|(can, _)| *can).collect();
         let action = match action {
             _ if can.is_empty() => {
@@ -106,7 +116,7 @@ fn armed(name: &str) -> Option<&'static Action> {
 /// If that was wanted.
 #[inline]
 pub fn hit(name: &'static str) {
-    debug_assert!(CRASHES.contains(&name), "{name} is listed");
+    debug_assert!(CRASHES.contains(&name) || JOBS.contains(&name), "{name} is listed");
     match armed(name) {
         Some(Action::Exit) => {
             drop(writeln!(std::io::stderr(), "quorate: failpoint {name}"));

@@ -1,7 +1,7 @@
 //! The active manager's work on backups and restores: a task for each job of the model that is open.
 //!
 //! Nothing here has to be the only one at work, or to end well: the next active manager goes on from what is in the location and in the database. What may
-//! pass by itself is tried again for ever, and shown meanwhile; anything else ends the job.
+//! pass by itself is tried again for ever, and shown meanwhile; anything else ends the job, a panic too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::databases::KnownDatabases;
 use super::distributor::Meter;
+use super::panics;
 use crate::data::backup::{BackedUp, Restored};
 use crate::data::database::Database;
 use crate::management::group::{ManagementGroup, now_ms};
@@ -57,6 +58,11 @@ struct Errand {
 /// The repository of a place.
 pub(super) async fn open(place: &Place) -> Result<Repository, Error> {
     Repository::open(&place.location, &place.database, place.key_file.as_deref()).await
+}
+
+/// Runs work on a repository, which only fails if it panics.
+pub(super) async fn catch_panic<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    panics::catch(work).await.unwrap_or_else(|panic| Err(Error::Internal(panic.0)))
 }
 
 /// The name of a backup, as management has it.
@@ -107,7 +113,7 @@ impl Backups {
                         progress: Mutex::new(so_far.unwrap_or_default()),
                         meter: Mutex::default(),
                     });
-                    let work = quorate_raft::vital("a backup panicked", errand.clone().run(gives_up));
+                    let work = errand.clone().run(gives_up);
                     (errand, AbortOnDropHandle::new(tokio::spawn(work)))
                 });
                 at_work.insert((job.run, gives_up), task);
@@ -122,9 +128,15 @@ impl Errand {
         let (database, location) = (&self.name, &self.job.wish.place.location);
         match &result {
             Ok(good) => {
-                tracing::info!(database, ?location, work = self.job.wish.work.word(), good.epoch, "a job is done")
+                tracing::info!(
+                    database,
+                    ?location,
+                    work = self.job.wish.work.word(),
+                    good.epoch,
+                    "backup or restore finished"
+                )
             }
-            Err(why) if !gives_up => tracing::warn!(database, ?location, ?why, "a backup or restore has failed"),
+            Err(why) if !gives_up => tracing::warn!(database, ?location, ?why, "backup or restore failed"),
             Err(_) => {}
         }
         let last_good = self.progress.lock().last_good.clone();
@@ -133,9 +145,9 @@ impl Errand {
         }
         if result.is_err()
             && self.job.wish.work.writes()
-            && let Err(error) = self.source().hold(&[]).await
+            && let Err(error) = catch_panic(self.source().hold(&[])).await
         {
-            tracing::info!(database, %error, "the epoch of a backup is held until its time is over");
+            tracing::info!(database, %error, "could not release the epoch of a backup; it is kept until it expires");
         }
         // Until the model has no such job open any more, which ends this task.
         loop {
@@ -155,13 +167,13 @@ impl Errand {
         let mut pause = LOOK;
         loop {
             self.pace(0, 0).await;
-            let why = match self.attempt().await {
+            let why = match catch_panic(self.attempt()).await {
                 Err(error) if error.is_transient() => error.to_string(),
                 ended => return ended.map_err(|error| error.to_string()),
             };
             // It may be so for days.
             if std::mem::replace(&mut self.progress.lock().waiting, why.clone()).is_empty() {
-                tracing::info!(database = self.name, ?why, "a backup or restore is tried again");
+                tracing::info!(database = self.name, ?why, "backup or restore is waiting and will be retried");
                 pause = LOOK;
             }
             tokio::time::sleep(pause).await;
@@ -170,6 +182,7 @@ impl Errand {
     }
 
     async fn attempt(&self) -> Result<Good, Error> {
+        quorate_txn::failpoint::hit("job.backup");
         let (wish, source) = (&self.job.wish, self.source());
         let repository = open(&wish.place).await?;
         let kind = match &wish.work {

@@ -20,12 +20,16 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::databases::KnownDatabases;
+use super::panics;
 use crate::data::database::Database;
 use crate::management::group::{ManagementGroup, now_ms};
 use crate::management::seat::Seat;
 
 /// Between two looks at the model, and two attempts at a goal.
 const LOOK: Duration = quorate_raft::CALM;
+
+/// Before the next attempt after a panic, each of which is logged.
+const AFTER_PANIC: Duration = Duration::from_secs(30);
 
 /// Outcomes are released so many times within their retention.
 const RELEASES: u32 = 10;
@@ -96,7 +100,8 @@ impl Distributor {
             loop {
                 tokio::time::sleep(retention / RELEASES).await;
                 if let Some(model) = active().map(|manager| manager.last_known()) {
-                    release_outcomes(&model, &databases, retention).await;
+                    // The panic hook logs a panic, and the next round retries.
+                    drop(panics::catch(release_outcomes(&model, &databases, retention)).await);
                 }
             }
         };
@@ -117,8 +122,10 @@ impl Distributor {
                 let counts = |set: &u32| recorded.distribution.is_recovering() || recorded.map.slots.contains(set);
                 let mut from: Vec<_> = recorded.sets.iter().map(|set| set.id).filter(counts).collect();
                 from.sort_by_key(|set| recorded.distribution.survivors.get(set));
-                let work = errand.clone().run(recorded.name.clone(), Goal { version, slots: goal.slots.clone(), from });
-                (errand, AbortOnDropHandle::new(tokio::spawn(quorate_raft::vital("a distribution panicked", work))))
+                let work = errand
+                    .clone()
+                    .retry_after_panics(recorded.name.clone(), Goal { version, slots: goal.slots.clone(), from });
+                (errand, AbortOnDropHandle::new(tokio::spawn(work)))
             });
             at_work.insert(number, work);
         }
@@ -144,7 +151,16 @@ async fn release_outcomes(model: &Model, databases: &KnownDatabases, retention: 
 }
 
 impl Errand {
+    /// A goal has no failed state, since slots may be half moved: it shows the panic and starts again.
+    async fn retry_after_panics(self: Arc<Self>, name: String, goal: Goal) {
+        while let Err(panic) = panics::catch(self.clone().run(name.clone(), goal.clone())).await {
+            self.say(format!("waiting: {panic}"));
+            tokio::time::sleep(AFTER_PANIC).await;
+        }
+    }
+
     async fn run(self: Arc<Self>, name: String, goal: Goal) {
+        quorate_txn::failpoint::hit("job.distribution");
         let mut logged = String::new();
         let notes = loop {
             self.pace(0, 0).await;

@@ -25,6 +25,7 @@ pub(crate) mod listener;
 mod metrics;
 pub(crate) mod notify;
 mod old_copy;
+mod panics;
 mod port;
 pub mod presence;
 mod roles;

@@ -302,11 +302,15 @@ impl BackupPort for OperatorPort {
     }
 
     async fn probe(&self, place: &Place) -> Result<(), String> {
-        async { backups::open(place).await?.probe().await }.await.map_err(|error| error.to_string())
+        backups::catch_panic(async { backups::open(place).await?.probe().await })
+            .await
+            .map_err(|error| error.to_string())
     }
 
     async fn stored(&self, place: &Place) -> Result<Vec<pb::StoredBackup>, String> {
-        let names = async { backups::open(place).await?.list().await }.await.map_err(|error| error.to_string())?;
+        let names = backups::catch_panic(async { backups::open(place).await?.list().await })
+            .await
+            .map_err(|error| error.to_string())?;
         let told = |name: quorate_backup::Name| pb::StoredBackup {
             name: name.to_string(),
             epoch: name.epoch,
@@ -318,7 +322,7 @@ impl BackupPort for OperatorPort {
 
     async fn lineage(&self, place: &Place, backup: &str) -> Result<u16, String> {
         let manifest = async { backups::open(place).await?.manifest(backups::name_of(backup)?).await };
-        manifest.await.map(|manifest| manifest.origin.lineage).map_err(|error| error.to_string())
+        backups::catch_panic(manifest).await.map(|manifest| manifest.origin.lineage).map_err(|error| error.to_string())
     }
 
     fn job_progress(&self, run: u64) -> Option<backup::Progress> {

@@ -26,7 +26,7 @@ async fn taken(grid: &Grid, line: &str) -> GoodBackup {
 }
 
 /// Waits for something to hold of the newest job.
-async fn job(grid: &Grid, what: &str, holds: impl Fn(&BackupJob) -> bool) -> BackupJob {
+pub(super) async fn job(grid: &Grid, what: &str, holds: impl Fn(&BackupJob) -> bool) -> BackupJob {
     eventually(what, 2 * SETTLE, async || {
         let said = grid.admin().run(&["--json", "dbBackup", "demo"]).await.done()?;
         let job = serde_json::from_str::<DbBackupReply>(&said)?.jobs.pop().unwrap();
@@ -156,7 +156,7 @@ async fn backups_and_restores_are_steered_and_go_on_when_the_active_manager_is_k
     fill(&grid, "t", 24_000).await;
     let digest = "SELECT count(*), sum(length(v)), min(v), max(v) FROM t";
     let before = grid.session(1).rows(digest).await.unwrap();
-    refused(&grid, &format!("dbBackup demo -to {location}/nowhere"), "there is no directory").await;
+    refused(&grid, &format!("dbBackup demo -to {location}/nowhere"), "nowhere does not exist").await;
     refused(&grid, &format!("dbBackup demo -to {location} -verify"), "Error 60").await;
 
     let slowly = format!("dbBackup demo -to {location} -bandwidth 1 -nowait");

@@ -35,6 +35,7 @@ mod host;
 mod in_doubt;
 mod integrity;
 mod isolation;
+mod jobs;
 mod kills;
 mod levels;
 mod lifecycle;
