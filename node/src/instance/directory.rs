@@ -5,10 +5,12 @@
 //! `elements/N/` the store of element N, `orders` what management wanted last.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::File;
-use std::io::Write as _;
+use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
@@ -32,6 +34,15 @@ const LOG_CURRENT: &str = "CURRENT";
 
 /// The audit log.
 const AUDIT: &str = "audit.log";
+
+/// What a running instance may create again after its directory was removed.
+const RECREATED: [&str; 7] =
+    ["elements", "management", "scratch", "orders", "orders.new", "failovers", "failovers.new"];
+
+/// The way forward for a directory that has lost its log or its identity.
+const IF_LOST: &str = "If the files were moved or their disk is not mounted, put them back. If they are lost, replace \
+    this instance, and empty the directory only after that command has succeeded, which shows that other instances \
+    have its rows: quorate-admin instanceReplace HOST.INSTANCE -apply";
 
 /// What `identity` holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,8 +152,8 @@ pub struct DataDirectory {
     is_new: bool,
     /// Others may know this directory by its identity: nothing of it is removed any more.
     is_known: AtomicBool,
-    /// Held while the identity is changed.
-    changing: Mutex<()>,
+    /// The identity file as this process last wrote it. Locked while the file is changed.
+    written: Mutex<Option<Vec<u8>>>,
     _lock: File,
 }
 
@@ -151,10 +162,10 @@ impl DataDirectory {
     pub fn check(path: &Path) -> anyhow::Result<()> {
         let entries = match std::fs::read_dir(path) {
             Ok(entries) => entries,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(about("read the data directory", path)(error)),
         };
-        let mut strange = None;
+        let mut others = Vec::new();
         for entry in entries {
             let name = entry.map_err(about("read the data directory", path))?.file_name();
             // A log without an identity is half a data directory, and opening it says so.
@@ -164,12 +175,20 @@ impl DataDirectory {
             // What a start that was cut off leaves, and what a file system of its own has.
             if !["LOCK", "identity.new", AUDIT, "lost+found"].iter().chain(&presence::FILES).any(|known| name == *known)
             {
-                strange = Some(name);
+                others.push(name);
             }
         }
-        match strange {
+        let is_recreated = |name: &OsString| RECREATED.iter().any(|own| name == own);
+        // `log` alone may be anybody's.
+        if others.iter().any(is_recreated) && others.iter().all(|name| is_recreated(name) || name == "log") {
+            anyhow::bail!(
+                "{} is what remains of a data directory: its identity file and its log are missing. {IF_LOST}",
+                path.display()
+            );
+        }
+        match others.iter().find(|name| !is_recreated(name)) {
             Some(name) => anyhow::bail!(
-                "{} is no data directory of an instance, and not empty: it holds {}; name an empty or a new directory",
+                "{} is not a Quorate data directory and is not empty: it contains {}. Use a new or empty directory",
                 path.display(),
                 name.display()
             ),
@@ -204,7 +223,7 @@ impl DataDirectory {
             made,
             is_new: false,
             is_known: AtomicBool::new(false),
-            changing: Mutex::default(),
+            written: Mutex::default(),
             _lock: lock,
         };
         let mut identity = directory.read_identity().inspect_err(|_| {
@@ -234,6 +253,7 @@ impl DataDirectory {
         if !is_own || !self.read_identity().is_ok_and(|identity| identity.grid.is_none()) {
             return;
         }
+        *self.written.lock() = None;
         // Each may be missing. The lock is held until nothing else is left.
         drop(std::fs::remove_dir_all(self.path.join("scratch")));
         for file in presence::FILES.into_iter().chain([AUDIT, "identity.new", "identity", "LOCK"]) {
@@ -250,22 +270,23 @@ impl DataDirectory {
                     serde_json::from_slice(&bytes).with_context(|| format!("{} is damaged", path.display()))?;
                 anyhow::ensure!(
                     (FIRST_LEVEL..=FEATURE_LEVEL).contains(&identity.format),
-                    "{} has format {}; this program reads those up to {FEATURE_LEVEL}: start the newer program that wrote it",
+                    "{} has format {}, but this version reads formats up to {FEATURE_LEVEL}: \
+                     start the newer version that wrote it",
                     path.display(),
                     identity.format
                 );
                 anyhow::ensure!(
                     !identity.logs || is_there(&self.log().join(LOG_CURRENT))?,
-                    "{} is missing or empty, and with it votes and entries that the other instances count on: nothing here can be used without it. \
-                     Bring back the whole directory as it was when the instance ended; it is not made anew. If it is lost, empty the directory only once this was accepted, which shows that others have its rows: quorate-admin instanceReplace HOST.INSTANCE -apply",
+                    "{} is missing or empty. The instance cannot start without its log, which holds votes and commits \
+                     that the other instances rely on. {IF_LOST}",
                     self.log().display()
                 );
                 Ok(identity)
             }
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
                 anyhow::ensure!(
                     !is_there(&self.log())?,
-                    "{} has a log but no identity file: this is not a whole data directory; restore it, or keep it aside and start with an empty one",
+                    "{} has a log but no identity file. {IF_LOST}",
                     self.path.display()
                 );
                 Ok(Identity {
@@ -288,17 +309,52 @@ impl DataDirectory {
 
     /// Replaces the identity file durably.
     pub fn write_identity(&self, identity: &Identity) -> anyhow::Result<()> {
+        self.replace_identity(identity, &mut self.written.lock())
+    }
+
+    fn replace_identity(&self, identity: &Identity, written: &mut Option<Vec<u8>>) -> anyhow::Result<()> {
+        self.check_identity(written.as_deref())?;
         let bytes = serde_json::to_vec_pretty(identity).context("encode the identity")?;
-        replace_file(&self.path.join("identity"), &bytes)
+        // After a failure the file may have either content.
+        *written = None;
+        replace_file(&self.path.join("identity"), &bytes)?;
+        *written = Some(bytes);
+        Ok(())
+    }
+
+    /// Fails if the identity file is gone or differs from what was `written`. Other read errors prove nothing.
+    fn check_identity(&self, written: Option<&[u8]>) -> anyhow::Result<()> {
+        let (path, Some(written)) = (self.path.join("identity"), written) else { return Ok(()) };
+        let what = match std::fs::read(&path) {
+            Ok(found) if found != written => "replaced",
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => "removed",
+            _ => return Ok(()),
+        };
+        anyhow::bail!("{} was {what} while the instance was running", path.display())
+    }
+
+    /// Ends the process once the identity file is removed or replaced: the instance could not start again, and would
+    /// meanwhile count as a healthy copy.
+    pub(super) async fn watch_identity(self: Arc<Self>) {
+        loop {
+            quorate_raft::beat(quorate_raft::CALM).await;
+            // A change in progress checks the file itself, and may wait for the disk.
+            if let Some(written) = self.written.try_lock()
+                && let Err(error) = self.check_identity(written.as_deref())
+            {
+                quorate_raft::fatal(&error.to_string());
+            }
+        }
     }
 
     /// Changes the identity durably while the instance runs. Nothing is written if it stays as it was.
     pub fn change_identity(&self, change: impl FnOnce(&mut Identity)) -> anyhow::Result<()> {
-        let _one_at_a_time = self.changing.lock();
+        let mut written = self.written.lock();
+        self.check_identity(written.as_deref())?;
         let before = self.read_identity()?;
         let mut identity = before.clone();
         change(&mut identity);
-        if identity == before { Ok(()) } else { self.write_identity(&identity) }
+        if identity == before { Ok(()) } else { self.replace_identity(&identity, &mut written) }
     }
 
     /// Bytes that copies of elements may take here, if that can be told.
@@ -433,14 +489,14 @@ mod tests {
         let file = folder.path().join("letter");
         std::fs::write(&file, "Dear reader").expect("written");
         assert!(format!("{:#}", refused(&file)).contains("Not a directory"), "{:#}", refused(&file));
-        assert!(refused(folder.path()).to_string().contains("it holds letter"), "{}", refused(folder.path()));
+        assert!(refused(folder.path()).to_string().contains("it contains letter"), "{}", refused(folder.path()));
         let own = folder.path().join("own");
         DataDirectory::check(&own).expect("it is made later");
         assert!(!own.exists());
         std::fs::create_dir_all(own.join("lost+found")).expect("made");
         DataDirectory::check(&own).expect("an empty file system");
         std::fs::create_dir(own.join("log")).expect("made");
-        assert!(refused(&own).to_string().contains("it holds log"), "somebody else's logs");
+        assert!(refused(&own).to_string().contains("it contains log"), "somebody else's logs");
         std::fs::write(own.join("log/CURRENT"), "").expect("written");
         DataDirectory::check(&own).expect("half of one, which opening refuses");
         std::fs::remove_dir_all(own.join("log")).expect("removed");
@@ -501,6 +557,35 @@ mod tests {
         std::fs::remove_file(folder.path().join("identity")).expect("removed");
         let of_identity = refused("identity");
         assert!(of_identity.contains("identity: Too many levels"), "{of_identity}");
+    }
+
+    #[test]
+    fn the_remains_of_a_removed_directory_are_refused_with_a_remedy() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let refusal = || DataDirectory::check(folder.path()).expect_err("it is not empty").to_string();
+        std::fs::write(folder.path().join("failovers"), "").expect("written");
+        for name in ["elements", "log"] {
+            std::fs::create_dir(folder.path().join(name)).expect("made");
+            assert!(refusal().contains("instanceReplace"), "{}", refusal());
+        }
+        std::fs::remove_dir(folder.path().join("log")).expect("removed");
+        std::fs::write(folder.path().join("letter"), "").expect("written");
+        assert!(refusal().contains("it contains letter"), "nobody is told to empty it: {}", refusal());
+    }
+
+    #[test]
+    fn a_removed_or_replaced_identity_is_not_written_again() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let path = folder.path().join("identity");
+        let (directory, identity) = DataDirectory::open(folder.path()).expect("a new directory opens");
+        directory.write_identity(&identity).expect("written");
+        let older = std::fs::read(&path).expect("read");
+        directory.change_identity(|identity| identity.reach_level(2)).expect("changed");
+        let refusal = || directory.change_identity(|identity| identity.reach_level(3)).expect_err("lost").to_string();
+        std::fs::write(&path, older).expect("written");
+        assert!(refusal().contains("was replaced"), "{}", refusal());
+        std::fs::remove_file(&path).expect("removed");
+        assert!(refusal().contains("was removed") && !path.exists(), "{}", refusal());
     }
 
     #[test]

@@ -124,14 +124,15 @@ impl Disk {
         }
     }
 
-    /// Gives the room of what is purged from the log back while the disk runs out, and probes a log that rests, until `stop`;
-    /// then the log is not in use any more.
+    /// Gives the room of what is purged from the log back while the disk runs out, probes an idle log, and checks
+    /// that its files exist, until `stop`; then the log is not in use any more.
     pub(super) async fn tend_log(self: Arc<Self>, log: Arc<LogStore>, stop: CancellationToken) {
         let mut syncs = log.syncs();
         while stop.run_until_cancelled(quorate_raft::beat(LOG_EVERY)).await.is_some() {
             if std::mem::replace(&mut syncs, log.syncs()) == syncs {
                 log.probe();
             }
+            log.check_files();
             if self.room() > Room::Ample
                 && let Some(_turn) = stop.run_until_cancelled(self.compacting.lock()).await
             {
@@ -162,10 +163,10 @@ impl Disk {
                 free_mib,
                 staged_mib,
                 reserve_mib,
-                "the disk is nearly full: rows can be deleted, but not written"
+                "the disk is nearly full: INSERT and UPDATE are refused until space is freed; DELETE still works"
             );
         } else if before == Room::Short && now != Room::Short {
-            tracing::info!(free_mib, reserve_mib, "the disk has room again");
+            tracing::info!(free_mib, reserve_mib, "the disk has enough free space again");
         }
     }
 }

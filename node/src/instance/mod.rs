@@ -123,7 +123,10 @@ async fn run_instance(config: Config, stop: Stop) -> anyhow::Result<()> {
     DataDirectory::check(&config.data)?;
     let credentials = config.certificates.as_deref().map(Credentials::open).transpose().context("certificates")?;
     if let Some(other) = credentials.iter().map(|own| own.subject()).find(|own| own.kind != Some(Kind::Instance)) {
-        anyhow::bail!("certificates: these are of {other}; make some with quorate cert instance");
+        anyhow::bail!(
+            "certificates: the certificate belongs to {other}, not to an instance; \
+             create one with quorate cert instance"
+        );
     }
     let listeners = Listeners {
         sql: bind(&config.sql_listen.to_string(), "sql_listen")?,
@@ -242,6 +245,7 @@ struct Instance {
 
 impl Instance {
     async fn run(self, mut identity: Identity, listeners: Listeners) -> anyhow::Result<()> {
+        self.tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(self.directory.clone().watch_identity()));
         // Before any door opens.
         if let Some(credentials) = &self.credentials
             && let Some(model) = crate::management::kept::read(&self.directory)?.and_then(|orders| orders.model)
@@ -480,7 +484,7 @@ impl Instance {
             if orders.level > level.fetch_max(orders.level, Ordering::Relaxed)
                 && let Err(error) = directory.change_identity(|identity| identity.reach_level(orders.level))
             {
-                quorate_raft::fatal(&format!("cannot note the feature level of the grid: {error:#}"));
+                quorate_raft::fatal(&format!("could not record the grid's feature level: {error:#}"));
             }
             if let Some((credentials, model)) = credentials.as_ref().zip(orders.model.as_ref()) {
                 credentials.refuse(model.refused_keys());
@@ -498,6 +502,7 @@ impl Instance {
             is_relaxable: quorate_txn::is_relaxable,
             boot: quorate_raft::log::boot_id(),
             leases: self.config.read_lease,
+            checks_files: true,
             ..LogOptions::default()
         };
         let log = tokio::task::spawn_blocking(move || LogStore::open(&path, options)).await??;

@@ -10,8 +10,9 @@
 //! - No holes: `purged < first entry`, entries are consecutive up to `last`.
 //!
 //! Purging deletes entry by entry (range tombstones cost every later read). Any error of the disk ends the process through
-//! [`crate::fatal`]: a replica in doubt about its log must not go on.
+//! [`crate::fatal`]: a replica in doubt about its log must not go on. So does the removal of its files ([`files`]).
 
+mod files;
 mod group;
 mod promises;
 mod room;

@@ -19,7 +19,7 @@ use rocksdb::{
 
 use super::group::{GroupLog, GroupState};
 use super::writer::{Lane, Operation, Writer};
-use super::{promises, tail, unsynced};
+use super::{files, promises, tail, unsynced};
 use crate::codec::{self, LogIdForm, VoteForm};
 use crate::types::{GroupId, RaftEntry, RaftLogId};
 
@@ -59,6 +59,9 @@ pub struct LogOptions {
     pub boot: Option<String>,
     /// Whether the elements of this log hold and grant read leases ([`Group::is_current`](crate::Group::is_current)).
     pub leases: bool,
+    /// End the process instead of acknowledging a write to a removed file. True in every real log; tests may remove
+    /// their directories while the log is open.
+    pub checks_files: bool,
 }
 
 impl Default for LogOptions {
@@ -71,6 +74,7 @@ impl Default for LogOptions {
             is_relaxable: |_| false,
             boot: None,
             leases: false,
+            checks_files: false,
         }
     }
 }
@@ -115,7 +119,7 @@ impl LogStore {
         let db = match (DB::open(&db_options, path), cut) {
             // Only now is it sure that no other process writes there.
             (Err(error), Some(cut)) if error.kind() == ErrorKind::Corruption => {
-                tracing::warn!(path = %path.display(), %error, "the last write to the log was cut off and is left out: it was never acknowledged");
+                tracing::warn!(path = %path.display(), %error, "discarded an incomplete write at the end of the log; it was never acknowledged");
                 cut.take_off()?;
                 DB::open(&db_options, path)
             }
@@ -135,14 +139,14 @@ impl LogStore {
             None => db.put_opt(FORMAT_KEY, FORMAT, &synced()).map_err(|e| other(path, "write the log's format", e))?,
         }
         for group in forgetful {
-            tracing::warn!(%group, "the machine stopped while entries were acknowledged without being synced");
+            tracing::warn!(%group, "the machine stopped at durability 0: this copy may have lost acknowledged commits");
             note_forgetful(&db, group).map_err(|e| other(path, "note what may be forgotten", e))?;
         }
         // Opening has synced whatever was found.
         unsynced::keep(path, "", &BTreeSet::new())?;
         promises::take_over(path, options.leases)?;
         let db = Arc::new(db);
-        let writer = Writer::start(db.clone(), options.before_sync, options.skips_sync)?;
+        let writer = Writer::start(db.clone(), &options)?;
         Ok(Arc::new(Self {
             db,
             writer,
@@ -252,6 +256,13 @@ impl LogStore {
     pub fn probe(&self) {
         if self.writing_for().is_none() {
             self.writer.submit(Lane::Fast, Operation { puts: Vec::new(), deletes: Vec::new(), done: Box::new(drop) });
+        }
+    }
+
+    /// Ends the process if a file that the next start needs is gone. The WAL is checked with every write instead.
+    pub fn check_files(&self) {
+        if let Some(file) = files::missing_file(&self.db) {
+            crate::fatal(&files::LostFiles::File(file).to_string());
         }
     }
 

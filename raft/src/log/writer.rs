@@ -14,8 +14,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rocksdb::{DB, WriteBatch, WriteOptions};
 
+use super::files::WalWatch;
 use super::room::Room;
-use super::store::synced;
+use super::store::{LogOptions, synced};
 use crate::EndOnPanic;
 use crate::types::GroupId;
 
@@ -67,7 +68,9 @@ struct Progress {
 }
 
 impl Writer {
-    pub(super) fn start(db: Arc<DB>, before_sync: Option<fn()>, skips_sync: bool) -> Result<Self, io::Error> {
+    pub(super) fn start(db: Arc<DB>, options: &LogOptions) -> Result<Self, io::Error> {
+        let LogOptions { before_sync, skips_sync, checks_files, .. } = *options;
+        let wal = checks_files.then(|| WalWatch::new(db.path())).transpose()?;
         let (queue, operations) = channel();
         let progress = Arc::<Progress>::default();
         progress.synced.store(db.latest_sequence_number(), Ordering::Relaxed);
@@ -75,7 +78,7 @@ impl Writer {
         let thread = std::thread::Builder::new().name("log-writer".into()).spawn(move || {
             let _watch = EndOnPanic("the log writer panicked");
             let options = if skips_sync { WriteOptions::default() } else { synced() };
-            run(&db, &options, &operations, before_sync, &shared);
+            run(&db, &options, &operations, before_sync, wal, &shared);
         })?;
         Ok(Self { queue: Mutex::new(Some(queue)), thread: Mutex::new(Some(thread)), progress })
     }
@@ -132,6 +135,7 @@ fn run(
     options: &WriteOptions,
     operations: &Receiver<(Lane, Operation)>,
     before_sync: Option<fn()>,
+    mut wal: Option<WalWatch>,
     progress: &Progress,
 ) {
     let (mut slow, unsynced, mut room) = (VecDeque::new(), WriteOptions::default(), Room::default());
@@ -176,7 +180,10 @@ fn run(
         }
         room.make_for(batch.size_in_bytes(), syncs, db.path());
         if let Err(error) = db.write_opt(batch, if syncs { options } else { &unsynced }) {
-            crate::fatal(&format!("write the log: {error}"));
+            crate::fatal(&format!("could not write the log: {error}"));
+        }
+        if let Some(lost) = wal.as_mut().and_then(WalWatch::check) {
+            lost.end_process(db);
         }
         *progress.writing_since.lock() = None;
         if syncs {

@@ -1,5 +1,6 @@
-//! Data directories that are copied and put back.
+//! Data directories that are copied and put back, or removed under a running instance.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -112,4 +113,78 @@ async fn a_disk_that_was_set_back_within_one_start_does_not_vote() {
     replace_in_place(&mut grid, 3).await;
     assert_eq!(grid.session(3).number("SELECT count(*) FROM t").await.unwrap(), 1);
     grid.finish().await;
+}
+
+/// One instance, whose own log alone decides about a commit, with one row in `t`.
+async fn single_instance() -> Grid {
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+    grid.session(1).batch("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await.unwrap();
+    grid
+}
+
+/// Waits until an instance has failed, and checks that one of its last lines has this text.
+async fn fails_with(grid: &mut Grid, number: usize, text: &str) {
+    let (status, log) = (grid.instance(number).ended(SETTLE).await, grid.log_text(number));
+    assert!(!status.success() && log.lines().rev().take(5).any(|line| line.contains(text)), "{status}: {log}");
+}
+
+fn remove_wal_files(log: &Path) {
+    let files = std::fs::read_dir(log).unwrap().map(|entry| entry.unwrap().path());
+    files.filter(|file| file.extension() == Some("log".as_ref())).for_each(|file| std::fs::remove_file(file).unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_commit_is_acknowledged_into_a_removed_log() {
+    let mut grid = single_instance().await;
+    let log = grid.instance(1).data().join("log");
+    remove_wal_files(&log);
+    grid.session(1).batch("INSERT INTO t VALUES (2)").await.unwrap_err();
+    fails_with(&mut grid, 1, "was removed").await;
+    // The instance saved what only those files held.
+    grid.restart(1);
+    grid.settled().await;
+    assert_eq!(grid.session(1).number("SELECT id FROM t WHERE id = 1").await.unwrap(), 1);
+
+    std::fs::rename(&log, log.with_file_name("aside")).unwrap();
+    grid.session(1).batch("INSERT INTO t VALUES (3)").await.unwrap_err();
+    fails_with(&mut grid, 1, "was removed").await;
+    grid.restart(1);
+    fails_with(&mut grid, 1, "put them back").await;
+    std::fs::rename(log.with_file_name("aside"), &log).unwrap();
+    grid.expect_error("was removed");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_instance_ends_when_its_identity_or_a_file_of_its_log_is_removed() {
+    let mut grid = single_instance().await;
+    grid.expect_error("was removed");
+    for name in ["identity", "log/CURRENT"] {
+        let (file, aside) = (grid.instance(1).data().join(name), grid.folder().join("aside"));
+        std::fs::rename(&file, &aside).unwrap();
+        fails_with(&mut grid, 1, &format!("{name} was removed")).await;
+        grid.restart(1);
+        fails_with(&mut grid, 1, "instanceReplace").await;
+        std::fs::rename(&aside, &file).unwrap();
+        grid.restart(1);
+        grid.settled().await;
+    }
+    assert_eq!(grid.session(1).number("SELECT count(*) FROM t").await.unwrap(), 1);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_instance_whose_directory_is_removed_ends_and_is_replaced() {
+    let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
+    grid.session(1).batch("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await.unwrap();
+    let data = grid.instance(3).data();
+    eventually("the directory is removed", SETTLE, async || Ok(std::fs::remove_dir_all(&data)?)).await;
+    assert!(!grid.instance(3).ended(SETTLE).await.success());
+    // Whether the instance got to write this before it ended is a matter of timing.
+    std::fs::create_dir_all(&data).unwrap();
+    std::fs::write(data.join("failovers"), "").unwrap();
+    grid.restart(3);
+    fails_with(&mut grid, 3, "instanceReplace").await;
+    replace_in_place(&mut grid, 3).await;
+    assert_eq!(grid.session(3).number("SELECT count(*) FROM t").await.unwrap(), 1);
 }

@@ -1,0 +1,198 @@
+//! Detects that files of the open log were removed or replaced.
+//!
+//! Writes and fsyncs to an unlinked file succeed, so RocksDB notices nothing, and acknowledged entries would vanish
+//! with the process. The writer therefore checks the write-ahead log (WAL) after each write and before it acknowledges
+//! ([`WalWatch`]), at the cost of one `stat`. The other files are checked periodically ([`missing_file`]).
+//!
+//! Only "no such file" counts as removed. Any other error, such as a lack of file descriptors, proves nothing.
+
+use std::fs::{self, Metadata};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use rocksdb::DB;
+
+use super::tail;
+
+/// The part of the log that is no longer where the next start looks for it.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum LostFiles {
+    #[error("the log directory {0} was removed, moved or replaced while the instance was running")]
+    Directory(PathBuf),
+    #[error("the log file {0} was removed, truncated or replaced while the instance was running")]
+    File(PathBuf),
+}
+
+impl LostFiles {
+    /// Ends the process. If the directory is still ours, a flush first saves the entries that only a lost WAL held.
+    pub(super) fn end_process(&self, db: &DB) -> ! {
+        if matches!(self, Self::File(_))
+            && let Err(error) = db.flush()
+        {
+            tracing::warn!(%error, "could not flush the log");
+        }
+        crate::fatal(&format!("{self}, so commits can no longer be made durable here"))
+    }
+}
+
+/// Device and inode.
+type FileId = (u64, u64);
+
+fn file_id(metadata: &Metadata) -> FileId {
+    (metadata.dev(), metadata.ino())
+}
+
+fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+}
+
+/// `None` if there is no such file.
+fn stat(path: &Path) -> io::Result<Option<Metadata>> {
+    match fs::metadata(path) {
+        Err(error) if is_absent(&error) => Ok(None),
+        metadata => metadata.map(Some),
+    }
+}
+
+/// Follows the newest WAL file of a log.
+pub(super) struct WalWatch {
+    directory: PathBuf,
+    directory_id: FileId,
+    wal: PathBuf,
+    wal_id: FileId,
+    wal_length: u64,
+}
+
+impl WalWatch {
+    /// Watches the log that was just opened in `directory`.
+    pub(super) fn new(directory: &Path) -> io::Result<Self> {
+        let wal = tail::files(directory)?.pop().unwrap_or_else(|| directory.join("*.log"));
+        let stat = |path| fs::metadata(path).map_err(|error| tail::about(path, &error));
+        let (directory_id, metadata) = (file_id(&stat(directory)?), stat(&wal)?);
+        Ok(Self {
+            directory: directory.to_owned(),
+            directory_id,
+            wal_id: file_id(&metadata),
+            wal_length: metadata.len(),
+            wal,
+        })
+    }
+
+    /// What was lost, unless the last write is in a file that the next start will find.
+    pub(super) fn check(&mut self) -> Option<LostFiles> {
+        self.try_check().unwrap_or_else(|error| {
+            tracing::debug!(%error, "could not check the files of the log");
+            None
+        })
+    }
+
+    fn try_check(&mut self) -> io::Result<Option<LostFiles>> {
+        let is_intact = |now: &Metadata| file_id(now) == self.wal_id && now.len() >= self.wal_length;
+        if let Some(metadata) = stat(&self.wal)?.filter(is_intact) {
+            self.wal_length = metadata.len();
+            return Ok(None);
+        }
+        if stat(&self.directory)?.is_none_or(|now| file_id(&now) != self.directory_id) {
+            return Ok(Some(LostFiles::Directory(self.directory.clone())));
+        }
+        // RocksDB trims and deletes a WAL file only after it has begun the next one. Their names are growing numbers.
+        let number = |path: &Path| path.file_stem()?.to_str()?.parse::<u64>().ok();
+        let Some(newer) = tail::files(&self.directory)?.pop().filter(|newest| number(newest) > number(&self.wal))
+        else {
+            return Ok(Some(LostFiles::File(self.wal.clone())));
+        };
+        // A flush may have replaced this file too; the next check then finds its successor.
+        if let Some(metadata) = stat(&newer)? {
+            (self.wal, self.wal_id, self.wal_length) = (newer, file_id(&metadata), metadata.len());
+        }
+        Ok(None)
+    }
+}
+
+/// A file other than the WAL that the log needs for its next start, and that is gone.
+pub(super) fn missing_file(db: &DB) -> Option<PathBuf> {
+    let is_gone = |path: &PathBuf| matches!(stat(path), Ok(None));
+    let needed = || {
+        let current = db.path().join("CURRENT");
+        let manifest = fs::read_to_string(&current).ok().map(|name| name.trim_end().to_owned());
+        let tables = db.live_files().unwrap_or_default().into_iter().map(|file| file.name);
+        let named = manifest.into_iter().chain(tables).map(|name| db.path().join(name.trim_start_matches('/')));
+        [current].into_iter().chain(named).collect::<Vec<_>>()
+    };
+    // A compaction may have deleted the file since it was listed; then it is no longer listed.
+    needed().into_iter().filter(is_gone).find(|path| needed().contains(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct OpenLog {
+        db: DB,
+        watch: WalWatch,
+        path: PathBuf,
+        _folder: tempfile::TempDir,
+    }
+
+    fn open() -> OpenLog {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("log");
+        let db = DB::open_default(&path).unwrap();
+        let mut watch = WalWatch::new(&path).unwrap();
+        db.put("key", "value").unwrap();
+        assert_eq!(watch.check(), None);
+        OpenLog { db, watch, path, _folder: folder }
+    }
+
+    #[test]
+    fn new_wal_files_and_compactions_are_no_loss() {
+        let mut log = open();
+        let first = log.watch.wal.clone();
+        for round in 0..6 {
+            log.db.put("key", [round]).unwrap();
+            log.db.flush().unwrap();
+            assert_eq!((log.watch.check(), missing_file(&log.db)), (None, None));
+        }
+        assert_ne!(log.watch.wal, first);
+    }
+
+    #[test]
+    fn a_removed_truncated_or_replaced_wal_file_is_detected() {
+        let replace = |wal: &Path| {
+            fs::copy(wal, wal.with_extension("copy"))?;
+            fs::rename(wal.with_extension("copy"), wal)
+        };
+        let faults: [fn(&Path) -> io::Result<()>; 3] = [|wal| fs::remove_file(wal), |wal| fs::write(wal, ""), replace];
+        for fault in faults {
+            let mut log = open();
+            let wal = log.watch.wal.clone();
+            fault(&wal).unwrap();
+            assert_eq!(log.watch.check(), Some(LostFiles::File(wal)));
+        }
+    }
+
+    #[test]
+    fn a_removed_or_replaced_directory_is_detected() {
+        let mut log = open();
+        let lost = Some(LostFiles::Directory(log.path.clone()));
+        fs::rename(&log.path, log.path.with_file_name("aside")).unwrap();
+        assert_eq!(log.watch.check(), lost);
+        fs::create_dir(&log.path).unwrap();
+        fs::write(log.path.join("999999.log"), "").unwrap();
+        assert_eq!(log.watch.check(), lost, "a later WAL file of another log is no successor");
+    }
+
+    #[test]
+    fn every_other_file_that_a_start_needs_is_missed() {
+        for part in ["CURRENT", "MANIFEST-", ".sst"] {
+            let log = open();
+            log.db.flush().unwrap();
+            let entries = fs::read_dir(&log.path).unwrap().map(Result::unwrap);
+            let files = entries.filter(|entry| entry.file_name().to_string_lossy().contains(part));
+            let file = files.map(|entry| entry.path()).max().unwrap();
+            fs::remove_file(&file).unwrap();
+            assert_eq!(missing_file(&log.db), Some(file));
+        }
+    }
+}
