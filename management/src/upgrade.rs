@@ -38,7 +38,7 @@ impl Model {
             return self.already();
         }
         self.level = level;
-        self.changed(at, format!("the upgrade to feature level {level} was finalised"))
+        self.changed(at, format!("the upgrade to feature level {level} was finalized"))
     }
 }
 
@@ -62,8 +62,8 @@ pub fn next_level(model: &Model, live: &LiveView) -> Result<Option<FeatureLevel>
     let lacking: Vec<String> = up()
         .filter_map(|instance| match live.levels.get(&instance.number) {
             Some(level) if *level > model.level => None,
-            Some(level) => Some(format!("{} runs a program of feature level {level}", instance.full_name())),
-            None => Some(format!("{} has not said what it runs", instance.full_name())),
+            Some(level) => Some(format!("{} supports only feature level {level}", instance.full_name())),
+            None => Some(format!("{} has not reported its version", instance.full_name())),
         })
         .collect();
     Err(Refused::NotUpgraded { level: newest, instances: lacking.join(", ") })
@@ -86,7 +86,8 @@ pub fn upgrade_status(model: &Model, live: &LiveView) -> Result<pb::GridUpgradeR
         Ok(Some(level)) => (
             level,
             format!(
-                "The upgrade to feature level {level} can be finalised; until then older programs can take over again"
+                "The upgrade to feature level {level} can be finalized; \
+                 until then you can go back to the previous version"
             ),
             vec!["quorate-admin gridUpgrade -finalize".to_owned()],
         ),
@@ -125,7 +126,7 @@ mod tests {
         let mut model = testing::grid(3, 3);
         assert_eq!(next_level(&model, &live(&[(1, 1), (2, 1), (3, 1)])), Ok(None), "nothing newer is there");
         let refused = next_level(&model, &live(&[(1, 2), (2, 1)])).expect_err("two are missing").to_string();
-        let two = "host2.instance1 runs a program of feature level 1, host3.instance1 has not said what it runs";
+        let two = "host2.instance1 supports only feature level 1, host3.instance1 has not reported its version";
         assert!(refused.ends_with(two), "{refused}");
         // One that is down for good must not be in the way.
         let mut without_third = live(&[(1, 3), (2, 2), (3, 1)]);

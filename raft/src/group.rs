@@ -141,7 +141,7 @@ impl Group {
             return Err(std::io::Error::new(
                 std::io::ErrorKind::InvalidData,
                 format!(
-                    "the store of {id} ends at entry {}, but the log begins behind entry {}",
+                    "the store of {id} ends at entry {}, but the log begins after entry {}",
                     applied.map_or("none".into(), |index| index.to_string()),
                     log.purged_index().unwrap_or(0)
                 ),
@@ -402,7 +402,7 @@ impl Group {
             match readiness(self.inner.host.peers(), instance).await {
                 Some(Readiness::Retiring) => return refuse_as(ErrorKind::ResourceBusy, "its instance is stopping"),
                 Some(Readiness::Unfit) if self.inner.host.is_fit() => {
-                    return refuse_as(ErrorKind::ResourceBusy, "its disk is full or hangs");
+                    return refuse_as(ErrorKind::ResourceBusy, "its disk is full or not responding");
                 }
                 Some(Readiness::Ready | Readiness::Unfit) => {}
                 None => return refuse_as(ErrorKind::WouldBlock, "it does not answer in time"),
@@ -412,7 +412,7 @@ impl Group {
         // A witness may not have what the other one lacks, however little that is.
         let slack = if self.is_witness() { 0 } else { UP_TO_DATE };
         if has + slack < metrics.last_log_index.map_or(0, |index| index + 1) {
-            return refuse_as(ErrorKind::WouldBlock, "it is not up to date");
+            return refuse_as(ErrorKind::WouldBlock, "it has not caught up with the leader");
         }
         Ok(())
     }
@@ -449,7 +449,7 @@ impl Group {
         match raft.handle_transfer_leader(request).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::debug!(group = %id, %error, "cannot succeed the leader now"),
-            Err(error) => tracing::warn!(group = %id, %error, "cannot succeed the leader"),
+            Err(error) => tracing::warn!(group = %id, %error, "could not start an election after the leader stopped"),
         }
     }
 
@@ -609,7 +609,7 @@ async fn batch(raft: RaftHandle, mut queue: mpsc::UnboundedReceiver<Proposal>, s
                     deliver(completed.await.ok(), replies);
                     began
                 }),
-                Err(error) => tracing::warn!(%error, "Raft takes no proposals"),
+                Err(error) => tracing::warn!(%error, "Raft is not accepting writes"),
             }
         }
         tokio::select! {
@@ -675,7 +675,7 @@ async fn follow(inner: Arc<Inner>) {
             Ok(()) = applied.changed(), if inner.witnessed.is_taking_over() => {}
             changed = metrics.changed() => if changed.is_err() {
                 if !inner.stop.is_cancelled() && !inner.machine.is_given_up() {
-                    crate::fatal(&format!("the consensus core of {} ended", inner.id));
+                    crate::fatal(&format!("the Raft task of {} stopped unexpectedly", inner.id));
                 }
                 return;
             },

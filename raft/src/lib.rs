@@ -53,7 +53,7 @@ pub const FATAL: &str = "fatal";
 /// Ends the process because a replica can no longer be trusted: its disk failed, or an invariant of consensus is broken. Whatever
 /// was acknowledged is on the disks of a quorum; going on could lose it.
 pub fn fatal(why: &str) -> ! {
-    tracing::error!(target: FATAL, why, "this instance can no longer be trusted and ends");
+    tracing::error!(target: FATAL, why, "fatal error: this instance is shutting down to protect the data");
     if !tracing::enabled!(target: FATAL, tracing::Level::ERROR) {
         // Nobody writes a log, as in tests.
         drop(writeln!(std::io::stderr(), "quorate: fatal: {why}"));

@@ -188,7 +188,7 @@ struct Copy {
 impl Drop for Copy {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.directory) {
-            tracing::warn!(directory = %self.directory.display(), %error, "cannot remove a checkpoint");
+            tracing::warn!(directory = %self.directory.display(), %error, "could not remove a checkpoint");
         }
     }
 }
@@ -266,7 +266,7 @@ pub(crate) async fn send(
     match &result {
         Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => network.outgoing.keep(target, copy),
         Err(error) => {
-            tracing::warn!(group = %network.group, target, %error, "a copy was not taken");
+            tracing::warn!(group = %network.group, target, %error, "could not send a copy of the element");
             network.outgoing.forget(target);
             drop(copy);
             tokio::time::sleep(REFUSED_PAUSE).await;
@@ -331,7 +331,7 @@ impl Receiver<'_> {
                     Answer::Taken => offset += length,
                     Answer::Damaged => {
                         let group = self.network.group;
-                        tracing::warn!(%group, file = file.name, offset, "a chunk was damaged on the way")
+                        tracing::warn!(%group, file = file.name, offset, "a chunk of a copy failed its checksum in transit")
                     }
                     answer => return Err(io::Error::other(format!("unexpected answer to a chunk: {answer:?}"))),
                 }
@@ -484,7 +484,7 @@ impl Shared {
             self.remove_offers(&mut offers, |known| known != id);
             if !self.has_room(missing)? {
                 self.remove_offers(&mut offers, |_| true);
-                let text = format!("a copy that lacks {} MiB does not fit on the disk", missing >> 20);
+                let text = format!("not enough disk space for the remaining {} MiB of the copy", missing >> 20);
                 return Err(io::Error::new(io::ErrorKind::StorageFull, text));
             }
         }
@@ -536,7 +536,7 @@ impl Shared {
         for (id, _) in offers.extract_if(.., |(id, _)| unwanted(*id)) {
             let directory = self.copy_directory(id);
             if let Err(error) = std::fs::remove_dir_all(&directory) {
-                tracing::warn!(directory = %directory.display(), %error, "cannot remove a copy that was given up");
+                tracing::warn!(directory = %directory.display(), %error, "could not remove an abandoned copy");
             }
         }
     }

@@ -69,7 +69,7 @@ pub(crate) async fn make_way(peers: Peers, groups: Arc<Groups>) {
             for successor in successors(&peers, &group).await {
                 match group.transfer_leader(successor).await {
                     Ok(()) => {
-                        tracing::warn!(group = %group.id(), to = successor, "no other instance can connect to this one, which gives up leading: look at its address and at firewalls");
+                        tracing::warn!(group = %group.id(), to = successor, "transferring leadership because no other instance can connect to this one: check peer_address and firewalls");
                         break;
                     }
                     Err(error) => tracing::debug!(group = %group.id(), %error, "cannot hand over leadership"),

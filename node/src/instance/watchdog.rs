@@ -23,7 +23,9 @@ const TURNS_MAX: u32 = 17;
 /// Watches the runtime that serves; to be run on the other one.
 pub async fn watch(serving: Handle) {
     stands_still(&serving, TURN, TURNS_MAX, || computes(SERVING_THREADS)).await;
-    quorate_raft::fatal("sessions and transactions were not served for 10 s, while consensus went on");
+    quorate_raft::fatal(
+        "sessions and transactions were not served for 10 s although Raft kept running: the SQL threads are blocked",
+    );
 }
 
 /// Whether a thread of this name runs, or waits for nothing but a processor. Where the system does not tell, it may.

@@ -49,7 +49,7 @@ impl CutWrite {
             file.set_len(length)?;
             file.sync_all()
         };
-        tracing::warn!(file = %self.file.display(), at = self.start, "the log ends here: what follows has not reached the disk whole");
+        tracing::warn!(file = %self.file.display(), at = self.start, "truncating the log at an incomplete write");
         let mut cuts = self.later.iter().map(|file| (file, 0)).chain([(&self.file, self.start)]);
         cuts.try_for_each(|(file, length)| cut(file, length).map_err(|error| about(file, &error)))
     }

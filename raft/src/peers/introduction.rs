@@ -242,19 +242,20 @@ impl Acquaintances {
     fn objection_at(&self, state: &State, peer: &Peer) -> Option<String> {
         let Peer { instance, start, level } = *peer;
         if *self.overtaken.borrow() {
-            return Some("this instance was started on an old copy of its data directory, and ends".into());
+            return Some("this instance was started on an old copy of its data directory and is shutting down".into());
         }
         let newest = state.peers.get(&instance).and_then(|known| known.newest);
         if let (Some(start), Some(newest)) = (start, newest)
             && is_over(start, newest)
         {
             return Some(format!(
-                "instance {instance} runs on an old copy of its data directory: it has been started on another one since; bring back the newest copy"
+                "instance {instance} runs on an old copy of its data directory: start it on the most recent copy"
             ));
         }
         (level < state.required).then(|| {
             format!(
-                "instance {instance} runs a program of feature level {level}; this grid has been upgraded to level {}: start the newer program there",
+                "instance {instance} supports only feature level {level}, but this grid has been upgraded to level {}: \
+                 install the newer version there",
                 state.required
             )
         })
@@ -473,7 +474,8 @@ mod tests {
         assert_eq!(known.objection(&peer), None);
         known.require(2);
         known.require(1);
-        let refusal = "instance 3 runs a program of feature level 1; this grid has been upgraded to level 2: start the newer program there";
+        let refusal = "instance 3 supports only feature level 1, but this grid has been upgraded to level 2: \
+                       install the newer version there";
         assert_eq!(known.objection(&peer).as_deref(), Some(refusal));
         assert_eq!(known.objection(&Peer { level: 2, ..peer }), None);
         assert_eq!(known.objection(&Peer { level: 3, ..peer }), None);

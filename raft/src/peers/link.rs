@@ -251,8 +251,8 @@ impl Task {
     fn complain(&self, apart: &Apart) {
         let (what, reason) = match apart {
             Apart::Lost(_) => return,
-            Apart::Refused(reason) => ("the peer refuses us", reason),
-            Apart::Unwanted(reason) => ("refused a peer", reason),
+            Apart::Refused(reason) => ("another instance refused the connection", reason),
+            Apart::Unwanted(reason) => ("refused to connect to another instance", reason),
         };
         if let Some(shared) = self.shared.upgrade()
             && let Some(tries) = shared.complaints.count(&self.address, reason)

@@ -49,7 +49,7 @@ pub(super) async fn serve(
         Err(version) => Err(format!("this instance speaks wire version {WIRE_VERSION}, not {version}")),
         Ok(hello) if hello.class == CLASS_ONCE => match shared.strangers.try_acquire() {
             Ok(place) => Ok((hello, Some(place))),
-            Err(_) => Err("too many others who may belong to no grid are calling this instance: try again".to_owned()),
+            Err(_) => Err("too many connections from instances that have not joined the grid: try again".to_owned()),
         },
         Ok(hello) => match refuse(&own, &hello).or_else(|| shared.acquaintances.objection_to_silent(hello.from)) {
             Some(refusal) => Err(refusal),

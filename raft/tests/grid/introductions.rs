@@ -131,7 +131,8 @@ async fn a_program_of_the_first_level_is_called_and_served_until_the_grid_is_upg
     assert_eq!(old.receive().await, None, "its connection ends");
     let text = |instance| {
         format!(
-            "instance {instance} runs a program of feature level 1; this grid has been upgraded to level 2: start the newer program there"
+            "instance {instance} supports only feature level 1, but this grid has been upgraded to level 2: \
+             install the newer version there"
         )
     };
     assert_eq!(Wire::connect(address, CONSENSUS, 1).await.err(), Some(text(1)), "where that program notes it");
@@ -163,7 +164,7 @@ async fn both_sides_hear_that_a_program_is_too_old() {
     until("it is cut off", || other.unreachable(1) == Some(true) && upgraded.incoming().borrow().is_empty()).await;
     let required = FEATURE_LEVEL + 1;
     let text = format!(
-        "instance 2 runs a program of feature level {FEATURE_LEVEL}; this grid has been upgraded to level {required}"
+        "instance 2 supports only feature level {FEATURE_LEVEL}, but this grid has been upgraded to level {required}"
     );
     for call in [other.call(1, Class::Bulk, NOTE, number(3)), upgraded.call(2, Class::Bulk, NOTE, number(3))] {
         let call = call.await;

@@ -193,7 +193,7 @@ async fn an_element_whose_store_is_older_than_its_log_does_not_start() {
         GroupOptions { id: SET, element: element(1, 1), scratch: grid.host(1).directory.join("scratch"), machine };
     let error = grid.running(1).raft.start_group(options).await.err().expect("entries are missing");
     let expected =
-        format!("the store of database 1 replica set 1 ends at entry none, but the log begins behind entry {purged}");
+        format!("the store of database 1 replica set 1 ends at entry none, but the log begins after entry {purged}");
     assert_eq!(error.to_string(), expected);
     grid.stop().await;
 }

@@ -240,7 +240,7 @@ async fn damage_that_only_reading_finds_costs_one_more_start() {
     grid.instance(3).signal("TERM");
     assert!(grid.instance(3).ended(Duration::from_secs(30)).await.success());
     let file = damage(&grid.instance(3).data().join("elements").join(damaged.to_string()));
-    grid.expect_error("can no longer be trusted");
+    grid.expect_error("shutting down to protect the data");
     grid.expect_error("files lost or damaged");
     grid.restart(3);
     // Whoever reads first finds it: the element's own regular work, or who compares the copies.
@@ -536,7 +536,7 @@ async fn t14_t15_t16_t20_t22_an_instance_that_ends_itself_costs_others_a_retry_a
     // A panic in the middle of an element's work: what it leaves nobody may trust, so the process ends.
     let broken = grid.leader(2).await;
     grid.kill(broken);
-    grid.expect_error("can no longer be trusted");
+    grid.expect_error("shutting down to protect the data");
     grid.expect_error("panicked at");
     grid.restart_with(broken, &["element.after_prepare=panic".to_owned()]);
     grid.settled().await;

@@ -575,7 +575,7 @@ impl ReplicaSet {
 
     async fn mark_checkpoint(&self, nonce: u64) -> Result<Reply, Failure> {
         if self.is_short_of_room.load(Ordering::Relaxed) && self.store.backlog().is_some() {
-            let why = "the rows of a large transaction have to be installed first, and a disk has no room for that";
+            let why = "not enough disk space to finish applying an earlier large transaction";
             return Err(Failure::Refused(Refusal::Limit(why.to_owned())));
         }
         let proposal = {

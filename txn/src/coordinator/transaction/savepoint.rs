@@ -32,7 +32,7 @@ impl Transaction {
         self.usable()?;
         if self.crossed.is_some_and(|crossed| savepoint <= crossed) {
             return Err(TxnError::Limit(format!(
-                "what was written since the savepoint is above transaction_memory ({} bytes) and cannot be taken back",
+                "cannot roll back to the savepoint: the changes made since exceed transaction_memory ({} bytes)",
                 self.shared.config.transaction_memory
             )));
         }

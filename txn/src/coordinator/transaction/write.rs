@@ -33,7 +33,7 @@ impl Transaction {
         self.writable()?;
         let size = key.len() + value.as_ref().map_or(0, Bytes::len);
         if size > WRITE_BYTES_MAX {
-            return Err(TxnError::Limit(format!("a row of {size} bytes is above {WRITE_BYTES_MAX} bytes")));
+            return Err(TxnError::Limit(format!("row is too big: size {size}, maximum size {WRITE_BYTES_MAX}")));
         }
         let (at, savepoint) = (self.part(set), self.within());
         if self.parts[at].writes.put(key.clone(), value, insert, savepoint).is_err() {
