@@ -60,7 +60,7 @@ pub(super) async fn open(place: &Place) -> Result<Repository, Error> {
     Repository::open(&place.location, &place.database, place.key_file.as_deref()).await
 }
 
-/// Runs work on a repository, which only fails if it panics.
+/// Runs work on a repository, and turns a panic in it into an error.
 pub(super) async fn catch_panic<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     panics::catch(work).await.unwrap_or_else(|panic| Err(Error::Internal(panic.0)))
 }

@@ -68,7 +68,7 @@ impl WalWatch {
     /// Watches the log that was just opened in `directory`.
     pub(super) fn new(directory: &Path) -> io::Result<Self> {
         let wal = tail::files(directory)?.pop().unwrap_or_else(|| directory.join("*.log"));
-        let stat = |path| fs::metadata(path).map_err(|error| tail::about(path, &error));
+        let stat = |path: &Path| fs::metadata(path).map_err(|error| tail::about(path, &error));
         let (directory_id, metadata) = (file_id(&stat(directory)?), stat(&wal)?);
         Ok(Self {
             directory: directory.to_owned(),
