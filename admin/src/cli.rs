@@ -1,8 +1,9 @@
-//! The grammar of the command line, and with it every help text.
+//! The grammar of the command line. Doc comments are the help texts; [`help`] adds groups and examples.
 
 mod backup;
 mod distribution;
 mod export;
+pub mod help;
 mod model;
 mod supervision;
 
@@ -19,44 +20,37 @@ use crate::style::Colour;
 /// Names the variable that is used when `--at` is not given.
 pub const AT_VARIABLE: &str = "QUORATE_AT";
 
-const AFTER_HELP: &str = "\
-Command and option names are accepted in any case, options with one dash or two: dbStatus demo -replicaset.
-Commands that change something record the wanted state and return; -wait follows them until it is reached.
-
-First steps:
-  quorate-admin gridCreate grid1 -k 3     make a grid of the running instances, three copies of every row
-  quorate-admin dbCreate demo -wait       create a database on all of them, and load it
-  quorate-admin dbOpen demo -wait         let clients in
-  quorate-admin dbStatus demo -all        see how it is, at any time
-
-Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 unreachable, 4 timed out waiting.";
-
-/// Administers a Quorate grid.
-///
-/// Speaks to any instance of the grid, which passes commands on to the active management instance.
+/// Administer a Quorate grid.
 #[derive(Debug, Parser)]
-#[command(name = "quorate-admin", version, after_help = AFTER_HELP, max_term_width = 100, arg_required_else_help = true)]
+#[command(name = "quorate-admin", version, arg_required_else_help = true)]
 pub struct Cli {
-    /// Instances to ask, in this order, until one answers: HOST:PORT of their peer addresses.
+    /// Peer addresses of the instances to contact. Default: QUORATE_AT, or else 127.0.0.1:7510.
     ///
-    /// Default: the variable QUORATE_AT, else the first instance's default port on this machine.
+    /// Any instance forwards commands to the active management instance. Addresses are tried in order; one that does
+    /// not respond within 0.4 s is tried last.
     #[arg(long, global = true, value_name = "HOST:PORT[,…]", value_delimiter = ',', default_values_t = default_at(),
-        value_parser = address)]
+        value_parser = address, hide_default_value = true)]
     pub at: Vec<String>,
-    /// For grids with TLS: a directory as quorate cert operator makes it; with ca.crt alone, --user counts.
+    /// Certificate directory for a grid with TLS, as created by `quorate cert operator`.
+    ///
+    /// If the directory contains only ca.crt, you authenticate with --user and PGPASSWORD instead.
     #[arg(long, global = true, value_name = "DIRECTORY", env = "QUORATE_CERTIFICATES")]
     pub certificates: Option<std::path::PathBuf>,
-    /// The role for dbExport and dbImport, and for all commands without a certificate. Its password is taken from PGPASSWORD.
+    /// Role for dbExport and dbImport, and for every command if you have no certificate. The password is read from
+    /// PGPASSWORD.
     #[arg(long, global = true, value_name = "ROLE", env = "PGUSER", default_value = "quorate")]
     pub user: String,
-    /// Print answers as JSON.
+    /// Print the result as one JSON document.
+    ///
+    /// Errors are printed as `{"error": {"number", "text", "hint", "exit_code"}}`, in addition to the message on
+    /// standard error. Usage errors are text only. Without --json, control characters in the output are escaped.
     #[arg(long, global = true)]
     pub json: bool,
-    /// For commands that only show: show it again every so many seconds (2 if left out), until interrupted.
+    /// Repeat a read-only command every SECONDS (default 2) until interrupted.
     #[arg(long, global = true, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "2",
         value_parser = clap::value_parser!(u64).range(1..))]
     pub watch: Option<u64>,
-    /// When to use colour.
+    /// When to color the output.
     #[arg(long, global = true, value_name = "WHEN", default_value = "auto")]
     pub color: Colour,
     /// What to do.
@@ -72,7 +66,7 @@ fn address(text: &str) -> Result<String, String> {
     }
     match port.parse::<u16>() {
         Ok(1..) => Ok(text.to_owned()),
-        Ok(0) | Err(_) => Err("the port is a number from 1 to 65535".to_owned()),
+        Ok(0) | Err(_) => Err("the port must be a number from 1 to 65535".to_owned()),
     }
 }
 
@@ -87,45 +81,63 @@ fn default_at() -> Vec<String> {
 #[derive(Debug, Subcommand)]
 #[command(rename_all = "camelCase")]
 pub enum Command {
-    /// Make the grid, once, out of the instances that wait for it.
+    /// Create a grid from the instances that are waiting for one.
+    ///
+    /// Run this once. Every instance in management_peers must be running, with the same list and a unique name (the
+    /// keys host and instance). Otherwise nothing is created, and the error names the configuration to change.
     GridCreate {
         /// Name of the grid.
         name: String,
-        /// Copies of every row: 1, 2 (and a witness), 3 or 5.
+        /// Number of copies of every row: 1, 2 (plus a witness), 3 or 5.
         #[arg(short, long, default_value_t = 3)]
         k: u32,
     },
-    /// Have sessions of SQL prove their roles from now on, and give a superuser a password. Sessions that were believed are ended.
+    /// Turn on password authentication and set a superuser's password.
+    ///
+    /// Sessions that were accepted without a password are terminated. Authentication cannot be turned off again. Run
+    /// the command again to reset a lost superuser password.
     GridSecure {
-        /// The role; it is made if it is not there.
+        /// Name of the superuser role. It is created if it does not exist.
         #[arg(long, value_name = "NAME", default_value = "postgres")]
         superuser: String,
-        /// Its first line is the password. Default: one is drawn, and printed once.
+        /// Read the password from the first line of this file. Default: generate one and print it once.
         #[arg(long, value_name = "FILE")]
         password_file: Option<std::path::PathBuf>,
     },
-    /// Have all instances refuse a certificate, for good.
+    /// Revoke a certificate permanently on all instances.
     GridRevoke {
-        /// Its key, as quorate cert show and the audit log name it.
+        /// Key fingerprint of the certificate, as printed by `quorate cert show` and in the audit log.
         key: String,
     },
-    /// Show the grid and its instances.
+    /// Show the grid and the status of its instances.
+    ///
+    /// Also shows which instances manage the grid. "Model version" counts every change of the grid's state; it is
+    /// unrelated to the versions that modelList shows.
     GridDisplay,
-    /// Show what happened in the grid, the newest last: changes, and every transition of an element with its cause.
+    /// Show the grid's event log, oldest first.
+    ///
+    /// Events are operators' commands, instances going up or down, and every status change of an element with its
+    /// cause.
     GridEvents {
-        /// How many of the newest; 1000 are kept.
+        /// Show the last N events. The grid keeps 1000.
         #[arg(long, value_name = "N", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=1000))]
         last: u32,
     },
-    /// Show how far an upgrade has come: which feature levels the programs of the instances know.
+    /// Show the progress of a rolling upgrade, or finalize it.
+    ///
+    /// Lists the feature level that each instance's binary supports, and what remains to be done.
     GridUpgrade {
-        /// Finalise it, once every instance runs the newer program: older programs cannot take part any more.
+        /// Finalize the upgrade once every instance runs the new version. Older versions are refused afterwards.
         #[arg(long)]
         finalize: bool,
     },
-    /// Show what each management instance says of itself: role, term, position, lag. Needs no majority.
+    /// Show role, term, log position and lag of each management instance.
+    ///
+    /// Works without a majority of the management instances. Exits with 3 if none is active.
     MgmtStatus,
-    /// Say how the management instances are, and which commands repair them. Needs no majority.
+    /// Diagnose the management instances and print the commands that repair them.
+    ///
+    /// Works without a majority of the management instances. Exits with 3 if none is active.
     MgmtExamine,
     /// Make a standby the active management instance.
     MgmtActiveSwitch {
@@ -133,70 +145,86 @@ pub enum Command {
         instance: Option<String>,
     },
     /// Make a running instance a standby management instance.
+    ///
+    /// The standby votes once it has caught up. You can add standbys up to a total of five management instances.
     MgmtStandbyStart {
         /// HOST[.INSTANCE]. Default: the instance at the first address of --at.
         instance: Option<String>,
     },
-    /// Take a standby, running or lost, out of the management instances. Its process and its elements go on.
+    /// Remove a standby, running or lost, from the management instances.
+    ///
+    /// Its process and its elements keep running.
     MgmtStandbyStop {
-        /// HOST[.INSTANCE]. Default: the instance at the first address of --at; if that is the active one, its only standby.
+        /// HOST[.INSTANCE]. Default: the instance at the first address of --at, or its only standby if it is active.
         instance: Option<String>,
     },
-    /// When the majority of the management instances is lost for good: make the instance at the first address of --at the only one.
+    /// Recover management after its majority is permanently lost.
+    ///
+    /// Makes the instance at the first address of --at the only management instance. Without --force, the command only
+    /// shows what would be lost. Do not use it during a network partition.
     MgmtActiveStart {
-        /// Do it, although what only the lost instances knew is undone. Without it the command says what is at stake.
+        /// Proceed, discarding any changes that only the lost instances knew about.
         #[arg(long)]
         force: bool,
     },
-    /// Write into the model that an instance is to come. Once that is applied, nothing moves until it has been started.
+    /// Add a planned instance to the model.
+    ///
+    /// This starts no process. Once the change is applied, no elements move until you have started the instance.
     InstanceCreate {
-        /// Its host.
+        /// Host of the instance.
         #[arg(value_name = "HOST", required_unless_present = "host", conflicts_with = "host")]
         on: Option<String>,
-        /// The same.
+        /// Host of the instance, as an alternative to the HOST argument.
         #[arg(long)]
         host: Option<String>,
-        /// Its data directory.
+        /// Data directory of the instance.
         #[arg(long, value_name = "DIRECTORY")]
         location: Option<String>,
-        /// The installation that it is run from. Default: the only one of its host.
+        /// Installation that the instance runs from. Default: the host's only installation.
         #[arg(long, value_name = "NAME")]
         installation: Option<String>,
-        /// Its name there. Default: instance1.
+        /// Name of the instance on its host. Default: instance1.
         #[arg(long, value_name = "NAME")]
         instance: Option<String>,
-        /// Whether it holds data, or only manages.
+        /// Whether the instance stores data or only manages the grid.
         #[arg(long = "type", value_name = "TYPE", default_value = "data", value_parser = ["data", "management"])]
         kind: String,
         /// Whether and how it is carried out.
         #[command(flatten)]
         apply: ApplyArgs,
     },
-    /// Write into the model that an instance, running or lost, is to go. Its elements move to others first.
+    /// Remove an instance, running or lost, from the grid.
+    ///
+    /// Changes the draft model. When it is applied, the instance's elements move to other instances first.
     InstanceDelete {
-        /// HOST[.INSTANCE].
+        /// The instance to remove: HOST[.INSTANCE].
         instance: String,
         /// Whether and how it is carried out.
         #[command(flatten)]
         apply: ApplyArgs,
     },
-    /// Both at once: a new instance is to take the place of one that is running or lost.
+    /// Replace an instance, running or lost, with a new one.
+    ///
+    /// Combines instanceDelete and instanceCreate. After applying the change, start the new instance with an empty data
+    /// directory.
     InstanceReplace {
-        /// HOST[.INSTANCE].
+        /// The instance to replace: HOST[.INSTANCE].
         old: String,
-        /// Host of the new one. Default: the same.
+        /// Host of the new instance. Default: the old instance's host.
         #[arg(long)]
         host: Option<String>,
-        /// Name of the new one. Default: the same.
+        /// Name of the new instance. Default: the old instance's name.
         #[arg(long, value_name = "NAME")]
         instance: Option<String>,
         /// Whether and how it is carried out.
         #[command(flatten)]
         apply: ApplyArgs,
     },
-    /// Write into the model that the grid is to keep another number of copies.
+    /// Change the number of copies of every row.
+    ///
+    /// Changes the draft model. When it is applied, all databases are converted online; they must be loaded.
     GridModify {
-        /// Copies of every row: 1, 2 (and a witness), 3 or 5.
+        /// Number of copies of every row: 1, 2 (plus a witness), 3 or 5.
         #[arg(short, long)]
         k: u32,
         /// Whether and how it is carried out.
@@ -206,115 +234,143 @@ pub enum Command {
     /// The commands for hosts, installations and versions.
     #[command(flatten)]
     Model(ModelCommand),
-    /// Carry out what was written into the model.
+    /// Apply the draft model to the grid.
+    ///
+    /// Commands such as instanceCreate and gridModify edit a draft that all operators share. This command applies the
+    /// whole draft. It installs nothing and starts no process.
     ModelApply {
-        /// Show what would be done, and change nothing.
+        /// Show the planned steps without changing anything.
         #[arg(long = "dry-run", conflicts_with = "wait")]
         dry_run: bool,
-        /// Forget it instead.
+        /// Discard the draft instead of applying it.
         #[arg(long, conflicts_with_all = ["dry_run", "wait"])]
         discard: bool,
         /// Whether to wait.
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Show how elements are spread over the instances and what moves; start, pause, limit or cancel that.
+    /// Show or control the rebalancing of elements across instances.
+    ///
+    /// Without options, shows the current move, the elements and preferred leaders of each instance, and the planned
+    /// steps.
     GridBalance {
-        /// Spread them evenly, and go on with what was paused.
+        /// Rebalance the elements, and resume paused moves.
         #[arg(long, group = "steering")]
         start: bool,
-        /// Hold all moves until -start.
+        /// Pause all moves until --start.
         #[arg(long, group = "steering", conflicts_with = "wait")]
         pause: bool,
-        /// Give up the move under way and all that was applied and is not done.
+        /// Cancel the current move and all applied changes that have not finished.
         #[arg(long, group = "steering")]
         cancel: bool,
-        /// The most MiB a second for moves, from now on; 0: no limit.
+        /// Limit moves to this many MiB per second from now on; 0 means no limit.
         #[arg(long, value_name = "MIB")]
         bandwidth: Option<u32>,
         /// Whether to wait.
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// End the process of an instance, unless a replica set or management would lose its majority.
+    /// Stop an instance.
+    ///
+    /// Refused if a replica set or the management instances would lose their majority.
     InstanceStop {
-        /// HOST[.INSTANCE].
+        /// The instance to stop: HOST[.INSTANCE].
         instance: String,
-        /// First hand over what it leads and let its sessions finish their transactions, as SIGTERM does.
+        /// First transfer its leaderships and let open transactions finish, as SIGTERM does.
         #[arg(long)]
         drain: bool,
-        /// Although a majority is lost.
+        /// Stop it even if that costs a majority.
         #[arg(long)]
         force: bool,
         /// Whether to wait.
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Have supervisors start, stop or restart instances, or say how these are. Needs no majority, and spares none.
+    /// Start, stop, restart or inspect instances through their supervisors.
+    ///
+    /// Works without a majority of the management instances. Unlike instanceStop, it does not check that a majority
+    /// stays up. A stopped instance stays stopped until you start it. A restart returns when the instance is as ready
+    /// as before.
     InstanceExec(ExecArgs),
-    /// Show each change of a leader, the newest last: why, from whom to whom, and how long its steps took. Needs no majority.
+    /// Show leader changes with their causes and timings, oldest first.
+    ///
+    /// Works without a majority of the management instances.
     FailoverLog {
-        /// How many of the newest; each instance keeps 1000.
+        /// Show the last N leader changes. Each instance keeps 1000.
         #[arg(long, value_name = "N", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..))]
         last: u32,
     },
-    /// List all that is wrong in the configuration files of all instances, as they are now. Needs no majority.
+    /// Check the current configuration files of all instances.
+    ///
+    /// Works without a majority of the management instances.
     ConfigCheck,
-    /// Have an instance lead replica sets of a database from now on, if it is fit for that.
+    /// Move the leadership of a database's replica sets to an instance.
+    ///
+    /// The instance stays their leader until the grid is next rebalanced. Refused if it is down, leaving, not loaded or
+    /// lagging, or if its disk is hanging or nearly full.
     DbSwitch {
         /// Name of the database.
         database: String,
-        /// HOST[.INSTANCE].
+        /// The new leader: HOST[.INSTANCE].
         instance: String,
-        /// Only the replica set with this number; may be repeated. Default: all of which it has a copy.
+        /// Move only replica set N; may be repeated. Default: all sets with a copy on the instance.
         #[arg(long, value_name = "N")]
         only: Vec<u32>,
-        /// Wait until it leads for so many seconds at most; 0: no limit.
+        /// Wait at most SECONDS for the transfer; 0 means no limit.
         #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "0", default_value = "60")]
         wait: u64,
     },
-    /// Show the version of this program, and where it is installed.
+    /// Show the version and location of this program.
     Version,
-    /// Create a database on all data instances, and load it.
+    /// Create a database on all data instances and load it.
+    ///
+    /// Clients can connect after dbOpen.
     DbCreate {
         /// Name of the database.
         database: String,
-        /// Number of replica sets. Default: data instances / k; one for each if they make no equal groups.
+        /// Number of replica sets (partitions). Default: the number of data instances divided by k, or one per data
+        /// instance if the data space groups differ in size.
         #[arg(long = "replica-sets", value_name = "N")]
         replica_sets: Option<u32>,
-        /// The level that its sessions begin with. Default: serializable; most applications are written for readCommitted.
+        /// Default isolation level of its sessions. Default: serializable. Most applications expect readCommitted.
         #[arg(long, value_name = "LEVEL", conflicts_with = "instance", value_parser = ["serializable", "repeatableRead", "readCommitted"])]
         isolation: Option<String>,
-        /// Repeat the creation that failed, on this instance only: HOST[.INSTANCE].
+        /// Retry a failed creation on this instance only: HOST[.INSTANCE].
         #[arg(long, value_name = "INSTANCE", conflicts_with = "replica_sets")]
         instance: Option<String>,
         /// Whether to wait.
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Load a database into memory; repeat what failed to load.
+    /// Load a database on all its instances.
+    ///
+    /// Run it again to retry elements that failed to load.
     DbLoad {
         /// Name of the database.
         database: String,
-        /// Of what failed, repeat only what is on this instance: HOST[.INSTANCE].
+        /// Retry failed elements on this instance only: HOST[.INSTANCE].
         #[arg(long, value_name = "INSTANCE")]
         instance: Option<String>,
         /// Whether to wait.
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Set when the commits of a running database are synced.
+    /// Choose whether commits are synced to disk before they are acknowledged.
+    ///
+    /// At durability 0, a power failure on most copies of a replica set loses the commits since the last epoch.
     DbDurability {
         /// Name of the database.
         database: String,
-        /// 1: before they are acknowledged. 0: by the next epoch; a power cut on most copies of a replica set loses what came later.
+        /// 1: sync before acknowledging a commit. 0: sync by the next epoch.
         #[arg(value_parser = clap::value_parser!(u32).range(0..=1))]
         durability: u32,
-        /// Wait until it holds for so many seconds at most; 0: no limit.
+        /// Wait at most SECONDS for the change to take effect; 0 means no limit.
         #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "0", default_value = "0")]
         wait: u64,
     },
-    /// Let clients into a loaded database; repeat what failed to open.
+    /// Allow clients to connect to a loaded database.
+    ///
+    /// Run it again to retry elements that failed to open.
     DbOpen {
         /// Name of the database.
         database: String,
@@ -322,7 +378,9 @@ pub enum Command {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Let no more clients in; the database stays in memory.
+    /// Refuse new connections to a database.
+    ///
+    /// Existing sessions continue, and the database stays loaded.
     DbClose {
         /// Name of the database.
         database: String,
@@ -330,18 +388,22 @@ pub enum Command {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Take a closed database out of memory.
+    /// Unload a closed database from memory.
+    ///
+    /// Refused while the database is open, is closing or has sessions.
     DbUnload {
         /// Name of the database.
         database: String,
-        /// Although it is open, closing or has sessions; they end.
+        /// Close the database and terminate its sessions (SQLSTATE 57P01) first.
         #[arg(long)]
         force: bool,
         /// Whether to wait.
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// End the sessions of a database.
+    /// Terminate the sessions of a database.
+    ///
+    /// Close the database first, or new sessions can connect. Choose exactly one of the three modes.
     DbDisconnect {
         /// Name of the database.
         database: String,
@@ -352,79 +414,116 @@ pub enum Command {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Show how far the newest dbDisconnect has come.
+    /// Show the progress of the last dbDisconnect on each instance.
     DbDisconnectStatus {
         /// Name of the database.
         database: String,
     },
-    /// Destroy an unloaded database, with all its data, for ever.
+    /// Permanently delete an unloaded database and all its data.
+    ///
+    /// From feature level 2, the name can be reused as soon as only instances that are down still have files of the
+    /// database. Those leftovers are then listed as DATABASE~N.
     DbDestroy {
         /// Name of the database.
         database: String,
-        /// Destroy only what is outside the distribution map on this instance: HOST[.INSTANCE].
+        /// Keep the database, and delete only its evicted or replaced elements on this instance: HOST[.INSTANCE].
         #[arg(long, value_name = "INSTANCE")]
         instance: Option<String>,
         /// Whether to wait.
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Change the replica sets of a database: more, fewer, on other instances, or without those that are lost.
+    /// Add, remove, move or evict the replica sets of a database.
+    ///
+    /// The database stays online. Changes are pending until --apply, which waits for completion unless you pass
+    /// --nowait.
     DbDistribute(DistributeArgs),
-    /// Found replica sets anew that have lost their majority for good, each from the best copy that is left.
+    /// Rebuild replica sets that have permanently lost their majority.
+    ///
+    /// Each set is rebuilt from its best surviving copy, so recent commits can be lost. The command shows what would be
+    /// lost, asks for confirmation, and waits for completion unless you pass --nowait. Make sure that the lost machines
+    /// are off.
     DbRevive {
         /// Name of the database.
         database: String,
-        /// Only the replica set with this number; may be repeated.
+        /// Revive only replica set N; may be repeated.
         #[arg(long, value_name = "N")]
         only: Vec<u32>,
-        /// Also from a copy that is further behind than outcome_retention.
+        /// Accept a copy that lags by more than outcome_retention.
         #[arg(long)]
         force: bool,
-        /// Show what would be lost, and change nothing.
+        /// Show what would be lost without changing anything.
         #[arg(long = "dry-run")]
         dry_run: bool,
         /// How to go about it.
         #[command(flatten)]
         manner: Manner,
     },
-    /// Back a running database up as it is at one moment; show, steer or verify its backups.
+    /// Back up a running database, or show, control or verify its backups.
+    ///
+    /// A backup is a consistent snapshot, and is full unless you choose otherwise. Without options, the command shows
+    /// the progress of the database's backups and restores. Directories, key files and credentials are those of the
+    /// management instances.
     DbBackup(BackupArgs),
-    /// Make a new database from a backup, in any grid; dbBackup shows and steers that too.
+    /// Create a new database from a backup.
+    ///
+    /// The backup may come from another grid. The new database is loaded but not open. Use dbBackup to watch, pause or
+    /// cancel a restore.
     DbRestore(RestoreArgs),
-    /// Write tables as CSV or Parquet files, for other tools.
+    /// Export tables as CSV or Parquet files.
+    ///
+    /// Writes one file per table on this machine, all from the same snapshot.
     DbExport(ExportArgs),
-    /// Add the rows of CSV or Parquet files to tables.
+    /// Import CSV or Parquet files into existing tables.
+    ///
+    /// Runs in one transaction: either all rows are added or none.
     DbImport(ImportArgs),
-    /// List all databases, and whether they are loaded and open.
+    /// List the databases and whether they are loaded and open.
     DbList,
-    /// Show the state of a database, or of all.
+    /// Show the health and status of one database or of all.
+    ///
+    /// The first line is the verdict, and lines that start with "Next:" say what to do. With --json, one document holds
+    /// all requested sections: `databases`, plus `details` and `connections` (one entry per database) if requested.
+    /// Scripts can check the fields `wanted` and `settled`.
     DbStatus {
-        /// Name of the database. Default: all of them.
+        /// Name of the database. Default: all databases.
         database: Option<String>,
         /// Which sections.
         #[command(flatten)]
         sections: SectionArgs,
     },
     /// List the open transactions of a database, oldest first.
+    ///
+    /// Shows each transaction's session, age and TxID (the number that errors and txid_current() report), the replica
+    /// sets where it holds locks or rows, and which transactions it waits for and blocks. A transaction is "in doubt"
+    /// if it has been prepared for a second or more and has no known session. It has no age and is resolved
+    /// automatically.
     XactList {
         /// Name of the database.
         database: String,
     },
-    /// Roll a transaction back by ending its session.
+    /// Roll back a transaction by terminating its session.
+    ///
+    /// A transaction that is already committing is not rolled back.
     XactRollback {
         /// Name of the database.
         database: String,
-        /// The transaction, as xactList shows it: its TransID or TxID.
+        /// TransID or TxID of the transaction, as shown by xactList.
         transaction: String,
     },
-    /// Compare all replicas of every replica set at one position of its log. A replica without a hash after 120 s is not compared.
+    /// Check that all replicas are identical and that indexes match their tables.
+    ///
+    /// Hashes every copy of a loaded database at the same log position in each replica set. A copy whose instance is
+    /// down, or that returns no hash within 120 s, is reported as not compared. If all copies are identical, each index
+    /// is compared with its table; REINDEX repairs one that differs. Exits with 1 on a difference or an uncompared
+    /// copy.
     DbVerify {
         /// Name of the database.
         database: String,
-        /// Instead, list the child rows whose parents were lost with a replica set.
+        /// Instead, list child rows whose parent rows were lost with a replica set.
         #[arg(long)]
         orphans: bool,
-        /// And delete them, with what ON DELETE makes of their own children.
+        /// Also delete the orphaned rows, applying ON DELETE actions to their own children.
         #[arg(long, requires = "orphans")]
         delete: bool,
     },
@@ -464,13 +563,13 @@ impl Command {
 /// Whether a change of the model is carried out at once.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct ApplyArgs {
-    /// Carry it out, with all else that is written there, as modelApply does.
+    /// Apply the whole draft model now, as modelApply does.
     #[arg(long)]
     pub apply: bool,
-    /// Show what -apply would do, and change nothing.
+    /// Show what --apply would do without changing anything.
     #[arg(long = "dry-run", conflicts_with = "wait")]
     pub dry_run: bool,
-    /// Return when it is carried out, or after so many seconds; 0: no limit.
+    /// With --apply: wait for completion, at most SECONDS if given and not 0.
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "0", requires = "apply")]
     pub wait: Option<u64>,
 }
@@ -478,10 +577,10 @@ pub struct ApplyArgs {
 /// Whether a command waits for what it started.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct WaitArgs {
-    /// Return when the wanted state is reached, or after so many seconds; 0: no limit.
+    /// Wait for completion, at most SECONDS if given and not 0.
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "0")]
     pub wait: Option<u64>,
-    /// Return at once. This is the default.
+    /// Return immediately (the default).
     #[arg(long, conflicts_with = "wait")]
     pub nowait: bool,
 }
@@ -490,13 +589,13 @@ pub struct WaitArgs {
 #[derive(Clone, Copy, Debug, Args)]
 #[group(required = true, multiple = false)]
 pub struct ModeArgs {
-    /// End each session when its open transaction ends; those without one stay.
+    /// Terminate each session when its open transaction ends. Idle sessions stay.
     #[arg(long)]
     pub transactional: bool,
-    /// Roll back what is open and end all sessions.
+    /// Roll back open transactions and terminate all sessions with SQLSTATE 57P01.
     #[arg(long)]
     pub immediate: bool,
-    /// The same, cutting the connections without a word: for clients that do not react.
+    /// Like --immediate, but drop the connections without sending an error. For unresponsive clients.
     #[arg(long)]
     pub abort: bool,
 }
@@ -516,31 +615,31 @@ impl ModeArgs {
 /// Sections of `dbStatus`.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub struct SectionArgs {
-    /// Counters of the database. This is the default.
+    /// Show the database's state and element counts (the default).
     #[arg(long)]
     pub summary: bool,
-    /// Every element with its status, the time of its last event, and a message.
+    /// Show each element with its status, the time of its last event and a message.
     #[arg(long)]
     pub element: bool,
-    /// The replica sets of the distribution map.
+    /// Show the elements by replica set.
     #[arg(long)]
     pub replicaset: bool,
-    /// The data space groups of the distribution map.
+    /// Show the elements by data space group.
     #[arg(long)]
     pub dataspacegroup: bool,
-    /// All four sections.
+    /// Show the four sections above.
     #[arg(long)]
     pub all: bool,
-    /// What each instance itself says of its elements: role, log position, transactions in doubt, size.
+    /// Show each element's Raft role, log position, in-doubt transactions and size.
     #[arg(long)]
     pub details: bool,
-    /// For each replica set, whether its elements can be loaded: before a dbLoad.
+    /// Show whether each replica set can be loaded. Useful before dbLoad.
     #[arg(long = "load-readiness")]
     pub load_readiness: bool,
-    /// The sessions on all instances.
+    /// Show the sessions on all instances.
     #[arg(long)]
     pub connections: bool,
-    /// Which epochs can be read, and which each replica set has.
+    /// Show the range of readable epochs and the latest epoch of each replica set.
     #[arg(long)]
     pub epochs: bool,
 }
@@ -573,13 +672,11 @@ impl SectionArgs {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
 
     #[test]
     fn grammar_is_sound() {
-        Cli::command().debug_assert();
+        help::command().debug_assert();
     }
 
     #[test]

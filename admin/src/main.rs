@@ -3,21 +3,20 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, FromArgMatches as _};
+use clap::FromArgMatches as _;
 use quorate_admin::argv::normalise;
-use quorate_admin::cli::Cli;
+use quorate_admin::cli::{Cli, help};
 use quorate_admin::{Exit, commands};
 
 fn main() -> ExitCode {
-    let grammar = Cli::command();
+    let grammar = help::command();
     let argv = normalise(&grammar, std::env::args_os().collect());
     let parsed = grammar.try_get_matches_from(argv).and_then(|matches| Cli::from_arg_matches(&matches));
-    let parsed =
-        parsed.and_then(|cli| match cli.watch.is_none() || cli.command.only_shows() {
-            true => Ok(cli),
-            false => Err(Cli::command()
-                .error(clap::error::ErrorKind::ArgumentConflict, "--watch is for commands that only show")),
-        });
+    let parsed = parsed.and_then(|cli| match cli.watch.is_none() || cli.command.only_shows() {
+        true => Ok(cli),
+        false => Err(help::command()
+            .error(clap::error::ErrorKind::ArgumentConflict, "--watch works only with read-only commands")),
+    });
     let cli = match parsed {
         Ok(cli) => cli,
         Err(error) => {
@@ -30,7 +29,7 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => {
             // Nobody may be there to read it; the exit code tells it too.
-            let _ = writeln!(std::io::stderr(), "Error : start the runtime: {error}");
+            let _ = writeln!(std::io::stderr(), "Error : cannot start the runtime: {error}");
             return ExitCode::from(Exit::Refused as u8);
         }
     };

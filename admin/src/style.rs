@@ -36,9 +36,9 @@ const BAD: &[&str] = &["down", "failed", "blocked", "evicted", "incorrect", "Err
 pub enum Colour {
     /// On a terminal, unless NO_COLOR is set.
     Auto,
-    /// Also in a pipe.
+    /// Always, even in a pipe.
     Always,
-    /// Not at all.
+    /// Never.
     Never,
 }
 
@@ -113,7 +113,7 @@ fn cut(text: &str, column: usize) -> (&str, &str) {
 }
 
 /// A text behind `lead`, in lines of `width` that break between words where they can.
-fn wrap(lead: &str, mut text: &str, width: usize) -> Vec<String> {
+pub(crate) fn wrap(lead: &str, mut text: &str, width: usize) -> Vec<String> {
     let (indent, mut lines) = (lead.width(), Vec::new());
     loop {
         let (fits, rest) = cut(text, width.saturating_sub(indent).max(2));

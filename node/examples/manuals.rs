@@ -10,7 +10,7 @@ use clap_complete::Shell;
 fn main() -> anyhow::Result<()> {
     let share = PathBuf::from(std::env::args_os().nth(1).context("usage: manuals DIRECTORY")?);
     let made = |place: &str| create_dir_all(share.join(place)).map(|()| share.join(place));
-    for mut command in [quorate_node::cli::Arguments::command(), quorate_admin::cli::Cli::command()] {
+    for mut command in [quorate_node::cli::Arguments::command(), quorate_admin::cli::help::command()] {
         let name = command.get_name().to_owned();
         clap_mangen::generate_to(command.clone(), made("man/man1")?)?;
         for (shell, place, file) in [

@@ -9,38 +9,39 @@ use crate::zone::Zone;
 pub struct BackupArgs {
     /// Name of the database.
     pub database: String,
-    /// A directory that the management instances have, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH.
+    /// Backup location: a directory on the management instances, s3://BUCKET/PATH, gs://BUCKET/PATH or
+    /// az://CONTAINER/PATH.
     #[arg(long, value_name = "LOCATION")]
     pub to: Option<String>,
-    /// Only what has changed since the last one there, if that was taken in this way too.
+    /// Back up only the changes since the last backup at the location. The first such backup is full.
     #[arg(long, group = "action", requires = "to")]
     pub incremental: bool,
-    /// Go on with such ones, every second in which something changes, until -cancel.
+    /// Take an incremental backup every second in which data changes, until --cancel.
     #[arg(long, group = "action", requires = "to")]
     pub continuous: bool,
-    /// Take none: read the newest back, with all that it needs.
+    /// Instead of taking a backup, read back everything that restoring the latest one needs.
     #[arg(long, group = "action", requires = "to")]
     pub verify: bool,
-    /// Read back that of this epoch instead.
+    /// With --verify: check the backup of this epoch instead.
     #[arg(long, value_name = "N", requires = "verify")]
     pub epoch: Option<u64>,
-    /// Hold backups and restores where they are: those of the location, or all.
+    /// Pause the backups and restores for the location, or all of them without --to.
     #[arg(long, group = "action")]
     pub pause: bool,
-    /// Let them go on.
+    /// Resume paused backups and restores.
     #[arg(long, group = "action")]
     pub resume: bool,
-    /// End them. If none is under way for the location, forget it; its backups stay.
+    /// Cancel running backups and restores. If the location has none, stop tracking it; its backups are kept.
     #[arg(long, group = "action")]
     pub cancel: bool,
-    /// Then delete all but the newest N full backups there, and those that build on them.
+    /// Afterwards delete older backups, keeping the latest N full backups and their incrementals.
     #[arg(long, value_name = "N", requires = "to", conflicts_with_all = ["verify", "pause", "resume", "cancel"],
         value_parser = clap::value_parser!(u32).range(1..))]
     pub keep: Option<u32>,
-    /// Likewise all but what it takes to restore the database as it was at any time of the last so many hours.
+    /// Afterwards delete older backups, keeping those needed to restore to any time in the last HOURS.
     #[arg(long = "keep-hours", value_name = "HOURS", requires = "to", conflicts_with_all = ["verify", "pause", "resume", "cancel"])]
     pub keep_hours: Option<u32>,
-    /// dbStatus warns when the last good backup there is so many hours old; 0: never.
+    /// Make dbStatus warn when the location's last successful backup is older than HOURS; 0 means never.
     #[arg(long = "warn-after", value_name = "HOURS", requires = "to", conflicts_with_all = ["verify", "pause", "resume", "cancel"])]
     pub warn_after: Option<u32>,
     /// What it has in common with dbRestore.
@@ -53,22 +54,23 @@ pub struct BackupArgs {
 pub struct RestoreArgs {
     /// Name of the database that was backed up.
     pub database: String,
-    /// As -to of dbBackup.
+    /// Backup location, as given to `dbBackup --to`.
     #[arg(long, value_name = "LOCATION")]
     pub from: String,
-    /// Name of the new database. Default: the same.
+    /// Name of the new database. Default: the original name.
     #[arg(long = "as", value_name = "NAME")]
     pub new_name: Option<String>,
-    /// The backup of this epoch. Default: the newest.
+    /// Restore the backup of this epoch. Default: the latest backup.
     #[arg(long, value_name = "N")]
     pub epoch: Option<u64>,
-    /// The last backup at or before this time: '2026-12-24 14:03', in your zone unless it names an offset.
+    /// Restore the last backup at or before this time, such as '2026-12-24 14:03'. Local time unless it has a UTC
+    /// offset.
     #[arg(long, conflicts_with = "epoch", value_parser = |text: &str| Zone::of_operator().parse(text))]
     pub time: Option<i64>,
-    /// Number of replica sets, as in dbCreate; it need not be what it was.
+    /// Number of replica sets, as in dbCreate. It may differ from the original database's.
     #[arg(long = "replica-sets", value_name = "N")]
     pub replica_sets: Option<u32>,
-    /// Only show which backups are there.
+    /// List the backups at the location instead of restoring.
     #[arg(long, conflicts_with_all = ["new_name", "epoch", "time", "replica_sets"])]
     pub list: bool,
     /// What it has in common with dbBackup.
@@ -79,16 +81,16 @@ pub struct RestoreArgs {
 /// How backups are written or read, and how long that is waited for.
 #[derive(Debug, Args)]
 pub struct Transfer {
-    /// A file of the management instances with at least 32 random bytes, by which backups are encrypted.
+    /// Encryption key: a file on the management instances with at least 32 random bytes.
     #[arg(long = "key-file", value_name = "PATH")]
     pub key_file: Option<String>,
-    /// The most MiB a second to or from the location; 0: no limit. Without a location, for what is under way.
+    /// Limit the transfer to this many MiB per second; 0 means no limit. Without a location, applies to running jobs.
     #[arg(long, value_name = "MIB")]
     pub bandwidth: Option<u32>,
-    /// Wait until it is done, or for so many seconds; 0: no limit. This is the default.
+    /// Wait for completion (the default), at most SECONDS if given and not 0.
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "0")]
     pub wait: Option<u64>,
-    /// Return at once.
+    /// Return immediately.
     #[arg(long, conflicts_with = "wait")]
     pub nowait: bool,
 }

@@ -10,46 +10,47 @@ use quorate_proto::admin::Departure;
 pub struct DistributeArgs {
     /// Name of the database.
     pub database: String,
-    /// Show the distribution map, what is marked, and how far a distribution is. This is the default.
+    /// Show the distribution map, pending changes and progress (the default).
     #[arg(long)]
     pub list: bool,
-    /// Every k of these instances make a new replica set: HOST[.INSTANCE], or all that have no element.
+    /// Add HOST[.INSTANCE], or `all` instances without an element; may be repeated. Every k added instances form a new
+    /// replica set.
     #[arg(long, value_name = "INSTANCE")]
     pub add: Vec<String>,
     /// Instances that go.
     #[command(flatten)]
     pub departures: Departures,
-    /// Of the replica sets on the instances that are removed or evicted, only the one with this number; may be repeated.
+    /// With --remove or --evict: affect only replica set N; may be repeated.
     #[arg(long, value_name = "N", requires = "going")]
     pub only: Vec<u32>,
-    /// So many replica sets, more or fewer; the grid places them.
+    /// Change the number of replica sets to N. The grid places them.
     #[arg(long = "replica-sets", value_name = "N", conflicts_with = "balance")]
     pub replica_sets: Option<u32>,
-    /// As many replica sets as the size and the present load of the database ask for.
+    /// Choose the number of replica sets from the database's size and current load.
     #[arg(long)]
     pub balance: bool,
-    /// Carry out all that is marked, and wait for that.
+    /// Apply all pending changes.
     #[arg(long, group = "action")]
     pub apply: bool,
-    /// Show what -apply would do, and change nothing.
+    /// Show what --apply would do without changing anything.
     #[arg(long = "dry-run")]
     pub dry_run: bool,
-    /// Forget what is marked.
+    /// Discard the pending changes.
     #[arg(long, group = "action", conflicts_with_all = ["marks", "dry_run"])]
     pub reset: bool,
-    /// After an -apply that failed: say how it ended. One that is paused is rolled back.
+    /// After a failed --apply: report its outcome. A paused distribution is rolled back.
     #[arg(long, group = "action", conflicts_with_all = ["marks", "dry_run"])]
     pub resync: bool,
-    /// Move no more rows until -resume.
+    /// Stop moving rows until --resume.
     #[arg(long, group = "action", conflicts_with_all = ["marks", "dry_run", "wait"])]
     pub pause: bool,
-    /// Go on with what was paused.
+    /// Resume a paused distribution.
     #[arg(long, group = "action", conflicts_with_all = ["marks", "dry_run"])]
     pub resume: bool,
-    /// Go back to the map from before the distribution that is under way, and wait for that.
+    /// Roll back the distribution in progress.
     #[arg(long, group = "action", conflicts_with_all = ["marks", "dry_run"])]
     pub cancel: bool,
-    /// The most MiB of rows a second, from now on; 0: no limit.
+    /// Limit row movement to this many MiB per second from now on; 0 means no limit.
     #[arg(long, value_name = "MIB", conflicts_with = "dry_run")]
     pub bandwidth: Option<u32>,
     /// How to go about it.
@@ -60,13 +61,13 @@ pub struct DistributeArgs {
 /// Whether a change of replica sets asks before it gives rows up, and how long it is waited for.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct Manner {
-    /// Do not ask before rows are given up: the machines that do not answer are off for good.
+    /// Accept the loss of rows without asking. Confirms that the unreachable machines are permanently off.
     #[arg(long)]
     pub yes: bool,
-    /// Wait until it is done, or for so many seconds; 0: no limit.
+    /// Wait for completion (the default), at most SECONDS if given and not 0.
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "0")]
     pub wait: Option<u64>,
-    /// Return at once.
+    /// Return immediately.
     #[arg(long, conflicts_with = "wait")]
     pub nowait: bool,
 }
@@ -103,12 +104,15 @@ impl Args for Departures {
         command
             .arg(named(
                 "remove",
-                "Take the replica sets out that are on these instances alone; their rows go to the others",
+                "Remove the replica sets whose copies are all on the named instances. Their rows move to other sets",
             ))
-            .arg(named("evict", "Give up the replica sets that are on these instances alone, with their rows"))
+            .arg(named(
+                "evict",
+                "Drop the replica sets whose copies are all on the named instances. Their rows are lost",
+            ))
             .arg(named(
                 "replace-with",
-                "Takes the place of the instance before it: gets its rows after -remove, begins empty after -evict",
+                "Replace the instance of the preceding --remove (rows are copied) or --evict (starts empty)",
             ))
             .group(ArgGroup::new("going").multiple(true).args(["remove", "evict"]))
     }
@@ -134,7 +138,7 @@ impl FromArgMatches for Departures {
                 "remove" => departures.remove.push(departure),
                 "evict" => departures.evict.push(departure),
                 _ => {
-                    let text = "each -replaceWith follows a -remove or an -evict of its own\n";
+                    let text = "each -replaceWith must directly follow its own -remove or -evict\n";
                     return Err(Error::raw(ErrorKind::ArgumentConflict, text));
                 }
             }

@@ -10,13 +10,13 @@ pub struct ExportArgs {
     /// What it has in common with dbImport.
     #[command(flatten)]
     pub tables: Tables,
-    /// A directory; it is made if it is not there. No file in it is replaced.
+    /// Output directory, created if necessary. Existing files are never overwritten.
     #[arg(long, value_name = "DIRECTORY")]
     pub to: PathBuf,
-    /// What to write.
+    /// File format.
     #[arg(long, default_value = "csv", value_parser = ["csv", "parquet"])]
     pub format: String,
-    /// As they were at this epoch. Default: a new one.
+    /// Export the tables as of this epoch. Default: a new epoch.
     #[arg(long, value_name = "N")]
     pub epoch: Option<u64>,
 }
@@ -27,7 +27,7 @@ pub struct ImportArgs {
     /// What it has in common with dbExport.
     #[command(flatten)]
     pub tables: Tables,
-    /// TABLE.csv, whose first line names the columns, TABLE.parquet, or a directory of such files on this machine.
+    /// A local TABLE.csv with a header line, a TABLE.parquet, or a directory of such files.
     #[arg(long, value_name = "PATH")]
     pub from: PathBuf,
 }
@@ -35,12 +35,12 @@ pub struct ImportArgs {
 /// Which tables, and the way to them.
 #[derive(Debug, Args)]
 pub struct Tables {
-    /// Name of the database, which has to be open.
+    /// Name of the database. It must be open.
     pub database: String,
-    /// Only this table; may be repeated. Default: all.
+    /// Only this table; may be repeated. Default: all tables.
     #[arg(long = "table", value_name = "NAME")]
     pub named: Vec<String>,
-    /// Where SQL clients connect, HOST:PORT. Default: the first instance that answers.
+    /// SQL address to connect to, as HOST:PORT. Default: the first instance that responds.
     #[arg(long, value_name = "ADDRESS")]
     pub gateway: Option<String>,
 }

@@ -10,96 +10,100 @@ use super::ApplyArgs;
 #[derive(Debug, Subcommand)]
 #[command(rename_all = "camelCase")]
 pub enum ModelCommand {
-    /// Write a host into the model.
+    /// Add a host to the model.
     HostCreate {
-        /// Its name, as the key host of its instances will say it.
+        /// Name of the host. Its instances must use it as their `host` key.
         name: String,
-        /// Where it is reached. Default: its name.
+        /// Network address of the host. Default: its name.
         #[arg(long, conflicts_with_all = ["internal_address", "external_address"])]
         address: Option<String>,
-        /// Where the other instances reach it.
+        /// Address that other instances use.
         #[arg(long = "internal-address", value_name = "ADDRESS")]
         internal_address: Option<String>,
-        /// Where clients reach it.
+        /// Address that clients use.
         #[arg(long = "external-address", value_name = "ADDRESS")]
         external_address: Option<String>,
-        /// The data space group of its instances.
+        /// Data space group of the host's instances.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         dataspacegroup: Option<u32>,
-        /// The grid chooses it, although -like says otherwise.
+        /// Let the grid choose the data space group instead of copying it with --like.
         #[arg(long, conflicts_with = "dataspacegroup")]
         nodataspacegroup: bool,
-        /// What is not said is as on this host.
+        /// Copy unspecified settings from this host.
         #[arg(long, value_name = "HOST")]
         like: Option<String>,
-        /// With installations and instances like those of that one.
+        /// With --like: also copy that host's installations and instances.
         #[arg(long, requires = "like")]
         cascade: bool,
-        /// For people.
+        /// Free-text comment.
         #[arg(long)]
         comment: Option<String>,
         /// Whether and how it is carried out.
         #[command(flatten)]
         apply: ApplyArgs,
     },
-    /// Take a host out of the model.
+    /// Remove a host from the model.
     HostDelete {
-        /// Its name.
+        /// Name of the host.
         name: String,
-        /// With its installations and instances. Their elements move to others first.
+        /// Also remove its installations and instances. Their elements move to other instances first.
         #[arg(long)]
         cascade: bool,
         /// Whether and how it is carried out.
         #[command(flatten)]
         apply: ApplyArgs,
     },
-    /// List the hosts of the model.
+    /// List the hosts in the model.
     HostList(VersionArgs),
-    /// Write into the model where the programs are on a host.
+    /// Record in the model where the binaries are installed on a host.
     InstallationCreate {
         /// Which.
         #[command(flatten)]
         which: InstallationArgs,
-        /// Their directory.
+        /// Directory that contains the binaries.
         #[arg(long, value_name = "DIRECTORY")]
         location: String,
     },
-    /// Take an installation that no instance is run from out of the model.
+    /// Remove an unused installation from the model.
     InstallationDelete(InstallationArgs),
-    /// List the installations of the model.
+    /// List the installations in the model.
     InstallationList(VersionArgs),
-    /// List the instances of the model.
+    /// List the instances in the model.
     InstanceList(VersionArgs),
-    /// Print a configuration file for an instance of the model.
+    /// Print a configuration file for an instance in the model.
     InstanceConfigExport {
-        /// HOST[.INSTANCE].
+        /// The instance: HOST[.INSTANCE].
         instance: String,
     },
-    /// List the versions of the model that are kept.
+    /// List the stored versions of the model.
     ModelList,
-    /// Show the lines in which two versions differ. Default: the current one and the latest; one that is named is compared with the latest.
+    /// Show the differences between two versions of the model.
+    ///
+    /// By default, compares the current version with the draft. If you name one version, it is compared with the draft.
     ModelCompare {
-        /// What is being written.
+        /// Use the draft.
         #[arg(long)]
         latest: bool,
-        /// What was applied last.
+        /// Use the version that was applied last.
         #[arg(long)]
         current: bool,
-        /// That with this number; may be given twice.
+        /// Use version N; may be given twice.
         #[arg(long, value_name = "N")]
         version: Vec<u64>,
     },
-    /// Write a version of the model as JSON.
+    /// Export a version of the model as JSON.
     ModelExport {
         /// Which.
         #[command(flatten)]
         version: VersionArgs,
-        /// Default: standard output.
+        /// Output file. Default: standard output.
         file: Option<PathBuf>,
     },
-    /// Make the latest version what a file of modelExport says, in place of all that is not applied yet.
+    /// Replace the draft model with the contents of a JSON file.
+    ///
+    /// All changes that have not been applied yet are discarded.
     ModelImport {
-        /// The file.
+        /// A file in the format that modelExport writes.
         file: PathBuf,
         /// Whether and how it is carried out.
         #[command(flatten)]
@@ -110,13 +114,13 @@ pub enum ModelCommand {
 /// Names an installation.
 #[derive(Clone, Debug, Args)]
 pub struct InstallationArgs {
-    /// Its host.
+    /// Host of the installation.
     #[arg(value_name = "HOST", required_unless_present = "host", conflicts_with = "host")]
     pub on: Option<String>,
-    /// The same.
+    /// Host of the installation, as an alternative to the HOST argument.
     #[arg(long)]
     pub host: Option<String>,
-    /// Its name there.
+    /// Name of the installation on its host.
     #[arg(long, value_name = "NAME", default_value = "installation1")]
     pub installation: String,
 }
@@ -125,13 +129,13 @@ pub struct InstallationArgs {
 #[derive(Clone, Copy, Debug, Default, Args)]
 #[group(multiple = false)]
 pub struct VersionArgs {
-    /// What is being written. This is the default.
+    /// Use the draft (the default).
     #[arg(long)]
     pub latest: bool,
-    /// What was applied last.
+    /// Use the version that was applied last.
     #[arg(long)]
     pub current: bool,
-    /// That with this number.
+    /// Use version N.
     #[arg(long, value_name = "N")]
     pub version: Option<u64>,
 }

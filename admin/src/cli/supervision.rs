@@ -5,28 +5,28 @@ use clap::Args;
 /// What supervisors are to do, and with which instances.
 #[derive(Clone, Debug, Args)]
 pub struct ExecArgs {
-    /// A stop is remembered until the next start. A restart returns when the instance is as ready as it was.
+    /// What the supervisors should do.
     #[arg(value_parser = ["start", "stop", "restart", "status"])]
     pub action: String,
-    /// Only with this one: HOST[.INSTANCE]; may be repeated. Default: all, running or not.
+    /// Select only HOST[.INSTANCE]; may be repeated. Default: all instances, running or not.
     #[arg(long, value_name = "INSTANCE")]
     pub only: Vec<String>,
-    /// Not with this one; may be repeated.
+    /// Skip HOST[.INSTANCE]; may be repeated.
     #[arg(long, value_name = "INSTANCE")]
     pub exclude: Vec<String>,
-    /// Only with those that have this role.
+    /// Select only instances with this role.
     #[arg(long = "type", value_name = "TYPE", default_value = "all", value_parser = ["all", "data", "management"])]
     pub kind: String,
-    /// Only with those that the grid takes to be up.
+    /// Select only instances that the grid considers up.
     #[arg(long, conflicts_with = "supervisor")]
     pub up: bool,
-    /// With so many at a time. Default: 10; for restart 1, and none more after a failure.
+    /// Act on N instances at a time. Default: 10, or 1 for restart, which stops at the first failure.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub parallel: Option<u16>,
-    /// Start an instance although its data directory was emptied; stop one without draining it.
+    /// For start: accept an emptied data directory. For stop: skip draining.
     #[arg(long)]
     pub force: bool,
-    /// When no management instance runs: ask this supervisor which instances there are.
+    /// Get the list of instances from this supervisor. Use it when no management instance is running.
     #[arg(long, value_name = "HOST:PORT", value_parser = super::address)]
     pub supervisor: Option<String>,
 }
