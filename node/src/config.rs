@@ -19,7 +19,7 @@ mod supervision;
 mod value;
 
 pub use flags::ConfigArgs;
-pub use keys::{KEYS, Key};
+pub use keys::{KEYS, Key, keys_by_section};
 pub use supervision::Supervision;
 pub use value::Address;
 
@@ -168,7 +168,7 @@ pub struct Config {
 #[derive(Debug, Error)]
 pub enum ConfigError {
     /// The file cannot be read.
-    #[error("read configuration {}{}", path.display(), remedy(source))]
+    #[error("cannot read configuration {}{}", path.display(), remedy(source))]
     Unreadable {
         /// Which file.
         path: PathBuf,
@@ -176,7 +176,7 @@ pub enum ConfigError {
         source: std::io::Error,
     },
     /// The file is not TOML.
-    #[error("configuration {} is not TOML", path.display())]
+    #[error("configuration {} is not valid TOML", path.display())]
     NotToml {
         /// Which file.
         path: PathBuf,
@@ -307,7 +307,7 @@ impl Config {
         rule(
             "http_listen",
             supervisor.is_none() || self.http_listen.is_some(),
-            "missing: the supervisor probes there; 127.0.0.1:7520 is usual".to_owned(),
+            "missing: the supervisor needs this address for its probes; 127.0.0.1:7520 is usual".to_owned(),
         );
         let others = [Some(&self.sql_listen), Some(&self.peer_listen), self.http_listen.as_ref()];
         rule(
@@ -321,7 +321,7 @@ impl Config {
             let remedy = if self.certificates.is_some() {
                 "set peer_tls = \"require\""
             } else {
-                "name certificates (see quorate cert)"
+                "set certificates (see quorate cert)"
             };
             let what = format!(
                 "{address} can be reached from other machines, without TLS: {remedy}, listen on a loopback address, or set insecure = true"
@@ -331,7 +331,7 @@ impl Config {
         rule(
             "peer_tls",
             self.peer_tls == PeerTls::Off || self.certificates.is_some(),
-            "it needs certificates".to_owned(),
+            "requires the key certificates".to_owned(),
         );
         rule(
             "http_listen",
@@ -341,7 +341,7 @@ impl Config {
         rule(
             "peer_listen",
             self.peer_listen != self.sql_listen,
-            format!("{} is also sql_listen; they need ports of their own", self.peer_listen),
+            format!("{} is also sql_listen; the two need different ports", self.peer_listen),
         );
         for (key, address, listen) in
             [("sql_address", &self.sql_address, "sql_listen"), ("peer_address", &self.peer_address, "peer_listen")]
@@ -350,7 +350,8 @@ impl Config {
                 key,
                 !address.is_unspecified(),
                 format!(
-                    "{address} means every address of the machine; name the one to connect to (it follows {listen} by default)"
+                    "{address} is a wildcard address; set the address that others should connect to (the default is \
+                     {listen})"
                 ),
             );
         }
@@ -360,7 +361,7 @@ impl Config {
                 "management_peers",
                 own,
                 format!(
-                    "it has to contain the instance's own peer_address {}, since it has the management role",
+                    "must include this instance's own peer_address {}, because it has the management role",
                     self.peer_address
                 ),
             );
@@ -368,64 +369,64 @@ impl Config {
             rule(
                 "management_peers",
                 !self.management_peers.is_empty() && !own,
-                "it has to name the management instances, of which this is none by its roles".to_owned(),
+                "must list the management instances, and not this instance, which has no management role".to_owned(),
             );
         }
         let mut peers = self.management_peers.clone();
         peers.sort();
         peers.dedup();
-        rule("management_peers", peers.len() == self.management_peers.len(), "an address is in it twice".to_owned());
+        rule("management_peers", peers.len() == self.management_peers.len(), "contains an address twice".to_owned());
         rule(
             "management_peers",
             peers.len() <= 7,
-            format!("{} management instances are more than can help; 3 or 5 are usual", peers.len()),
+            format!("{} management instances are too many; 3 or 5 are usual", peers.len()),
         );
         rule(
             "single_host",
             self.single_host || peers.iter().filter(|peer| peer.is_loopback()).count() < 2,
-            "management_peers names several instances on this machine: set single_host = true if this is a trial"
+            "management_peers names several instances on this machine: set single_host = true if this is for testing"
                 .to_owned(),
         );
         rule(
             "durability",
             self.durability == 1,
             format!(
-                "{} is not available here, only 1: for a database there is quorate-admin dbDurability",
+                "must be 1, not {}; to change the durability of a database, use quorate-admin dbDurability",
                 self.durability
             ),
         );
-        rule("memory_limit", self.memory_limit >= MEMORY_LIMIT_MIN, "at least 128MiB".to_owned());
+        rule("memory_limit", self.memory_limit >= MEMORY_LIMIT_MIN, "must be at least 128MiB".to_owned());
         rule(
             "transaction_memory",
             (1 << 20..=self.memory_limit / 2).contains(&self.transaction_memory),
-            "at least 1MiB and at most half of memory_limit".to_owned(),
+            "must be at least 1MiB and at most half of memory_limit".to_owned(),
         );
-        rule("max_connections", (1..=10_000).contains(&self.max_connections), "from 1 to 10000".to_owned());
+        rule("max_connections", (1..=10_000).contains(&self.max_connections), "must be from 1 to 10000".to_owned());
         rule("data_space_group", self.data_space_group != Some(0), "groups are numbered from 1".to_owned());
         let ms = Duration::from_millis;
-        rule("heartbeat", self.heartbeat >= ms(10), "at least 10ms".to_owned());
+        rule("heartbeat", self.heartbeat >= ms(10), "must be at least 10ms".to_owned());
         rule(
             "election_min",
             self.election_min >= self.heartbeat * 2,
-            "at least twice the heartbeat, or one late heartbeat deposes a leader".to_owned(),
+            "must be at least twice the heartbeat, or one late heartbeat triggers an election".to_owned(),
         );
         rule(
             "election_max",
             self.election_max >= self.election_min + ms(50),
-            "at least 50ms above election_min, or candidates meet again and again".to_owned(),
+            "must be at least 50ms above election_min, or elections end in repeated split votes".to_owned(),
         );
         rule(
             "replica_set_timeout",
             self.replica_set_timeout >= self.election_max,
-            "at least election_max, or no operation outlives an ordinary failover".to_owned(),
+            "must be at least election_max, or operations time out during an ordinary failover".to_owned(),
         );
-        rule("log_retention", self.log_retention >= 16 << 20, "at least 16MiB".to_owned());
-        rule("log_retention_time", self.log_retention_time >= ms(1000), "at least 1s".to_owned());
-        rule("outcome_retention", self.outcome_retention >= ms(1000), "at least 1s".to_owned());
+        rule("log_retention", self.log_retention >= 16 << 20, "must be at least 16MiB".to_owned());
+        rule("log_retention_time", self.log_retention_time >= ms(1000), "must be at least 1s".to_owned());
+        rule("outcome_retention", self.outcome_retention >= ms(1000), "must be at least 1s".to_owned());
         rule(
             "epoch_interval",
             self.epoch_interval.is_zero() || self.epoch_interval >= ms(100),
-            "0s or at least 100ms, since each epoch holds writers up for a moment".to_owned(),
+            "must be 0s or at least 100ms, because each epoch briefly blocks writers".to_owned(),
         );
     }
 }
@@ -486,12 +487,12 @@ impl Draft {
             (Some(host), _) => host,
             (None, true) => "localhost".to_owned(),
             (None, false) => {
-                missing("host", "the name of this machine, by which copies are kept apart");
+                missing("host", "the name of this machine, used to keep copies on different hosts");
                 String::new()
             }
         };
         if self.data.is_none() {
-            missing("data", "the directory in which everything is kept");
+            missing("data", "the path of the data directory");
         }
         // A placeholder for an address that could not be read; its key is named as wrong already.
         let nowhere = || Address::new("127.0.0.1", 1);

@@ -8,6 +8,7 @@
 //! - [`supervise`]: runs the instances of a host
 //! - [`demo`]: a whole grid on one machine
 //! - [`files`]: what its files have in common
+//! - [`metrics`]: the name and help of every metric
 //! - [`logging`]: the process's log, which nobody waits for
 
 pub mod certificates;
@@ -19,4 +20,7 @@ pub mod files;
 pub mod instance;
 pub mod logging;
 pub mod management;
+pub mod metrics;
+#[cfg(test)]
+mod reference;
 pub mod supervise;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
 
-use super::KEYS;
+use super::{KEYS, keys_by_section};
 
 /// Where the configuration of an instance comes from. Flatten it into the arguments of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,17 +21,18 @@ impl Args for ConfigArgs {
             .long("config")
             .value_name("FILE")
             .value_parser(value_parser!(PathBuf))
-            .help("Configuration file, TOML; its keys have the names of the flags below, with _ for -");
-        KEYS.iter().fold(command.arg(file), |command, key| {
+            .help("TOML configuration file. Its keys are the flags below, with _ in place of -. Flags override it");
+        keys_by_section().fold(command.arg(file), |command, (section, key)| {
             let help = match key.default {
-                Some(default) => format!("{} [default: {default}]", key.help),
-                None => key.help.to_owned(),
+                Some(default) => format!("{} [default: {default}]", key.summary()),
+                None => key.summary().to_owned(),
             };
             let mut flag = Arg::new(key.name)
                 .long(key.flag)
                 .value_name(key.value)
+                .long_help(format!("{help}\n{}", key.details()).trim_end().to_owned())
                 .help(help)
-                .help_heading("Keys of the configuration");
+                .help_heading(section);
             if key.name != key.flag {
                 flag = flag.alias(key.name);
             }

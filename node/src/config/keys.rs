@@ -14,10 +14,46 @@ pub struct Key {
     pub value: &'static str,
     /// Its default, as it could be written; `None` when it is required, optional, or follows from other keys.
     pub default: Option<&'static str>,
-    /// What it means; says what happens without it where there is no default.
+    /// A summary line, then any details in lines of at most 100 columns. Explains the default if `default` is `None`.
     pub help: &'static str,
     /// Reads a value into the draft, or says what is wrong with it.
     pub(super) set: fn(&mut Draft, Value) -> Result<(), String>,
+}
+
+impl Key {
+    /// The first line of its help.
+    #[must_use]
+    pub fn summary(&self) -> &'static str {
+        self.help.lines().next().unwrap_or_default()
+    }
+
+    /// The rest of its help; may be empty.
+    #[must_use]
+    pub fn details(&self) -> &'static str {
+        self.help.split_once('\n').map_or("", |(_, details)| details)
+    }
+}
+
+/// The first key of each section of the help, and the section's title.
+const SECTIONS: &[(&str, &str)] = &[
+    ("grid", "Identity and data directory"),
+    ("sql_listen", "Network"),
+    ("certificates", "Security"),
+    ("moved", "Recovery and durability"),
+    ("memory_limit", "Memory and connections"),
+    ("read_lease", "Replication and transactions"),
+    ("epoch_interval", "History, disk space and logging"),
+    ("supervisor_listen", "Supervisor"),
+];
+
+/// All keys in order, each with the title of its section.
+pub fn keys_by_section() -> impl Iterator<Item = (&'static str, &'static Key)> {
+    KEYS.iter().scan("", |section, key| {
+        if let Some((_, title)) = SECTIONS.iter().find(|(first, _)| *first == key.name) {
+            *section = title;
+        }
+        Some((*section, key))
+    })
 }
 
 /// All keys, in the order in which people should meet them.
@@ -27,7 +63,8 @@ pub const KEYS: &[Key] = &[
         flag: "grid",
         value: "NAME",
         default: None,
-        help: "Grid that the instance must belong to. Without it: the grid of its management peers",
+        help: "Name of the grid that the instance must belong to\n\
+               Default: the grid of its management peers.",
         set: |draft, value| value.name().map(|name| draft.grid = Some(name)),
     },
     Key {
@@ -35,7 +72,8 @@ pub const KEYS: &[Key] = &[
         flag: "instance",
         value: "NAME",
         default: Some("instance1"),
-        help: "Name of the instance on its host",
+        help: "Name of the instance on its host\n\
+               Cannot be changed once the instance belongs to a grid.",
         set: |draft, value| value.name().map(|name| draft.instance = Some(name)),
     },
     Key {
@@ -43,7 +81,8 @@ pub const KEYS: &[Key] = &[
         flag: "host",
         value: "NAME",
         default: None,
-        help: "Name of this machine; copies of the same rows are kept on different ones. Required, unless single_host is true",
+        help: "Name of this machine\n\
+               Required unless single_host is true. Copies of the same row are kept on different hosts.",
         set: |draft, value| value.text().map(|name| draft.host = Some(name)),
     },
     Key {
@@ -51,7 +90,9 @@ pub const KEYS: &[Key] = &[
         flag: "data-space-group",
         value: "N",
         default: None,
-        help: "Placement class, 1 to k: every row has one copy in each. Without it: the grid chooses",
+        help: "Failure domain of the instance, from 1 to k\n\
+               Every row has one copy in each data space group. Default: chosen by the grid. Cannot be changed once\n\
+               the instance belongs to a grid.",
         set: |draft, value| value.count(u32::MAX).map(|group| draft.data_space_group = Some(group)),
     },
     Key {
@@ -59,20 +100,23 @@ pub const KEYS: &[Key] = &[
         flag: "roles",
         value: "ROLE,…",
         default: Some("data,management"),
-        help: "What the instance does: data, management, or both",
+        help: "Roles of the instance: data, management, or both\n\
+               The instances with the management role create the grid; 3 or 5 are usual, 7 is the maximum. After\n\
+               that, the mgmt commands of quorate-admin decide which instances manage it. Cannot be changed once\n\
+               the instance belongs to a grid.",
         set: |draft, value| {
             let mut roles = Vec::new();
             for role in value.texts()? {
                 roles.push(match role.as_str() {
                     "data" => Role::Data,
                     "management" => Role::Management,
-                    other => return Err(format!("\"{other}\" is no role; roles are data and management")),
+                    other => return Err(format!("\"{other}\" is not a role; use data or management")),
                 });
             }
             roles.sort_unstable();
             roles.dedup();
             if roles.is_empty() {
-                return Err("at least one of data and management".to_owned());
+                return Err("must include data, management, or both".to_owned());
             }
             draft.roles = roles;
             Ok(())
@@ -83,7 +127,8 @@ pub const KEYS: &[Key] = &[
         flag: "data",
         value: "DIRECTORY",
         default: None,
-        help: "Directory in which everything is kept. Required",
+        help: "Data directory\n\
+               Required. A relative path is resolved against the working directory.",
         set: |draft, value| value.text().map(|path| draft.data = Some(path.into())),
     },
     Key {
@@ -91,7 +136,7 @@ pub const KEYS: &[Key] = &[
         flag: "sql-listen",
         value: "HOST:PORT",
         default: Some("127.0.0.1:7500"),
-        help: "Where to listen for PostgreSQL clients",
+        help: "Address to listen on for PostgreSQL clients",
         set: |draft, value| value.address().map(|address| draft.sql_listen = Some(address)),
     },
     Key {
@@ -99,7 +144,8 @@ pub const KEYS: &[Key] = &[
         flag: "sql-address",
         value: "HOST:PORT",
         default: None,
-        help: "Where clients reach the instance. Without it: sql_listen",
+        help: "Address that clients use to reach this instance\n\
+               Default: sql_listen.",
         set: |draft, value| value.address().map(|address| draft.sql_address = Some(address)),
     },
     Key {
@@ -107,7 +153,7 @@ pub const KEYS: &[Key] = &[
         flag: "peer-listen",
         value: "HOST:PORT",
         default: Some("127.0.0.1:7510"),
-        help: "Where to listen for operators and the other instances",
+        help: "Address to listen on for quorate-admin and the other instances",
         set: |draft, value| value.address().map(|address| draft.peer_listen = Some(address)),
     },
     Key {
@@ -115,7 +161,8 @@ pub const KEYS: &[Key] = &[
         flag: "peer-address",
         value: "HOST:PORT",
         default: None,
-        help: "Where operators and the other instances reach the instance. Without it: peer_listen",
+        help: "Address that quorate-admin and the other instances use to reach this instance\n\
+               Default: peer_listen.",
         set: |draft, value| value.address().map(|address| draft.peer_address = Some(address)),
     },
     Key {
@@ -123,7 +170,9 @@ pub const KEYS: &[Key] = &[
         flag: "management-peers",
         value: "HOST:PORT,…",
         default: None,
-        help: "peer_address of every management instance, this one included if it is one. Without it: this one alone",
+        help: "The peer_address of every management instance\n\
+               Include this instance if it has the management role. The list is used to create the grid, to join\n\
+               it, and to find it after a restart. Default: this instance alone.",
         set: |draft, value| value.addresses().map(|peers| draft.management_peers = Some(peers)),
     },
     Key {
@@ -131,7 +180,8 @@ pub const KEYS: &[Key] = &[
         flag: "single-host",
         value: "BOOLEAN",
         default: Some("false"),
-        help: "Several instances share this machine, each counting as a machine of its own: for trials",
+        help: "Treat instances on the same machine as separate hosts (for testing)\n\
+               Cannot be changed once the instance belongs to a grid.",
         set: |draft, value| value.boolean().map(|on| draft.single_host = on),
     },
     Key {
@@ -139,7 +189,9 @@ pub const KEYS: &[Key] = &[
         flag: "http-listen",
         value: "HOST:PORT",
         default: None,
-        help: "Where to show the console, and to answer /live, /ready, /state and /metrics to anybody. Without it: nowhere",
+        help: "Address of the web console, health probes and metrics\n\
+               /live, /ready, /state and /metrics need no authentication. Default: no HTTP listener. The packaged\n\
+               configuration file uses 127.0.0.1:7520.",
         set: |draft, value| value.address().map(|address| draft.http_listen = Some(address)),
     },
     Key {
@@ -147,7 +199,8 @@ pub const KEYS: &[Key] = &[
         flag: "certificates",
         value: "DIRECTORY",
         default: None,
-        help: "With ca.crt, tls.crt and tls.key, as quorate cert instance makes them. Without it: no TLS",
+        help: "Directory with ca.crt, tls.crt and tls.key\n\
+               Create them with `quorate cert instance`. Default: no TLS.",
         set: |draft, value| value.text().map(|path| draft.certificates = Some(path.into())),
     },
     Key {
@@ -155,14 +208,17 @@ pub const KEYS: &[Key] = &[
         flag: "peer-tls",
         value: "STEP",
         default: None,
-        help: "TLS with instances and operators: off, accept, prefer or require. Without it: require if there are certificates",
+        help: "TLS for other instances and quorate-admin: off, accept, prefer or require\n\
+               Default: require if certificates is set, otherwise off. To turn on TLS in a running grid, take all\n\
+               instances through accept and prefer first. If other machines can reach peer_listen, you need either\n\
+               require, or both without_tls and without_passwords.",
         set: |draft, value| {
             draft.peer_tls = Some(match value.text()?.as_str() {
                 "off" => PeerTls::Off,
                 "accept" => PeerTls::Accept,
                 "prefer" => PeerTls::Prefer,
                 "require" => PeerTls::Require,
-                other => return Err(format!("\"{other}\" is none of off, accept, prefer and require")),
+                other => return Err(format!("\"{other}\" is not one of off, accept, prefer or require")),
             });
             Ok(())
         },
@@ -172,7 +228,7 @@ pub const KEYS: &[Key] = &[
         flag: "without-tls",
         value: "BOOLEAN",
         default: Some("false"),
-        help: "Other machines may connect without TLS",
+        help: "Accept connections from other machines without TLS",
         set: |draft, value| value.boolean().map(|on| draft.without_tls = on),
     },
     Key {
@@ -180,7 +236,8 @@ pub const KEYS: &[Key] = &[
         flag: "without-passwords",
         value: "BOOLEAN",
         default: Some("false"),
-        help: "Clients on other machines are believed, until quorate-admin gridSecure",
+        help: "Accept remote clients without a password (trust authentication)\n\
+               Applies until `quorate-admin gridSecure` is run.",
         set: |draft, value| value.boolean().map(|on| draft.without_passwords = on),
     },
     Key {
@@ -188,7 +245,7 @@ pub const KEYS: &[Key] = &[
         flag: "insecure",
         value: "BOOLEAN",
         default: Some("false"),
-        help: "Both without_tls and without_passwords",
+        help: "Set both without_tls and without_passwords",
         set: |draft, value| value.boolean().map(|on| draft.insecure = on),
     },
     Key {
@@ -196,7 +253,10 @@ pub const KEYS: &[Key] = &[
         flag: "moved",
         value: "BOOLEAN",
         default: Some("false"),
-        help: "The instance has another host name or other addresses than before: tell its grid",
+        help: "Accept a changed host, sql_address or peer_address, and tell the grid\n\
+               Needs feature level 2. Move one instance at a time: stop it, change the keys (including its own\n\
+               entry in management_peers), and start it once with --moved. The other instances need no change. The\n\
+               start is refused if the name or address is taken, or if two copies of a row would be on one host.",
         set: |draft, value| value.boolean().map(|on| draft.moved = on),
     },
     Key {
@@ -204,7 +264,8 @@ pub const KEYS: &[Key] = &[
         flag: "old-copy",
         value: "BOOLEAN",
         default: Some("false"),
-        help: "With k = 1: go on with an old copy of the data directory, and give up what was written since",
+        help: "With k = 1: start from an outdated copy of the data directory\n\
+               Everything written to this instance since the copy was made is lost. Use it for one start only.",
         set: |draft, value| value.boolean().map(|on| draft.old_copy = on),
     },
     Key {
@@ -212,7 +273,8 @@ pub const KEYS: &[Key] = &[
         flag: "durability",
         value: "N",
         default: Some("1"),
-        help: "1 only, which new databases have; quorate-admin dbDurability changes that of one",
+        help: "Durability of new databases; must be 1\n\
+               Use `quorate-admin dbDurability` to change the durability of a database.",
         set: |draft, value| value.count(u32::MAX).map(|durability| draft.durability = durability),
     },
     Key {
@@ -220,7 +282,12 @@ pub const KEYS: &[Key] = &[
         flag: "memory-limit",
         value: "BYTES",
         default: Some("512MiB"),
-        help: "Memory beyond which sessions get no more; sorts and joins share a sixth of it. The process stays below twice this and 256MiB",
+        help: "Memory budget of the instance; sessions cannot allocate beyond it\n\
+               At least 128MiB. Allow the process twice this value plus 256MiB. An eighth is the block cache of all\n\
+               elements, and up to 4% caches rows read by key. Each element has write buffers of a quarter of the\n\
+               block cache (8 to 64 MiB), or three times that while its disk lags. A sixth is shared by joins,\n\
+               aggregations and sorts that need more than 16 MiB per statement. Beyond that they spill to\n\
+               scratch/queries in the data directory, or fail with SQLSTATE 53200 if they cannot spill.",
         set: |draft, value| value.bytes().map(|bytes| draft.memory_limit = bytes),
     },
     Key {
@@ -228,7 +295,10 @@ pub const KEYS: &[Key] = &[
         flag: "transaction-memory",
         value: "BYTES",
         default: Some("64MiB"),
-        help: "The most that one transaction buffers of its writes; the rest is streamed ahead",
+        help: "Maximum size of the writes that one transaction buffers in memory\n\
+               From 1MiB to half of memory_limit. Only writes after a savepoint reach this limit; other writes are\n\
+               streamed to their replica set once they exceed 4 MiB for that set. While writes are being sent, the\n\
+               transaction can hold twice this amount.",
         set: |draft, value| value.bytes().map(|bytes| draft.transaction_memory = bytes),
     },
     Key {
@@ -236,7 +306,8 @@ pub const KEYS: &[Key] = &[
         flag: "max-connections",
         value: "N",
         default: Some("200"),
-        help: "Sessions at a time",
+        help: "Maximum number of concurrent sessions on this instance\n\
+               From 1 to 10000. The effective limit is lower if the process cannot open enough files.",
         set: |draft, value| value.count(u32::MAX).map(|count| draft.max_connections = count as usize),
     },
     Key {
@@ -244,7 +315,13 @@ pub const KEYS: &[Key] = &[
         flag: "read-lease",
         value: "BOOLEAN",
         default: Some("off"),
-        help: "Reads by key are answered from this instance's own copies on the strength of a lease: faster, but trusts the rates of clocks",
+        help: "Serve reads by key from local copies under a lease (faster, but relies on clock rates)\n\
+               Applies to a serializable SELECT by key outside a transaction block, while its replica set is not\n\
+               being written. Such reads stay strictly serializable only if the monotonic clocks of all machines\n\
+               run at rates within 10% of each other. A clock that stops while its machine is suspended or migrated\n\
+               can cause stale reads. Writes wait for the slowest copy that holds a lease, and up to 0.4 s longer\n\
+               when that copy stops responding, a leader is lost or membership changes. Only instances with this\n\
+               key on take part.",
         set: |draft, value| value.boolean().map(|on| draft.read_lease = on),
     },
     Key {
@@ -252,7 +329,9 @@ pub const KEYS: &[Key] = &[
         flag: "leaders-follow-load",
         value: "BOOLEAN",
         default: Some("on"),
-        help: "A busy replica set is led by the instance that nearly all its requests come from, which spares their messages",
+        help: "Move a busy replica set's leader to the instance that sends nearly all its requests\n\
+               This saves network round trips. Use the same value on all instances, or leadership moves back and\n\
+               forth.",
         set: |draft, value| value.boolean().map(|on| draft.leaders_follow_load = on),
     },
     Key {
@@ -260,7 +339,8 @@ pub const KEYS: &[Key] = &[
         flag: "replica-set-timeout",
         value: "TIME",
         default: Some("5s"),
-        help: "How long an operation waits for a replica set that has no leader",
+        help: "How long an operation waits for a replica set that has no leader\n\
+               At least election_max.",
         set: |draft, value| value.time().map(|time| draft.replica_set_timeout = time),
     },
     Key {
@@ -268,7 +348,7 @@ pub const KEYS: &[Key] = &[
         flag: "deadlock-timeout",
         value: "TIME",
         default: Some("100ms"),
-        help: "When a transaction that waits for a lock first looks for a deadlock",
+        help: "How long a transaction waits for a lock before checking for a deadlock",
         set: |draft, value| value.time().map(|time| draft.deadlock_timeout = time),
     },
     Key {
@@ -276,7 +356,7 @@ pub const KEYS: &[Key] = &[
         flag: "in-doubt-patience",
         value: "TIME",
         default: Some("500ms"),
-        help: "How long a prepared transaction waits for its outcome before the other participants are asked",
+        help: "How long a prepared transaction waits for its outcome before asking the other participants",
         set: |draft, value| value.time().map(|time| draft.in_doubt_patience = time),
     },
     Key {
@@ -284,7 +364,8 @@ pub const KEYS: &[Key] = &[
         flag: "drain-timeout",
         value: "TIME",
         default: Some("10s"),
-        help: "How long open transactions may take to end after SIGTERM or instanceStop -drain",
+        help: "How long open transactions get to finish after SIGTERM or `instanceStop --drain`\n\
+               Make the service manager or supervisor wait longer than this.",
         set: |draft, value| value.time().map(|time| draft.drain_timeout = time),
     },
     Key {
@@ -292,7 +373,8 @@ pub const KEYS: &[Key] = &[
         flag: "heartbeat",
         value: "TIME",
         default: Some("150ms"),
-        help: "Between two signs of life of a leader",
+        help: "Interval between a Raft leader's heartbeats\n\
+               At least 10ms.",
         set: |draft, value| value.time().map(|time| draft.heartbeat = time),
     },
     Key {
@@ -300,7 +382,9 @@ pub const KEYS: &[Key] = &[
         flag: "election-min",
         value: "TIME",
         default: Some("300ms"),
-        help: "A follower that has heard nothing for election_max calls an election after a further random time of at least this",
+        help: "Lower bound of the random election delay\n\
+               A follower starts an election after hearing nothing from its leader for election_max plus a random\n\
+               delay between election_min and election_max. At least twice the heartbeat.",
         set: |draft, value| value.time().map(|time| draft.election_min = time),
     },
     Key {
@@ -308,7 +392,8 @@ pub const KEYS: &[Key] = &[
         flag: "election-max",
         value: "TIME",
         default: Some("600ms"),
-        help: "And of at most this",
+        help: "Election timeout, and upper bound of the random election delay\n\
+               At least 50ms more than election_min.",
         set: |draft, value| value.time().map(|time| draft.election_max = time),
     },
     Key {
@@ -316,7 +401,8 @@ pub const KEYS: &[Key] = &[
         flag: "log-retention",
         value: "BYTES",
         default: Some("1GiB"),
-        help: "Log that is kept for a member that is behind; beyond it, the member gets a full copy",
+        help: "Maximum size of the Raft log kept for a lagging replica\n\
+               At least 16MiB. A replica that lags further receives a full copy instead.",
         set: |draft, value| value.bytes().map(|bytes| draft.log_retention = bytes),
     },
     Key {
@@ -324,7 +410,8 @@ pub const KEYS: &[Key] = &[
         flag: "log-retention-time",
         value: "TIME",
         default: Some("1h"),
-        help: "How long log is kept for a member that is behind",
+        help: "How long the Raft log is kept for a lagging replica\n\
+               At least 1s. Stores are flushed every 30 s, or at this interval if it is shorter.",
         set: |draft, value| value.time().map(|time| draft.log_retention_time = time),
     },
     Key {
@@ -332,7 +419,9 @@ pub const KEYS: &[Key] = &[
         flag: "outcome-retention",
         value: "TIME",
         default: Some("10min"),
-        help: "How far a copy may lag for dbRevive to find the outcomes of its transactions",
+        help: "How long transaction outcomes are kept for dbRevive\n\
+               At least 1s. This bounds how far a surviving copy may lag if dbRevive is to resolve its\n\
+               transactions. The value on the active management instance applies.",
         set: |draft, value| value.time().map(|time| draft.outcome_retention = time),
     },
     Key {
@@ -340,7 +429,9 @@ pub const KEYS: &[Key] = &[
         flag: "epoch-interval",
         value: "TIME",
         default: Some("1s"),
-        help: "Between two epochs of a database that changes; 0s: only those that are asked for",
+        help: "Interval between epochs (consistent snapshots) while a database changes\n\
+               At least 100ms, or 0s to create epochs only on request. The value on the leader of the database's\n\
+               first replica set applies.",
         set: |draft, value| value.time_or_zero().map(|time| draft.epoch_interval = time),
     },
     Key {
@@ -348,7 +439,8 @@ pub const KEYS: &[Key] = &[
         flag: "history-retention",
         value: "TIME",
         default: Some("1h"),
-        help: "How far back AS OF SYSTEM TIME can read",
+        help: "How far back AS OF SYSTEM TIME can read\n\
+               The value on each replica set's leader applies.",
         set: |draft, value| value.time_or_zero().map(|time| draft.history_retention = time),
     },
     Key {
@@ -356,7 +448,8 @@ pub const KEYS: &[Key] = &[
         flag: "history-size",
         value: "BYTES",
         default: Some("1GiB"),
-        help: "Older versions of rows that an element keeps for that; beyond it, the oldest epochs go early",
+        help: "Maximum size of old row versions kept for AS OF SYSTEM TIME, per replica set\n\
+               Beyond it, the oldest epochs expire early. The value on each replica set's leader applies.",
         set: |draft, value| value.bytes().map(|bytes| draft.history_size = bytes),
     },
     Key {
@@ -364,7 +457,9 @@ pub const KEYS: &[Key] = &[
         flag: "disk-reserve",
         value: "BYTES",
         default: None,
-        help: "Free space below which clients can only delete. Without it 1GiB, or a quarter of a smaller file system",
+        help: "Free disk space below which clients can only read and delete\n\
+               Default: 1GiB, or a quarter of the file system if that is less. 0 turns the reserve off. Compactions\n\
+               need this space; with less than 1GiB, the stores write smaller files.",
         set: |draft, value| value.bytes().map(|bytes| draft.disk_reserve = Some(bytes)),
     },
     Key {
@@ -372,7 +467,8 @@ pub const KEYS: &[Key] = &[
         flag: "spill-limit",
         value: "BYTES",
         default: Some("100GiB"),
-        help: "What all queries together may put on disk to sort and group it",
+        help: "Maximum disk space for the temporary files of all queries together\n\
+               Joins, sorts and aggregations spill to scratch/queries in the data directory.",
         set: |draft, value| value.bytes().map(|bytes| draft.spill_limit = bytes),
     },
     Key {
@@ -380,7 +476,8 @@ pub const KEYS: &[Key] = &[
         flag: "slow-statement",
         value: "TIME",
         default: Some("1s"),
-        help: "A statement that takes so long is logged, without its constants; 0s: none is",
+        help: "Log statements that take at least this long; 0s turns it off\n\
+               The log entry includes CPU time and spilled bytes, and omits the statement's constants.",
         set: |draft, value| value.time_or_zero().map(|time| draft.slow_statement = time),
     },
     Key {
@@ -388,7 +485,8 @@ pub const KEYS: &[Key] = &[
         flag: "supervisor-listen",
         value: "HOST:PORT",
         default: None,
-        help: "Where quorate supervise takes operators; the same for the instances of a host. Without it: it has no supervisor",
+        help: "Address on which `quorate supervise` listens for quorate-admin\n\
+               Must be the same for all instances of a host. Default: the instance has no supervisor.",
         set: |draft, value| value.address().map(|address| draft.supervision.listen = Some(address)),
     },
     Key {
@@ -396,7 +494,8 @@ pub const KEYS: &[Key] = &[
         flag: "supervisor-address",
         value: "HOST:PORT",
         default: None,
-        help: "Where operators reach the supervisor. Without it: supervisor_listen",
+        help: "Address that quorate-admin uses to reach the supervisor\n\
+               Default: supervisor_listen.",
         set: |draft, value| value.address().map(|address| draft.supervision.address = Some(address)),
     },
     Key {
@@ -404,7 +503,8 @@ pub const KEYS: &[Key] = &[
         flag: "probe-interval",
         value: "TIME",
         default: Some("1s"),
-        help: "Between two probes of the supervisor",
+        help: "Interval between the supervisor's health probes\n\
+               From 100ms to 60s. A process that exits is noticed immediately.",
         set: |draft, value| value.time().map(|time| draft.supervision.probe_interval = time),
     },
     Key {
@@ -412,7 +512,8 @@ pub const KEYS: &[Key] = &[
         flag: "probe-timeout",
         value: "TIME",
         default: Some("5s"),
-        help: "An instance that does not answer a probe within this is restarted",
+        help: "Restart an instance that does not answer a probe within this time\n\
+               Must be more than probe_interval.",
         set: |draft, value| value.time().map(|time| draft.supervision.probe_timeout = time),
     },
     Key {
@@ -420,7 +521,9 @@ pub const KEYS: &[Key] = &[
         flag: "restart-count",
         value: "N",
         default: Some("5"),
-        help: "Restarts within restart_window; the next failure is an alarm",
+        help: "Maximum number of restarts within restart_window\n\
+               The next failure raises an alarm instead. Each restart waits one probe_interval longer than the\n\
+               previous one.",
         set: |draft, value| value.count(1000).map(|count| draft.supervision.restart_count = count),
     },
     Key {
@@ -428,7 +531,9 @@ pub const KEYS: &[Key] = &[
         flag: "restart-window",
         value: "TIME",
         default: Some("5min"),
-        help: "See restart_count",
+        help: "Period over which restarts are counted\n\
+               At least restart_count times the sum of probe_interval, probe_timeout and the graceful part of\n\
+               stop_timeout. Starts that never became ready count regardless of their age.",
         set: |draft, value| value.time().map(|time| draft.supervision.restart_window = time),
     },
     Key {
@@ -436,7 +541,7 @@ pub const KEYS: &[Key] = &[
         flag: "start-timeout",
         value: "TIME",
         default: Some("10min"),
-        help: "How long a start may take, without the loading of elements",
+        help: "How long an instance may take to start, not counting the loading of elements",
         set: |draft, value| value.time().map(|time| draft.supervision.start_timeout = time),
     },
     Key {
@@ -444,7 +549,7 @@ pub const KEYS: &[Key] = &[
         flag: "stop-timeout",
         value: "TIME",
         default: Some("60s"),
-        help: "How long a stop by the supervisor may take",
+        help: "How long the supervisor may take to stop an instance",
         set: |draft, value| value.time().map(|time| draft.supervision.stop_timeout = time),
     },
     Key {
@@ -452,7 +557,8 @@ pub const KEYS: &[Key] = &[
         flag: "soft-stop-pct",
         value: "N",
         default: Some("50"),
-        help: "After this share of stop_timeout, in per cent, the process is killed",
+        help: "Percentage of stop_timeout allowed for a graceful stop before the process is killed\n\
+               From 1 to 100.",
         set: |draft, value| value.count(u32::MAX).map(|share| draft.supervision.soft_stop_pct = share),
     },
     Key {
@@ -460,7 +566,8 @@ pub const KEYS: &[Key] = &[
         flag: "alarm-command",
         value: "COMMAND",
         default: None,
-        help: "Run by sh when the supervisor gives up, with QUORATE_INSTANCE and QUORATE_ALARM set. Without it: only the log says so",
+        help: "Shell command to run when the supervisor raises an alarm\n\
+               It runs under `sh -c` with QUORATE_INSTANCE and QUORATE_ALARM set. Default: alarms are only logged.",
         set: |draft, value| value.text().map(|line| draft.supervision.alarm_command = Some(line)),
     },
 ];

@@ -133,14 +133,14 @@ fn everything_that_is_wrong_is_said_at_once() {
         [
             "durabilty: unknown key; did you mean durability?",
             "elephants: unknown key; quorate start --help lists all of them",
-            "host: missing: the name of this machine, by which copies are kept apart",
-            "roles: \"date\" is no role; roles are data and management",
-            "data: missing: the directory in which everything is kept",
-            "sql_listen: 0.0.0.0:7500 can be reached from other machines, without TLS: name certificates (see quorate cert), \
+            "host: missing: the name of this machine, used to keep copies on different hosts",
+            "roles: \"date\" is not a role; use data or management",
+            "data: missing: the path of the data directory",
+            "sql_listen: 0.0.0.0:7500 can be reached from other machines, without TLS: set certificates (see quorate cert), \
          listen on a loopback address, or set insecure = true",
-            "sql_address: 0.0.0.0:7500 means every address of the machine; name the one to connect to (it follows sql_listen by default)",
+            "sql_address: 0.0.0.0:7500 is a wildcard address; set the address that others should connect to (the default is sql_listen)",
             "memory_limit: \"12 parsecs\" is not a number of bytes, such as 512MiB",
-            "max_connections: from 1 to 10000",
+            "max_connections: must be from 1 to 10000",
             "heartbeat: 150 is not a time with its unit, such as 150ms, 5s, 10min or 1h",
         ]
     );
@@ -165,23 +165,23 @@ fn management_peers_fit_the_roles() {
     assert_eq!(
         complaints(&peers("data,management", "host2:7510")),
         [
-            "management_peers: it has to contain the instance's own peer_address 127.0.0.1:7510, since it has the management role"
+            "management_peers: must include this instance's own peer_address 127.0.0.1:7510, because it has the management role"
         ]
     );
     assert_eq!(
         complaints(&format!("{MINIMAL}roles = 'data'\n")),
-        ["management_peers: it has to name the management instances, of which this is none by its roles"]
+        ["management_peers: must list the management instances, and not this instance, which has no management role"]
     );
     assert!(read(&peers("data", "host2:7510")).is_ok());
     assert_eq!(
         complaints(&peers("management", "127.0.0.1:7510,127.0.0.1:7511")),
         [
-            "single_host: management_peers names several instances on this machine: set single_host = true if this is a trial"
+            "single_host: management_peers names several instances on this machine: set single_host = true if this is for testing"
         ]
     );
     assert_eq!(
         complaints(&peers("management", "127.0.0.1:7510,127.0.0.1:7510")),
-        ["management_peers: an address is in it twice"]
+        ["management_peers: contains an address twice"]
     );
 }
 
@@ -191,13 +191,13 @@ fn elections_leave_room_for_heartbeats() {
     assert_eq!(
         complaints(&times("200ms", "220ms")),
         [
-            "election_min: at least twice the heartbeat, or one late heartbeat deposes a leader",
-            "election_max: at least 50ms above election_min, or candidates meet again and again",
+            "election_min: must be at least twice the heartbeat, or one late heartbeat triggers an election",
+            "election_max: must be at least 50ms above election_min, or elections end in repeated split votes",
         ]
     );
     assert_eq!(
         complaints(&times("300ms", "6s")),
-        ["replica_set_timeout: at least election_max, or no operation outlives an ordinary failover"]
+        ["replica_set_timeout: must be at least election_max, or operations time out during an ordinary failover"]
     );
 }
 
@@ -227,7 +227,7 @@ fn flags_win_over_the_file() {
 fn errors_name_the_file() {
     let args = ConfigArgs { config: Some("/nowhere/quorate.toml".into()), flags: Vec::new() };
     let error = Config::load(&args).expect_err("there is no such file");
-    assert!(error.to_string().starts_with("read configuration /nowhere/quorate.toml"), "{error}");
+    assert!(error.to_string().starts_with("cannot read configuration /nowhere/quorate.toml"), "{error}");
     let wrong = Wrong { file: Some("q.toml".into()), keys: vec![("data".to_owned(), "missing".to_owned())] };
     assert_eq!(wrong.to_string(), "the configuration q.toml cannot be used:\n  data: missing");
 }
@@ -236,7 +236,7 @@ fn errors_name_the_file() {
 fn keys_are_consistent() {
     for key in KEYS {
         assert_eq!(key.flag, key.name.replace('_', "-"));
-        let documented = key.default.is_some() || key.help.contains("Without it") || key.help.contains("Required");
+        let documented = key.default.is_some() || key.help.contains("Default:") || key.help.contains("Required");
         assert!(documented, "{} says what happens without it", key.name);
     }
     ConfigArgs::augment_args(Command::new("start")).debug_assert();

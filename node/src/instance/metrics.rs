@@ -17,6 +17,7 @@ use super::directory::{DataDirectory, bytes_of};
 use super::disk::Room;
 use super::presence::{Phase, Probed};
 use crate::management::founding::Founding;
+use crate::metrics::{self, Metric};
 
 /// What is looked at.
 pub(super) struct Observed {
@@ -36,23 +37,18 @@ struct Text(String);
 
 impl Text {
     /// Each sample is what follows the name, such as its labels, and a value.
-    fn family<V: Display>(
-        &mut self,
-        name: &str,
-        kind: &str,
-        help: &str,
-        samples: impl IntoIterator<Item = (String, V)>,
-    ) {
+    fn family<V: Display>(&mut self, metric: Metric, samples: impl IntoIterator<Item = (String, V)>) {
+        let Metric { name, kind, help, .. } = metric;
         self.0 += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
         self.0.extend(samples.into_iter().map(|(labels, value)| format!("{name}{labels} {value}\n")));
     }
 
-    fn counter(&mut self, name: &str, help: &str, value: u64) {
-        self.family(name, "counter", help, [(String::new(), value)]);
+    fn counter(&mut self, metric: Metric, value: u64) {
+        self.family(metric, [(String::new(), value)]);
     }
 
-    fn gauge(&mut self, name: &str, help: &str, value: Option<impl Display>) {
-        self.family(name, "gauge", help, value.map(|value| (String::new(), value)));
+    fn gauge(&mut self, metric: Metric, value: Option<impl Display>) {
+        self.family(metric, value.map(|value| (String::new(), value)));
     }
 }
 
@@ -84,7 +80,7 @@ impl Observed {
             return Some("it has not heard from management yet".to_owned());
         };
         if running.stop.drained.is_cancelled() {
-            return Some("it drains".to_owned());
+            return Some("it is draining".to_owned());
         }
         let reports = running.elements.reports();
         orders.elements.iter().filter(|order| matches!(order.goal, Goal::Open | Goal::Loaded)).find_map(|order| {
@@ -97,7 +93,7 @@ impl Observed {
                     return None;
                 }
                 Some(Status::Loaded | Status::Opened) => "without a leader",
-                other => other.map_or("not made yet", Status::word),
+                other => other.map_or("not created yet", Status::word),
             };
             Some(format!("element {} of database {} is {why}", order.element, order.database_name))
         })
@@ -130,47 +126,35 @@ impl Observed {
     pub(super) fn metrics(&self) -> String {
         let mut text = Text::default();
         let version = format!("{{version=\"{}\"}}", env!("CARGO_PKG_VERSION"));
-        text.family("quorate_build_info", "gauge", "The version of the program.", [(version, 1)]);
-        text.gauge("quorate_ready", "1 if /ready says so.", Some(u8::from(self.why_not_ready().is_none())));
+        text.family(metrics::BUILD_INFO, [(version, 1)]);
+        text.gauge(metrics::READY, Some(u8::from(self.why_not_ready().is_none())));
         self.of_sessions(&mut text);
         self.of_elements(&mut text);
         self.of_grid(&mut text);
-        text.gauge("quorate_memory_bytes", "What counts against memory_limit.", Some(quorate_budget::in_use()));
-        text.gauge("quorate_memory_limit_bytes", "memory_limit.", Some(quorate_budget::limit()));
-        text.gauge("quorate_spilled_bytes", "What queries have on disk.", Some(self.queries.spilled()));
-        text.gauge(
-            "process_open_fds",
-            "Open files and sockets.",
-            std::fs::read_dir("/proc/self/fd").ok().map(Iterator::count),
-        );
-        text.gauge("quorate_log_size_bytes", "Files of the shared log.", Some(bytes_of(&self.directory.log())));
-        text.gauge(
-            "quorate_disk_available_bytes",
-            "Room in the file system of the data directory.",
-            self.directory.room(),
-        );
+        text.gauge(metrics::MEMORY, Some(quorate_budget::in_use()));
+        text.gauge(metrics::MEMORY_LIMIT, Some(quorate_budget::limit()));
+        text.gauge(metrics::SPILLED, Some(self.queries.spilled()));
+        text.gauge(metrics::OPEN_FILES, std::fs::read_dir("/proc/self/fd").ok().map(Iterator::count));
+        text.gauge(metrics::LOG_SIZE, Some(bytes_of(&self.directory.log())));
+        text.gauge(metrics::DISK_AVAILABLE, self.directory.room());
         let ends = self.credentials.as_ref().map(|credentials| credentials.ends());
-        text.gauge("quorate_certificate_expiry_timestamp_seconds", "When clients stop taking the certificate.", ends);
-        text.gauge("process_resident_memory_bytes", "Resident memory.", of_process("VmRSS:"));
+        text.gauge(metrics::CERTIFICATE_EXPIRY, ends);
+        text.gauge(metrics::RESIDENT_MEMORY, of_process("VmRSS:"));
         let seconds = processor_seconds().map(|seconds| (String::new(), seconds));
-        text.family("process_cpu_seconds_total", "counter", "Processor time, in user and system mode.", seconds);
+        text.family(metrics::CPU, seconds);
         text.0
     }
 
     fn of_sessions(&self, text: &mut Text) {
-        let metrics = self.gateway.metrics();
-        text.gauge("quorate_sessions", "Sessions of SQL.", Some(self.gateway.connection_count()));
-        text.gauge("quorate_sessions_limit", "max_connections.", Some(self.gateway.connections_max()));
+        let counters = self.gateway.metrics();
+        text.gauge(metrics::SESSIONS, Some(self.gateway.connection_count()));
+        text.gauge(metrics::SESSIONS_LIMIT, Some(self.gateway.connections_max()));
         let open: Vec<_> = self.gateway.connections().into_iter().filter_map(|session| session.transaction).collect();
-        text.gauge("quorate_open_transactions", "Sessions that are in one.", Some(open.len()));
+        text.gauge(metrics::OPEN_TRANSACTIONS, Some(open.len()));
         let oldest = open.iter().filter_map(|open| open.since.elapsed().ok()).max().unwrap_or_default();
-        text.gauge("quorate_oldest_transaction_seconds", "The age of the oldest of them.", Some(oldest.as_secs_f64()));
-        text.counter(
-            "quorate_slow_statements_total",
-            "Those that took as long as slow_statement.",
-            metrics.slow_statements().0,
-        );
-        let ((counts, time), mut so_far) = (metrics.requests(), 0);
+        text.gauge(metrics::OLDEST_TRANSACTION, Some(oldest.as_secs_f64()));
+        text.counter(metrics::SLOW_STATEMENTS, counters.slow_statements().0);
+        let ((counts, time), mut so_far) = (counters.requests(), 0);
         let bounds = BOUNDS.iter().map(|micros| (*micros as f64 / 1e6).to_string()).chain(["+Inf".to_owned()]);
         let buckets = bounds.zip(counts).map(|(bound, count)| {
             so_far += count;
@@ -179,76 +163,41 @@ impl Observed {
         let mut samples: Vec<_> = buckets.collect();
         samples
             .extend([("_sum".to_owned(), time.as_secs_f64().to_string()), ("_count".to_owned(), so_far.to_string())]);
-        text.family(
-            "quorate_request_duration_seconds",
-            "histogram",
-            "Simple queries and executions of statements.",
-            samples,
-        );
+        text.family(metrics::REQUEST_DURATION, samples);
         let by_code = |(code, count)| (format!("{{sqlstate=\"{code}\"}}"), count);
-        text.family(
-            "quorate_errors_total",
-            "counter",
-            "Statements that failed.",
-            metrics.errors().into_iter().map(by_code),
-        );
-        let refusals = metrics.refusals().into_iter().map(by_code);
-        text.family("quorate_refused_connections_total", "counter", "Connections that got no session.", refusals);
+        text.family(metrics::ERRORS, counters.errors().into_iter().map(by_code));
+        let refusals = counters.refusals().into_iter().map(by_code);
+        text.family(metrics::REFUSED_CONNECTIONS, refusals);
     }
 
     /// What management has last told this instance.
     fn of_grid(&self, text: &mut Text) {
         let Some(running) = self.running.borrow().clone() else { return };
         let disk = running.elements.disk();
-        text.counter(
-            "quorate_failovers_total",
-            "Times that it took over from a leader who had not asked for it.",
-            running.failovers.unplanned(),
-        );
+        text.counter(metrics::FAILOVERS, running.failovers.unplanned());
         let flags = [
-            (
-                "quorate_management_available",
-                "1 if an active management instance takes its reports.",
-                running.seat.active().is_some(),
-            ),
-            (
-                "quorate_disk_short",
-                "1 while the disk is down to its reserve, and clients can only delete.",
-                disk.room() == Room::Short,
-            ),
-            (
-                "quorate_compactions_put_off",
-                "1 while they wait, since it leads in the place of another.",
-                disk.is_put_off(),
-            ),
+            (metrics::MANAGEMENT_AVAILABLE, running.seat.active().is_some()),
+            (metrics::DISK_SHORT, disk.room() == Room::Short),
+            (metrics::COMPACTIONS_DEFERRED, disk.is_put_off()),
         ];
-        flags.into_iter().for_each(|(name, help, is)| text.gauge(name, help, Some(u8::from(is))));
+        flags.into_iter().for_each(|(metric, is)| text.gauge(metric, Some(u8::from(is))));
         let orders = running.seat.orders();
         let Some(model) = orders.as_ref().and_then(|orders| orders.model.as_ref()) else { return };
         // Names of hosts and instances have nothing that needs escaping either.
         let up = model.instances.values().map(|it| (format!("{{name=\"{}\"}}", it.full_name()), u8::from(it.up)));
-        text.family("quorate_instance_up", "gauge", "1 if management takes it to run.", up);
+        text.family(metrics::INSTANCE_UP, up);
         let live = LiveView { now_ms: crate::management::group::now_ms(), ..LiveView::default() };
         let databases = quorate_management::status::all_statuses(model, &live).unwrap_or_default();
-        let mut each = |name, help, value: fn(&DatabaseStatus) -> usize| {
-            text.family(
-                name,
-                "gauge",
-                help,
-                databases.iter().map(|it| (format!("{{database=\"{}\"}}", it.name), value(it))),
-            );
+        let mut each = |metric, value: fn(&DatabaseStatus) -> usize| {
+            text.family(metric, databases.iter().map(|it| (format!("{{database=\"{}\"}}", it.name), value(it))));
         };
-        each("quorate_database_unavailable_replica_sets", "Those without a majority, unless it is unloaded.", |it| {
+        each(metrics::UNAVAILABLE_REPLICA_SETS, |it| {
             it.replica_sets.iter().filter(|set| !set.available && it.wanted != "unloaded").count()
         });
-        each("quorate_database_failed_elements", "Those of its replica sets at which a step has failed.", |it| {
+        each(metrics::FAILED_ELEMENTS, |it| {
             it.elements.iter().filter(|element| element.replica_set != 0 && element.status.ends_with("failed")).count()
         });
-        each(
-            "quorate_database_warnings",
-            "Those of dbStatus, such as of backups that have failed or are too old.",
-            |it| it.warnings.len(),
-        );
+        each(metrics::DATABASE_WARNINGS, |it| it.warnings.len());
     }
 
     fn of_elements(&self, text: &mut Text) {
@@ -265,23 +214,15 @@ impl Observed {
                 all.push((labels, details));
             }
         }
-        let mut each = |name, help, value: fn(&ElementDetails) -> u64| {
-            text.family(name, "gauge", help, all.iter().map(|(labels, details)| (labels.clone(), value(details))));
+        let mut each = |metric, value: fn(&ElementDetails) -> u64| {
+            text.family(metric, all.iter().map(|(labels, details)| (labels.clone(), value(details))));
         };
-        each("quorate_element_leader", "1 if it leads its replica set.", |details| (details.role == "leader").into());
-        each("quorate_element_term", "Rises with every election.", |details| details.term);
-        each("quorate_element_applied_index", "The last entry of the log that is in its store.", |details| {
-            details.applied
-        });
-        each("quorate_element_prepared_transactions", "Those that wait for their outcome.", |details| {
-            details.prepared.into()
-        });
-        each("quorate_element_oldest_prepared_seconds", "For how long the oldest has.", |details| {
-            details.prepared_ms / 1000
-        });
-        each("quorate_element_size_bytes", "Files of its store.", |details| details.bytes);
-        each("quorate_element_unapplied_entries", "Entries of its log that are not in its store yet.", |details| {
-            details.last.saturating_sub(details.applied)
-        });
+        each(metrics::ELEMENT_LEADER, |details| (details.role == "leader").into());
+        each(metrics::ELEMENT_TERM, |details| details.term);
+        each(metrics::ELEMENT_APPLIED_INDEX, |details| details.applied);
+        each(metrics::ELEMENT_PREPARED, |details| details.prepared.into());
+        each(metrics::ELEMENT_OLDEST_PREPARED, |details| details.prepared_ms / 1000);
+        each(metrics::ELEMENT_SIZE, |details| details.bytes);
+        each(metrics::ELEMENT_UNAPPLIED_ENTRIES, |details| details.last.saturating_sub(details.applied));
     }
 }

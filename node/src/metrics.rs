@@ -1,0 +1,119 @@
+//! The definition of every Prometheus metric: name, type, labels and help.
+//!
+//! An instance exports its metrics through these constants, and the metrics reference is generated from them.
+//! Released names and labels never change. Help is exported verbatim, so it has no backslash or line break.
+
+/// A metric family.
+#[derive(Clone, Copy, Debug)]
+pub struct Metric {
+    /// Name in the exposition format.
+    pub name: &'static str,
+    /// `counter`, `gauge` or `histogram`.
+    pub kind: &'static str,
+    /// Names of its labels, except a histogram's `le`.
+    pub labels: &'static [&'static str],
+    /// A description that stands alone.
+    pub help: &'static str,
+}
+
+/// Defines a constant for each metric, and [`SECTIONS`], so that the list cannot miss one.
+macro_rules! metrics {
+    ($($title:literal { $($constant:ident: $kind:ident $name:ident($($label:ident),*) $help:literal;)* })*) => {
+        $($(
+            #[doc = $help]
+            pub const $constant: Metric = Metric {
+                name: stringify!($name),
+                kind: stringify!($kind),
+                labels: &[$(stringify!($label)),*],
+                help: $help,
+            };
+        )*)*
+
+        /// All metrics, under the titles of the reference's sections.
+        pub const SECTIONS: &[(&str, &[Metric])] = &[$(($title, &[$($constant),*])),*];
+    };
+}
+
+metrics! {
+    "Instance and process" {
+        BUILD_INFO: gauge quorate_build_info(version)
+            "Always 1. The label is the version of the binary.";
+        READY: gauge quorate_ready()
+            "1 if /ready returns 200: the instance is in a grid, is not draining, and its elements have caught up \
+             and know their leaders.";
+        MEMORY: gauge quorate_memory_bytes()
+            "Memory that counts against memory_limit, in bytes.";
+        MEMORY_LIMIT: gauge quorate_memory_limit_bytes()
+            "The configured memory_limit, in bytes.";
+        RESIDENT_MEMORY: gauge process_resident_memory_bytes()
+            "Resident memory of the process, in bytes.";
+        CPU: counter process_cpu_seconds_total()
+            "User and system CPU time of the process, in seconds.";
+        OPEN_FILES: gauge process_open_fds()
+            "Number of open file descriptors, including sockets.";
+        CERTIFICATE_EXPIRY: gauge quorate_certificate_expiry_timestamp_seconds()
+            "Unix time at which the instance's TLS certificate expires.";
+    }
+    "Sessions and statements" {
+        SESSIONS: gauge quorate_sessions()
+            "Number of SQL sessions on this instance.";
+        SESSIONS_LIMIT: gauge quorate_sessions_limit()
+            "Maximum number of SQL sessions on this instance (max_connections).";
+        OPEN_TRANSACTIONS: gauge quorate_open_transactions()
+            "Number of sessions with an open transaction.";
+        OLDEST_TRANSACTION: gauge quorate_oldest_transaction_seconds()
+            "Age of the oldest open transaction, in seconds.";
+        REQUEST_DURATION: histogram quorate_request_duration_seconds()
+            "Latency of simple queries and of prepared statement executions, in seconds.";
+        SLOW_STATEMENTS: counter quorate_slow_statements_total()
+            "Statements that took at least as long as slow_statement.";
+        ERRORS: counter quorate_errors_total(sqlstate)
+            "Failed statements, by SQLSTATE.";
+        REFUSED_CONNECTIONS: counter quorate_refused_connections_total(sqlstate)
+            "Refused connections, by SQLSTATE. A wrong password is 28P01.";
+    }
+    "Disk" {
+        DISK_AVAILABLE: gauge quorate_disk_available_bytes()
+            "Free space in the file system of the data directory, in bytes.";
+        DISK_SHORT: gauge quorate_disk_short()
+            "1 while free space is down to disk_reserve, so that clients can only read and delete.";
+        LOG_SIZE: gauge quorate_log_size_bytes()
+            "Size of the Raft log that the instance's elements share, in bytes.";
+        SPILLED: gauge quorate_spilled_bytes()
+            "Size of the temporary files of running queries, in bytes.";
+        COMPACTIONS_DEFERRED: gauge quorate_compactions_put_off()
+            "1 while compactions are deferred because this instance is standing in for a preferred leader.";
+    }
+    "Grid and databases" {
+        MANAGEMENT_AVAILABLE: gauge quorate_management_available()
+            "1 if this instance is reporting to an active management instance.";
+        INSTANCE_UP: gauge quorate_instance_up(name)
+            "1 if management considers the named instance to be up.";
+        FAILOVERS: counter quorate_failovers_total()
+            "Times that this instance became a leader through a failover. Planned leadership transfers are not \
+             counted.";
+        UNAVAILABLE_REPLICA_SETS: gauge quorate_database_unavailable_replica_sets(database)
+            "Number of the database's replica sets that have no majority. 0 for a database that was unloaded on \
+             purpose.";
+        FAILED_ELEMENTS: gauge quorate_database_failed_elements(database)
+            "Number of elements in the database's replica sets with a failed status, such as load failed.";
+        DATABASE_WARNINGS: gauge quorate_database_warnings(database)
+            "Number of warnings that dbStatus shows for the database, such as a failed or overdue backup.";
+    }
+    "Elements (replicas) on this instance" {
+        ELEMENT_LEADER: gauge quorate_element_leader(database, replica_set, element)
+            "1 if the element is the leader of its replica set.";
+        ELEMENT_TERM: gauge quorate_element_term(database, replica_set, element)
+            "Raft term of the element. It increases with every election.";
+        ELEMENT_APPLIED_INDEX: gauge quorate_element_applied_index(database, replica_set, element)
+            "Index of the last Raft log entry that the element has applied.";
+        ELEMENT_UNAPPLIED_ENTRIES: gauge quorate_element_unapplied_entries(database, replica_set, element)
+            "Number of Raft log entries that the element has received but not yet applied.";
+        ELEMENT_PREPARED: gauge quorate_element_prepared_transactions(database, replica_set, element)
+            "Number of prepared transactions that are waiting for their two-phase commit outcome.";
+        ELEMENT_OLDEST_PREPARED: gauge quorate_element_oldest_prepared_seconds(database, replica_set, element)
+            "Age of the oldest unresolved prepared transaction, in seconds.";
+        ELEMENT_SIZE: gauge quorate_element_size_bytes(database, replica_set, element)
+            "Size of the element's data files, in bytes.";
+    }
+}
