@@ -1,4 +1,4 @@
-# Alerts for one Quorate grid; name this file under rule_files. `next` is what to type.
+# Alerts for one Quorate grid. List this file under rule_files. `next` is the command to run.
 groups:
   - name: quorate
     rules:
@@ -28,7 +28,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not catch up, or knows no leader"
+          summary: "{{ $labels.instance }} is not ready: its replicas are lagging or have no leader"
           next: "quorate-admin dbStatus -details"
       - alert: QuorateNoManagement
         expr: max(quorate_management_available) == 0
@@ -42,7 +42,7 @@ groups:
         for: 0m
         labels: {severity: warning}
         annotations:
-          summary: "Leaders fail again and again"
+          summary: "More than 20 failovers in 30 minutes"
           next: "quorate-admin failoverLog"
       - alert: QuorateDiskFilling
         expr: predict_linear(quorate_disk_available_bytes[6h], 86400) < 0
@@ -56,7 +56,7 @@ groups:
         for: 0m
         labels: {severity: critical}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is down to its reserve: clients can only delete"
+          summary: "The disk of {{ $labels.instance }} is nearly full (down to disk_reserve): clients can only read and delete"
           next: "quorate-admin dbStatus"
       - alert: QuorateMemoryShort
         expr: quorate_memory_bytes > 0.8 * quorate_memory_limit_bytes
@@ -84,7 +84,7 @@ groups:
         for: 0m
         labels: {severity: critical}
         annotations:
-          summary: "A transaction of database {{ $labels.database }} waits for its outcome"
+          summary: "A prepared transaction of database {{ $labels.database }} has been in doubt for over a minute"
           next: "quorate-admin xactList {{ $labels.database }}"
       - alert: QuorateDatabaseWarning
         expr: max by (database) (quorate_database_warnings) > 0
@@ -98,5 +98,5 @@ groups:
         for: 0m
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} ends within 30 days"
+          summary: "The certificate of {{ $labels.instance }} expires within 30 days"
           next: "quorate cert instance --help"

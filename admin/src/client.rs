@@ -57,7 +57,7 @@ pub enum Failure {
         hint: String,
     },
     /// Nobody reads the output any more (`| head`).
-    #[error("Error : nobody reads the output")]
+    #[error("Error : standard output was closed")]
     Unread,
     /// Something of this program's own.
     #[error("Error : {0}")]
@@ -92,9 +92,9 @@ impl Failure {
     pub fn hint(&self) -> &str {
         match self {
             Self::Refused(refused) => &refused.hint,
-            Self::Unreachable { advice, .. } => {
-                advice.as_deref().unwrap_or("Start the instances, or name others: quorate-admin --at HOST:PORT …")
-            }
+            Self::Unreachable { advice, .. } => advice
+                .as_deref()
+                .unwrap_or("Start the instances, or specify other addresses: quorate-admin --at HOST:PORT …"),
             Self::TimedOut { hint, .. } => hint,
             Self::Unread | Self::Other(_) => "",
         }
@@ -103,7 +103,7 @@ impl Failure {
 
 fn headline(answered: bool) -> &'static str {
     match answered {
-        true => "The grid's management cannot decide at the moment; nothing was changed",
+        true => "The grid's management is unavailable at the moment; nothing was changed",
         false => "No instance of the grid answers",
     }
 }
@@ -245,7 +245,8 @@ impl Grid {
                 }
                 (Code::Unimplemented, false, _) => {
                     let text = format!(
-                        "{address} does not know this command: it runs another version, or is no Quorate instance"
+                        "{address} does not support this command: it runs a different version, or is not a Quorate \
+                         instance"
                     );
                     return Err(Failure::Refused(Refused { number: 0, text, hint: String::new() }));
                 }
@@ -254,7 +255,8 @@ impl Grid {
             }
         }
         if let Some(text) = unwelcome.filter(|_| advice.is_none()) {
-            let hint = "Who you are is said by --certificates DIRECTORY, or by its ca.crt with --user and PGPASSWORD"
+            let hint = "Authenticate with --certificates DIRECTORY; if it has only ca.crt, also pass --user and set \
+                 PGPASSWORD"
                 .to_owned();
             return Err(Failure::Refused(Refused { number: 0, text, hint }));
         }
@@ -265,8 +267,8 @@ impl Grid {
 fn unknown(address: &str, why: &str) -> Refused {
     Refused {
         number: 0,
-        text: format!("The connection to {address} broke; whether the command was taken is unknown: {why}"),
-        hint: "See whether it was done, before repeating it: quorate-admin dbStatus -all".to_owned(),
+        text: format!("The connection to {address} broke; the outcome of the command is unknown: {why}"),
+        hint: "Check whether the command took effect before repeating it: quorate-admin dbStatus -all".to_owned(),
     }
 }
 
@@ -319,7 +321,7 @@ impl From<std::io::Error> for Apart {
         match error.kind() {
             ErrorKind::PermissionDenied | ErrorKind::InvalidData => Apart::Unwelcome(text),
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
-                Apart::Unreachable("it hangs up: it may have no TLS at this port".to_owned())
+                Apart::Unreachable("the connection was closed: this port may not have TLS".to_owned())
             }
             _ => Apart::Unreachable(text),
         }
@@ -371,8 +373,8 @@ async fn for_sql(address: &str) -> Option<ForSql> {
     let port = port.parse().ok().and_then(|port: u16| port.checked_add(DEFAULT_PEER_PORT - DEFAULT_SQL_PORT));
     let other = format!("{host}:{}", port.unwrap_or(DEFAULT_PEER_PORT));
     Some(ForSql {
-        reason: format!("this port is for SQL; operators have another one (peer_address), by default {other}"),
-        advice: format!("Ask there: quorate-admin --at {other} …"),
+        reason: format!("this port is for SQL; quorate-admin needs the peer_address, by default {other}"),
+        advice: format!("Use that address: quorate-admin --at {other} …"),
     })
 }
 
@@ -392,7 +394,7 @@ async fn misses_user(address: &str) -> std::io::Result<bool> {
 
 /// What is said of a port that answers in a protocol that is neither ours nor PostgreSQL's.
 const FOREIGN: &str =
-    "this port speaks another protocol; quorate-admin takes an instance's peer_address, by default port 7510";
+    "this port speaks another protocol; quorate-admin needs an instance's peer_address, by default port 7510";
 
 /// Whether HTTP/2 took an answer for a frame that cannot be: any text looks like one that is too long. Nothing that was sent there was understood.
 fn is_foreign(cause: &str) -> bool {

@@ -200,11 +200,11 @@ impl Session {
                 let request = pb::DbDestroyRequest { database: database.clone(), instance: instance.clone() };
                 let send = async |mut client: pb::AdminClient<_>| client.db_destroy(request.clone()).await;
                 let Some(instance) = instance else {
-                    let words = ["destroy started", "is being destroyed already"];
+                    let words = ["destroy started", "is already being destroyed"];
                     return self.change(Goal::Destroyed, words, *wait, send).await;
                 };
                 let started = format!("instance {instance} destroy started");
-                let words = [started.as_str(), "has nothing there that is not destroyed, or being destroyed, already"];
+                let words = [started.as_str(), "has nothing left to destroy on that instance"];
                 self.change(Goal::Cleared, words, *wait, send).await
             }
             Command::DbList => self.db_list().await,
@@ -218,8 +218,8 @@ impl Session {
                 self.db_switch(pb::DbSwitchRequest { database, instance, replica_sets: only.clone() }, *wait).await
             }
             Command::Version => {
-                let program =
-                    std::env::current_exe().map_err(|error| Failure::Other(format!("find this program: {error}")))?;
+                let program = std::env::current_exe()
+                    .map_err(|error| Failure::Other(format!("cannot locate this program: {error}")))?;
                 let (version, program) = (env!("CARGO_PKG_VERSION"), program.display().to_string());
                 let document = serde_json::json!({ "version": version, "program": program });
                 self.print(&document, || format!("quorate-admin {version} at {}\n", plain::text(&program)))?;
@@ -235,10 +235,13 @@ impl Session {
                 let request = pb::XactRollbackRequest { database: database.clone(), transaction: transaction.clone() };
                 let send = async |mut client: pb::AdminClient<_>| client.xact_rollback(request.clone()).await;
                 let reply = self.grid.call(Kind::Change, LIMIT, send).await?;
-                self.print(&reply, || format!(
-                        "The session of transaction {} has ended; what was not being committed already is rolled back\n",
+                self.print(&reply, || {
+                    format!(
+                        "The session of transaction {} was terminated; the transaction is rolled back unless it was \
+                         already committing\n",
                         reply.transaction
-                    ))?;
+                    )
+                })?;
                 Ok(Exit::Done)
             }
             Command::DbVerify { database, orphans: true, delete } => self.db_orphans(database, *delete).await,
@@ -268,7 +271,8 @@ impl Session {
             let first = match missing {
                 0 => String::new(),
                 n => format!(
-                    "start {n} more instance{} with roles = [\"data\"] and management_peers = [{}], for each row has a copy on another one; then ",
+                    "start {n} more instance{} with roles = [\"data\"] and management_peers = [{}], because each copy \
+                     of a row needs its own instance; then ",
                     if n == 1 { "" } else { "s" },
                     managers.join(", ")
                 ),
@@ -342,7 +346,9 @@ impl Session {
             wait::until_done(&self.grid, &reply, goal, limit, note_progress).await?;
             if !self.json {
                 let end = match goal {
-                    Goal::Cleared => "has nothing there any more but the elements of its replica sets".to_owned(),
+                    Goal::Cleared => {
+                        "has no elements left on that instance except those in its replica sets".to_owned()
+                    }
                     goal => format!("is {}", goal.word()),
                 };
                 show(&format!("Database {} {end}\n", reply.database))?;
@@ -473,7 +479,7 @@ impl Session {
             Ok(reply) => reply?,
             Err(_) => {
                 note(&format!(
-                    "  comparing; a copy that has no hash after {} s counts as not compared",
+                    "  comparing; a copy that returns no hash within {} s is reported as not compared",
                     REPLICA_LIMIT.as_secs()
                 ));
                 answer.await?
@@ -540,6 +546,6 @@ fn show(text: &str) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes()).and_then(|()| out.flush()).map_err(|error| match error.kind() {
         std::io::ErrorKind::BrokenPipe => Failure::Unread,
-        _ => Failure::Other(format!("write to standard output: {error}")),
+        _ => Failure::Other(format!("cannot write to standard output: {error}")),
     })
 }

@@ -183,7 +183,7 @@ pub fn load_readiness(status: &pb::DatabaseStatus, zone: Zone) -> String {
         if loadable * 2 <= members.len() {
             let needed = members.len() / 2 + 1;
             short.push(format!(
-                "Replica set {} cannot be loaded: {loadable} of {} elements can, {needed} must\n",
+                "Replica set {} cannot be loaded: {loadable} of {} elements are loadable, {needed} are needed\n",
                 set.number,
                 members.len()
             ));
@@ -215,7 +215,7 @@ pub fn load_readiness(status: &pb::DatabaseStatus, zone: Zone) -> String {
 pub fn disconnect(reply: &pb::DbDisconnectStatusReply, zone: Zone) -> String {
     let title = format!("Database {} disconnect status as of {}", reply.database, zone.ctime(reply.as_of_ms));
     if reply.mode.is_empty() {
-        return format!("{title}\n\nNobody has asked to disconnect its sessions\n");
+        return format!("{title}\n\nNo disconnect has been requested\n");
     }
     let columns =
         [text("Host"), text("Instance"), text("Status"), text("Date/Time of Event "), number("Ended"), text("Message")];

@@ -63,7 +63,7 @@ impl Pass {
         proved.map_err(|error| match error.as_db_error() {
             Some(refusal) => denied(format!("{}. {}", refusal.message(), refusal.hint().unwrap_or_default())),
             None if std::env::var_os("PGPASSWORD").is_none() => {
-                denied("the certificates have no tls.crt, and PGPASSWORD has no password".to_owned())
+                denied("no credentials: the certificate directory has no tls.crt, and PGPASSWORD is not set".to_owned())
             }
             None => io::Error::other(error),
         })?;

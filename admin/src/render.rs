@@ -39,7 +39,7 @@ fn durability(durability: pb::Durability, zone: Zone) -> String {
     let mode = if durability.read_only { "read-only" } else { "read-write" };
     let went_back = durability.went_back.map(|pb::Epoch { number, time_ms }| {
         format!(
-            "Last went back to epoch {number} of {}; nothing acknowledged before it was lost\n",
+            "Last rolled back to epoch {number} of {}; no commit acknowledged before that epoch was lost\n",
             zone.event(time_ms)
         )
     });
@@ -313,11 +313,11 @@ pub fn verification_result(reply: &pb::DbVerifyReply) -> Result<String, Refused>
     let (mut parts, mut hints) = (Vec::new(), Vec::new());
     if !different.is_empty() {
         parts.push(format!("replicas differ in replica set {different}"));
-        hints.push("Keep the data directories of all instances, and report it: this must not happen");
+        hints.push("This is a bug. Keep the data directories of all instances, and report it");
     }
     if !unknown.is_empty() {
         parts.push(format!("not every replica could be compared in replica set {unknown}"));
-        hints.push("The table says why a replica has no hash; compare again when its instance is back");
+        hints.push("The table shows why a replica returned no hash; run dbVerify again when its instance is back");
     }
     Err(Refused { number: 0, text: parts.join("; "), hint: hints.join("\n  ") })
 }
@@ -328,16 +328,16 @@ fn indexes_result(reply: &pb::DbVerifyReply) -> Result<String, Refused> {
     if !reply.indexes_message.is_empty() {
         return refused(
             format!("the indexes could not be compared: {}", reply.indexes_message),
-            "Compare again when all replica sets have leaders",
+            "Run dbVerify again when all replica sets have leaders",
         );
     }
     let wrong = reply.indexes.iter().filter(|index| index.missing + index.surplus > 0).map(|index| {
         let pb::IndexVerification { table, index, missing, surplus, .. } = index;
-        format!("index {index:?} contradicts table {table:?} (entries missing: {missing}, surplus: {surplus})")
+        format!("index {index:?} does not match table {table:?} (entries missing: {missing}, surplus: {surplus})")
     });
     match (wrong.collect::<Vec<_>>(), reply.indexes.len()) {
         (wrong, _) if !wrong.is_empty() => {
-            refused(wrong.join("; "), "REINDEX INDEX makes it anew. Report it: this must not happen")
+            refused(wrong.join("; "), "Rebuild the index with REINDEX INDEX. This is a bug; please report it")
         }
         (_, 0) => Ok(String::new()),
         (_, 1) => Ok("\n1 index agrees with its table".to_owned()),
@@ -350,8 +350,8 @@ fn indexes_result(reply: &pb::DbVerifyReply) -> Result<String, Refused> {
 pub fn stale(stale: &pb::Stale, zone: Zone) -> String {
     let why = if stale.reason.is_empty() { String::new() } else { format!(": {}", stale.reason) };
     format!(
-        "STALE: no majority of the management instances answers{why}\n  \
-         What follows is the last that was recorded, of {}; only `down` is as this instance sees it now\n",
+        "STALE: no majority of the management instances answers{why}\n  This is the last recorded state, from {}; only \
+         the status `down` is current, as seen by this instance\n",
         zone.ctime(stale.known_ms),
     )
 }

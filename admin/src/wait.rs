@@ -136,8 +136,10 @@ pub async fn until_done(
             Err(Failure::Refused(refused)) if goal == Goal::Destroyed && refused.number == NO_DATABASE => return Ok(()),
             Err(failure) => return Err(failure),
         }
-        let look =
-            format!("The grid goes on with it; see how far it is: quorate-admin dbStatus {} -all", change.database);
+        let look = format!(
+            "The change continues in the background. Check its progress: quorate-admin dbStatus {} -all",
+            change.database
+        );
         let steps = steps.iter().map(|step| format!("Next: {}", plain::text(step))).chain([look]);
         watch.pause(&state, &steps.collect::<Vec<_>>().join("\n  "), &mut progress).await?;
     }
@@ -147,19 +149,23 @@ pub async fn until_done(
 fn judge(status: &pb::DatabaseStatus, change: &pb::DbChangeReply, goal: Goal) -> Result<bool, Failure> {
     if !goal.is_wanted(&status.wanted) {
         return Err(refused(
-            format!("Database {} is meanwhile wanted to be {}", status.name, status.wanted),
+            format!("Another command has changed the desired state of database {} to {}", status.name, status.wanted),
             String::new(),
         ));
     }
     let durability = status.durability.unwrap_or(pb::Durability { wanted: 1, ..Default::default() });
     if let Goal::Durability(wanted) = goal {
-        let hint = format!("See what can be done: quorate-admin dbStatus {}", status.name);
+        let hint = format!("See the next steps: quorate-admin dbStatus {}", status.name);
         return match durability {
-            pb::Durability { wanted: other, .. } if other != wanted => {
-                Err(refused(format!("Database {} is meanwhile to have durability {other}", status.name), String::new()))
-            }
+            pb::Durability { wanted: other, .. } if other != wanted => Err(refused(
+                format!("Another command has set database {} to durability {other}", status.name),
+                String::new(),
+            )),
             pb::Durability { read_only: true, .. } => Err(refused(
-                format!("Database {} is read-only, and gets this durability when that ends", status.name),
+                format!(
+                    "Database {} is read-only; the new durability takes effect when it is writable again",
+                    status.name
+                ),
                 hint,
             )),
             pb::Durability { changing, .. } => Ok(!changing && status.heard_sequence >= status.sequence),
@@ -237,10 +243,10 @@ pub async fn until_disconnected(
     loop {
         let state = match disconnect_status(grid, &change.database).await {
             Ok(status) if status.sequence > change.sequence => {
-                let text = format!("Sessions of database {} are meanwhile disconnected otherwise", status.database);
+                let text = format!("A newer dbDisconnect of database {} has replaced this one", status.database);
                 return Err(refused(
                     text,
-                    format!("See how far it is: quorate-admin dbDisconnectStatus {}", status.database),
+                    format!("Check its progress: quorate-admin dbDisconnectStatus {}", status.database),
                 ));
             }
             Ok(status) if status.sequence == change.sequence && status.overall == "Complete" => return Ok(()),
@@ -252,7 +258,7 @@ pub async fn until_disconnected(
                 });
                 let names: Vec<String> =
                     waiting.map(|instance| format!("{}.{}", instance.host, instance.instance)).collect();
-                format!("not yet reported done by {}", names.join(", "))
+                format!("still waiting for {}", names.join(", "))
             }
             Err(failure @ Failure::Unreachable { .. }) if limit == 0 && watch.is_out_of_patience() => {
                 return Err(failure);
@@ -261,8 +267,8 @@ pub async fn until_disconnected(
             Err(failure) => return Err(failure),
         };
         let hint = format!(
-            "The grid goes on with it; see how far it is: quorate-admin dbDisconnectStatus {0}; which sessions are left: \
-             quorate-admin dbStatus {0} -connections",
+            "The disconnect continues in the background. Check its progress: quorate-admin dbDisconnectStatus {0}; \
+             list the remaining sessions: quorate-admin dbStatus {0} -connections",
             change.database
         );
         watch.pause(&state, &hint, &mut progress).await?;

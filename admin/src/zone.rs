@@ -49,12 +49,14 @@ impl Zone {
             return Ok(time.timestamp_millis());
         }
         let local = forms.iter().find_map(|form| NaiveDateTime::parse_from_str(&text, form).ok());
-        let local = local.ok_or("a time is written as '2026-12-24 14:03' or '2026-12-24 14:03:25+01'")?;
+        let local = local.ok_or("expected a time such as '2026-12-24 14:03' or '2026-12-24 14:03:25+01'")?;
         let time = match self {
             Self::Named(zone) => local.and_local_timezone(zone).single().map(|time| time.timestamp_millis()),
             Self::Local => local.and_local_timezone(Local).single().map(|time| time.timestamp_millis()),
         };
-        time.ok_or_else(|| "clocks were changed then: write the offset behind it".to_owned())
+        time.ok_or_else(|| {
+            "this local time is ambiguous or does not exist because of a clock change; add a UTC offset".to_owned()
+        })
     }
 
     fn format(self, ms: i64, format: &str) -> String {

@@ -67,15 +67,16 @@ pub(crate) fn read(path: &Path) -> Result<(Vec<String>, Reading), Error> {
         file.consume(BYTE_ORDER_MARK.len());
     }
     let header = csv::Reader::from_reader(file.buffer()).headers().cloned();
-    let header = header.map_err(|_| Error::Invalid("its first line is not in UTF-8; save it so".to_owned()))?;
+    let header = header
+        .map_err(|_| Error::Invalid("the header line is not valid UTF-8; convert the file to UTF-8".to_owned()))?;
     match Vec::from_iter(&header)[..] {
-        [] => return Err(Error::Invalid("its first line has to name the columns".to_owned())),
+        [] => return Err(Error::Invalid("the first line must be a header with the column names".to_owned())),
         [only] if only.contains([';', '\t']) => {
-            let why = "its values are not separated by commas; save it so, or use COPY with DELIMITER";
+            let why = "the file is not comma-separated; convert it, or use COPY with DELIMITER";
             return Err(Error::Invalid(why.to_owned()));
         }
         ["", ..] => {
-            let why = "its first column has no name; with pandas, write it by to_csv(…, index=False)";
+            let why = "the first column has no name; with pandas, write the file with to_csv(…, index=False)";
             return Err(Error::Invalid(why.to_owned()));
         }
         _ => {}

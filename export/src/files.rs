@@ -48,10 +48,10 @@ pub(crate) fn find(from: &Path, named: &[String]) -> Result<Vec<(String, PathBuf
     let about = |error: std::io::Error| Error::from(error).about(from);
     if !fs::metadata(from).map_err(about)?.is_dir() {
         return match (table_of(from), named) {
-            (None, _) => invalid("its name has to end with .csv or .parquet".to_owned()),
+            (None, _) => invalid("the file name must end with .csv or .parquet".to_owned()),
             (Some((table, format)), []) => Ok(vec![(table, from.to_owned(), format)]),
             (Some((_, format)), [table]) => Ok(vec![(table.clone(), from.to_owned(), format)]),
-            _ => invalid("one file goes into one table".to_owned()),
+            _ => invalid("a single file can be imported into only one table".to_owned()),
         };
     }
     let mut found = Vec::new();
@@ -65,11 +65,13 @@ pub(crate) fn find(from: &Path, named: &[String]) -> Result<Vec<(String, PathBuf
         found.iter().any(|(other, _, other_format)| other == table && other_format != format)
     };
     if let Some((table, ..)) = found.iter().find(has_both) {
-        return invalid(format!("table {table:?} has files of both formats here; name the file, or move one away"));
+        return invalid(format!(
+            "table {table:?} has both CSV and Parquet files here; specify the file, or move one away"
+        ));
     }
     match named.iter().find(|table| found.iter().all(|(other, ..)| other != *table)) {
-        Some(missing) => invalid(format!("there is no file of table {missing:?}")),
-        None if found.is_empty() => invalid("no name of a file here ends with .csv or .parquet".to_owned()),
+        Some(missing) => invalid(format!("there is no file for table {missing:?}")),
+        None if found.is_empty() => invalid("the directory has no .csv or .parquet file".to_owned()),
         None => Ok(found),
     }
 }
@@ -88,7 +90,9 @@ impl Drafts {
         fs::create_dir_all(directory).map_err(|error| Error::from(error).about(directory))?;
         let paths = Vec::from_iter(names.map(|name| directory.join(name)));
         if let Some(taken) = paths.iter().find(|path| path.symlink_metadata().is_ok()) {
-            return Err(Error::Invalid("it is there already; remove it, or name another directory".into()).about(taken));
+            return Err(
+                Error::Invalid("the file already exists; remove it, or choose another directory".into()).about(taken)
+            );
         }
         Ok(Drafts { directory: directory.to_owned(), paths, drafts: Vec::new(), last: None })
     }

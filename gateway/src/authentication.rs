@@ -81,7 +81,7 @@ impl Client {
         if self.is_encrypted() || self.is_local() || config.without_tls {
             return Ok(());
         }
-        Err(refused("connections from other machines need TLS", "Connect with sslmode=verify-full."))
+        Err(refused("connections from other machines require TLS", "Connect with sslmode=verify-full."))
     }
 
     /// The OID of the role that it has proved to be; `None` where it need not.
@@ -96,7 +96,8 @@ impl Client {
             if self.is_local() || config.without_passwords {
                 return Ok(None);
             }
-            let message = "this grid has no passwords yet, and takes sessions only from the machines of its instances";
+            let message =
+                "password authentication is not enabled in this grid yet, so only local connections are accepted";
             return Err(refused(message, "quorate-admin gridSecure").into());
         };
         let role = roles.all.get(user);
@@ -122,7 +123,10 @@ impl Client {
         }
         let role = role.filter(|role| role.login);
         Ok(Some(
-            role.ok_or_else(|| refused(format!("role \"{user}\" is not permitted to log in"), "It needs LOGIN."))?.oid,
+            role.ok_or_else(|| {
+                refused(format!("role \"{user}\" is not permitted to log in"), "The role needs the LOGIN attribute.")
+            })?
+            .oid,
         ))
     }
 

@@ -137,7 +137,7 @@ impl Conversation {
                 }
             };
             if let Ok(Err(error)) = tokio::time::timeout(farewell, last_words).await {
-                tracing::debug!(%error, "farewell not sent");
+                tracing::debug!(%error, "could not send the termination message");
             }
         }
     }

@@ -20,7 +20,8 @@ impl Conversation {
                 b'd' => self.io.drive(copy.data(&mut self.session, &frame.body)).await?,
                 b'c' => break,
                 b'f' => {
-                    let reason = message::decode_text(&frame.body).unwrap_or("the client's reason cannot be read");
+                    let reason =
+                        message::decode_text(&frame.body).unwrap_or("the client's error message is unreadable");
                     return Err(self.io.drive(copy.fail(&mut self.session, reason)).await.into());
                 }
                 // The protocol wants both ignored here.

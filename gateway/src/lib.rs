@@ -226,7 +226,7 @@ impl Gateway {
         })
         .await;
         if ended.is_err() {
-            tracing::warn!(sessions = sessions.len(), "sessions did not end in time and are dropped");
+            tracing::warn!(sessions = sessions.len(), "dropping sessions that did not end in time");
             sessions.shutdown().await;
         }
     }
@@ -329,7 +329,7 @@ impl Gateway {
             (Ok(Some((parameters, proved))), Some(client)) => (parameters, proved, client),
             (Err(Refusal::Error(error)), Some(client)) => return self.refuse(client, &error).await,
             (Err(Refusal::Io(error)), _) => {
-                return tracing::debug!(%error, client = %address, "connection failed in its opening");
+                return tracing::debug!(%error, client = %address, "connection failed during startup");
             }
             _ => return,
         };
@@ -412,7 +412,7 @@ impl Gateway {
     fn too_many(&self) -> Error {
         let Config { max_connections, connections_bound, .. } = &self.config;
         Error::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already")
-            .with_detail(format!("This instance takes at most {max_connections} sessions ({connections_bound})."))
+            .with_detail(format!("This instance allows at most {max_connections} sessions ({connections_bound})."))
             .with_hint("Connect to another instance, or end sessions that are not needed.")
     }
 

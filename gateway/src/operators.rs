@@ -67,7 +67,10 @@ impl Gateway {
         };
         let roles = self.databases.roles().ok().filter(|roles| roles.seed.is_some());
         let roles = roles.ok_or_else(|| {
-            refused("this instance knows no passwords yet".to_owned(), "Use the certificate of an operator.")
+            refused(
+                "password authentication is not enabled on this instance yet".to_owned(),
+                "Use an operator certificate.",
+            )
         })?;
         client.authenticate(&user, &roles, &self.config, &self.failures).await?;
         if roles.all.get(&user).is_some_and(|role| role.superuser) {
@@ -75,8 +78,8 @@ impl Gateway {
         } else if roles.above(&user, false).contains(VIEWERS) {
             Ok(Operator { role: user, version: roles.version, kind: Kind::Viewer })
         } else {
-            let hint = format!("That takes a superuser, or a member of the role {VIEWERS}.");
-            Err(refused(format!("role \"{user}\" is no operator"), &hint).into())
+            let hint = format!("The role must be a superuser or a member of {VIEWERS}.");
+            Err(refused(format!("role \"{user}\" is not permitted to administer the grid"), &hint).into())
         }
     }
 }

@@ -51,8 +51,10 @@ impl Ending {
             Ending::Terminated => error,
             Ending::LockLost => {
                 Error::new(SqlState::ADMIN_SHUTDOWN, "terminating connection: an advisory lock was lost")
-                    .with_detail("Its gateway was out of reach for seconds, and another session has taken the lock.")
-                    .with_hint("Connect and take the lock again. The last transaction was not committed.")
+                    .with_detail(
+                        "This instance was unreachable for several seconds, and another session has acquired the lock.",
+                    )
+                    .with_hint("Reconnect and acquire the lock again. The last transaction was not committed.")
             }
         }
     }
@@ -508,7 +510,7 @@ impl Registry {
             if let Some(Ok(ready)) = entry.stream.ready(Interest::READABLE).now_or_never()
                 && ready.is_read_closed()
             {
-                tracing::debug!(process_id = entry.info.process_id, "client has left, its statement is cancelled");
+                tracing::debug!(process_id = entry.info.process_id, "client disconnected; cancelling its statement");
                 entry.member.cancel();
             }
         }

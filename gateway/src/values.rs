@@ -48,7 +48,7 @@ pub fn put_row(
         if out.len() - start > ROW_BYTES_MAX {
             out.truncate(whole);
             let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "a row of the result is larger than 1 GiB");
-            return Err(error.with_hint("Ask for fewer columns, or for parts of them."));
+            return Err(error.with_hint("Select fewer columns, or only parts of their values."));
         }
         let length = i32::try_from(out.len() - from).expect("it is within the limit of rows");
         out[from - 4..from].copy_from_slice(&length.to_be_bytes());

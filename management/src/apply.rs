@@ -121,7 +121,7 @@ impl Model {
         let at = grid.created_ms;
         // On a copy, so that a refusal half way changes nothing.
         let mut next = self.clone();
-        let text = format!("grid {} made with k = {}", grid.name, grid.k);
+        let text = format!("grid {} created with k = {}", grid.name, grid.k);
         next.grid = Some(grid);
         next.level = level;
         next.version += 1;
@@ -179,7 +179,7 @@ impl Model {
             (true, Some(asked)) if asked > k && self.instances.values().any(|known| known.group == asked) => asked,
             // On one host every instance counts as a machine of its own: they fill the groups in turn.
             (true, Some(asked)) if spec.single_host && asked > k => (asked - 1) % k + 1,
-            (true, Some(asked)) => return unfit(format!("data_space_group is from 1 to k = {k}, not {asked}")),
+            (true, Some(asked)) => return unfit(format!("data_space_group must be from 1 to k = {k}, not {asked}")),
         };
         let number = self.next.instance;
         self.next.instance += 1;
@@ -372,7 +372,7 @@ impl Model {
             });
         }
         self.repeat(&failed);
-        Ok(self.changed(at, format!("creation of database {name} on {full_name} is repeated")))
+        Ok(self.changed(at, format!("retrying the creation of database {name} on {full_name}")))
     }
 
     fn load(&mut self, name: &str, instance: Option<&str>, at: Millis) -> Result<Reply, Refused> {
@@ -397,7 +397,7 @@ impl Model {
         self.repeat(&failed);
         if unloaded && self.has_to_go_back(&self.databases[&database]) {
             self.enter(database, Phase::GoingBack);
-            return Ok(self.changed(at, format!("database {name} is to be loaded as it was at its last epoch")));
+            return Ok(self.changed(at, format!("database {name} is to be loaded as of its last epoch")));
         }
         Ok(self.changed(at, format!("database {name} is to be loaded")))
     }
@@ -650,12 +650,12 @@ pub(crate) fn check_name(what: &str, name: &str) -> Result<(), Refused> {
         return wrong("it has more than 253 bytes");
     }
     if !name.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '_') {
-        return wrong("it starts with a letter, a digit or _");
+        return wrong("it must start with a letter, a digit or _");
     }
     let allowed =
         |letter: char| letter.is_ascii_alphanumeric() || "_-".contains(letter) || dotted && ".:".contains(letter);
     if !name.chars().all(allowed) {
-        return wrong("it consists of letters, digits, _ and -");
+        return wrong("it may contain only letters, digits, _ and -");
     }
     Ok(())
 }

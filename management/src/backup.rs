@@ -230,7 +230,7 @@ pub enum Order {
 #[serde(rename_all = "snake_case")]
 pub enum Objection {
     /// Database, and the sort of job.
-    #[error("Database {0} has another job for that location under way: {1}")]
+    #[error("Database {0} already has a job running for that location: {1}")]
     Running(String, String),
     /// Its rows are not all there.
     #[error("The restore of database {0} is not complete")]
@@ -239,10 +239,10 @@ pub enum Objection {
     #[error("{0}")]
     Unusable(String),
     /// The name of the database at the location, and which was asked for.
-    #[error("There is no backup of database {0} there{1}")]
+    #[error("There is no backup of database {0}{1} at that location")]
     NoBackup(String, String),
     /// Database.
-    #[error("Database {0} has no such backup or restore under way")]
+    #[error("Database {0} has no such backup or restore in progress")]
     NoJob(String),
 }
 
@@ -259,13 +259,18 @@ impl Objection {
 
     pub(crate) fn hint(&self) -> String {
         match self {
-            Self::Running(name, _) => format!("Wait for it, or end it: quorate-admin dbBackup {name} -to LOCATION -cancel"),
-            Self::Incomplete(name) => format!("See how it is: quorate-admin dbStatus {name}"),
+            Self::Running(name, _) => format!(
+                "Wait for it, or cancel it: quorate-admin dbBackup {name} -to LOCATION \
+                 -cancel"
+            ),
+            Self::Incomplete(name) => format!("Check its status: quorate-admin dbStatus {name}"),
             Self::Unusable(_) => {
-                "Directories, key files and credentials are those of the active management instance, not of this program".to_owned()
+                "Directories, key files and credentials must be available on the active management instance, not on \
+                 this machine"
+                    .to_owned()
             }
-            Self::NoBackup(name, _) => format!("Those that are there: quorate-admin dbRestore {name} -from LOCATION -list"),
-            Self::NoJob(name) => format!("They are shown by: quorate-admin dbBackup {name}"),
+            Self::NoBackup(name, _) => format!("List the backups: quorate-admin dbRestore {name} -from LOCATION -list"),
+            Self::NoJob(name) => format!("List the jobs: quorate-admin dbBackup {name}"),
         }
     }
 }
@@ -289,7 +294,7 @@ impl Backups {
         for job in self.jobs.iter().filter(|job| !matches!(job.wish.work, Work::Restore(_))) {
             let Wish { place: Place { location, .. }, work, warn_after, .. } = &job.wish;
             if let State::Failed(why) = &job.state {
-                let what = if work.writes() { "the last backup to" } else { "reading back the backup at" };
+                let what = if work.writes() { "the last backup to" } else { "verification of the backup at" };
                 warnings.push(format!("{what} {location} has failed: {why}"));
             }
             // Unless more was asked of a location, a recent backup anywhere will do.
@@ -301,7 +306,7 @@ impl Backups {
             let age = u64::try_from(now - good.unwrap_or(job.since_ms)).unwrap_or(0) / 1000;
             if work.writes() && limit > 0 && age >= limit && (good.is_none() || good == good_at(job)) {
                 let age = if age < 7200 { format!("{} min", age / 60) } else { format!("{} h", age / 3600) };
-                warnings.push(format!("there has been no good backup at {location} for {age}"));
+                warnings.push(format!("there has been no successful backup at {location} for {age}"));
             }
         }
         warnings
@@ -379,7 +384,7 @@ fn start(database: &mut Database, wish: &Wish, run: u64, at: Millis) -> String {
     }
     let (since_ms, last_good) = before.map_or((at, None), |job| (job.since_ms, job.last_good));
     jobs.push(Job { run, wish: wish.clone(), state: State::Running, since_ms, last_good });
-    format!("a job has begun: {}, {}", wish.work.word(), wish.place.location)
+    format!("job started: {}, {}", wish.work.word(), wish.place.location)
 }
 
 fn steer(database: &mut Database, location: Option<&str>, order: Order) -> Result<String, Objection> {
@@ -392,7 +397,7 @@ fn steer(database: &mut Database, location: Option<&str>, order: Order) -> Resul
             return Err(Objection::NoJob(database.name.clone()));
         }
         ended.into_iter().for_each(|job| job.state = State::Forgetting);
-        return Ok("a location of its backups is forgotten".to_owned());
+        return Ok("a backup location is no longer tracked".to_owned());
     }
     for job in open.into_iter().filter(|job| matches!(job.state, State::Running | State::Paused)) {
         match order {
@@ -404,7 +409,7 @@ fn steer(database: &mut Database, location: Option<&str>, order: Order) -> Resul
     }
     Ok(match order {
         Order::Pause => "its backups are paused".to_owned(),
-        Order::Resume => "its backups go on".to_owned(),
+        Order::Resume => "its backups are resumed".to_owned(),
         Order::Cancel => "its backups are cancelled".to_owned(),
         Order::Limit(bandwidth) => format!("the bandwidth of its backups is set to {} MiB/s", bandwidth >> 20),
     })
@@ -421,10 +426,10 @@ fn end(backups: &mut Backups, run: u64, result: &Result<Good, String>) -> Option
         }
         (_, Ok(good)) => {
             job.last_good = Some(good.clone());
-            (State::Done, format!("a job is done: {what}, epoch {}", good.epoch))
+            (State::Done, format!("job completed: {what}, epoch {}", good.epoch))
         }
-        (State::Cancelling, Err(_)) => (State::Cancelled, format!("a job is cancelled: {what}")),
-        (_, Err(why)) => (State::Failed(why.clone()), format!("a job has failed: {what}: {why}")),
+        (State::Cancelling, Err(_)) => (State::Cancelled, format!("job cancelled: {what}")),
+        (_, Err(why)) => (State::Failed(why.clone()), format!("job failed: {what}: {why}")),
     };
     job.state = state;
     Some(text)

@@ -421,7 +421,7 @@ pub enum Refused {
     #[error("Grid {0} exists already")]
     GridExists(String),
     /// k is not one that can be kept.
-    #[error("k cannot be {0}: it is 1, 2, 3 or 5")]
+    #[error("k must be 1, 2, 3 or 5, not {0}")]
     WrongK(u32),
     /// Not a name.
     #[error("{what} name \"{name}\" is not allowed: {why}")]
@@ -458,9 +458,7 @@ pub enum Refused {
         instances: String,
     },
     /// Elements that exist are not created.
-    #[error(
-        "Database {name} has element {element} on {instance}, which is {status}; nothing there failed to be created"
-    )]
+    #[error("Database {name} has no failed creation to retry on {instance}: element {element} there is {status}")]
     NothingToCreate {
         /// Database.
         name: String,
@@ -516,7 +514,7 @@ pub enum Refused {
     #[error("Database {0} is being destroyed")]
     BeingDestroyed(String),
     /// Another instance has this name.
-    #[error("Instance {0} belongs to the grid with another data directory")]
+    #[error("Instance {0} already belongs to the grid, with a different data directory")]
     ForeignInstance(String),
     /// The grid cannot use this instance as it is configured.
     #[error("Instance {name} cannot join: {why}")]
@@ -559,7 +557,7 @@ pub enum Refused {
         id: String,
     },
     /// Not a way to disconnect.
-    #[error("Sessions cannot be disconnected in mode {0}: it is transactional, immediate or abort")]
+    #[error("Disconnect mode must be transactional, immediate or abort, not {0}")]
     WrongMode(String),
     /// A change that the table of statuses does not have.
     #[error("Element {element} cannot go from {from} to {to}")]
@@ -580,7 +578,7 @@ pub enum Refused {
         instances: String,
     },
     /// Two processes claim to be the same start of an instance.
-    #[error("Instance number {0} was started on a copy of its data directory, which another process has used since")]
+    #[error("Instance number {0} was started on an outdated copy of its data directory")]
     CopiedDirectory(InstanceNumber),
     /// Destroying while elements unload.
     #[error("Database {name} is being unloaded: {elements} of its elements are not unloaded yet")]
@@ -609,13 +607,13 @@ pub enum Refused {
         group: String,
     },
     /// Hosts, disks or copies do not suffice for what is wanted of the instances.
-    #[error("The instances cannot be changed so: {0}")]
+    #[error("Cannot make this change to the instances: {0}")]
     Impossible(String),
     /// What is to be written into the model does not fit the rest of it.
-    #[error("The model cannot be changed so: {0}")]
+    #[error("Cannot make this change to the model: {0}")]
     Model(String),
     /// It never was, or is not kept.
-    #[error("The model has no version {version}: those from {oldest} to {latest} are kept")]
+    #[error("The model has no version {version}: versions {oldest} to {latest} are kept")]
     NoVersion {
         /// What was asked for.
         version: u64,
@@ -654,7 +652,7 @@ fn stranger(known: u64, given: u64) -> String {
     if known == given {
         format!("is recorded as down; it is asked to report again (incarnation {given})")
     } else {
-        format!("was started anew: incarnation {known} is known, {given} is over")
+        format!("has been restarted: incarnation {known} has replaced {given}")
     }
 }
 
@@ -712,10 +710,8 @@ impl Refused {
     #[must_use]
     pub fn hint(&self) -> String {
         match self {
-            Self::NoGrid => "Make it: quorate-admin gridCreate NAME -k 3".to_owned(),
-            Self::NoDatabase(_) => {
-                "Upper and lower case count in names of databases; they are listed by: quorate-admin dbList".to_owned()
-            }
+            Self::NoGrid => "Create one: quorate-admin gridCreate NAME -k 3".to_owned(),
+            Self::NoDatabase(_) => "Database names are case-sensitive. List them: quorate-admin dbList".to_owned(),
             Self::NoPlace { hint, .. } => hint.clone(),
             Self::NeedsLevel { .. } => "quorate-admin gridUpgrade".to_owned(),
             Self::Managers(objection) => objection.hint(),
@@ -723,16 +719,22 @@ impl Refused {
             Self::Backup(objection) => objection.hint(),
             Self::Durability(objection) => objection.hint(),
             Self::Roles(_) => String::new(),
-            Self::Model(_) => "Nothing was changed. What it has is shown by: quorate-admin modelExport".to_owned(),
-            Self::NoVersion { .. } => "See them: quorate-admin modelList".to_owned(),
-            Self::CannotLead { .. } => "The present leaders go on. See what to repair: quorate-admin dbStatus".to_owned(),
-            Self::Impossible(_) => "Repair that, or add instances, and repeat the command. What is wanted so far is shown by: quorate-admin gridBalance".to_owned(),
-            Self::Indispensable { .. } => "Wait until the other instances are up and loaded, or stop it all the same with -force".to_owned(),
+            Self::Model(_) => "Nothing was changed. Show the model: quorate-admin modelExport".to_owned(),
+            Self::NoVersion { .. } => "List the versions: quorate-admin modelList".to_owned(),
+            Self::CannotLead { .. } => "The current leaders are unchanged. See what to repair: quorate-admin \
+                 dbStatus"
+                .to_owned(),
+            Self::Impossible(_) => "Fix that or add instances, then repeat the command. Show the pending changes: \
+                 quorate-admin gridBalance"
+                .to_owned(),
+            Self::Indispensable { .. } => "Wait until the other instances are up and loaded, or stop it anyway with \
+                 -force"
+                .to_owned(),
             Self::NoInstance(_) | Self::AmbiguousInstance { .. } => {
-                "The names are shown by: quorate-admin gridDisplay".to_owned()
+                "List the instances: quorate-admin gridDisplay".to_owned()
             }
             Self::DatabaseExists(name) | Self::NothingToCreate { name, .. } | Self::BeingDestroyed(name) => {
-                format!("See how it is: quorate-admin dbStatus {name} -all")
+                format!("Check its status: quorate-admin dbStatus {name} -all")
             }
             Self::InMap { name, .. } => {
                 format!(
@@ -740,30 +742,33 @@ impl Refused {
                 )
             }
             Self::NoElement { name, .. } => {
-                format!("Its elements are shown by: quorate-admin dbStatus {name} -element")
+                format!("List its elements: quorate-admin dbStatus {name} -element")
             }
             Self::NotLoaded(name) => format!("Load it first: quorate-admin dbLoad {name}"),
             Self::StillOpen(name) => format!("Close it first: quorate-admin dbClose {name}"),
             Self::StillClosing { name, .. } => {
-                format!("Wait until it is closed, or unload it all the same: quorate-admin dbUnload {name} -force")
+                format!("Wait until it is closed, or unload it anyway: quorate-admin dbUnload {name} -force")
             }
             Self::HasSessions { name, .. } => {
-                format!("Wait until they end, or end them: quorate-admin dbDisconnect {name} -immediate -wait")
+                format!(
+                    "Wait for the sessions to end, or terminate them: quorate-admin dbDisconnect {name} -immediate \
+                     -wait"
+                )
             }
             Self::StillLoaded(name) => format!("Unload it first: quorate-admin dbUnload {name}"),
             Self::StillUnloading { name, .. } => {
                 format!("Wait until it is unloaded: quorate-admin dbUnload {name} -wait")
             }
             Self::NotUpgraded { .. } => {
-                "Start the newer program there, one instance after the other, then repeat: quorate-admin gridUpgrade -finalize"
-                    .to_owned()
+                "Upgrade those instances one at a time, then repeat: quorate-admin gridUpgrade -finalize".to_owned()
             }
             Self::CopiedDirectory(_) => "Start it with the newest copy of its data directory".to_owned(),
             Self::ForeignInstance(name) => format!(
-                "Start it with the data directory that it had, or give the new one another name and address. If that directory is lost, first: quorate-admin instanceReplace {name} -apply"
+                "Start it with its original data directory, or give the new instance a different name and address. If \
+                 the original directory is lost, first run: quorate-admin instanceReplace {name} -apply"
             ),
             Self::NoTransaction { name, .. } => {
-                format!("Those that are open are shown by: quorate-admin xactList {name}")
+                format!("List the open transactions: quorate-admin xactList {name}")
             }
             Self::WrongMode(_)
             | Self::WrongK(_)

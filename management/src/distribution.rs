@@ -200,25 +200,25 @@ pub enum Objection {
     #[error("A distribution of database {0} is in progress")]
     Running(String),
     /// An eviction is applied alone.
-    #[error("Database {0} has changes of its distribution map that are not applied")]
+    #[error("Database {0} has pending changes to its distribution map")]
     Pending(String),
     /// Database, and the instance that was to be added.
-    #[error("Database {0} has an element on {1} in its distribution map already")]
+    #[error("Database {0} already has an element on {1} in its distribution map")]
     InMap(String, String),
     /// An instance, and the other instances of a set of it.
     #[error("{0} holds only one copy of a replica set; the others are on {1}")]
     PartOfSet(String, String),
     /// No set would be left that has the tables.
-    #[error("Database {0} cannot do without all its replica sets")]
+    #[error("Database {0} must keep at least one replica set")]
     LastSet(String),
     /// The instances do not make sets.
-    #[error("The replica sets cannot be placed so: {0}")]
+    #[error("Cannot place the replica sets: {0}")]
     NoPlace(String),
     /// Database, and a set that is needed.
     #[error("Replica set {1} of database {0} has no majority of its elements loaded")]
     Unavailable(String, u32),
     /// Reviving what can go on by itself.
-    #[error("No replica set of database {0} that is asked for has lost its majority")]
+    #[error("None of the selected replica sets of database {0} has lost its majority")]
     NothingLost(String),
     /// Database, set, and why.
     #[error("Replica set {1} of database {0} has no surviving copy: {2}")]
@@ -227,13 +227,13 @@ pub enum Objection {
     #[error("Database {0} has no replica set {1}")]
     NoSet(String, u32),
     /// What is given up stays so.
-    #[error("The recovery of database {0} cannot be taken back")]
+    #[error("The recovery of database {0} cannot be paused or rolled back")]
     Final(String),
     /// Database, and the instance.
-    #[error("A replica set of database {0} is being founded from the evicted copy on {1}")]
+    #[error("A replica set of database {0} is being rebuilt from the evicted copy on {1}")]
     Seed(String, String),
     /// The words of a command that was carried out may mean other sets by now.
-    #[error("This was applied to database {0} before, and is not done again")]
+    #[error("This change was already applied to database {0}, and is not repeated")]
     Repeated(String),
     /// Nobody can be asked for the stored map.
     #[error("Could not connect to data instance to retrieve partition table version")]
@@ -264,33 +264,42 @@ impl Objection {
     pub(crate) fn hint(&self) -> String {
         match self {
             Self::Running(name) => {
-                format!("Wait for it, or take it back: quorate-admin dbDistribute {name} -wait, or -cancel")
+                format!("Wait for it, or roll it back: quorate-admin dbDistribute {name} -wait, or -cancel")
             }
-            Self::Pending(name) => format!("First: quorate-admin dbDistribute {name} -apply, or -reset"),
+            Self::Pending(name) => format!(
+                "Apply or discard them first: quorate-admin dbDistribute {name} -apply, or \
+                 -reset"
+            ),
             Self::InMap(name, _) => {
                 format!(
                     "For more replica sets on the same instances: quorate-admin dbDistribute {name} -replicaSets N -apply"
                 )
             }
             Self::PartOfSet(..) => {
-                "Name them all in one command. One copy alone is replaced without loss: -remove HOST -replaceWith HOST"
+                "Name all of them in one command. To replace a single copy without data loss, use: -remove HOST \
+                 -replaceWith HOST"
                     .to_owned()
             }
             Self::LastSet(name) => format!(
-                "If a copy is left: quorate-admin dbRevive {name}. Else save what there is of the data directories and logs, then destroy the database and create it anew"
+                "If a copy survives: quorate-admin dbRevive {name}. Otherwise save the remaining data directories and \
+                 logs, then destroy and recreate the database"
             ),
-            Self::NoPlace(_) => "The instances are shown by: quorate-admin gridDisplay".to_owned(),
+            Self::NoPlace(_) => "List the instances: quorate-admin gridDisplay".to_owned(),
             Self::Unavailable(name, _) | Self::NothingLost(name) | Self::NoSet(name, _) | Self::Seed(name, _) => {
-                format!("See how it is: quorate-admin dbStatus {name} -all")
+                format!("Check its status: quorate-admin dbStatus {name} -all")
             }
             Self::NoSurvivor(name, set, _) => format!(
-                "Start an instance that has a copy, or give the rows up: quorate-admin dbDistribute {name} -evict HOST … -only {set} -apply"
+                "Start an instance that has a copy, or accept the loss of its rows: quorate-admin dbDistribute {name} \
+                 -evict HOST … -only {set} -apply"
             ),
             Self::Repeated(name) => format!(
-                "Replica sets move up when one goes. If those that are there now are meant, first: quorate-admin dbDistribute {name} -reset"
+                "Replica sets are renumbered when one is removed. If you mean the current sets, first run: \
+                 quorate-admin dbDistribute {name} -reset"
             ),
-            Self::Final(name) => format!("See how far it is: quorate-admin dbDistribute {name} -list"),
-            Self::NoDataInstance => "Start the data instances; the distribution goes on by itself then".to_owned(),
+            Self::Final(name) => format!("Check its progress: quorate-admin dbDistribute {name} -list"),
+            Self::NoDataInstance => "Start the data instances; the distribution then continues \
+                 automatically"
+                .to_owned(),
         }
     }
 }
@@ -371,7 +380,7 @@ impl Model {
                 if *marks == Marks::default() && (!running || database.distribution.is_recovering()) =>
             {
                 (database.distribution.marks, database.distribution.dismissals) = Default::default();
-                "the marks of its distribution map are dropped".to_owned()
+                "pending changes to its distribution map are discarded".to_owned()
             }
             Change::Mark(marks) | Change::Apply(marks) if running && marks.evict.is_empty() => {
                 return Err(Objection::Running(name).into());
@@ -381,7 +390,7 @@ impl Model {
                 marks.add.iter().try_for_each(|instance| self.check_addition(number, *instance))?;
                 marks.sets.map_or(Ok(()), resize::check_count)?;
                 self.database_mut(number).distribution.marks = marks.clone();
-                "the marks of its distribution map are changed".to_owned()
+                "pending changes to its distribution map are updated".to_owned()
             }
             Change::Apply(marks) => {
                 if marks.evict.is_empty() && database.durability.phase != Phase::Synced {
@@ -403,7 +412,7 @@ impl Model {
             }
             Change::Pause(paused) => {
                 database.distribution.paused = *paused && running;
-                if *paused { "its distribution is paused" } else { "its distribution goes on" }.to_owned()
+                if *paused { "its distribution is paused" } else { "its distribution is resumed" }.to_owned()
             }
             Change::Limit(bandwidth) => {
                 database.distribution.bandwidth = *bandwidth;

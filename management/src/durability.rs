@@ -113,7 +113,7 @@ pub enum Change {
 #[serde(rename_all = "snake_case")]
 pub enum Objection {
     /// What was asked for.
-    #[error("Durability is 0 or 1, not {0}")]
+    #[error("Durability must be 0 or 1, not {0}")]
     Unknown(u32),
     /// Rows are not moved between sets that may have to go back.
     #[error("The replica sets of database {0} cannot be changed at durability 0")]
@@ -131,7 +131,7 @@ impl Objection {
     pub(crate) fn hint(&self) -> String {
         match self {
             Self::Unknown(_) => {
-                "At 1 commits are synced before they are acknowledged, at 0 by the next epoch".to_owned()
+                "At durability 1, commits are synced before they are acknowledged; at 0, by the next epoch".to_owned()
             }
             Self::Relaxed(name) => format!("First: quorate-admin dbDurability {name} 1"),
         }
@@ -243,14 +243,19 @@ impl Model {
                 let next = if database.durability.is_read_only() { phase } else { Phase::Changing };
                 self.enter(number, next);
                 self.database_mut(number).durability.is_zero = wanted == 0;
-                format!("its durability is to be {wanted}")
+                format!("its durability is changing to {wanted}")
             }
             Change::Attempted(attempt) => {
                 let Some(next) = self.phase_after(database, attempt) else { return Ok(self.already()) };
                 self.enter(number, next);
                 match next {
-                    Phase::ReadOnly => "an epoch has failed for want of a replica set: it is read-only".to_owned(),
-                    _ => format!("an epoch was made: it is read-write at durability {}", u32::from(!is_zero)),
+                    Phase::ReadOnly => {
+                        "an epoch failed because a replica set is down; the database is read-only".to_owned()
+                    }
+                    _ => format!(
+                        "an epoch was created; the database is read-write at durability {}",
+                        u32::from(!is_zero)
+                    ),
                 }
             }
             Change::Insist if !self.can_go_back_to_epoch(database) || database.target < Target::Loaded => {
@@ -259,7 +264,7 @@ impl Model {
             Change::Insist => {
                 self.enter(number, Phase::GoingBack);
                 self.database_mut(number).durability.is_insisted = true;
-                "it is to go back to an epoch without the copies that are missing".to_owned()
+                "it is to be rolled back to an epoch without the missing copies".to_owned()
             }
             Change::GoBack => {
                 let Some((seeds, epoch)) = self.plan(database, database.durability.is_insisted) else {
@@ -273,7 +278,7 @@ impl Model {
                 next.version += 1;
                 *self = next;
                 epoch.map_or("its copies have no epoch in common, and are revived as they are".to_owned(), |epoch| {
-                    format!("all replica sets go back to epoch {}", epoch.number)
+                    format!("all replica sets are rolled back to epoch {}", epoch.number)
                 })
             }
         };

@@ -97,7 +97,7 @@ impl Model {
         model.version += 1;
         model.changed(
             at,
-            format!("{name} began era {era} by force, from sequence {} of era {}", self.sequence, self.era),
+            format!("{name} forced a new management era {era}, from sequence {} of era {}", self.sequence, self.era),
         );
         Ok(model)
     }

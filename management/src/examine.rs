@@ -137,8 +137,12 @@ impl<'a> Advice<'a> {
     /// Nobody is seen to decide, though somebody could, or does out of sight.
     fn undecided(&mut self, sign: &str) {
         self.say("Management instances are up but not replicating");
-        self.say(&format!("None is seen to be active, but {sign}"));
-        self.commands.push("# They elect one by themselves. If this stays, look at their logs, their disks and the network between them".to_owned());
+        self.say(&format!("No active instance was found, but {sign}"));
+        self.commands.push(
+            "# They elect an active instance automatically. If this persists, check their logs, their \
+             disks and the network between them"
+                .to_owned(),
+        );
         self.commands.push("sleep 5".to_owned());
         if let Some(best) = self.best_informed() {
             self.run(best, "mgmtExamine");
@@ -156,7 +160,7 @@ impl<'a> Advice<'a> {
                 "Recommendation: define three management instances",
             ],
             (true, _) => ["One or more management instance is down.", "Start them and run mgmtExamine again."],
-            (false, true) => [STANDBY_DOWN, "Without a majority it decides nothing"],
+            (false, true) => [STANDBY_DOWN, "Without a majority, management cannot make changes"],
             (false, false) => {
                 ["Standby management instance is up, but active is down", "Without a majority no standby is promoted"]
             }
@@ -188,7 +192,7 @@ impl<'a> Advice<'a> {
         }
         let possible = self.survey.level >= ERAS_LEVEL;
         self.commands.push(match possible {
-            true => "# Nothing else is needed then. Only for what is lost for good:".to_owned(),
+            true => "# Nothing else is needed then. Run the following only if they are permanently lost:".to_owned(),
             false => "# There is no other way until the upgrade of this grid is finalised".to_owned(),
         });
         possible

@@ -51,7 +51,11 @@ pub fn default_layout<'a>(
     let names =
         |instances: &[&Instance]| instances.iter().map(|instance| instance.full_name()).collect::<Vec<_>>().join(", ");
     if data.len() < k as usize {
-        let known = if data.is_empty() { "none is known".to_owned() } else { format!("known are {}", names(&data)) };
+        let known = if data.is_empty() {
+            "but the grid has none".to_owned()
+        } else {
+            format!("but the grid has only {}", names(&data))
+        };
         return refuse(
             format!("k = {k} needs {k} data instances, {known}"),
             "Start the missing instances, with the grid's management instances as their management_peers, and repeat the command",
@@ -66,8 +70,8 @@ pub fn default_layout<'a>(
         let sizes: Vec<String> =
             columns.iter().map(|(group, column)| format!("group {group} has {}", column.len())).collect();
         return refuse(
-            format!("data space groups need equally many data instances, but {}", sizes.join(", ")),
-            "Start the instances that are missing; those that are in the grid stay in their data space groups",
+            format!("data space groups must have the same number of data instances, but {}", sizes.join(", ")),
+            "Start the missing instances; existing instances stay in their data space groups",
         );
     }
     let rows: Vec<Vec<&Instance>> = (0..rows).map(|row| columns.values().map(|column| column[row]).collect()).collect();
@@ -76,7 +80,8 @@ pub fn default_layout<'a>(
         if hosts.len() != row.len() && !row.iter().all(|instance| instance.spec.single_host) {
             return refuse(
                 format!("copies of one row would be on one machine: {}", names(row)),
-                "Make a new grid whose instances on one host are in one data space group, or have single_host = true if this is a trial",
+                "Create a new grid in which all instances of a host are in the same data space group, or set \
+                 single_host = true for testing",
             );
         }
     }
@@ -93,7 +98,7 @@ pub fn default_layout<'a>(
 
 fn checked(sets: u32) -> Result<usize, NoLayout> {
     if sets == 0 || sets > SETS_MAX {
-        return refuse(format!("the number of replica sets is from 1 to {SETS_MAX}, not {sets}"), "");
+        return refuse(format!("the number of replica sets must be from 1 to {SETS_MAX}, not {sets}"), "");
     }
     Ok(sets as usize)
 }
@@ -122,7 +127,7 @@ pub fn free_layout<'a>(
                     format!(
                         "copies of one row would be on one machine, or in one data space group: k = {k} needs {k} of each"
                     ),
-                    "Start instances on more hosts, or with single_host = true if this is a trial",
+                    "Start instances on more hosts, or set single_host = true for testing",
                 );
             };
             held[next] += 1;
@@ -181,11 +186,11 @@ mod tests {
         let why = |instances: &[Instance], k, sets| default_layout(instances, k, sets).expect_err("does not fit").why;
         assert_eq!(
             why(&[instance(1, 1), instance(2, 2)], 3, None),
-            "k = 3 needs 3 data instances, known are host1.instance1, host2.instance1"
+            "k = 3 needs 3 data instances, but the grid has only host1.instance1, host2.instance1"
         );
         assert_eq!(
             why(&[instance(1, 1), instance(2, 2), instance(3, 3), instance(4, 3)], 3, None),
-            "data space groups need equally many data instances, but group 1 has 1, group 2 has 1, group 3 has 2"
+            "data space groups must have the same number of data instances, but group 1 has 1, group 2 has 1, group 3 has 2"
         );
         let mut shared = [instance(1, 1), instance(2, 2), instance(3, 3)];
         shared[1].spec.host = "host1".to_owned();
@@ -198,6 +203,9 @@ mod tests {
             single.spec.single_host = true;
         }
         assert!(default_layout(&shared, 3, None).is_ok());
-        assert_eq!(why(&[instance(1, 1)], 1, Some(1025)), "the number of replica sets is from 1 to 1024, not 1025");
+        assert_eq!(
+            why(&[instance(1, 1)], 1, Some(1025)),
+            "the number of replica sets must be from 1 to 1024, not 1025"
+        );
     }
 }

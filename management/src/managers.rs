@@ -55,7 +55,7 @@ impl Seat {
 #[serde(rename_all = "snake_case")]
 pub enum Objection {
     /// One more would only slow it.
-    #[error("No management instance is added to {MANAGERS_MAX} or more")]
+    #[error("Cannot add a management instance: the grid already has {MANAGERS_MAX} or more")]
     TooMany,
     /// Another seat is changing.
     #[error("Instance {0} is still joining or leaving the management instances")]
@@ -70,16 +70,16 @@ pub enum Objection {
     #[error("Instance {0} is the active management instance")]
     Active(String),
     /// Only standbys become active.
-    #[error("Instance {0} is no standby management instance")]
+    #[error("Instance {0} is not a standby management instance")]
     NoStandby(String),
     /// No era is begun while the old one lives; with the sign of its life.
-    #[error("Management is not lost: {0}")]
+    #[error("Management does not need recovery: {0}")]
     NotLost(String),
     /// No era is begun unawares; with what is at stake.
     #[error("Nothing was changed without -force. {0}")]
     Unforced(String),
     /// Numbers have no room for another era.
-    #[error("Management was begun anew {ERAS_MAX} times, which is the most")]
+    #[error("Management has already been recovered by force {ERAS_MAX} times, which is the limit")]
     LastEra,
 }
 
@@ -100,14 +100,28 @@ impl Objection {
 
     pub(crate) fn hint(&self) -> String {
         match self {
-            Self::TooMany => "Take one out first: quorate-admin mgmtStandbyStop INSTANCE".to_owned(),
-            Self::UnderWay(name) => format!("Wait for that, or take it out: quorate-admin mgmtStandbyStop {name}"),
-            Self::Down(_) => "Start it, or name another; they are shown by: quorate-admin gridDisplay".to_owned(),
-            Self::Needed(_) => "First start those that are down, or take them out: quorate-admin mgmtExamine".to_owned(),
-            Self::Active(_) => "Name a standby, or make another one active first: quorate-admin mgmtActiveSwitch INSTANCE".to_owned(),
+            Self::TooMany => "Remove one first: quorate-admin mgmtStandbyStop INSTANCE".to_owned(),
+            Self::UnderWay(name) => {
+                format!("Wait for that to finish, or remove it: quorate-admin mgmtStandbyStop {name}")
+            }
+            Self::Down(_) => {
+                "Start it, or choose another instance. List the instances: quorate-admin gridDisplay".to_owned()
+            }
+            Self::Needed(_) => {
+                "First start or remove the management instances that are down: quorate-admin mgmtExamine".to_owned()
+            }
+            Self::Active(_) => {
+                "Name a standby, or make another one active first: quorate-admin mgmtActiveSwitch INSTANCE".to_owned()
+            }
             Self::NoStandby(name) => format!("Make it one: quorate-admin mgmtStandbyStart {name}"),
-            Self::NotLost(_) => "mgmtActiveSwitch moves the active role. See what is needed: quorate-admin mgmtExamine".to_owned(),
-            Self::Unforced(_) => "Start every instance that can be started. If the majority is lost for good, repeat the command with -force".to_owned(),
+            Self::NotLost(_) => {
+                "To move the active role, use mgmtActiveSwitch. See what is needed: quorate-admin mgmtExamine"
+                    .to_owned()
+            }
+            Self::Unforced(_) => {
+                "Start every instance that you can. If the majority is permanently lost, repeat the command with -force"
+                    .to_owned()
+            }
             Self::LastEra => "Bring the management instances back, or copy the rows into a new grid".to_owned(),
         }
     }
@@ -116,11 +130,14 @@ impl Objection {
 /// What is to be said against so many managers.
 pub(crate) fn weakness(managers: usize) -> Option<&'static str> {
     match managers {
-        1 => Some("With one management instance nothing is managed while it is down; three survive the loss of one"),
-        2 => {
-            Some("With two management instances nothing is managed while either is down; three survive the loss of one")
-        }
-        4 => Some("Four management instances survive the loss of one, as three do; five survive the loss of two"),
+        1 => Some(
+            "With one management instance, management is unavailable while it is down; three survive the loss of one",
+        ),
+        2 => Some(
+            "With two management instances, management is unavailable while either is down; three survive the loss of \
+             one",
+        ),
+        4 => Some("Four management instances survive the loss of only one, as three do; five survive the loss of two"),
         _ => None,
     }
 }

@@ -14,26 +14,32 @@ use crate::orders::ElementOrder;
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum Obstacle {
     /// No instance has this directory.
-    #[error("the grid does not know this data directory any more; see: quorate-admin gridDisplay")]
+    #[error("the grid no longer knows this data directory; see: quorate-admin gridDisplay")]
     Unknown,
     /// It runs on another copy.
-    #[error("{0} is up, for all that the grid knows: end that process, and start again")]
+    #[error("the grid considers {0} to be running: stop that process, and try again")]
     Up(String),
     /// Others count on its votes in a replica set.
-    #[error("{0} shares replica sets with others, which have newer rows: quorate-admin instanceReplace {0} -apply")]
+    #[error(
+        "{0} shares replica sets with other instances, which have newer rows; replace it instead: quorate-admin \
+         instanceReplace {0} -apply"
+    )]
     Shares(String),
     /// Newcomers may have later entries of a replica set.
     #[error(
-        "a replica set of {0} was being copied to other instances, which may have newer rows: only its newest data directory can go on"
+        "a replica set of {0} was being copied to other instances, which may have newer rows: only its newest data \
+         directory can be used"
     )]
     Moving(String),
     /// Its log names voters that are gone, so it would never lead.
     #[error(
-        "replica sets had other members when this copy was made, and would wait for them for ever: use a later copy"
+        "this copy was made when its replica sets had other members, and would wait for them forever: use a later copy"
     )]
     OtherMembers,
     /// Others count on its votes in management.
-    #[error("{0} manages, and has forgotten its votes. First: quorate-admin mgmtStandbyStop {0}")]
+    #[error(
+        "{0} is a management instance, and this copy lacks its Raft votes. First run: quorate-admin mgmtStandbyStop {0}"
+    )]
     Manages(String),
 }
 

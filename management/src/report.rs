@@ -114,7 +114,7 @@ impl Model {
                 return Ok(Reply::Already { sequence: self.sequence });
             }
             instance.start = start;
-            let text = format!("instance {} is known by the number of its start", instance.full_name());
+            let text = format!("instance {} has recorded the ID of its current start", instance.full_name());
             return Ok(self.changed(at, text));
         }
         let name = instance.full_name();
@@ -195,9 +195,8 @@ impl Model {
             return Ok(self.already());
         }
         let name = instance.full_name();
-        let what = address
-            .as_ref()
-            .map_or("no supervisor any more".to_owned(), |address| format!("a supervisor at {address}"));
+        let what =
+            address.as_ref().map_or("no supervisor now".to_owned(), |address| format!("a supervisor at {address}"));
         Ok(self.changed(at, format!("instance {name} has {what}")))
     }
 
@@ -212,7 +211,7 @@ impl Model {
             return Ok(Reply::Already { sequence: self.sequence });
         }
         instance.is_short_of_room = is_short;
-        let how = if is_short { "is nearly full" } else { "has room again" };
+        let how = if is_short { "is nearly full" } else { "has enough free space again" };
         let text = format!("the disk of instance {} {how}", instance.full_name());
         Ok(self.changed(at, text))
     }

@@ -97,7 +97,7 @@ pub enum Change {
 #[serde(rename_all = "snake_case")]
 pub enum Objection {
     /// They have changed since they were looked at.
-    #[error("The roles were changed by somebody else")]
+    #[error("The roles were changed concurrently")]
     Outdated,
     /// There would be more than [`ROLES_MAX`].
     #[error("A grid has at most {ROLES_MAX} roles")]
@@ -149,14 +149,14 @@ impl Model {
             Change::Secure { superuser, verifier, seed } => {
                 let is_reserved = superuser.starts_with("pg_") || ["public", "none"].contains(&&**superuser);
                 if is_reserved || !(1..=NAME_BYTES_MAX).contains(&superuser.len()) {
-                    let why = format!("it is reserved, or does not have 1 to {NAME_BYTES_MAX} bytes");
+                    let why = format!("it must have 1 to {NAME_BYTES_MAX} bytes and must not be reserved");
                     return Err(Refused::WrongName { what: "Role".to_owned(), name: superuser.clone(), why });
                 }
                 let known = roles.all.get(superuser).cloned().unwrap_or(Role { inherits: true, ..Role::default() });
                 let verifier = Some(verifier.clone());
                 roles.put(superuser, Role { superuser: true, login: true, verifier, valid_until: None, ..known });
                 roles.seed.get_or_insert_with(|| seed.clone());
-                format!("sessions have to prove their roles; superuser {superuser:?} has a new password")
+                format!("password authentication is required; superuser {superuser:?} has a new password")
             }
         };
         // An operator can always get in.

@@ -57,8 +57,9 @@ pub fn warnings(model: &Model, live: &LiveView) -> Vec<String> {
     for (instance, (ends, notes)) in &live.certificates {
         let Some(name) = model.instances.get(instance).map(|instance| instance.full_name()) else { continue };
         let left = ends - live.now_ms;
-        let when = if left < 0 { "has ended".to_owned() } else { format!("ends within {} days", left / DAY + 1) };
-        let advice = "The grid goes on, but clients that verify it do not: make a new one with quorate cert instance";
+        let when = if left < 0 { "has expired".to_owned() } else { format!("expires within {} days", left / DAY + 1) };
+        let advice = "The grid keeps working, but clients that verify certificates reject an expired one: create a new \
+             one with quorate cert instance";
         warnings.extend((left < NOTICE).then(|| format!("The certificate of {name} {when}. {advice}")));
         warnings.extend(notes.iter().map(|note| format!("{name} {note}")));
     }
@@ -230,8 +231,11 @@ impl<'a> View<'a> {
         let first = self.database.sets.iter().map(|set| set.id).min()?;
         let maker = self.model.elements[&self.leader(first)?].instance;
         let fails = self.live.failed_epochs.contains(&(self.database.number, maker));
-        (fails && self.database.durability.phase == Phase::Relaxed)
-            .then(|| "the last epoch has failed; until one is made, a power cut may take all that was committed since the one before".to_owned())
+        (fails && self.database.durability.phase == Phase::Relaxed).then(|| {
+            "the last epoch failed; until one succeeds, a power failure can lose everything committed since \
+                 the previous epoch"
+                .to_owned()
+        })
     }
 
     fn durability(&self) -> Option<pb::Durability> {
@@ -259,7 +263,7 @@ impl<'a> View<'a> {
             message.clone_from(&unreachable.reason);
         } else if status == Status::Loading && self.lacks_seed(element) {
             status = Status::WaitingForSeed;
-            "no majority of its replica set runs".clone_into(&mut message);
+            "no majority of its replica set is running".clone_into(&mut message);
         } else if self.needs_instance(status, element) {
             "its instance is not up".clone_into(&mut message);
         } else if (message.is_empty() || status == Status::Loading)

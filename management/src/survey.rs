@@ -169,8 +169,8 @@ impl Survey {
             None => format!("{} unknown", instance.name),
         });
         format!(
-            "A new era dismisses all other management instances and goes on from sequence {}. What was decided later is undone: instances and \
-             databases that were added are forgotten, those that were removed are listed again. Sequences: {}",
+            "Forced recovery removes all other management instances and continues from sequence {}. Later changes are \
+             undone: added instances and databases are forgotten, and removed ones are listed again. Sequences: {}",
             self.position.sequence,
             known.collect::<Vec<_>>().join(", ")
         )

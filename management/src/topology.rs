@@ -120,7 +120,7 @@ impl Model {
             Change::Pause(paused) => {
                 self.topology.paused = *paused;
                 self.topology.balancing |= !paused;
-                Some(if *paused { "moves are paused" } else { "the work is to be spread evenly" }.to_owned())
+                Some(if *paused { "moves are paused" } else { "rebalancing is requested" }.to_owned())
             }
             Change::Limit(bandwidth) => {
                 self.topology.bandwidth = *bandwidth;
@@ -133,17 +133,17 @@ impl Model {
                 let topology = &mut self.topology;
                 topology.wanted = Wishes { k, leaving: topology.released.clone(), ..Wishes::default() };
                 (topology.balancing, topology.managers) = (false, 0);
-                Some("moves, and the coming and going of instances, are cancelled".to_owned())
+                Some("moves and pending additions and removals of instances are cancelled".to_owned())
             }
             Change::Move(step) => self.begin_move(step, at),
             Change::Reshaped => self.settle_k(),
-            Change::Abandon(id) => self.abandon_moves(|known| known == *id).then(|| format!("move {id} is given up")),
+            Change::Abandon(id) => self.abandon_moves(|known| known == *id).then(|| format!("move {id} is abandoned")),
             Change::Moved(outcome) => self.end_move(*outcome),
             Change::WriteOff(instance) => self.write_off(*instance, at),
             Change::Release(instance) => self.release(*instance, at),
             Change::Balanced => std::mem::take(&mut self.topology.balancing).then(|| {
                 self.topology.pinned.clear();
-                "the work is spread evenly".to_owned()
+                "the grid is balanced".to_owned()
             }),
         };
         let Some(text) = text else { return Ok(self.already()) };
@@ -246,7 +246,7 @@ impl Model {
             self.elements.get_mut(&number)?.status = Status::Destroyed;
         }
         self.forget_destroyed(at);
-        Some(format!("destroyed databases do not wait for {name}"))
+        Some(format!("destroyed databases no longer wait for {name}"))
     }
 
     /// Whether nothing counts on an instance. One that runs removes its files first.
@@ -267,7 +267,7 @@ impl Model {
             return topology
                 .released
                 .insert(number)
-                .then(|| format!("instance {name} holds nothing any more and is to end"));
+                .then(|| format!("instance {name} has no elements left and is to stop"));
         }
         for set in [&mut topology.released, &mut topology.wanted.leaving, &mut topology.draft.leaving] {
             set.remove(&number);

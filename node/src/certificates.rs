@@ -9,35 +9,35 @@ use quorate_tls::{Credentials, Kind};
 /// What is made.
 #[derive(Debug, Subcommand)]
 pub enum Certificate {
-    /// Make the authority of a grid. Keep it away from the instances: whoever has its key can become anybody
+    /// Create a grid's certificate authority (CA). Keep it off the instances: its key can impersonate anyone
     Authority {
-        /// Where its key and its certificate go
+        /// Directory for the CA's key and certificate
         directory: PathBuf,
-        /// Give it a new key; certificates of the old one stay trusted
+        /// Generate a new CA key. Certificates signed by the old key stay trusted
         #[arg(long)]
         renew: bool,
-        /// Trust only those of its newest key
+        /// Stop trusting all CA keys except the newest
         #[arg(long, conflicts_with = "renew")]
         retire: bool,
     },
-    /// Make the certificate of an instance
+    /// Create a certificate for an instance
     Instance {
         #[command(flatten)]
         #[allow(missing_docs, reason = "it would be the command's help")]
         holder: Holder,
-        /// Host names and IP addresses by which clients reach it, besides NAME and loopback
+        /// Host names and IP addresses that clients use for the instance, besides NAME and loopback
         #[arg(long, value_name = "HOST[,…]", value_delimiter = ',', value_parser = host)]
         address: Vec<String>,
     },
-    /// Make one for quorate-admin that allows all commands
+    /// Create a quorate-admin certificate that allows all commands
     Operator(Holder),
-    /// Make one for quorate-admin that allows those that change nothing
+    /// Create a quorate-admin certificate that allows only read-only commands
     Viewer(Holder),
-    /// Make one by which a client of SQL is the role NAME, without a password
+    /// Create a certificate that authenticates a SQL client as role NAME, without a password
     Client(Holder),
-    /// Check a directory of certificates, and say whom they stand for
+    /// Check a certificate directory and show its subject, key fingerprint and expiry date
     Show {
-        /// With ca.crt, tls.crt and tls.key
+        /// Directory with ca.crt, tls.crt and tls.key
         directory: PathBuf,
     },
 }
@@ -46,16 +46,16 @@ pub enum Certificate {
 #[allow(missing_docs, reason = "see above")]
 #[derive(Debug, Args)]
 pub struct Holder {
-    /// Whom it is for
+    /// Name of the certificate's holder
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: String,
-    /// The directory of the authority
+    /// Directory of the certificate authority
     #[arg(long, value_name = "DIRECTORY")]
     authority: PathBuf,
-    /// Where ca.crt, tls.crt and tls.key go, in place of any that are there
+    /// Output directory for ca.crt, tls.crt and tls.key. Existing files are overwritten
     #[arg(long, value_name = "DIRECTORY")]
     out: PathBuf,
-    /// How long it is valid
+    /// Validity period in days
     #[arg(long, default_value_t = 825, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: u32,
 }
@@ -65,7 +65,7 @@ fn host(text: &str) -> Result<String, String> {
     if is_name || text.parse::<std::net::IpAddr>().is_ok() {
         Ok(text.to_owned())
     } else {
-        Err("a host name or an IP address is needed, without a port".to_owned())
+        Err("expected a host name or an IP address, without a port".to_owned())
     }
 }
 
@@ -74,9 +74,12 @@ pub fn run(command: Certificate) -> anyhow::Result<String> {
     let (kind, holder, addresses) = match command {
         Certificate::Authority { directory, renew, retire } => {
             let next = match (renew, retire) {
-                (true, _) => authority::renew(&directory)
-                    .map(|()| "copy its ca.crt to all who have one, then make new certificates")?,
-                (_, true) => authority::retire(&directory).map(|()| "copy its ca.crt to all who have one")?,
+                (true, _) => authority::renew(&directory).map(
+                    |()| "copy its ca.crt to all instances, operators and clients, then create new certificates",
+                )?,
+                (_, true) => {
+                    authority::retire(&directory).map(|()| "copy its ca.crt to all instances, operators and clients")?
+                }
                 _ => authority::create(&directory).map(|()| "quorate cert instance HOST --authority … --out …")?,
             };
             return Ok(format!("The authority is in {}. Next: {next}", directory.display()));

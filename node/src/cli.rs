@@ -6,9 +6,17 @@ use crate::certificates::Certificate;
 use crate::config::ConfigArgs;
 use crate::{demo, supervise};
 
-/// A distributed SQL database: a grid of replicated storage nodes with an embedded SQL engine.
+const EXAMPLES: &str = "\
+Examples:
+  quorate demo
+  quorate start --config /etc/quorate/quorate.toml
+  quorate sql postgres://127.0.0.1:7500/demo
+
+Use quorate-admin to create and manage grids and databases.";
+
+/// A distributed SQL database that speaks the PostgreSQL protocol.
 #[derive(Parser)]
-#[command(name = "quorate", version, arg_required_else_help = true)]
+#[command(name = "quorate", version, arg_required_else_help = true, after_help = EXAMPLES)]
 pub struct Arguments {
     /// What to do.
     #[command(subcommand)]
@@ -23,24 +31,24 @@ pub enum Command {
     Start {
         #[command(flatten)]
         config: ConfigArgs,
-        /// End when standard input closes, so that the instance never outlives the process that started it
+        /// Exit when standard input closes, so that the instance never outlives its parent process
         #[arg(long)]
         exit_with_parent: bool,
         /// For tests: crash when this point is reached
         #[arg(long, value_name = "NAME=exit", hide = true)]
         failpoint: Vec<String>,
     },
-    /// Run the instances of this host: probe them, and start again what has failed
+    /// Run and monitor the instances of this host, and restart those that fail
     Supervise(supervise::SuperviseArgs),
-    /// List all that is wrong in the configuration files of a grid, each by itself and together
+    /// Check the configuration files of a grid, individually and against each other
     Check {
-        /// One for each instance
+        /// The configuration file of each instance
         #[arg(value_name = "FILE", required = true)]
         files: Vec<std::path::PathBuf>,
     },
     /// Run a whole grid on this machine, with a sample database and a SQL prompt
     Demo(demo::DemoArgs),
-    /// Make an authority and certificates, for TLS
+    /// Create a certificate authority and TLS certificates
     #[command(subcommand)]
     Cert(Certificate),
     /// Open a SQL prompt, or run statements

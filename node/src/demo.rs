@@ -30,11 +30,12 @@ pub const DATABASE: &str = "demo";
 /// Command line of `quorate demo`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct DemoArgs {
-    /// Where the instances keep their data; an existing demo there comes back with its data
-    /// [default: $XDG_DATA_HOME/quorate/demo, or ~/.local/share/quorate/demo]
+    /// Data directory. An existing demo there is restarted with its data [default: $XDG_DATA_HOME/quorate/demo, or
+    /// ~/.local/share/quorate/demo]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// SQL port of the first instance; the others follow, and the ports for operators and peers are ten higher, those of the console twenty [default: 7500]
+    /// SQL port of the first instance; the others use the next ports. Peer ports are 10 higher, console ports 20 higher
+    /// [default: 7500]
     #[arg(long, value_name = "N")]
     pub base_port: Option<u16>,
     /// Number of instances: 1 (one copy of every row), or 3, 6 or 9 (three copies) [default: 3]
@@ -43,7 +44,7 @@ pub struct DemoArgs {
     /// Number of replica sets over which rows are spread [default: the number of instances]
     #[arg(long, value_name = "N")]
     pub replica_sets: Option<u32>,
-    /// Read by leases, for this run: faster, but it trusts the rates of clocks
+    /// Enable lease-based reads for this run. Faster, but assumes that clocks run at nearly the same rate
     #[arg(long)]
     pub read_lease: bool,
     /// Stay in the foreground without a SQL prompt, until Ctrl-C
@@ -82,7 +83,7 @@ async fn run_demo(args: DemoArgs) -> anyhow::Result<()> {
                 say(&format!("{} pid {pid} {} admin {}", instance.name, instance.url(), instance.peer_address()));
             }
             say(&format!("for applications: {}?{READ_COMMITTED}", layout.url()));
-            say(&format!("console: {}", layout.console().unwrap_or("none, since its ports are taken".to_owned())));
+            say(&format!("console: {}", layout.console().unwrap_or("none, because its ports are in use".to_owned())));
             say("open to everybody on this machine: no passwords, no TLS");
             say("ready");
             let foreground = async {

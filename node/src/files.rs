@@ -16,7 +16,8 @@ const OTHERS: u32 = 0o077;
 pub fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            " (it must belong to the user that runs this program: look at the owner and the permissions of it and of the directories above it)"
+            " (it must belong to the user that runs this program: check its owner and permissions, and those of its \
+             parent directories)"
         }
         _ => "",
     }
@@ -77,7 +78,8 @@ pub fn close_to_others(path: &Path) {
         Ok::<_, io::Error>(())
     };
     if let Err(error) = close() {
-        tracing::warn!(directory = %path.display(), %error, "other users of this machine may be able to read the data: their permissions cannot be taken");
+        tracing::warn!(directory = %path.display(), %error, "cannot restrict the directory's permissions: other users \
+             of this machine may be able to read the data");
     }
 }
 

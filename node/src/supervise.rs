@@ -32,10 +32,10 @@ const CRASHES_MAX: (usize, Millis) = (4, 120_000);
 /// Command line of `quorate supervise`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct SuperviseArgs {
-    /// The configuration file of each instance; all have the same supervisor_listen
+    /// The configuration file of each instance. All must have the same supervisor_listen
     #[arg(value_name = "FILE", required = true)]
     pub files: Vec<PathBuf>,
-    /// Where it keeps what it has to remember; not on a disk that may be missing
+    /// Directory for the supervisor's own state. Use a disk that is always mounted
     #[arg(long, value_name = "DIRECTORY", default_value = "/var/lib/quorate/supervisor")]
     pub state: PathBuf,
 }
@@ -73,7 +73,7 @@ fn load(file: &Path) -> Result<Config, ConfigError> {
     }
     let missing = (
         "supervisor_listen".to_owned(),
-        "missing: where the supervisor takes operators, such as 127.0.0.1:7530".to_owned(),
+        "missing: the address on which the supervisor listens for operators, such as 127.0.0.1:7530".to_owned(),
     );
     Err(ConfigError::Wrong(Wrong { file: Some(file.to_owned()), keys: vec![missing] }))
 }
@@ -94,7 +94,7 @@ fn salvage(file: &Path, good: &Config) -> Option<Config> {
 async fn supervise(args: SuperviseArgs) -> anyhow::Result<()> {
     let first = match args.files.iter().find_map(|file| load(file).ok()) {
         Some(good) => good,
-        None => load(args.files.first().context("no configuration file is named")?)?,
+        None => load(args.files.first().context("no configuration file was given")?)?,
     };
     // One wrong file must not leave the other instances of the host alone.
     let (mut configs, mut alarms) = (Vec::<(Config, PathBuf)>::new(), Vec::new());
@@ -102,7 +102,7 @@ async fn supervise(args: SuperviseArgs) -> anyhow::Result<()> {
         let config = match load(&file).or_else(|error| salvage(&file, &first).ok_or(error)) {
             Ok(config) => config,
             Err(error) => {
-                alarms.push(format!("its supervisor leaves out another instance: {:#}", anyhow::Error::from(error)));
+                alarms.push(format!("its supervisor is skipping another instance: {:#}", anyhow::Error::from(error)));
                 continue;
             }
         };
@@ -112,16 +112,16 @@ async fn supervise(args: SuperviseArgs) -> anyhow::Result<()> {
             "{name}: supervisor_listen has to be the same in all files of one supervisor"
         );
         let is_same = |(other, _): &(Config, _)| other.instance == config.instance || other.data == config.data;
-        ensure!(!configs.iter().any(is_same), "{name}: another file has the same instance or data");
+        ensure!(!configs.iter().any(is_same), "{name}: another file has the same instance name or data directory");
         configs.push((config, file));
     }
     let address = first.supervision.listen.as_ref().map(ToString::to_string).unwrap_or_default();
     let listener = tokio::net::TcpListener::bind(&address).await;
     let listener = listener.with_context(|| {
-        format!("cannot listen on {address} (supervisor_listen); does a supervisor run here already?")
+        format!("cannot listen on {address} (supervisor_listen); is a supervisor already running here?")
     })?;
     let _lock = lock(&args.state)?;
-    let (path, program) = (args.state.join("lives"), std::env::current_exe().context("find this program")?);
+    let (path, program) = (args.state.join("lives"), std::env::current_exe().context("cannot locate this program")?);
     let mut lives: Lives = presence::read(&path).map_err(about("read", &path))?.unwrap_or_default();
     let is_ailing = lives.begin(now_ms());
     presence::write(&path, &lives)?;
@@ -150,7 +150,7 @@ async fn supervise(args: SuperviseArgs) -> anyhow::Result<()> {
     };
     tokio::select! {
         _ = join_all(wards.into_iter().map(|ward| ward.run(stop.clone()))) => {}
-        served = service::serve(listener, handles) => return served.context("take operators"),
+        served = service::serve(listener, handles) => return served.context("serve operators"),
         () = ended => {}
     }
     presence::write(&path, &Lives::default())
@@ -161,7 +161,7 @@ fn lock(state: &Path) -> anyhow::Result<File> {
     let path = state.join("LOCK");
     let file = File::options().create(true).truncate(false).write(true).open(&path).map_err(about("open", &path))?;
     if let Err(error) = file.try_lock() {
-        bail!("{} is in use by another supervisor ({error}); a host needs one", state.display());
+        bail!("{} is in use by another supervisor ({error}); run only one per host", state.display());
     }
     Ok(file)
 }

@@ -49,16 +49,16 @@ pub enum Command {
 /// Shown by `\?`.
 pub const HELP: &str = "\
 General
-  \\q                 leave (also exit, quit, Ctrl-D)
+  \\q                 quit (also exit, quit, Ctrl-D)
   \\?                 this help
-  \\conninfo          where this session is connected
-  \\c [DATABASE]      connect anew, to another database if one is named
-  \\timing [on|off]   time of each statement
+  \\conninfo          show the current connection
+  \\c [DATABASE]      reconnect, optionally to another database
+  \\timing [on|off]   show how long each statement takes
   \\errverbose        the last error with its SQLSTATE and all fields
 
 Statements (a semicolon runs them; Ctrl-C cancels a running one)
-  \\g, \\gx            run what was typed; \\gx shows one value a line
-  \\p, \\r             show, forget what was typed
+  \\g, \\gx            run the query buffer; \\gx uses expanded output
+  \\p, \\r             print, reset the query buffer
   \\i FILE            run a script
   \\echo TEXT         print TEXT
 
@@ -68,7 +68,7 @@ Tables
   \\l                 databases
 
 Results
-  \\x [on|off]        one value a line
+  \\x [on|off]        expanded output (one value per line)
   \\t [on|off]        rows only, without headings and counts
   \\a                 aligned or unaligned
   \\pset null TEXT    show NULL as TEXT
@@ -107,7 +107,8 @@ impl Command {
             },
             "dt" | "d" | "d+" | "dt+" if rest.is_empty() => Command::Tables,
             "d" | "d+" => {
-                let (schema, table) = table_name(rest).ok_or_else(|| format!("\\d: \"{rest}\" is no table name"))?;
+                let (schema, table) =
+                    table_name(rest).ok_or_else(|| format!("\\d: \"{rest}\" is not a valid table name"))?;
                 Command::Table(schema, table)
             }
             "dt" | "dt+" => return Err("\\dt takes no pattern; use \\d NAME".to_string()),
@@ -124,10 +125,8 @@ impl Command {
             "r" | "reset" => Command::ResetBuffer,
             "restrict" | "unrestrict" => Command::Restrict,
             "copy" => {
-                return Err(
-                    "\\copy is psql's; here a file is copied with: quorate sql -c \"COPY … FROM STDIN\" URL < FILE"
-                        .to_string(),
-                );
+                return Err("\\copy is not supported; use psql, or: quorate sql -c \"COPY … FROM STDIN\" URL < FILE"
+                    .to_string());
             }
             _ => return Err(format!("invalid command \\{name}\nTry \\? for help.")),
         };

@@ -41,29 +41,32 @@ pub const EXIT_SCRIPT: i32 = 3;
 /// Command line of `quorate sql`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
-    after_help = "Exit codes: 0 done, 1 a wrong URL, an unreadable file or no connection, 2 wrong flags or connection lost, 3 a statement failed."
+    after_help = "Exit codes: 0 success; 1 invalid URL, unreadable file or no connection; 2 usage error or connection \
+         lost; 3 a statement failed."
 )]
 pub struct Args {
-    /// The database: postgres://[USER@]HOST:PORT[,HOST:PORT…]/DATABASE; with several hosts the next one is tried when one fails. sslmode, sslrootcert and PGPASSWORD are as in psql
+    /// Database URL: postgres://[USER@]HOST:PORT[,HOST:PORT…]/DATABASE. Hosts are tried in order. sslmode, sslrootcert
+    /// and PGPASSWORD work as in psql
     #[allow(rustdoc::broken_intra_doc_links, reason = "the brackets are the help's")]
     #[arg(default_value = DEFAULT_URL)]
     pub url: String,
-    /// Run this and leave; statements in one -c are one transaction, COPY … FROM STDIN reads standard input; may be repeated, runs before any -f
+    /// Run SQL as one transaction and exit; may be repeated, and runs before any -f. COPY … FROM STDIN reads standard
+    /// input
     #[arg(short = 'c', long = "command", value_name = "SQL")]
     pub commands: Vec<String>,
-    /// Run a script and leave ("-" is standard input); may be repeated
+    /// Run a script and exit ("-" is standard input); may be repeated
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     pub files: Vec<PathBuf>,
-    /// Go on after a statement of a script failed; the exit code is 3 all the same
+    /// Continue after a statement fails. The exit code is still 3
     #[arg(long)]
     pub keep_going: bool,
-    /// Rows only: no headings, no row counts
+    /// Print rows only, without headers and row counts
     #[arg(short = 't', long)]
     pub tuples_only: bool,
-    /// Columns parted by "|" instead of aligned
+    /// Separate columns with "|" instead of aligning them
     #[arg(short = 'A', long)]
     pub no_align: bool,
-    /// No greeting and no command tags
+    /// Print no greeting and no command tags
     #[arg(short = 'q', long)]
     pub quiet: bool,
 }

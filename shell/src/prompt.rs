@@ -522,7 +522,7 @@ impl Shell {
                     let said = match tokio::time::timeout(CANCEL_TIMEOUT, token.cancel()).await {
                         Ok(Ok(())) => "Cancel request sent".to_owned(),
                         Ok(Err(error)) => format!("The cancel request could not be sent: {error}"),
-                        Err(_) => "The server did not take the cancel request in time".to_owned(),
+                        Err(_) => "The server did not accept the cancel request in time".to_owned(),
                     };
                     say(&mut self.messages, &said);
                 }

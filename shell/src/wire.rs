@@ -127,7 +127,7 @@ impl FromStr for Target {
         let [mode, authorities, certificate, key] =
             ["sslmode", "sslrootcert", "sslcert", "sslkey"].map(|name| take_parameter(&mut rest, name));
         if certificate.is_some() != key.is_some() {
-            return Err(Failure::Usage("sslcert and sslkey go together".to_owned()));
+            return Err(Failure::Usage("sslcert and sslkey must be given together".to_owned()));
         }
         let binding = take_parameter(&mut rest, "channel_binding");
         let own = certificate.as_ref().map(AsRef::as_ref).zip(key.as_ref().map(AsRef::as_ref));
@@ -395,7 +395,7 @@ impl Connection {
                 Message::AuthenticationOk => {}
                 Message::ReadyForQuery(_) if target.requires_binding && !is_bound => {
                     return Err(Failure::Refused(
-                        "channel_binding=require, and the server has not bound the channel".to_owned(),
+                        "channel_binding=require, but the server did not use channel binding".to_owned(),
                     ));
                 }
                 Message::AuthenticationSasl(offer) => {
@@ -422,7 +422,8 @@ impl Connection {
                 | Message::AuthenticationGss
                 | Message::AuthenticationSspi => {
                     return Err(Failure::Refused(
-                        "the server asks for a password in another way than SCRAM".to_string(),
+                        "the server requested an unsupported authentication method; only SCRAM is supported"
+                            .to_string(),
                     ));
                 }
                 _ => return Err(Failure::Lost("unexpected message at the start of the session".to_string())),

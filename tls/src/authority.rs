@@ -89,7 +89,9 @@ fn add_authority(directory: &Path, earlier: &str) -> Result<(), Error> {
 pub fn create(directory: &Path) -> Result<(), Error> {
     make_directory(directory)?;
     if [AUTHORITY_KEY, AUTHORITIES].iter().any(|name| !matches!(directory.join(name).try_exists(), Ok(false))) {
-        return Err(Error::about(directory)("there is an authority already; --renew gives it another key"));
+        return Err(Error::about(directory)(
+            "a certificate authority already exists here; use --renew to give it a new key",
+        ));
     }
     add_authority(directory, "")
 }

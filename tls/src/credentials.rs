@@ -158,15 +158,15 @@ fn explain(error: &rustls::Error) -> String {
     use CertificateError::{BadSignature, Other, UnknownIssuer, UnsupportedSignatureAlgorithmContext};
 
     match error {
-        rustls::Error::InconsistentKeys(_) => format!("it does not go with {KEY}"),
+        rustls::Error::InconsistentKeys(_) => format!("it does not match {KEY}"),
         rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature) => {
-            format!("no authority of {AUTHORITIES} has signed it")
+            format!("it is not signed by any authority in {AUTHORITIES}")
         }
         rustls::Error::InvalidCertificate(UnsupportedSignatureAlgorithmContext { .. }) => {
-            "it has to be signed by RSA, Ed25519, or P-256 or P-384 with SHA-256 or SHA-384".to_owned()
+            "it must be signed with RSA, Ed25519, or P-256 or P-384 with SHA-256 or SHA-384".to_owned()
         }
         rustls::Error::InvalidCertificate(Other(why)) => {
-            format!("it has to be an X.509 v3 certificate, and no authority's: {why}")
+            format!("it must be an X.509 v3 certificate, and not a CA certificate: {why}")
         }
         other => other.to_string(),
     }
@@ -177,7 +177,7 @@ impl Loaded {
         let path = directory.join(CERTIFICATE);
         let roots = Arc::new(files::roots(&directory.join(AUTHORITIES), files.authorities.clone())?);
         let subject = Subject::of(&files.chain[0]).filter(|subject| subject.kind.is_some() && !subject.name.is_empty());
-        let nameless = "its subject needs a CN, and one OU of instance, operator, viewer and client";
+        let nameless = "its subject needs a CN and exactly one of these as OU: instance, operator, viewer, client";
         let subject = subject.ok_or(nameless).map_err(Error::about(&path))?;
         let unfit = |error| Error::about(&path)(explain(&error));
         let callers = Callers::new(roots.clone()).map_err(unfit)?;
@@ -269,7 +269,7 @@ impl Credentials {
         if state.looked.elapsed() >= LOOK_AGAIN {
             let complaint = self.reload(&mut state).err().map(|error| error.to_string());
             if let Some(why) = complaint.as_ref().filter(|_| complaint != state.complaint) {
-                tracing::warn!(why, "the certificates from before stay in use");
+                tracing::warn!(why, "the previous certificates stay in use");
             }
             (state.looked, state.complaint) = (Instant::now(), complaint);
         }
@@ -285,7 +285,7 @@ impl Credentials {
             }
             if loaded.subject.kind != self.kind {
                 return Err(Error::about(self.directory.join(CERTIFICATE))(format!(
-                    "it is that of {}",
+                    "it is the wrong kind of certificate: it belongs to {}",
                     loaded.subject
                 )));
             }
@@ -308,10 +308,10 @@ impl Credentials {
             .lock()
             .complaint
             .as_ref()
-            .map(|why| format!("goes on with earlier certificates, and would not work after a restart: {why}"));
+            .map(|why| format!("is still using its previous certificates, and would fail after a restart: {why}"));
         let (count, issuer) = (loaded.files.authorities.len(), &loaded.subject.issuer);
         let is_newest = Subject::of(&loaded.files.authorities[0]).is_some_and(|first| first.name == *issuer);
-        let state = if is_newest { "is of the first of them" } else { "is not of the first of them yet" };
+        let state = if is_newest { "is signed by the newest one" } else { "is not signed by the newest one yet" };
         refused
             .into_iter()
             .chain((count > 1).then(|| format!("trusts {count} authorities; its certificate {state}")))
@@ -347,7 +347,7 @@ impl Credentials {
         let stream = connect(config, socket, protocol).await?;
         match stream.get_ref().1.peer_certificates().and_then(|chain| Subject::of(chain.first()?)) {
             Some(called) if !self.refuses(&called.key) => Ok(Stream::tls(stream)),
-            _ => Err(io::Error::new(io::ErrorKind::PermissionDenied, "the key of the instance there is revoked")),
+            _ => Err(io::Error::new(io::ErrorKind::PermissionDenied, "that instance's key is revoked")),
         }
     }
 

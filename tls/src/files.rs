@@ -20,7 +20,7 @@ pub(crate) const KEY: &str = "tls.key";
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let text = std::fs::read(path).map_err(Error::about(path))?;
     let all = CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>().ok().filter(|all| !all.is_empty());
-    all.ok_or("it is no certificate in PEM").map_err(Error::about(path))
+    all.ok_or("it is not a PEM certificate").map_err(Error::about(path))
 }
 
 pub(crate) fn roots(path: &Path, authorities: Vec<CertificateDer<'static>>) -> Result<RootCertStore, Error> {
@@ -31,12 +31,12 @@ pub(crate) fn roots(path: &Path, authorities: Vec<CertificateDer<'static>>) -> R
 
 pub(crate) fn key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
     if std::fs::metadata(path).map_err(Error::about(path))?.permissions().mode() & 0o006 != 0 {
-        return Err(Error::about(path)("everybody on this machine may use this key: chmod o-rw it"));
+        return Err(Error::about(path)("this key is accessible to all users of this machine: run chmod o-rw on it"));
     }
     let text = std::fs::read(path).map_err(Error::about(path))?;
     // The library's error may quote a line.
     PrivateKeyDer::from_pem_slice(&text)
-        .map_err(|_| Error::about(path)("it is no private key in PEM, or has a passphrase"))
+        .map_err(|_| Error::about(path)("it is not a PEM private key, or it has a passphrase"))
 }
 
 /// Replaces a file at one stroke.

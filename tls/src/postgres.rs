@@ -53,7 +53,11 @@ impl SslMode {
             ("verify-full", _) => builder.clone().with_root_certificates(roots()?),
             ("verify-ca", _) | ("require", Some(_)) => taking(Servers::Signed(roots()?)),
             ("prefer" | "require", _) => taking(Servers::Any),
-            _ => return Err(format!("sslmode is disable, prefer, require, verify-ca or verify-full, not {mode:?}")),
+            _ => {
+                return Err(format!(
+                    "sslmode must be disable, prefer, require, verify-ca or verify-full, not {mode:?}"
+                ));
+            }
         };
         let own = own.map(|(certificate, key)| Ok((files::certificates(certificate)?, files::key(key)?))).transpose();
         let mut config = match own.map_err(|error: crate::Error| error.to_string())? {
@@ -73,7 +77,7 @@ impl SslMode {
         let Some(config) = &self.config else { return Ok((socket.into(), None)) };
         if !ask_for_tls(&mut socket).await? {
             return if self.is_required {
-                Err(io::Error::other("the server has no TLS"))
+                Err(io::Error::other("the server does not support TLS"))
             } else {
                 Ok((socket.into(), None))
             };

@@ -93,8 +93,8 @@ async fn an_instance_that_was_left_out_of_a_change_of_the_authority_says_so() {
     let own = authority(folder.path(), "own");
     let alpha = open(&own, Kind::Instance, "alpha");
     for (step, note) in [
-        (authority::renew as fn(&Path) -> _, "is not of the first of them yet"),
-        (authority::retire, "would not work after a restart"),
+        (authority::renew as fn(&Path) -> _, "is not signed by the newest one yet"),
+        (authority::retire, "would fail after a restart"),
     ] {
         step(&own).unwrap();
         std::fs::copy(own.join("ca.crt"), folder.path().join("alpha/ca.crt")).unwrap();
@@ -114,9 +114,9 @@ fn files_that_are_unfit_are_named_with_what_is_wrong() {
     let [alpha, beta] = ["alpha", "beta"].map(|name| issue(&own, Kind::Instance, name, for_days(1)));
     let why = || Credentials::open(&alpha).unwrap_err().to_string();
     std::fs::copy(beta.join("tls.key"), alpha.join("tls.key")).unwrap();
-    assert!(why().contains("does not go with tls.key"), "{}", why());
+    assert!(why().contains("does not match tls.key"), "{}", why());
     std::fs::write(alpha.join("tls.key"), "-----BEGIN secret").unwrap();
-    assert!(why().contains("no private key") && !why().contains("secret"), "{}", why());
+    assert!(why().contains("not a PEM private key") && !why().contains("secret"), "{}", why());
     std::fs::set_permissions(alpha.join("tls.key"), std::fs::Permissions::from_mode(0o644)).unwrap();
     assert!(why().contains("chmod"), "{}", why());
 }

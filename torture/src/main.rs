@@ -11,16 +11,16 @@ use quorate_torture::report::Report;
 use quorate_torture::run;
 use quorate_torture::verdict::Verdict;
 
-/// Looks for anomalies in a database while faults strike it.
+/// Tests a database for consistency anomalies while injecting faults.
 #[derive(Parser)]
-#[command(version, after_help = "Exit codes: 0 nothing was found, 1 something was, 2 nothing could be judged.")]
+#[command(version, after_help = "Exit codes: 0 no anomaly found, 1 anomalies found, 2 the check could not be run.")]
 enum Command {
-    /// Make a grid, or use yours; work, break, heal, and judge
+    /// Start a grid (or use yours), run workloads under faults, heal it, and check the history
     #[command(after_help = faults())]
     Run(Box<run::Options>),
-    /// Judge a stored run again
+    /// Check the history of an earlier run again
     Check {
-        /// What `run` has left
+        /// The output directory of `run`
         directory: PathBuf,
     },
 }

@@ -27,38 +27,41 @@ const LEADERS_EVERY: Duration = Duration::from_millis(400);
 /// What is to be run.
 #[derive(Debug, clap::Args)]
 pub struct Options {
-    /// Which run side by side [default: all]
+    /// Workloads to run concurrently [default: all]
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = PossibleValuesParser::new(workload::ALL.iter().map(|kind| kind.name)))]
     workloads: Vec<String>,
-    /// Which strike in turn; those joined by + strike together; or none [default: all]
+    /// Faults to inject in turn, or "none". Join names with + to inject them together [default: all]
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     faults: Vec<Faults>,
-    /// For how long faults begin, such as 90s or 10m; then all is healed, read once more and judged. Ctrl-C shortens it
+    /// How long to inject faults, such as 90s or 10m. The grid is then healed, read once more and checked. Ctrl-C ends
+    /// this phase early
     #[arg(long, default_value = "3m", value_parser = duration)]
     time: Duration,
-    /// The mean length of a fault
+    /// Mean duration of a fault
     #[arg(long, value_name = "TIME", default_value = "4s", value_parser = duration)]
     fault_time: Duration,
-    /// Busy clients of each workload; as many others dawdle [default: one for each gateway, and at least 3; up to 9 with few workloads]
+    /// Busy clients per workload; the same number of slow clients is added [default: one per gateway, at least 3; up to
+    /// 9 with few workloads]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=200))]
     clients: Option<u16>,
-    /// Decides the faults and the choices of clients [default: any]
+    /// Random seed for the faults and the clients' operations [default: random]
     #[arg(long)]
     seed: Option<u64>,
-    /// What sessions ask for. They are judged by strict serializability all the same
+    /// Isolation level of the sessions. Histories are always checked for strict serializability
     #[arg(long, value_name = "LEVEL", default_value = "serializable", value_parser = ["serializable", "repeatable-read", "read-committed"])]
     isolation: String,
-    /// A new or empty directory for histories, report and instances [default: torture-SEED, numbered if that is taken]
+    /// A new or empty directory for histories, the report and instance data [default: torture-SEED, numbered if it
+    /// exists]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     #[command(flatten)]
     grid: grid::Options,
-    /// postgresql://USER@HOST:PORT/DATABASE, once for each gateway. Tables named torture_* are replaced there
-    #[arg(long, value_name = "URL", conflicts_with_all = ["local", "faults"], help_heading = "A grid of your own, or PostgreSQL")]
+    /// postgresql://USER@HOST:PORT/DATABASE, once per gateway. Tables named torture_* are overwritten
+    #[arg(long, value_name = "URL", conflicts_with_all = ["local", "faults"], help_heading = "An existing grid, or PostgreSQL")]
     gateway: Vec<Config>,
-    /// A fault, as two lines for sh. Both get the same seeded number in $VICTIM
+    /// A custom fault: shell commands that inject and heal it. Both get the same seeded number in $VICTIM
     #[arg(long, num_args = 3, value_names = ["NAME", "STRIKE", "HEAL"], requires = "gateway", conflicts_with_all = ["local", "faults"],
-        help_heading = "A grid of your own, or PostgreSQL")]
+        help_heading = "An existing grid, or PostgreSQL")]
     fault: Vec<String>,
 }
 

@@ -70,25 +70,25 @@ impl Session {
         let (name, run, already) = (plain::text(&began.database).into_owned(), began.run, began.already);
         let look = format!("quorate-admin dbBackup {name}");
         if already {
-            note("This is under way already, with the options that it was begun with");
+            note("This job is already running, and keeps its original options");
         }
         if transfer.nowait {
-            self.print(&began, || format!("The grid goes on with it; see how far it is: {look}\n"))?;
+            self.print(&began, || format!("The job continues in the background. Check its progress: {look}\n"))?;
             return Ok(Exit::Done);
         }
         let ended = self.await_jobs(began, |job| job.run == run && is_under_way(job), transfer).await?;
         let ended = pb::DbBackupReply { run, already, ..ended };
         let Some(job) = ended.jobs.iter().find(|job| job.run == run) else {
-            return Err(refused("Another job has taken its place", format!("See how that is: {look}")));
+            return Err(refused("The job was replaced by another one", format!("Check that job: {look}")));
         };
         let hint = if job.work == "restore" {
-            format!("See what can be done: quorate-admin dbStatus {name}")
+            format!("See the next steps: quorate-admin dbStatus {name}")
         } else {
             String::new()
         };
         let good = match (job.state.as_str(), &job.last_good) {
-            ("failed", _) => return Err(refused(format!("It has failed: {}", job.message), hint)),
-            ("cancelled", _) | (_, None) => return Err(refused("It was cancelled", hint)),
+            ("failed", _) => return Err(refused(format!("The job failed: {}", job.message), hint)),
+            ("cancelled", _) | (_, None) => return Err(refused("The job was cancelled", hint)),
             (_, Some(good)) => good,
         };
         let epoch = format!("epoch {} of {}", good.epoch, self.zone.event(good.current_ms));
@@ -98,7 +98,7 @@ impl Session {
             "verify" => format!("The backup of {epoch} can be restored\n"),
             work => {
                 let more = if work == "continuous" {
-                    format!("It goes on until: {look} -to LOCATION -cancel\n")
+                    format!("Continuous backup runs until you cancel it: {look} -to LOCATION -cancel\n")
                 } else {
                     String::new()
                 };
@@ -121,7 +121,7 @@ impl Session {
         let request = pb::DbBackupRequest { database: now.database.clone(), ..Default::default() };
         let look = async |mut client: pb::AdminClient<_>| client.db_backup(request.clone()).await;
         let hint = format!(
-            "The grid goes on with it; see how far it is: quorate-admin dbBackup {}",
+            "The job continues in the background. Check its progress: quorate-admin dbBackup {}",
             plain::text(&now.database)
         );
         let mut watch = Watch::paced(transfer.wait.unwrap_or(0));
@@ -184,7 +184,7 @@ fn jobs(reply: &pb::DbBackupReply, zone: Zone) -> String {
 fn stored(reply: &pb::DbBackupReply, zone: Zone) -> String {
     const SHOWN: usize = 10;
     if reply.stored.is_empty() {
-        return format!("There is no backup of database {} there\n", reply.database);
+        return format!("There is no backup of database {} at that location\n", reply.database);
     }
     let row = |backup: &pb::StoredBackup| {
         let kind = if backup.full { "full" } else { "incremental" };
@@ -211,7 +211,7 @@ pub(super) fn epochs(reply: &pb::DbEpochsReply, zone: Zone) -> String {
     let shown = |epoch: pb::Epoch| format!("{} of {}", epoch.number, zone.event(epoch.time_ms));
     let range = match (reply.oldest, reply.newest) {
         (Some(oldest), Some(newest)) => {
-            format!("Newest epoch: {}\nOldest that can be read: {}", shown(newest), shown(oldest))
+            format!("Newest epoch: {}\nOldest readable epoch: {}", shown(newest), shown(oldest))
         }
         _ => "No epoch can be read".to_owned(),
     };

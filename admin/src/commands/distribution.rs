@@ -49,7 +49,7 @@ impl Session {
         }
         let reply = self.confirmed(ask, args.manner).await?;
         if args.apply && reply.goal == 0 && reply.messages.is_empty() {
-            self.print(&reply, || "The distribution map is as wanted already\n".to_owned())?;
+            self.print(&reply, || "The distribution map already matches the request\n".to_owned())?;
             return Ok(Exit::Done);
         }
         if args.apply || args.cancel || args.manner.wait.is_some() {
@@ -85,7 +85,7 @@ impl Session {
             let plan = if reply.plan.is_empty() {
                 String::new()
             } else {
-                format!("Would be done:\n  {}\n", reply.plan.join("\n  "))
+                format!("Planned steps:\n  {}\n", reply.plan.join("\n  "))
             };
             format!("{lost}{plan}Nothing was changed\n")
         })?;
@@ -104,10 +104,10 @@ impl Session {
         // Not with the answer: it has to be seen also by who reads that as JSON, or not at all.
         loss(lost, self.zone).lines().for_each(|line| note(&plain::text(line)));
         if !manner.yes {
-            note(&format!("This cannot be undone. To go on, type the name of the database ({name}):"));
+            note(&format!("This cannot be undone. To continue, type the name of the database ({name}):"));
             let typed = std::io::stdin().lock().lines().next().and_then(Result::ok).unwrap_or_default();
             if typed.trim() != reply.database {
-                let hint = "Type the name of the database when you are asked, or give -yes".to_owned();
+                let hint = "Type the name of the database at the prompt, or pass -yes".to_owned();
                 return Err(refused("Not confirmed; nothing was changed", hint));
             }
         }
@@ -115,7 +115,7 @@ impl Session {
         match reply.loss {
             None => Ok(reply),
             Some(_) => Err(refused(
-                "Other replica sets are concerned by now; nothing was changed",
+                "The affected replica sets have changed since you confirmed; nothing was changed",
                 "Repeat the command".to_owned(),
             )),
         }
@@ -125,7 +125,7 @@ impl Session {
     async fn see_through(&self, began: pb::DbDistributeReply, manner: Manner, cancels: bool) -> Result<Exit, Failure> {
         let name = plain::text(&began.database).into_owned();
         if manner.nowait {
-            let look = format!("Distribution started; see how far it is: quorate-admin dbDistribute {name} -list\n");
+            let look = format!("Distribution started. Check its progress: quorate-admin dbDistribute {name} -list\n");
             self.print(&began, || lines(&began.messages) + if began.goal == 0 { "" } else { &look })?;
             return Ok(Exit::Done);
         }
@@ -152,7 +152,9 @@ impl Session {
         let request = pb::DbDistributeRequest { database: now.database.clone(), ..Default::default() };
         let name = plain::text(&request.database);
         let look = async |mut client: pb::AdminClient<_>| client.db_distribute(request.clone()).await;
-        let hint = format!("The grid goes on with it; see how far it is: quorate-admin dbDistribute {name} -list");
+        let hint = format!(
+            "The distribution continues in the background. Check its progress: quorate-admin dbDistribute {name} -list"
+        );
         let (goal, mut watch) = (now.goal, Watch::paced(seconds));
         while now.goal != 0 && now.version < goal {
             watch.pause(&progress(&now), &hint, note_progress).await?;
@@ -164,8 +166,10 @@ impl Session {
                 // It has a number if it is about the database, which may have been destroyed.
                 Err(Failure::Refused(refusal)) if refusal.number != 0 => return Err(Failure::Refused(refusal)),
                 Err(_) if watch.is_out_of_patience() => {
-                    let hint =
-                        format!("It goes on when management is back. Then: quorate-admin dbDistribute {name} -resync");
+                    let hint = format!(
+                        "The distribution continues when management is available again. Then run: quorate-admin \
+                         dbDistribute {name} -resync"
+                    );
                     return Err(refused(LOST_SIGHT, hint));
                 }
                 Err(_) => "management does not answer".clone_into(&mut now.state),
@@ -218,10 +222,10 @@ fn list(reply: &pb::DbDistributeReply) -> String {
         screen += &format!("Pending: {sets} replica sets\n");
     }
     if reply.goal != 0 {
-        screen += &format!("On the way to version {}, {}\n", reply.goal, progress(reply));
+        screen += &format!("Changing to version {}, {}\n", reply.goal, progress(reply));
     }
     if reply.bandwidth != 0 {
-        screen += &format!("Rows move at {} MiB/s at most\n", reply.bandwidth);
+        screen += &format!("Row movement is limited to {} MiB/s\n", reply.bandwidth);
     }
     screen
 }
@@ -245,15 +249,17 @@ fn loss(loss: &pb::Loss, zone: Zone) -> String {
             ("", _) => "  All its rows will be lost.\n".to_owned(),
             (survivor, 0) => format!("  The copy on {survivor} survives, and has never been written to.\n"),
             (survivor, complete) => format!(
-                "  The copy on {survivor} survives. It is complete up to {}; of later transactions it may have all, a part or nothing.\n",
+                "  The copy on {survivor} survives. It is complete up to {}; later transactions may be complete, \
+                 partial or missing.\n",
                 zone.event(complete)
             ),
         };
-        screen.extend(set.gaps.iter().map(|gap| format!("  However old they are, it lacks {gap}.\n")));
+        screen.extend(set.gaps.iter().map(|gap| format!("  It also lacks {gap}, regardless of their age.\n")));
     }
     if loss.goes_back {
-        screen += "All replica sets go back to the newest epoch that the copies which run have in common; all later commits are lost.\n  \
-            That may be an earlier one than the last. If there is none they are revived as they are, with transactions in part.\n";
+        screen += "All replica sets are rolled back to the newest epoch that all running copies have; all later \
+             commits are lost.\n  That epoch may be older than the last one. If there is none, the sets are revived as \
+             they are, and transactions may be partial.\n";
     }
     if !loss.tables.is_empty() {
         let row = |lost: &pb::TableRows| {
@@ -265,14 +271,15 @@ fn loss(loss: &pb::Loss, zone: Zone) -> String {
             vec![lost.table.clone(), rows, lost.referenced_by.join(", ")]
         };
         let rows: Vec<_> = loss.tables.iter().map(row).collect();
-        screen += &table::render(&[text("Table"), number("Rows lost"), text("Referred to by")], &rows);
+        screen += &table::render(&[text("Table"), number("Rows lost"), text("Referenced by")], &rows);
     }
     if !loss.tables_message.is_empty() {
         screen += &format!("The rows could not be counted: {}\n", loss.tables_message);
     }
     if !loss.silent.is_empty() {
         screen += &format!(
-            "Make sure that the machine of each of these is off: {}.\n  If it is only cut off, it may still answer clients, and all that they commit there is lost too.\n",
+            "Make sure that the machines of these instances are off: {}.\n  A machine that is only disconnected may \
+             still serve clients, and their commits there are lost too.\n",
             loss.silent.join(", ")
         );
     }

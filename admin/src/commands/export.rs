@@ -41,7 +41,7 @@ impl Session {
             quorate_export::import(&client, &args.from, &args.tables.named).await.map_err(|error| match &error {
                 // Only the commit's own error does not name a file.
                 Error::Database(lost) if lost.code().is_none_or(|code| code.code() == "40003") => {
-                    failed(&error, "All rows were added or none: look at the tables before you repeat it")
+                    failed(&error, "Either all rows were imported or none: check the tables before you retry")
                 }
                 _ => failed(&error, "No row was added"),
             })?;
@@ -60,8 +60,8 @@ impl Session {
             };
             let listed =
                 table::render(&[text("Table"), number("Rows"), text("File")], &Vec::from_iter(files.iter().map(row)));
-            let done = epoch
-                .map_or("has the rows of these files".to_owned(), |epoch| format!("is exported as of epoch {epoch}"));
+            let done =
+                epoch.map_or("has imported these files".to_owned(), |epoch| format!("is exported as of epoch {epoch}"));
             format!("Database {} {done}\n\n{listed}", plain::text(&tables.database))
         })?;
         Ok(Exit::Done)
@@ -88,8 +88,8 @@ impl Session {
                 instances.filter(|instance| instance.up && instance.data).map(|instance| instance.sql_address).collect()
             }
         };
-        let hint = "Name an address at which SQL clients reach the database from here: -gateway HOST:PORT";
-        let mut failure = refused("No instance with data is up", hint.to_owned());
+        let hint = "Specify a SQL address that is reachable from this machine: -gateway HOST:PORT";
+        let mut failure = refused("No data instance is up", hint.to_owned());
         for address in addresses {
             let mut config = crate::pass::session_of(&self.user);
             config.dbname(&tables.database);
@@ -112,7 +112,7 @@ impl Session {
                     failure = failed(&error.into(), "")
                 }
                 Err(error) => {
-                    let hint = "In a secured grid this needs a role: --user, with its password in PGPASSWORD";
+                    let hint = "A secured grid requires a role: pass --user, and set PGPASSWORD";
                     failure = failed(&Error::Invalid(format!("{address}: {}", Error::from(error))), hint);
                 }
             }

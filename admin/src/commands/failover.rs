@@ -19,8 +19,8 @@ fn silences(silent: &[pb::Silence]) -> String {
 fn log(reply: &pb::FailoverLogReply, zone: Zone) -> String {
     let open = reply.failovers.iter().filter(|failover| failover.new_leader.is_empty()).count();
     let verdict = match (reply.failovers.len(), open) {
-        (0, _) => "Failovers: none is recorded\n".to_owned(),
-        (_, 0) => "Failovers: each has ended with a new leader\n".to_owned(),
+        (0, _) => "Failovers: none recorded\n".to_owned(),
+        (_, 0) => "Failovers: all completed with a new leader\n".to_owned(),
         _ => format!("Failovers: {open} without a new leader yet\n  Next: quorate-admin dbStatus\n"),
     };
     let columns = [
@@ -81,7 +81,8 @@ impl Session {
             }
             let state = format!("{} leads {} of {} replica sets", reply.instance, led.len(), reply.elements.len());
             let hint = format!(
-                "Leaders hand over once it can take it, and their large transactions have ended: quorate-admin dbStatus {} -details",
+                "Leadership moves once the instance is ready and large transactions have finished: quorate-admin \
+                 dbStatus {} -details",
                 reply.database
             );
             watch.pause(&state, &hint, |_| {}).await?;
@@ -96,7 +97,7 @@ impl Session {
         self.print(&reply, || match rows.len() {
             0 => format!("Configuration: correct on {} instances\n{}", reply.checked, silences(&reply.silent)),
             _ => {
-                let table = table::render(&[text("Instance"), text("Key"), text("What is wrong")], &rows);
+                let table = table::render(&[text("Instance"), text("Key"), text("Problem")], &rows);
                 format!("Configuration: the following keys are incorrect\n{}\n{table}", silences(&reply.silent))
             }
         })?;
@@ -105,9 +106,9 @@ impl Session {
         }
         Err(Failure::Refused(Refused {
             number: INCORRECT,
-            text: "The configuration may keep an instance from starting again, or the grid from failing over"
+            text: "This configuration may prevent an instance from restarting, or the grid from failing over"
                 .to_owned(),
-            hint: "Correct the files on their hosts, and repeat the command; all keys are in: quorate start --help"
+            hint: "Correct the files on their hosts and repeat the command. For all keys, see: quorate start --help"
                 .to_owned(),
         }))
     }

@@ -19,7 +19,7 @@ impl Session {
         let before = reply.instance.clone().unwrap_or_default();
         let name = format!("{}.{}", before.host, before.name);
         self.began(&reply, wait, || {
-            format!("Instance {name} {}\n", if before.up { "stop started" } else { "is down already" })
+            format!("Instance {name} {}\n", if before.up { "stop started" } else { "is already down" })
         })?;
         let Some(seconds) = wait.wait.filter(|_| before.up) else { return Ok(Exit::Done) };
         // The operator may know no other instance than the one that stops.
@@ -34,8 +34,10 @@ impl Session {
                 Ok(_) | Err(Failure::Unreachable { .. }) => break,
                 Err(failure) => return Err(failure),
             }
-            let hint = format!("It stops after its drain_timeout, or at once with: quorate-admin instanceStop {name}");
-            watch.pause(&format!("instance {name} still runs"), &hint, |_| {}).await?;
+            let hint = format!(
+                "The instance stops after its drain_timeout. To stop it immediately: quorate-admin instanceStop {name}"
+            );
+            watch.pause(&format!("instance {name} is still running"), &hint, |_| {}).await?;
         }
         if !self.json {
             show(&format!("Instance {name} is stopped\n"))?;

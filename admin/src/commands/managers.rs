@@ -39,7 +39,8 @@ impl Session {
         let reply = grid.call(Kind::Change, LIMIT, send).await.map_err(|mut failure| {
             if let (None, Failure::Unreachable { advice: advice @ None, .. }) = (named, &mut failure) {
                 *advice = Some(
-                    "The command is about the instance at the first address of --at, so no other was asked".to_owned(),
+                    "This command applies to the instance at the first address of --at, so no other address was tried"
+                        .to_owned(),
                 );
             }
             failure
@@ -48,15 +49,15 @@ impl Session {
         if !reply.done {
             return Err(Failure::TimedOut {
                 seconds: began.elapsed().as_secs(),
-                state: format!("the change of {instance} is recorded and goes on"),
-                hint: "See where it stands: quorate-admin mgmtExamine".to_owned(),
+                state: format!("the change of {instance} is recorded and still in progress"),
+                hint: "Check its progress: quorate-admin mgmtExamine".to_owned(),
             });
         }
         reply.warnings.iter().for_each(|warning| note(&format!("Warning: {warning}")));
         self.print(&reply, || match change {
             Change::Switch => format!("{} is now the active management instance\n", named.map_or("This", |_| instance)),
             Change::Start => "Standby management instance started\n".to_owned(),
-            Change::Stop if reply.already => format!("{instance} is no management instance\n"),
+            Change::Stop if reply.already => format!("{instance} is not a management instance\n"),
             Change::Stop => "Standby management instance stopped\n".to_owned(),
             Change::Era { .. } => "This management instance is now the active\n".to_owned(),
         })?;

@@ -70,7 +70,7 @@ impl Shown {
 }
 
 fn not_understood(error: serde_json::Error) -> Failure {
-    Failure::Other(format!("the model is not understood, since the grid runs another version: {error}"))
+    Failure::Other(format!("cannot read the model, because the grid runs a different version: {error}"))
 }
 
 fn installation(which: &InstallationArgs, location: &str) -> Option<pb::Installation> {
@@ -82,8 +82,8 @@ fn read(file: &Path) -> Result<String, Failure> {
     let read = || std::io::read_to_string(std::io::Read::take(std::fs::File::open(file)?, FILE_BYTES_MAX + 1));
     match read() {
         Ok(text) if text.len() as u64 <= FILE_BYTES_MAX => Ok(text.trim_start_matches('\u{feff}').to_owned()),
-        Ok(_) => Err(Failure::Other(format!("{} has more than 1 MiB, and so is no model", file.display()))),
-        Err(error) => Err(Failure::Other(format!("read {}: {error}", file.display()))),
+        Ok(_) => Err(Failure::Other(format!("{} is larger than 1 MiB, too large for a model file", file.display()))),
+        Err(error) => Err(Failure::Other(format!("cannot read {}: {error}", file.display()))),
     }
 }
 
@@ -234,7 +234,8 @@ impl Session {
             None => self.print_verbatim(&shown.model, || shown.json())?,
             Some(file) => {
                 let (version, path) = (shown.reply.version, file.display().to_string());
-                std::fs::write(file, shown.json()).map_err(|error| Failure::Other(format!("write {path}: {error}")))?;
+                std::fs::write(file, shown.json())
+                    .map_err(|error| Failure::Other(format!("cannot write {path}: {error}")))?;
                 self.print(&json!({ "version": version, "file": path }), || {
                     format!("Model version {version} exported to {path}\n")
                 })?;

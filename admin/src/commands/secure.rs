@@ -18,7 +18,7 @@ fn password_in(path: &Path) -> Result<String, Failure> {
     let failed = |why: &dyn std::fmt::Display| Failure::Other(format!("{}: {why}", path.display()));
     let text = std::fs::read_to_string(path).map_err(|error| failed(&error))?;
     let line = text.trim_start_matches('\u{feff}').lines().next().filter(|line| !line.is_empty());
-    line.map(str::to_owned).ok_or_else(|| failed(&"its first line has to be the password"))
+    line.map(str::to_owned).ok_or_else(|| failed(&"the first line must contain the password"))
 }
 
 impl Session {
@@ -28,7 +28,7 @@ impl Session {
         };
         // Twice is as once.
         let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
-        self.print(&reply, || format!("Key {key} is refused from now on\n"))?;
+        self.print(&reply, || format!("Key {key} is revoked\n"))?;
         Ok(Exit::Done)
     }
 
@@ -43,10 +43,11 @@ impl Session {
         let shown = given.is_none().then_some(drawn);
         self.print(&json!({ "superuser": superuser, "password": shown, "already": reply.already }), || {
             let state =
-                if reply.already { "had to prove their roles before" } else { "have to prove their roles from now on" };
+                if reply.already { "already required authentication" } else { "require authentication from now on" };
             let password =
-                shown.as_ref().map_or("of the file".to_owned(), |shown| format!("{shown}\nIt is not shown again."));
-            let open = "Warning: this command needed no certificate, so whoever reaches that port can give it too: see peer_tls\n";
+                shown.as_ref().map_or("from the file".to_owned(), |shown| format!("{shown}\nIt is not shown again."));
+            let open = "Warning: this command needed no certificate, so anyone who can reach the peer port can run it \
+                 too; see peer_tls\n";
             let open = if self.grid.pass().is_none() { open } else { "" };
             format!("Sessions {state}.\nSuperuser {} has the password {password}\n{open}", plain::text(superuser))
         })?;

@@ -49,8 +49,8 @@ impl Session {
     pub(super) async fn instance_exec(&self, args: &ExecArgs) -> Result<Exit, Failure> {
         if matches!(self.grid.pass(), Some(Pass::Password(..))) {
             return Err(refused(
-                "Supervisors know no passwords".to_owned(),
-                "Use the certificate of an operator: --certificates DIRECTORY",
+                "Supervisors do not accept passwords".to_owned(),
+                "Use an operator certificate: --certificates DIRECTORY",
             ));
         }
         let known = self.known_instances(args).await?;
@@ -58,7 +58,7 @@ impl Session {
         if let Some(name) = names().find(|name| !known.iter().any(|(instance, _)| is_named(instance, name))) {
             return Err(refused(
                 format!("Instance {} does not exist", plain::text(name)),
-                "See which do: quorate-admin gridDisplay",
+                "List the instances: quorate-admin gridDisplay",
             ));
         }
         let chosen = known.into_iter().filter(|(instance, is_up)| {
@@ -73,7 +73,7 @@ impl Session {
         let (is_rolling, has_failed) = (args.action == "restart" && args.parallel.is_none(), Cell::new(false));
         let execute = async |(instance, _): (KnownInstance, bool)| {
             let done = match is_rolling && has_failed.get() {
-                true => Err("not restarted, since one before it has failed".to_owned()),
+                true => Err("not restarted, because an earlier restart failed".to_owned()),
                 false => self.execute(&instance, args).await,
             };
             let reply = done.unwrap_or_else(|message| ExecReply { code: 1, message, status: None });
@@ -110,9 +110,9 @@ impl Session {
                 Err(status) => Err(self.unwelcome(address).await.unwrap_or_else(|| said(&status))),
             }
         };
-        let known = asked
-            .await
-            .map_err(|why| refused(plain::text(&why).into(), "It is the supervisor_listen of a host's instances"))?;
+        let known = asked.await.map_err(|why| {
+            refused(plain::text(&why).into(), "Pass the supervisor_listen address of one of the hosts")
+        })?;
         Ok(known.into_inner().instances.into_iter().map(|instance| (instance, true)).collect())
     }
 
@@ -129,7 +129,9 @@ impl Session {
 
     async fn execute(&self, instance: &KnownInstance, args: &ExecArgs) -> Result<ExecReply, String> {
         if instance.supervisor.is_empty() {
-            return Err("no supervisor of it is known: give it a supervisor_listen, and run it by quorate supervise; at feature level 1, name that with -supervisor".to_owned());
+            return Err("it has no known supervisor: set supervisor_listen and run it under quorate supervise; at \
+                 feature level 1, also pass -supervisor"
+                .to_owned());
         }
         let request = ExecRequest { instance: instance.name.clone(), action: args.action.clone(), force: args.force };
         // The supervisor bounds the time, and is watched for signs of life.

@@ -21,7 +21,7 @@ impl Session {
             if has_steps && are_done == how.wait.is_some() { steps(&reply, are_done) } else { String::new() }
         };
         self.began(&reply, WaitArgs { wait: how.wait, nowait: false }, || match (how.dry_run, how.apply) {
-            (true, _) => format!("Nothing was changed\n{}", plan("Would be done", &reply)),
+            (true, _) => format!("Nothing was changed\n{}", plan("Planned steps", &reply)),
             (false, true) => format!("{written}modelApply started\n{}{}", steps(false), plan("To be done", &reply)),
             (false, false) if reply.draft.is_empty() => format!("{written}The model has nothing to apply\n"),
             (false, false) => written + &draft(&reply),
@@ -46,7 +46,7 @@ impl Session {
     ) -> Result<Exit, Failure> {
         let Some(seconds) = limit else { return Ok(Exit::Done) };
         let look = async |mut client: pb::AdminClient<_>| client.grid_balance(pb::GridBalanceRequest::default()).await;
-        let hint = "The grid goes on with it; see how far it is: quorate-admin gridBalance";
+        let hint = "The change continues in the background. Check its progress: quorate-admin gridBalance";
         let (mut now, mut watch) = (began.clone(), Watch::paced(seconds));
         while !is_complete(&now) {
             watch.pause(&now.state, hint, note_progress).await?;
@@ -69,15 +69,15 @@ impl Session {
         };
         if let Some(wish) = began.instances.iter().find(undone) {
             return Err(Failure::Other(format!(
-                "The change of instance {} was cancelled meanwhile",
+                "The change of instance {} was cancelled by another command",
                 plain::text(&wish.name)
             )));
         }
         if now.k != began.k {
-            return Err(Failure::Other(format!("Another k was wanted meanwhile: it is {}", now.k)));
+            return Err(Failure::Other(format!("Another command has changed k to {}", now.k)));
         }
         if !now.done {
-            note(&format!("  the work will be spread further later: {}", plain::text(&now.state)));
+            note(&format!("  rebalancing will continue later: {}", plain::text(&now.state)));
         }
         if !self.json {
             show(&self.style.dress(&format!("{command} complete\n")))?;
@@ -108,10 +108,10 @@ fn draft(reply: &pb::TopologyReply) -> String {
 fn balance(reply: &pb::TopologyReply) -> String {
     let mut screen = format!("Moves: {}\n", reply.state);
     if reply.paused && reply.done {
-        screen += "They are paused until: quorate-admin gridBalance -start\n";
+        screen += "Moves are paused. To resume: quorate-admin gridBalance -start\n";
     }
     if reply.bandwidth > 0 {
-        screen += &format!("They take at most {} MiB/s\n", reply.bandwidth);
+        screen += &format!("Moves are limited to {} MiB/s\n", reply.bandwidth);
     }
     let row = |load: &pb::InstanceLoad| {
         vec![load.name.clone(), load.status.clone(), load.elements.to_string(), load.leaders.to_string()]

@@ -11,17 +11,14 @@ fn nothing_works_before_the_grid_is_made() {
     for line in ["dbStatus", "dbCreate database1", "dbLoad database1", "gridDisplay"] {
         let ended = grid.run(line);
         assert_eq!(ended.code, 1);
-        assert_eq!(ended.err, "Error 1: No grid exists yet\n  Make it: quorate-admin gridCreate NAME -k 3\n");
+        assert_eq!(ended.err, "Error 1: No grid exists yet\n  Create one: quorate-admin gridCreate NAME -k 3\n");
     }
 }
 
 #[test]
 fn grid_is_made_once() {
     let grid = Grid::waiting();
-    assert_eq!(
-        grid.run("gridCreate grid1 -k 4").err.lines().next(),
-        Some("Error 4: k cannot be 4: it is 1, 2, 3 or 5")
-    );
+    assert_eq!(grid.run("gridCreate grid1 -k 4").err.lines().next(), Some("Error 4: k must be 1, 2, 3 or 5, not 4"));
     let made = grid.run("GRIDCREATE grid1 -k 3");
     assert_eq!((made.code, made.err.as_str()), (0, ""));
     assert_eq!(
@@ -51,7 +48,7 @@ fn more_copies_than_instances_are_told_before_the_first_database() {
     assert_eq!(made.code, 0);
     let next = "Next: start 2 more instances with roles = [\"data\"] and \
                 management_peers = [\"10.0.0.1:7510\", \"10.0.0.2:7510\", \"10.0.0.3:7510\"], \
-                for each row has a copy on another one; then quorate-admin dbCreate NAME --replica-sets 5";
+                because each copy of a row needs its own instance; then quorate-admin dbCreate NAME --replica-sets 5";
     assert_eq!(made.out.lines().last(), Some(next));
 }
 
@@ -67,12 +64,12 @@ fn refusals_have_numbers_and_advice() {
         assert_eq!(
             message(line),
             "Error 2: Database database1 does not exist\n  \
-             Upper and lower case count in names of databases; they are listed by: quorate-admin dbList\n"
+             Database names are case-sensitive. List them: quorate-admin dbList\n"
         );
     }
     assert_eq!(
         message("dbCreate database1 -replica-sets 0"),
-        "Error 7: Database database1 cannot be placed: the number of replica sets is from 1 to 1024, not 0\n"
+        "Error 7: Database database1 cannot be placed: the number of replica sets must be from 1 to 1024, not 0\n"
     );
     assert_eq!(grid.run("dbCreate database1").code, 0);
     assert!(message("dbCreate database1").starts_with("Error 6: Database database1 exists already\n"));
@@ -168,12 +165,12 @@ fn waiting_ends_with_its_time() {
     let ended = grid.run("dbCreate database1 -wait 1");
     assert_eq!(ended.code, 4, "{ended:?}");
     assert!(ended.err.contains("Error : Timed out after 1 s: 0 of 3 elements loaded (3 uncreated)\n"), "{ended:?}");
-    assert!(ended.err.ends_with("see how far it is: quorate-admin dbStatus database1 -all\n"), "{ended:?}");
+    assert!(ended.err.ends_with("Check its progress: quorate-admin dbStatus database1 -all\n"), "{ended:?}");
     grid.group.all_report(Status::Loaded);
     grid.group.lose(3);
     let ended = grid.run("dbOpen database1 -wait 1");
     assert_eq!(ended.code, 4, "{ended:?}");
-    assert!(ended.err.contains("\n  Next: start instance host3.instance1 (on host3: quorate start --config FILE)\n  The grid goes on with it; "), "{ended:?}");
+    assert!(ended.err.contains("\n  Next: start instance host3.instance1 (on host3: quorate start --config FILE)\n  The change continues in the background. "), "{ended:?}");
 }
 
 #[test]
@@ -194,7 +191,7 @@ fn a_database_goes_down_step_by_step() {
     assert_eq!(
         refused("dbUnload database1"),
         "Error 25: Database database1 has 3 sessions\n  \
-         Wait until they end, or end them: quorate-admin dbDisconnect database1 -immediate -wait\n"
+         Wait for the sessions to end, or terminate them: quorate-admin dbDisconnect database1 -immediate -wait\n"
     );
     *lock(&grid.group.script) = vec![Status::Unloaded, Status::Unloading, Status::Loaded];
     let unloaded = grid.run("dbUnload database1 -force -wait 20");
@@ -209,16 +206,14 @@ fn a_database_goes_down_step_by_step() {
 #[test]
 fn a_disconnect_is_followed_until_every_instance_has_acted() {
     let grid = Grid::open();
-    assert!(
-        grid.run("dbDisconnectStatus database1").out.ends_with("\n\nNobody has asked to disconnect its sessions\n")
-    );
+    assert!(grid.run("dbDisconnectStatus database1").out.ends_with("\n\nNo disconnect has been requested\n"));
     let usage = grid.run("dbDisconnect database1");
     assert_eq!(usage.code, 2, "a mode has to be chosen: {usage:?}");
     let started = grid.run("dbDisconnect database1 -transactional");
     assert_eq!((started.code, started.out.as_str()), (0, "Database database1 disconnect started\n"));
     let timed_out = grid.run("dbDisconnect database1 -immediate -wait 1");
     assert_eq!(timed_out.code, 4, "{timed_out:?}");
-    let waiting = "Timed out after 1 s: not yet reported done by host1.instance1, host2.instance1, host3.instance1\n";
+    let waiting = "Timed out after 1 s: still waiting for host1.instance1, host2.instance1, host3.instance1\n";
     assert!(timed_out.err.contains(waiting), "{timed_out:?}");
     assert!(timed_out.err.contains("quorate-admin dbDisconnectStatus database1; "), "{timed_out:?}");
     let wish = lock(&grid.group.model).databases[&1].disconnect.as_ref().expect("it was asked for").number;

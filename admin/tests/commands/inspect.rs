@@ -27,8 +27,8 @@ RS Index Elem Host  Instance  Hash             Message
     assert_eq!(
         differs.err,
         "Error : replicas differ in replica set 2; not every replica could be compared in replica set 3\n  \
-         Keep the data directories of all instances, and report it: this must not happen\n  \
-         The table says why a replica has no hash; compare again when its instance is back\n"
+         This is a bug. Keep the data directories of all instances, and report it\n  \
+         The table shows why a replica returned no hash; run dbVerify again when its instance is back\n"
     );
     let json: serde_json::Value = serde_json::from_str(&grid.run("dbVerify database1 --json").out).expect("JSON");
     assert_eq!(json["identical"], false);
@@ -45,7 +45,11 @@ fn an_index_that_contradicts_its_table_is_named() {
     lock(&grid.group.indexes)[0].missing = 2;
     let wrong = grid.run("dbVerify database1");
     assert_eq!(wrong.code, 1);
-    assert!(wrong.err.contains(r#"index "i" contradicts table "t" (entries missing: 2, surplus: 0)"#), "{}", wrong.err);
+    assert!(
+        wrong.err.contains(r#"index "i" does not match table "t" (entries missing: 2, surplus: 0)"#),
+        "{}",
+        wrong.err
+    );
 }
 
 #[test]
@@ -84,14 +88,17 @@ host2.instance1 did not answer: no answer within 2 s
     let ended = grid.run("xactRollback database1 1.4.17.5");
     assert_eq!(
         (ended.code, ended.out.as_str()),
-        (0, "The session of transaction 1.4.17.5 has ended; what was not being committed already is rolled back\n")
+        (
+            0,
+            "The session of transaction 1.4.17.5 was terminated; the transaction is rolled back unless it was already committing\n"
+        )
     );
     assert_eq!(grid.run("xactRollback database1 700").code, 0, "an error names the transaction by this number");
     for absent in ["1.4.17.6", "1.3.17.5", "9.1.1.1", "1", "900", "1.2.3.x"] {
         let ended = grid.run(&format!("xactRollback database1 {absent}"));
         let text = format!(
             "Error 27: Database database1 has no open transaction {absent}\n  \
-             Those that are open are shown by: quorate-admin xactList database1\n"
+             List the open transactions: quorate-admin xactList database1\n"
         );
         assert_eq!((ended.code, ended.err), (1, text));
     }
@@ -208,7 +215,7 @@ RS DS Elem Host  Instance  Up Status   Can load Message
         grid.group.lose(instance);
     }
     let short = grid.run("dbStatus database1 -loadReadiness").out;
-    assert!(short.contains("Replica set 1 cannot be loaded: 1 of 3 elements can, 2 must\n"), "{short}");
+    assert!(short.contains("Replica set 1 cannot be loaded: 1 of 3 elements are loadable, 2 are needed\n"), "{short}");
     assert!(short.contains("    2    2 host2 instance1 N  down     N        connection refused\n"), "{short}");
     // There is nothing in memory to be compared.
     assert_eq!(

@@ -103,8 +103,8 @@ fn a_port_for_sql_is_named_with_the_one_beside_it() {
         let ended = run(&format!("--at {at} {line}"));
         let text = format!(
             "Error : No instance of the grid answers\n  \
-             {at}: this port is for SQL; operators have another one (peer_address), by default {beside}\n  \
-             Ask there: quorate-admin --at {beside} …\n"
+             {at}: this port is for SQL; quorate-admin needs the peer_address, by default {beside}\n  \
+             Use that address: quorate-admin --at {beside} …\n"
         );
         assert_eq!((ended.code, ended.err), (3, text), "nothing was taken there");
         assert_eq!(run(&format!("--at {at},{} {line}", grid.at)).code, 0, "the next one is asked");
@@ -157,7 +157,7 @@ fn a_change_that_may_have_been_taken_is_sent_to_nobody_else() {
         let _ = if first == [0] { point_to_sql(&mut stream).await } else { take_request(&mut stream).await };
     });
     let ended = run(&format!("--at {at},{} dbClose database1", grid.at));
-    let text = format!("Error : The connection to {at} broke; whether the command was taken is unknown: ");
+    let text = format!("Error : The connection to {at} broke; the outcome of the command is unknown: ");
     assert!(ended.code == 1 && ended.err.starts_with(&text), "{ended:?}");
     assert_eq!(grid.run("dbOpen database1").err, "Error 12: Database database1 is already open\n");
     assert_eq!(run(&format!("--at {at},{} dbStatus", grid.at)).code, 0, "a question is asked again");
@@ -222,5 +222,5 @@ fn what_is_about_the_instance_that_is_asked_goes_to_no_other() {
     let grid = Grid::made();
     let closed = std::net::TcpListener::bind("127.0.0.1:0").and_then(|port| port.local_addr()).expect("a port");
     let ended = run(&format!("--at {closed},{} mgmtActiveStart -force", grid.at));
-    assert!(ended.code == 3 && ended.err.contains("no other was asked"), "{ended:?}");
+    assert!(ended.code == 3 && ended.err.contains("no other address was tried"), "{ended:?}");
 }

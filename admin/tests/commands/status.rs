@@ -93,7 +93,7 @@ fn every_choice_of_sections_begins_with_the_verdict() {
     for section in ["-element", "-replicaset", "-dataspacegroup", "-all", "-details", "-connections", "-loadReadiness"]
     {
         let out = grid.run(&format!("dbStatus database1 {section}")).out;
-        let verdict = "Database database1: no leader is known of replica set 2\n  Next: start instance host2.instance1 (on host2: quorate start --config FILE)\n\n";
+        let verdict = "Database database1: no leader is known for replica set 2\n  Next: start instance host2.instance1 (on host2: quorate start --config FILE)\n\n";
         assert!(out.starts_with(verdict), "{section}: {out}");
     }
 }
@@ -138,7 +138,7 @@ fn a_dead_instance_shows_as_down_before_anything_is_agreed() {
     let out = grid.run("dbStatus database1").out;
     assert!(
         out.starts_with(
-            "Database database1: no leader is known of replica set 2\n  Next: start instance host2.instance1 (on host2: quorate start --config FILE)\n"
+            "Database database1: no leader is known for replica set 2\n  Next: start instance host2.instance1 (on host2: quorate start --config FILE)\n"
         ),
         "{out}"
     );
@@ -166,7 +166,7 @@ fn without_a_majority_the_last_state_is_marked_stale() {
     assert!(
         ended.out.starts_with(
             "STALE: no majority of the management instances answers: host2 and host3 do not answer\n  \
-             What follows is the last that was recorded, of Thu Feb 22 07:37:25 PST 2018; only `down` is as this instance sees it now\n"
+             This is the last recorded state, from Thu Feb 22 07:37:25 PST 2018; only the status `down` is current, as seen by this instance\n"
         ),
         "{ended:?}"
     );
@@ -174,17 +174,19 @@ fn without_a_majority_the_last_state_is_marked_stale() {
     let refused = grid.run("dbLoad database1");
     assert_eq!(refused.code, 3, "{refused:?}");
     assert!(
-        refused.err.starts_with("Error : The grid's management cannot decide at the moment; nothing was changed\n"),
+        refused.err.starts_with("Error : The grid's management is unavailable at the moment; nothing was changed\n"),
         "{refused:?}"
     );
     assert!(refused.err.contains("no majority of the management instances answers: host2 and host3"), "{refused:?}");
     // Nothing is said twice.
     *lock(&grid.group.trouble) = Some(PortError::NoMajority(String::new()));
     assert!(
-        grid.run("dbList").out.starts_with("STALE: no majority of the management instances answers\n  What follows")
+        grid.run("dbList")
+            .out
+            .starts_with("STALE: no majority of the management instances answers\n  This is the last recorded state")
     );
     let list = grid.run("xactList database1");
-    assert!(list.err.ends_with(": no majority of the management instances answers\n  Start instances that are down, and repeat the command; SQL needs a majority of each replica set, and no management. If they are lost: quorate-admin mgmtExamine\n"), "{list:?}");
+    assert!(list.err.ends_with(": no majority of the management instances answers\n  Start the instances that are down, and repeat the command. SQL needs only a majority of each replica set, not management. If they are permanently lost: quorate-admin mgmtExamine\n"), "{list:?}");
 }
 
 #[test]

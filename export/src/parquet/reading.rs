@@ -146,7 +146,7 @@ fn next<T: DataType>(
         _ => text(values.next()?),
     };
     let unfit =
-        || Error::Invalid(format!("column {:?} has a value that is not of its type, or too large", column.name()));
+        || Error::Invalid(format!("column {:?} has a value that is too large or invalid for its type", column.name()));
     (0..rows).map(|row| text_of(row).ok_or_else(unfit)).collect()
 }
 
@@ -176,9 +176,8 @@ pub(crate) fn read(path: &Path, table: &Table) -> Result<(Vec<String>, Reading),
     let file = SerializedFileReader::new(File::open(path)?)?;
     let (schema, mut columns) = (file.metadata().file_metadata().schema_descr_ptr(), Vec::new());
     for (place, column) in schema.columns().iter().enumerate() {
-        let why = || {
-            format!("column {:?} is nested, or of a type that is not read; write it as text", column.path().parts()[0])
-        };
+        let why =
+            || format!("column {:?} is nested or has an unsupported type; write it as text", column.path().parts()[0]);
         // pandas writes the numbers of its rows, too.
         if !column.name().starts_with("__index_level_") {
             columns.push((
@@ -200,7 +199,7 @@ pub(crate) fn read(path: &Path, table: &Table) -> Result<(Vec<String>, Reading),
                 let (batch, mut lines) = (batch.collect::<Result<Vec<_>, _>>()?, String::new());
                 let rows = batch.first().map_or(0, Vec::len);
                 if batch.iter().any(|values| values.len() != rows) {
-                    return Err(Error::Invalid("its columns differ in length: it is damaged".to_owned()));
+                    return Err(Error::Invalid("the file is damaged: its columns differ in length".to_owned()));
                 }
                 for (row, place) in (0..rows).flat_map(|row| (0..batch.len()).map(move |place| (row, place))) {
                     lines.push_str(&batch[place][row]);

@@ -82,8 +82,11 @@ struct Gathered {
 
 impl Gathered {
     fn each<T>(&mut self, convert: impl Fn(Vec<u8>) -> Option<T>) -> Result<Vec<T>, ParquetError> {
-        let unfit =
-            || ParquetError::General("it has a value that Parquet has no place for, such as NaN; CSV has".into());
+        let unfit = || {
+            ParquetError::General(
+                "it has a value that Parquet cannot represent, such as NaN; export to CSV instead".into(),
+            )
+        };
         self.values.drain(..).map(|value| convert(value).ok_or_else(unfit)).collect()
     }
 

@@ -84,7 +84,7 @@ fn a_grid_is_refused_as_a_whole() {
     wrong.data_space_group = Some(4);
     assert_eq!(
         text(&mut Model::default(), create(3, vec![spec(1), wrong])),
-        "Instance host2.instance1 cannot join: data_space_group is from 1 to k = 3, not 4"
+        "Instance host2.instance1 cannot join: data_space_group must be from 1 to k = 3, not 4"
     );
     assert_eq!(refused(&mut grid(1, 1), create(1, vec![spec(1)])), Refused::GridExists("grid1".to_owned()));
 }

@@ -68,9 +68,9 @@ fn what_is_too_old_or_has_failed_is_warned_of_until_it_is_forgotten() {
     }
     let warnings = |model: &Model, hours: Millis| model.databases[&1].backups.warnings(THEN + hours * HOUR);
     assert!(warnings(&model, 44).is_empty());
-    assert_eq!(warnings(&model, 46), ["there has been no good backup at /daily for 26 h"]);
+    assert_eq!(warnings(&model, 46), ["there has been no successful backup at /daily for 26 h"]);
     change(&mut model, "demo", Change::Start(wish("/daily", Work::Continuous))).unwrap();
-    assert_eq!(warnings(&model, 21), ["there has been no good backup at /daily for 60 min"]);
+    assert_eq!(warnings(&model, 21), ["there has been no successful backup at /daily for 60 min"]);
     finish(&mut model, "demo", Err("the key is gone"));
     assert_eq!(warnings(&model, 21), ["the last backup to /daily has failed: the key is gone"]);
     change(&mut model, "demo", Change::Steer { location: Some("/daily".into()), order: Order::Cancel }).unwrap();

@@ -12,7 +12,7 @@ use crate::model::{DatabaseNumber, ElementNumber, ID_BITS, Millis, Model, Replic
 
 fn next_generation(set: SetId) -> Result<SetId, Objection> {
     let why =
-        || Objection::NoPlace("the replica set was founded anew too often; evict it without a replacement".into());
+        || Objection::NoPlace("the replica set has been rebuilt too many times; evict it without a replacement".into());
     set.checked_add(1 << ID_BITS).ok_or_else(why)
 }
 
@@ -46,7 +46,7 @@ impl Model {
                 }
                 None if places.iter().all(Option::is_none) => None,
                 None => {
-                    let why = "either all copies of an evicted replica set have a replacement, or none";
+                    let why = "specify a replacement for every copy of an evicted replica set, or for none";
                     return Err(Objection::NoPlace(why.to_owned()).into());
                 }
             };
@@ -75,7 +75,7 @@ impl Model {
             revived.push(id);
         }
         self.recover(number);
-        Ok(format!("replica set {} is founded anew from a surviving copy", self.numbers(number, &revived)))
+        Ok(format!("replica set {} is rebuilt from a surviving copy", self.numbers(number, &revived)))
     }
 
     /// Founds the sets of these copies anew from them, as they were at an epoch if there is one.

@@ -18,9 +18,10 @@ impl Model {
         let before = database.holders();
         let replace: BTreeMap<_, _> = marks.remove.iter().filter_map(|(old, new)| Some((*old, (*new)?))).collect();
         if !replace.is_empty() && !marks.only.is_empty() {
-            return Err(
-                Objection::NoPlace("-remove with -replaceWith moves all elements, and takes no -only".into()).into()
-            );
+            return Err(Objection::NoPlace(
+                "-remove with -replaceWith moves all elements, and cannot be combined with -only".into(),
+            )
+            .into());
         }
         let going = marks.remove.keys().copied().filter(|old| !replace.contains_key(old)).collect();
         let removed = self.sets_on(database, &going, &marks.only)?;
@@ -105,7 +106,7 @@ impl Model {
         let instance = self.instances.get(&number).ok_or(Refused::NoInstanceNumber(number))?;
         let why = match instance {
             Instance { up: false, .. } => "is down",
-            _ if !instance.spec.data => "holds no data",
+            _ if !instance.spec.data => "is not a data instance",
             _ if self.is_leaving(number) => "is being deleted",
             _ => return Ok(instance),
         };
@@ -160,7 +161,8 @@ impl Model {
         if chosen.len() < k {
             let names: Vec<String> = hosts.iter().map(|host| host.full_name()).collect();
             return Err(Objection::NoPlace(format!(
-                "a replica set needs {k} running data instances on different hosts and in different data space groups, and there are {}",
+                "a replica set needs {k} running data instances on different hosts and in different data space groups; \
+                 available: {}",
                 if names.is_empty() { "none".to_owned() } else { format!("only {}", names.join(", ")) }
             )));
         }
@@ -202,7 +204,7 @@ impl Model {
 
 pub(super) fn check_count(sets: u32) -> Result<(), Objection> {
     if sets == 0 || sets > SETS_MAX {
-        return Err(Objection::NoPlace(format!("the number of replica sets is from 1 to {SETS_MAX}, not {sets}")));
+        return Err(Objection::NoPlace(format!("the number of replica sets must be from 1 to {SETS_MAX}, not {sets}")));
     }
     Ok(())
 }

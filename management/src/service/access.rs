@@ -29,7 +29,7 @@ impl<P: Port> AdminService<P> {
     ) -> Result<Response<pb::GridSecureReply>, GrpcStatus> {
         let pb::GridSecureRequest { superuser, verifier } = request.get_ref();
         if !verifier.starts_with("SCRAM-SHA-256$") || verifier.len() > 255 {
-            return Err(GrpcStatus::invalid_argument("verifier is one of SCRAM-SHA-256, not a password"));
+            return Err(GrpcStatus::invalid_argument("verifier must be a SCRAM-SHA-256 verifier, not a password"));
         }
         let here = || async {
             let already = self.port.read().await?.roles.seed.is_some();
@@ -49,7 +49,8 @@ impl<P: Port> AdminService<P> {
         let key = request.get_ref().key.to_ascii_lowercase();
         if key.len() != FINGERPRINT_DIGITS || !key.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             let text = format!(
-                "A key has {FINGERPRINT_DIGITS} hexadecimal digits: quorate cert show and the audit log name it"
+                "A key fingerprint has {FINGERPRINT_DIGITS} hexadecimal digits; find it with quorate cert show or in \
+                 the audit log"
             );
             return Err(quorate_proto::Refused { number: 0, text, hint: String::new() }
                 .into_status(tonic::Code::InvalidArgument));

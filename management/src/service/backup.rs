@@ -39,7 +39,9 @@ fn unusable(why: String) -> Refused {
 fn place(location: &str, database: &str, key_file: Option<&String>) -> Result<Place, Refused> {
     crate::apply::check_name("Database", database)?;
     if [location].into_iter().chain(key_file.map(String::as_str)).any(|text| text.len() > LOCATION_BYTES_MAX) {
-        return Err(unusable(format!("a location, or the name of a key file, has at most {LOCATION_BYTES_MAX} bytes")));
+        return Err(unusable(format!(
+            "a location or key file path must not be longer than {LOCATION_BYTES_MAX} bytes"
+        )));
     }
     Ok(Place { location: spelt(location).to_owned(), database: database.to_owned(), key_file: key_file.cloned() })
 }
@@ -90,7 +92,7 @@ impl<P: Port> AdminService<P> {
             "incremental" => Work::Incremental,
             "continuous" => Work::Continuous,
             "verify" => Work::Verify(self.choose(&place, asked.epoch, None).await?.0),
-            other => return Err(PortError::Failed(format!("dbBackup knows no action {other:?}"))),
+            other => return Err(PortError::Failed(format!("unknown dbBackup action {other:?}"))),
         };
         if work.writes() {
             self.port.probe(&place).await.map_err(unusable)?;
@@ -150,12 +152,12 @@ impl<P: Port> AdminService<P> {
         };
         if let Some(epoch) = epoch.filter(|_| stored.iter().filter(|backup| fits(backup)).count() > 1) {
             return Err(unusable(format!(
-                "several databases of this name have had an epoch {epoch}; choose the backup by its time"
+                "backups of several databases with this name have an epoch {epoch}; choose the backup with -time"
             )));
         }
         let Some(chosen) = stored.into_iter().rfind(fits) else {
             let which =
-                epoch.map(|epoch| format!(" of epoch {epoch}")).or(time.map(|_| " from before that time".to_owned()));
+                epoch.map(|epoch| format!(" for epoch {epoch}")).or(time.map(|_| " from before that time".to_owned()));
             return Err(Objection::NoBackup(place.database.clone(), which.unwrap_or_default()).into());
         };
         let lineage = self.port.lineage(place, &chosen.name).await.map_err(unusable)?;

@@ -35,7 +35,7 @@ impl<P: Port> pb::Admin for AdminService<P> {
         let model = self.all_up(made).await;
         let shown =
             status::grid_display(&model, &self.port.live()).map_err(|refused| refusal(PortError::Refused(refused)))?;
-        info!(grid = shown.name, uuid = shown.uuid, "grid made");
+        info!(grid = shown.name, uuid = shown.uuid, "grid created");
         Ok(Response::new(pb::GridCreateReply {
             name: shown.name,
             uuid: shown.uuid,
@@ -214,7 +214,9 @@ impl<P: Port> pb::Admin for AdminService<P> {
             Some("repeatableRead") => Some(crate::model::Isolation::RepeatableRead),
             Some("readCommitted") => Some(crate::model::Isolation::ReadCommitted),
             Some(_) => {
-                return Err(GrpcStatus::invalid_argument("isolation is serializable, repeatableRead or readCommitted"));
+                return Err(GrpcStatus::invalid_argument(
+                    "isolation must be serializable, repeatableRead or readCommitted",
+                ));
             }
         };
         let command = |at_ms| match &instance {

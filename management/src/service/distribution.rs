@@ -48,7 +48,7 @@ impl<P: Port> AdminService<P> {
                 Vec::from_iter(has_moved.then(|| "Elements that have moved already stay where they are".to_owned()))
             }
             "" | "apply" | "dry-run" => return self.mark(wish).await,
-            other => return Err(PortError::Failed(format!("dbDistribute knows no action {other:?}"))),
+            other => return Err(PortError::Failed(format!("unknown dbDistribute action {other:?}"))),
         };
         Ok(pb::DbDistributeReply { messages, ..self.shown(&*self.port.read().await?, name)? })
     }
@@ -242,13 +242,13 @@ pub(super) fn plan(before: &Model, after: &Model, name: &str) -> Result<Vec<Stri
     };
     let mut steps = Vec::new();
     if old.distribution.goal.as_ref().is_some_and(|goal| goal.slots != old.map.slots) {
-        steps.push("take back the distribution that is under way".to_owned());
+        steps.push("roll back the distribution in progress".to_owned());
     }
     for (set, number) in new.sets.iter().zip(1..) {
         if old.number_of(set.id).is_none() {
-            steps.push(format!("found replica set {number} on {}", hosts(after, set).join(", ")));
+            steps.push(format!("create replica set {number} on {}", hosts(after, set).join(", ")));
         } else if !goal.slots.contains(&set.id) {
-            steps.push(format!("empty replica set {number}, and take it out"));
+            steps.push(format!("empty and remove replica set {number}"));
         }
     }
     let moved = new.map.slots.iter().zip(&goal.slots).filter(|(from, to)| from != to).count();

@@ -106,8 +106,8 @@ impl<P: Port> Guarded<P> {
         };
         if !is_allowed {
             audit("denied");
-            let text = format!("This command is not for {}", caller.name);
-            let hint = "Use the certificate of an operator: quorate-admin --certificates DIRECTORY".to_owned();
+            let text = format!("This command is not permitted for {}", caller.name);
+            let hint = "Use an operator certificate: quorate-admin --certificates DIRECTORY".to_owned();
             return Err(proto::Refused { number: NOT_PERMITTED, text, hint }.into_status(Code::PermissionDenied));
         }
         // Before it is done: its caller may hang up, and the instance may end.

@@ -74,7 +74,7 @@ impl<P: Port> AdminService<P> {
     ) -> Result<(), String> {
         let working: Vec<SetId> =
             database.sets.iter().filter(|set| model.is_available(set)).map(|set| set.id).collect();
-        let holder = working.iter().find(|set| slots_of(database, **set) > 0).ok_or("no replica set works")?;
+        let holder = working.iter().find(|set| slots_of(database, **set) > 0).ok_or("no replica set is available")?;
         // The recorded map is behind while a distribution is under way, or being taken back.
         let owners = self.port.owners(database, *holder).await?;
         let owned = |set: SetId| owners.iter().map(|owner| u32::from(*owner == set)).sum::<u32>();
@@ -89,7 +89,8 @@ impl<P: Port> AdminService<P> {
             - weights.keys().map(|set| owned(*set)).sum::<u32>();
         if unseen > 0 {
             let samples = working.iter().filter(|set| owned(**set) > 0);
-            let sample = samples.min_by_key(|set| !evicted.contains(set)).ok_or("no replica set with rows works")?;
+            let sample =
+                samples.min_by_key(|set| !evicted.contains(set)).ok_or("no replica set with rows is available")?;
             *weights.entry(*sample).or_default() += f64::from(unseen) / f64::from(owned(*sample));
         }
         let counted = try_join_all(weights.keys().map(|set| self.port.census(database, *set))).await?;
@@ -156,7 +157,7 @@ impl<P: Port> AdminService<P> {
         let is_lost = |set: &&ReplicaSet| model.has_lost_majority(set);
         let has_copy = |set| model.copies(set).any(|copy| model.instances[&copy.instance].up && copy.created);
         if let Some((_, number)) = database.sets.iter().zip(1..).find(|(set, _)| is_lost(set) && !has_copy(set)) {
-            return Err(Refused::from(Objection::NoSurvivor(name.clone(), number, "none runs".to_owned())).into());
+            return Err(Refused::from(Objection::NoSurvivor(name.clone(), number, "none is running".to_owned())).into());
         }
         let lost = Vec::from_iter(database.sets.iter().filter(is_lost).map(|set| set.id));
         if !is_confirmed(database, &lost, confirmed) {
@@ -169,7 +170,8 @@ impl<P: Port> AdminService<P> {
             let model = self.port.read().await?;
             let durability = &model.existing(name)?.durability;
             if durability.phase != Phase::GoingBack {
-                let epoch = durability.went_back.as_ref().map(|epoch| format!("go back to epoch {}", epoch.number));
+                let epoch =
+                    durability.went_back.as_ref().map(|epoch| format!("are rolled back to epoch {}", epoch.number));
                 let done = epoch.unwrap_or("are revived as they are: they have no epoch in common".to_owned());
                 return Ok(pb::DbDistributeReply {
                     messages: vec![format!("All replica sets {done}")],
@@ -178,7 +180,9 @@ impl<P: Port> AdminService<P> {
             }
             tokio::time::sleep(LOOK).await;
         }
-        Err(PortError::Unknown("the copies have not all said what they have yet; it goes on by itself".to_owned()))
+        Err(PortError::Unknown(
+            "not all copies have reported their state yet; the recovery continues automatically".to_owned(),
+        ))
     }
 
     /// What all copies of a database have that are in memory and answer.
@@ -208,17 +212,20 @@ fn survivor(
     // One that runs may be the best, and is not passed over because it is slow.
     let runs = |copy: &&crate::model::Element| model.instances[&copy.instance].up && !copy.status.is_failed();
     if let Some(slow) = model.copies(set).filter(runs).find(|copy| !remains.contains_key(&copy.number)) {
-        return Err(refuse(format!("the one on {} has not said what it has; repeat the command", name(slow.number))));
+        return Err(refuse(format!(
+            "the copy on {} has not reported its state; repeat the command",
+            name(slow.number)
+        )));
     }
     let copies = model.copies(set).filter_map(|copy| remains.get(&copy.number)).filter(|copy| copy.last.1 > 0);
-    let best =
-        copies.max_by_key(|copy| copy.last).ok_or_else(|| refuse("none that has anything is in memory".into()))?;
+    let best = copies.max_by_key(|copy| copy.last).ok_or_else(|| refuse("no copy with data is loaded".into()))?;
     let others =
         remains.values().filter(|other| model.elements.get(&other.element).is_some_and(|other| other.set != set.id));
     let forgotten = others.map(|other| other.forgotten_ms).max();
     if !force && best.undecided_ms.is_some() && best.undecided_ms <= forgotten {
         return Err(refuse(format!(
-            "the one on {} is further behind than outcome_retention, and would take back its half of committed transactions; -force takes it all the same",
+            "the copy on {} lags by more than outcome_retention, and would roll back its part of committed \
+             transactions; use -force to accept that",
             name(best.element)
         )));
     }
@@ -261,7 +268,7 @@ mod tests {
         };
         let copy = |element, last| Remains { element, last, undecided_ms: Some(50), ..Remains::default() };
         assert_eq!(choose(&[copy(1, (3, 900)), copy(2, (4, 800))], false), Ok(2));
-        assert!(choose(&[copy(1, (3, 900))], false).unwrap_err().contains("host2.instance1 has not said"));
+        assert!(choose(&[copy(1, (3, 900))], false).unwrap_err().contains("host2.instance1 has not reported"));
         let behind = |forgotten_ms| {
             [copy(1, (3, 9)), copy(2, (3, 8)), Remains { element: 6, forgotten_ms, ..Remains::default() }]
         };

@@ -24,7 +24,8 @@ pub(super) fn refusal(error: PortError) -> GrpcStatus {
                 Code::Unavailable,
                 plain(
                     &text,
-                    "Start instances that are down, and repeat the command; SQL needs a majority of each replica set, and no management. If they are lost: quorate-admin mgmtExamine",
+                    "Start the instances that are down, and repeat the command. SQL needs only a majority of each \
+                     replica set, not management. If they are permanently lost: quorate-admin mgmtExamine",
                 ),
             )
         }
@@ -32,7 +33,7 @@ pub(super) fn refusal(error: PortError) -> GrpcStatus {
             Code::Aborted,
             plain(
                 &format!("the outcome is unknown: {why}"),
-                "See whether it was done, before repeating it: quorate-admin dbStatus -all",
+                "Check whether the command took effect before repeating it: quorate-admin dbStatus -all",
             ),
         ),
         PortError::Failed(why) => (Code::Internal, plain(&why, "")),

@@ -18,8 +18,8 @@ fn unfitness(model: &Model, live: &LiveView, instance: &Instance, element: &Elem
     let reasons = [
         (!instance.up, "it is down".to_owned()),
         (model.is_leaving(instance.number), "it is leaving the grid".to_owned()),
-        (instance.is_short_of_room, "its disk is down to the reserve".to_owned()),
-        (live.hanging_disks.contains(&instance.number), "its disk hangs".to_owned()),
+        (instance.is_short_of_room, "its disk is nearly full (down to disk_reserve)".to_owned()),
+        (live.hanging_disks.contains(&instance.number), "its disk is not responding".to_owned()),
         (!element.status.is_loaded(), format!("its element {} is {}", element.number, element.status.word())),
         (model.is_moving(element), format!("its element {} is being moved away", element.number)),
     ];
@@ -79,8 +79,11 @@ mod tests {
         };
         assert_eq!(why(&|_, _| {}), "");
         assert_eq!(why(&|model, _| testing::instance_down(model, 2)), "it is down");
-        assert_eq!(why(&|model, _| drop(model.instance_room(2, true, 0))), "its disk is down to the reserve");
-        assert_eq!(why(&|_, live| live.hanging_disks = [2].into()), "its disk hangs");
+        assert_eq!(
+            why(&|model, _| drop(model.instance_room(2, true, 0))),
+            "its disk is nearly full (down to disk_reserve)"
+        );
+        assert_eq!(why(&|_, live| live.hanging_disks = [2].into()), "its disk is not responding");
         assert_eq!(why(&|model, _| testing::report(model, 2, &[(5, Status::Loading, "")])), "its element 5 is loading");
     }
 }

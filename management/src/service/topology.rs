@@ -105,7 +105,7 @@ impl<P: Port> AdminService<P> {
 /// With a thousand sets it takes seconds, which a thread that serves clients does not have.
 async fn foresee(model: Model) -> Result<Plan, PortError> {
     let plan = tokio::task::spawn_blocking(move || planner::foresee(&model)).await;
-    Ok(plan.map_err(|error| PortError::Failed(format!("work out the plan: {error}")))??)
+    Ok(plan.map_err(|error| PortError::Failed(format!("cannot compute the plan: {error}")))??)
 }
 
 fn has_room(
@@ -118,7 +118,7 @@ fn has_room(
         plan.copies.iter().filter(|(_, to)| *to == instance).filter_map(|(element, _)| sizes.get(element)).sum();
     if needed > room {
         return Err(Refused::Impossible(format!(
-            "{name} would get {} MiB, and its disk has room for {}",
+            "{name} would receive {} MiB, but its disk has only {} MiB available",
             needed.div_ceil(1 << 20),
             room >> 20
         )));
@@ -155,7 +155,7 @@ fn edit_instances(editor: &mut Editor<'_>, wish: &pb::ModelChangeRequest) -> Res
             return match &drafted.map(|(_, spec)| spec.clone()).collect::<Vec<_>>()[..] {
                 [spec] if wish.create.is_none() => editor.dismiss(&spec.host, &spec.name),
                 _ if has_departed(&name) => {
-                    editor.written.push(format!("Instance {name} is deleted already"));
+                    editor.written.push(format!("Instance {name} is already deleted"));
                     Ok(())
                 }
                 _ => Err(Refused::NoInstance(name)),
@@ -189,14 +189,15 @@ fn edit_instances(editor: &mut Editor<'_>, wish: &pb::ModelChangeRequest) -> Res
         // Also what keeps a repeated command from replacing the successor.
         if old.is_some_and(|old| old.up && old.full_name() == name) {
             return Err(Refused::Impossible(format!(
-                "{name} is up, so its successor needs another name (-host, -instance)"
+                "{name} is up, so its replacement needs a different name (-host, -instance)"
             )));
         }
         if old.is_some_and(|old| old.full_name() == name && old.incarnation == 0)
             && model.topology.wanted.expected.contains_key(&name)
         {
             return Err(Refused::Impossible(format!(
-                "{name} is the new instance already, and has not reported yet; if its directory is lost, use instanceDelete"
+                "{name} is already the replacement, and has not reported yet; if its directory is lost, use \
+                 instanceDelete"
             )));
         }
         editor.place(&mut spec, newcomer);
@@ -240,8 +241,8 @@ fn progress(model: &Model, live: &LiveView) -> pb::TopologyReply {
         done: next == Next::Done,
         applied: planner::is_applied(model),
         state: match next {
-            Next::Done => "nothing is under way".to_owned(),
-            Next::Do(_) => "the next step begins".to_owned(),
+            Next::Done => "nothing is in progress".to_owned(),
+            Next::Do(_) => "starting the next step".to_owned(),
             Next::Wait(why) => why + &note.map(|note| format!(" ({note})")).unwrap_or_default(),
         },
         instances: known.chain(expected).collect(),
@@ -303,7 +304,7 @@ mod tests {
         let sizes = answering.map(|element| (element.number, 40 << 20)).collect();
         assert_eq!(has_room(&plan, &sizes, (1, "a"), 0), Ok(()));
         assert_eq!(has_room(&plan, &sizes, (4, "d"), 120 << 20), Ok(()));
-        let refused = Refused::Impossible("d would get 120 MiB, and its disk has room for 119".into());
+        let refused = Refused::Impossible("d would receive 120 MiB, but its disk has only 119 MiB available".into());
         assert_eq!(has_room(&plan, &sizes, (4, "d"), 119 << 20), Err(refused));
     }
 
@@ -312,7 +313,7 @@ mod tests {
         let plan = Plan { copies: vec![(1, 4), (2, 4), (2, 5)], ..Plan::default() };
         let sizes = [(1, 60 << 20), (2, 50 << 20)].into();
         assert_eq!(has_room(&plan, &sizes, (5, "e"), 100 << 20), Ok(()));
-        let refused = Refused::Impossible("d would get 110 MiB, and its disk has room for 100".into());
+        let refused = Refused::Impossible("d would receive 110 MiB, but its disk has only 100 MiB available".into());
         assert_eq!(has_room(&plan, &sizes, (4, "d"), 100 << 20), Err(refused));
     }
 }

@@ -131,7 +131,7 @@ fn verdicts_say_what_to_do() {
     assert_eq!(
         verdict(&model),
         "all data is available; some elements are not open yet → \
-         repair what element 1 says, then: quorate-admin dbOpen demo"
+         fix the error that element 1 reports, then: quorate-admin dbOpen demo"
     );
     all_report(&mut model, Status::Opened);
     instance_down(&mut model, 4);
@@ -142,7 +142,7 @@ fn verdicts_say_what_to_do() {
     instance_down(&mut model, 5);
     assert_eq!(
         verdict(&model),
-        "without a majority of their elements, and so unavailable: replica set 2 → \
+        "partly unavailable: no majority of elements in replica set 2 → \
          start instance host4.instance1 (on host4: quorate start --config FILE) | start instance host5.instance1 (on host5: quorate start --config FILE)"
     );
 }
@@ -238,7 +238,7 @@ fn lost_files_are_no_work_for_the_operator_while_a_majority_is_loaded() {
     let status = seen(&model);
     assert_eq!(
         status.verdict,
-        "all data is available; 1 of 9 elements is not loaded; a new element takes the place of element 5 by itself"
+        "all data is available; 1 of 9 elements is not loaded; element 5 will be replaced automatically"
     );
     assert!(status.next_steps.is_empty(), "{:?}", status.next_steps);
     replace(&mut model, 5);
@@ -282,7 +282,7 @@ fn what_does_not_answer_is_down_at_once() {
     // Where its process is still there it cannot simply be started.
     view.unreachable.insert(2, Unreachable { reason: SILENT.to_owned(), since_ms: THEN + 700 });
     let status = database_status(&model, "demo", &view).expect("it exists");
-    let advice = "instance host2.instance1 does not answer: if its process hangs, end it and start it again (on host2: quorate start --config FILE)";
+    let advice = "instance host2.instance1 does not answer: if its process hangs, kill and restart it (on host2: quorate start --config FILE)";
     assert_eq!(status.next_steps, [advice]);
 }
 
@@ -333,6 +333,9 @@ fn a_database_is_not_healthy_while_a_disk_hangs() {
     let live = LiveView { hanging_disks: [2].into(), ..LiveView::default() };
     let status = database_status(&a1_open(), "demo", &live).unwrap();
     assert_eq!(status.health, "DatabaseImpeded");
-    assert_eq!(status.verdict, "the disk of instance host2.instance1 hangs: its elements take no changes");
-    assert_eq!(status.next_steps, ["repair the disk of instance host2.instance1, or end its process"]);
+    assert_eq!(
+        status.verdict,
+        "the disk of instance host2.instance1 is not responding: its elements cannot accept writes"
+    );
+    assert_eq!(status.next_steps, ["repair the disk of instance host2.instance1, or kill its process"]);
 }

@@ -43,7 +43,7 @@ impl View<'_> {
             }
             Target::Loaded | Target::Open if self.database.durability.phase == Phase::GoingBack => (
                 "DatabaseRestarting",
-                "going back to its last epoch, once most copies have said what they have".to_owned(),
+                "rolling back to its last epoch, once a majority of copies have reported their state".to_owned(),
             ),
             Target::Loaded | Target::Open => match self.trouble(seen, sets) {
                 Some((health, text)) if self.database.target == Target::Loaded && health == "DatabaseImpeded" => {
@@ -58,7 +58,8 @@ impl View<'_> {
                 {
                     (
                         "DatabaseImpeded",
-                        "all copies are there; elements outside the map are being filled or removed".to_owned(),
+                        "all copies are available; elements outside the distribution map are being filled or removed"
+                            .to_owned(),
                     )
                 }
                 None if self.database.target == Target::Open && self.settled(seen) => ("Normal", "healthy".to_owned()),
@@ -74,7 +75,7 @@ impl View<'_> {
         };
         if self.database.durability.phase == Phase::ReadOnly && self.database.target >= Target::Loaded {
             let health = if health == "Normal" { "DatabaseImpeded" } else { health };
-            return Verdict { health, text: format!("read-only until an epoch can be made; {text}"), next_steps };
+            return Verdict { health, text: format!("read-only until an epoch can be created; {text}"), next_steps };
         }
         Verdict { health, text: text + &self.of_pairs(seen), next_steps }
     }
@@ -83,8 +84,8 @@ impl View<'_> {
     fn of_restore(&self) -> (String, Vec<String>) {
         let name = &self.database.name;
         let again = vec![
-            "repeat the command dbRestore, which goes on from where it is".to_owned(),
-            format!("or give it up: quorate-admin dbUnload {name} -wait, then quorate-admin dbDestroy {name}"),
+            "repeat the dbRestore command, which resumes where it stopped".to_owned(),
+            format!("or abandon the restore: quorate-admin dbUnload {name} -wait, then quorate-admin dbDestroy {name}"),
         ];
         match self.database.backups.incomplete().map(|job| &job.state) {
             Some(State::Failed(why)) => (format!("its restore has failed: {why}"), again),
@@ -92,7 +93,7 @@ impl View<'_> {
             Some(State::Paused) => {
                 ("its restore is paused".to_owned(), vec![format!("quorate-admin dbBackup {name} -resume")])
             }
-            _ => ("being restored".to_owned(), vec![format!("see how far it is: quorate-admin dbBackup {name}")]),
+            _ => ("being restored".to_owned(), vec![format!("check the progress: quorate-admin dbBackup {name}")]),
         }
     }
 
@@ -107,7 +108,7 @@ impl View<'_> {
             let ([last], [away]) = (&loaded[..], &away[..]) else { continue };
             let name = self.model.instances[&last.element.instance].full_name();
             let note = if self.waits(witness) {
-                format!("has a copy on {name}, which needs the other one or the witness")
+                format!("has a copy on {name}, which needs the other copy or the witness for a majority")
             } else if self.live.outrun.contains(&away.element.number) {
                 format!("no longer tolerates the loss of {name}")
             } else {
@@ -134,7 +135,7 @@ impl View<'_> {
                 "being created".to_owned()
             } else if lost < sets.len() {
                 let lost = numbers(&mut sets.iter().filter(|set| !set.available));
-                format!("without a majority of their elements, and so unavailable: replica set {lost}")
+                format!("partly unavailable: no majority of elements in replica set {lost}")
             } else if undisturbed && under_way {
                 "being loaded".to_owned()
             } else {
@@ -148,27 +149,29 @@ impl View<'_> {
             return Some((health, text));
         }
         if self.database.distribution.goal.as_ref().is_some_and(|goal| goal.purpose == Purpose::GoBack) {
-            return Some(("DatabaseRestarting", "it has gone back to an epoch, and is being checked".to_owned()));
+            return Some(("DatabaseRestarting", "rolled back to an epoch, and being checked".to_owned()));
         }
         if self.database.distribution.is_recovering() {
             return Some((
                 "DatabasePartial",
-                "recovering from the loss of a replica set, whose slots are not served yet".to_owned(),
+                "recovering from the loss of a replica set, whose slots are not available yet".to_owned(),
             ));
         }
         if let Some(instance) = self.hanging_disks(seen).next() {
             return Some((
                 "DatabaseImpeded",
-                format!("the disk of instance {instance} hangs: its elements take no changes"),
+                format!("the disk of instance {instance} is not responding: its elements cannot accept writes"),
             ));
         }
         if let Some(instance) = self.full_disks().first() {
-            let text = format!("the disk of instance {instance} is nearly full: its replica sets take only deletions");
+            let text = format!(
+                "the disk of instance {instance} is nearly full: its replica sets accept only reads and deletes"
+            );
             return Some(("DatabaseImpeded", text));
         }
         if sets.iter().any(|set| set.leader == 0) {
             let without = numbers(&mut sets.iter().filter(|set| set.leader == 0));
-            return Some(("DatabaseImpeded", format!("no leader is known of replica set {without}")));
+            return Some(("DatabaseImpeded", format!("no leader is known for replica set {without}")));
         }
         let mapped = seen.iter().filter(|seen| seen.set != 0).count();
         let idle = seen.iter().filter(|seen| seen.set != 0 && !seen.status.is_loaded()).count();
@@ -180,7 +183,7 @@ impl View<'_> {
         let rebuilt: String = seen
             .iter()
             .filter(|seen| seen.set != 0 && has_lost_files(seen))
-            .map(|seen| format!("; a new element takes the place of element {} by itself", seen.element.number))
+            .map(|seen| format!("; element {} will be replaced automatically", seen.element.number))
             .collect();
         Some(("DatabaseImpeded", format!("{data}{idle} of {mapped} elements {verb} not loaded{rebuilt}")))
     }
@@ -235,7 +238,7 @@ impl View<'_> {
             } else {
                 return None;
             };
-        Some(format!("if what is missing is lost for good: quorate-admin {command}"))
+        Some(format!("if the missing copies are permanently lost: quorate-admin {command}"))
     }
 
     /// Instances with elements of the database whose disks hang.
@@ -268,18 +271,19 @@ impl View<'_> {
         let name = &self.database.name;
         let mut steps: Vec<String> = self
             .hanging_disks(seen)
-            .map(|instance| format!("repair the disk of instance {instance}, or end its process"))
+            .map(|instance| format!("repair the disk of instance {instance}, or kill its process"))
             .collect();
         steps.extend(self.full_disks().iter().map(|instance| {
             format!(
-                "make room on the disk of instance {instance}: enlarge it, remove other files, or drop or delete rows"
+                "free disk space on instance {instance}: enlarge the disk, remove other files, or drop tables or \
+                 delete rows"
             )
         }));
         for seen in seen {
             let number = seen.element.number;
             let instance =
                 self.model.instances.get(&seen.element.instance).map(Instance::full_name).unwrap_or_default();
-            let repair = |command: String| format!("repair what element {number} says, then: {command}");
+            let repair = |command: String| format!("fix the error that element {number} reports, then: {command}");
             if self.model.is_leaving(seen.element.instance)
                 && sets.iter().all(|set| set.available)
                 && !self.is_up(seen.element.instance)
@@ -300,8 +304,9 @@ impl View<'_> {
                         continue;
                     }
                     format!(
-                        "load a majority of replica set {}, and a new element takes the place of element {number}; if that cannot be, \
-                         restore its files and remove the note DAMAGED among them, then: quorate-admin dbLoad {name}",
+                        "load a majority of replica set {}, so that element {number} is replaced automatically; if \
+                         that is impossible, restore its files and remove the marker file DAMAGED, then: quorate-admin \
+                         dbLoad {name}",
                         seen.set
                     )
                 }
@@ -318,7 +323,10 @@ impl View<'_> {
                         && !self.database.distribution.is_recovering()
                         && self.short_of_copies().is_none() =>
                 {
-                    format!("to free the disk of evicted elements: quorate-admin dbDestroy {name} -instance {instance}")
+                    format!(
+                        "to free the disk space of evicted elements: quorate-admin dbDestroy {name} -instance \
+                         {instance}"
+                    )
                 }
                 _ => continue,
             };
@@ -331,21 +339,24 @@ impl View<'_> {
             && self.model.has_to_go_back(self.database)
         {
             steps.push(format!(
-                "a power cut has taken what a replica set had not synced; to take all sets back to the last epoch, and lose what was committed since: \
-                 quorate-admin dbUnload {name} -force, then dbLoad {name} -wait, then dbOpen {name}"
+                "a replica set lost unsynced commits in a power failure; to roll all sets back to the last epoch, \
+                 losing all later commits: quorate-admin dbUnload {name} -force, then dbLoad {name} -wait, then dbOpen \
+                 {name}"
             ));
         }
         steps.extend(self.last_resort(seen, sets));
         match (&self.database.distribution.goal, self.database.distribution.paused) {
             (Some(_), true) => steps.push(format!("quorate-admin dbDistribute {name} -resume")),
-            (Some(_), false) => steps.push(format!("see how far it is: quorate-admin dbDistribute {name} -list")),
+            (Some(_), false) => steps.push(format!("check the progress: quorate-admin dbDistribute {name} -list")),
             (None, _) if self.short_of_copies().is_some() => steps.push(
-                "start data instances, new ones or those that are down, and they get copies; see how far that is: quorate-admin gridBalance".to_owned(),
+                "start data instances (new ones, or those that are down) to receive the missing copies; check the \
+                 progress: quorate-admin gridBalance"
+                    .to_owned(),
             ),
             (None, _) => {}
         }
         if seen.iter().any(|seen| self.model.is_leaving(seen.element.instance)) {
-            steps.push("an instance is being deleted; see how far that is: quorate-admin gridBalance".to_owned());
+            steps.push("an instance is being deleted; check the progress: quorate-admin gridBalance".to_owned());
         }
         steps
     }
@@ -378,7 +389,7 @@ fn start(instance: Option<&Instance>, live: &LiveView) -> String {
         return format!("quorate-admin instanceExec -only {name} {}", if silent { "restart" } else { "start" });
     }
     let what = if silent {
-        format!("instance {name} does not answer: if its process hangs, end it and start it again")
+        format!("instance {name} does not answer: if its process hangs, kill and restart it")
     } else {
         format!("start instance {name}")
     };

@@ -83,7 +83,7 @@ pub(super) fn check_hosts(hosts: &Hosts) -> Result<(), Refused> {
         let mut texts = texts.chain(host.installations.values()).chain(host.instances.values().map(|it| &it.location));
         if texts.any(|text| text.len() > TEXT_BYTES_MAX || text.contains(char::is_control)) {
             return Err(Refused::Model(format!(
-                "what is said of host {name} is not one line of at most {TEXT_BYTES_MAX} bytes each"
+                "each setting of host {name} must be one line of at most {TEXT_BYTES_MAX} bytes"
             )));
         }
         let is_missing = |placed: &&Placed| {
@@ -95,7 +95,7 @@ pub(super) fn check_hosts(hosts: &Hosts) -> Result<(), Refused> {
     }
     match serde_json::to_vec(hosts) {
         Ok(bytes) if bytes.len() <= HOSTS_BYTES_MAX => Ok(()),
-        _ => Err(Refused::Model(format!("it would have more than {} KiB", HOSTS_BYTES_MAX >> 10))),
+        _ => Err(Refused::Model(format!("it would be larger than {} KiB", HOSTS_BYTES_MAX >> 10))),
     }
 }
 

@@ -61,7 +61,7 @@ impl Editor<'_> {
         };
         match self.host(&wish.name).map(|known| Host { installations: [].into(), instances: [].into(), ..known }) {
             Ok(known) if known == host => {}
-            Ok(_) => return refused(format!("it has another host {} already", wish.name)),
+            Ok(_) => return refused(format!("host {} already exists", wish.name)),
             Err(_) => *self.declared(&wish.name) = host,
         }
         self.written.push(format!("Host {} created in Model", wish.name));
@@ -91,7 +91,7 @@ impl Editor<'_> {
             .map(|it| ("instance", it))
             .chain(host.installations.keys().map(|it| ("installation", it)));
         if let Some((kind, part)) = parts.next().filter(|_| !cascade) {
-            return refused(format!("host {name} still has {kind} {part}; delete that first, or give -cascade"));
+            return refused(format!("host {name} still has {kind} {part}; delete that first, or pass -cascade"));
         }
         for instance in host.instances.keys() {
             self.dismiss(name, instance)?;
@@ -106,7 +106,7 @@ impl Editor<'_> {
     pub(crate) fn create_installation(&mut self, wish: &pb::Installation) -> Result<(), Refused> {
         let pb::Installation { host, name, location } = wish;
         if self.host(host)?.installations.get(name).is_some_and(|known| known != location) {
-            return refused(format!("host {host} has another installation {name} already"));
+            return refused(format!("host {host} already has an installation {name}"));
         }
         self.declared(host).installations.insert(name.clone(), location.clone());
         self.written.push(format!("Installation {name} on Host {host} created in Model"));
@@ -120,7 +120,7 @@ impl Editor<'_> {
             return refused(format!("host {host} has no installation {name}"));
         }
         if let Some((user, _)) = known.instances.iter().find(|(_, placed)| placed.installation == *name) {
-            return refused(format!("instance {host}.{user} is run from installation {name}; delete it first"));
+            return refused(format!("instance {host}.{user} uses installation {name}; delete the instance first"));
         }
         let declared = self.declared(host);
         declared.installations.remove(name);
@@ -167,7 +167,8 @@ impl Editor<'_> {
             None if was_drafted => {}
             None => {
                 return refused(format!(
-                    "instance {full_name} is expected already; quorate-admin gridBalance -cancel takes that back"
+                    "instance {full_name} is already expected to join; to cancel that: quorate-admin gridBalance \
+                     -cancel"
                 ));
             }
         }
@@ -178,7 +179,7 @@ impl Editor<'_> {
     /// Makes the draft what leads from the current version to this one.
     pub(crate) fn import(&mut self, json: &str) -> Result<(), Refused> {
         let wanted: Blueprint = serde_json::from_str(json)
-            .or_else(|error| refused(format!("the file is none that modelExport writes: {error}")))?;
+            .or_else(|error| refused(format!("the file is not in the format that modelExport writes: {error}")))?;
         self.draft = Wishes::default();
         let current = self.latest();
         if wanted == current {
@@ -201,7 +202,8 @@ impl Editor<'_> {
                     Some(known) if (known.data, known.management) == (placed.data, placed.management) => {}
                     Some(_) => {
                         return refused(format!(
-                            "the roles of instance {host}.{name} differ; who manages is changed by mgmtStandbyStart and mgmtStandbyStop"
+                            "the roles of instance {host}.{name} differ from the current ones; use mgmtStandbyStart \
+                             and mgmtStandbyStop to change the management instances"
                         ));
                     }
                     None if !placed.data && !placed.management => {

@@ -225,7 +225,7 @@ impl Model {
             .collect();
         let moving = Move { id: self.sequence, from: step.from.clone(), to, abandoned: false };
         self.sets_mut().find(|set| set.members == step.members)?.moving = Some(moving);
-        Some(format!("move {} begins: {text}", self.sequence))
+        Some(format!("move {} started: {text}", self.sequence))
     }
 
     /// Gives up the moves that are chosen; whether there were any.
@@ -257,6 +257,6 @@ impl Model {
         for element in &go {
             self.elements.get_mut(element)?.replaced_by = Some(*stay.first().unwrap_or(&set.preferred_leader));
         }
-        Some(format!("move {id} has ended: elements {:?} vote, {go:?} are to be destroyed", set.members))
+        Some(format!("move {id} finished: elements {:?} are voters, {go:?} are to be destroyed", set.members))
     }
 }

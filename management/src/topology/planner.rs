@@ -42,7 +42,7 @@ pub fn next(model: &Model, now: Millis) -> Next {
         return step;
     }
     if topology.paused {
-        return Next::Wait("moves are paused until: quorate-admin gridBalance -start".to_owned());
+        return Next::Wait("moves are paused; to resume: quorate-admin gridBalance -start".to_owned());
     }
     // So that nothing is moved twice.
     if let Some(name) = topology.wanted.expected.keys().next() {
@@ -176,10 +176,10 @@ impl Planner<'_> {
         let (set, moving) = self.model.moves().find(|(set, _)| self.hindrance(set).is_none() == going_on)?;
         let to: Vec<_> = moving.to.iter().map(|to| self.model.instances[&to.instance].full_name()).collect();
         let what = match (moving.abandoned, &to[..]) {
-            (true, _) => "is giving up its move".to_owned(),
+            (true, _) => "is abandoning its move".to_owned(),
             (false, []) => "is dropping elements".to_owned(),
             (false, [to]) => format!("is moving an element to {to}"),
-            (false, _) => format!("is getting elements on {}", to.join(" and ")),
+            (false, _) => format!("is adding elements on {}", to.join(" and ")),
         };
         self.hindrance(set).or_else(|| Some(Next::Wait(format!("{} {what}", self.name(set)))))
     }
@@ -188,7 +188,7 @@ impl Planner<'_> {
         let (model, name) = (self.model, self.name(set));
         if let Some(busy) = to.iter().find(|to| model.has_any_of(to.instance, &model.elements[&set.preferred_leader])) {
             return Next::Wait(format!(
-                "{} still removes files of {name}",
+                "{} is still removing files of {name}",
                 model.instances[&busy.instance].full_name()
             ));
         }
@@ -214,8 +214,8 @@ impl Planner<'_> {
         let targets = free.filter(|target| model.suits(Post { instance: target.number, witness }, others));
         targets.min_by_key(|target| (target.spec.data, own.on(target.number), all.on(target.number))).ok_or_else(|| {
             let what = match witness {
-                true => "instance for its witness, on another host than the copies that stay",
-                false => "data instance, in another host and data space group than its other copies",
+                true => "instance for its witness, on a different host than its remaining copies",
+                false => "data instance, on a different host and in a different data space group than its other copies",
             };
             format!("{} needs one more running {what}", self.name(set))
         })
@@ -239,7 +239,11 @@ impl Planner<'_> {
             self.hindrance(set).unwrap_or_else(|| match (target.up, self.model.fits(set, element, target)) {
                 (true, true) => self.shift(set, element, target),
                 (false, _) => Next::Wait(format!("instance {} is down", target.full_name())),
-                (_, false) => Next::Wait(format!("{} has an element too near {}", self.name(set), target.full_name())),
+                (_, false) => Next::Wait(format!(
+                    "{} already has an element in the same host or data space group as {}",
+                    self.name(set),
+                    target.full_name()
+                )),
             })
         }))
     }

@@ -35,7 +35,7 @@ impl Model {
             let hosts = if small.is_empty() { large } else { small };
             let host = hosts.iter().cycle().nth(index).ok_or_else(|| NoLayout {
                 why: "k = 2 needs an instance on a third host, for the witnesses".to_owned(),
-                hint: "Start one, with roles = [\"management\"] if it is to hold no rows, and repeat the command"
+                hint: "Start one (with roles = [\"management\"] if it should store no rows), and repeat the command"
                     .to_owned(),
             })?;
             posts.push(post(host));

@@ -45,7 +45,7 @@ fn t64_no_plan_puts_two_copies_on_one_host_or_into_one_group() {
     let steps = [
         "move replica set 1 of database demo from host3.instance1 to host6.instance1",
         "make host6.instance1 a management instance",
-        "take host3.instance1 out of the management instances",
+        "remove host3.instance1 from the management instances",
         "delete instance host3.instance1",
     ];
     assert_eq!(foresee(&model).unwrap().steps, steps);
@@ -105,7 +105,7 @@ fn the_target_of_a_move_is_not_replaced_before_it_is_known_not_to_have_the_only_
     assert!(world.model.moves().all(|(_, moving)| moving.abandoned));
     assert_eq!(
         objection_to_replacing(&world.model, 2).unwrap(),
-        "replica set 1 of database demo is changing its members, and may have no majority without host2.instance1 by now"
+        "replica set 1 of database demo is changing its members, and may now have no majority without host2.instance1"
     );
     // The source leads on, and says that it still has the vote.
     (0..2).for_each(|_| world.round());
@@ -214,7 +214,7 @@ fn a_witness_makes_way_for_a_copy_while_both_copies_are_there() {
             set_k(model, k);
         })
     };
-    assert!(without_first(2).obstacle.unwrap().contains("cannot make way without the copy on host1.instance1"));
+    assert!(without_first(2).obstacle.unwrap().contains("cannot be moved without the copy on host1.instance1"));
     assert_eq!(without_first(1).obstacle, None);
 }
 

@@ -63,8 +63,9 @@ pub async fn together(all: &mut [Checked]) {
 async fn unresolved((key, address): (&'static str, &Address)) -> Option<(&'static str, String)> {
     let found = tokio::time::timeout(LOOK_UP_MAX, tokio::net::lookup_host(address.to_string())).await;
     let is_known = found.is_ok_and(|found| found.is_ok_and(|mut addresses| addresses.next().is_some()));
-    (!is_known)
-        .then(|| (key, format!("the name in {address} is not known; write one that all hosts know, or an IP address")))
+    (!is_known).then(|| {
+        (key, format!("cannot resolve the name in {address}; use a name that all hosts can resolve, or an IP address"))
+    })
 }
 
 fn beside_others(own: &Checked, all: &[Checked]) -> Vec<(&'static str, String)> {
@@ -79,7 +80,7 @@ fn beside_others(own: &Checked, all: &[Checked]) -> Vec<(&'static str, String)> 
         if address.is_loopback() && has_other_hosts {
             found.push((
                 key,
-                format!("{address} cannot be reached from the other hosts; write an address of host {}", config.host),
+                format!("{address} cannot be reached from the other hosts; use an address of host {}", config.host),
             ));
         } else if let Some((other, _)) = others().find(|(other, _)| other.advertised().iter().any(is_same)) {
             found.push((key, format!("{address} is also an address of {}; give each its own", other.label)));
@@ -89,7 +90,7 @@ fn beside_others(own: &Checked, all: &[Checked]) -> Vec<(&'static str, String)> 
     if let Some(peer) = strange.filter(|_| has_other_hosts) {
         found.push((
             "management_peers",
-            format!("{peer} is this machine; write the peer_address of each management instance"),
+            format!("{peer} is a loopback address; use the peer_address of each management instance"),
         ));
     }
     type Rule = (&'static str, fn(&Config, &Config) -> bool, &'static str);
@@ -107,27 +108,27 @@ fn beside_others(own: &Checked, all: &[Checked]) -> Vec<(&'static str, String)> 
         (
             "grid",
             |own, other| own.grid.is_some() && other.grid.is_some() && own.grid != other.grid,
-            "names another grid; write the same in all",
+            "names a different grid; use the same name in all files",
         ),
         (
             "peer_tls",
             |own, other| own.peer_tls >= PeerTls::Prefer && other.peer_tls == PeerTls::Off,
-            "takes no TLS; bring all to the same step, one step at a time",
+            "does not accept TLS; change peer_tls on all instances, one step at a time",
         ),
         (
             "peer_tls",
             |own, other| own.peer_tls == PeerTls::Require && other.peer_tls == PeerTls::Accept,
-            "calls without TLS; write prefer there first",
+            "connects without TLS; set peer_tls to prefer there first",
         ),
         (
             "election_min",
             |own, other| own.election_min < 2 * other.heartbeat && own.heartbeat < other.heartbeat,
-            "has a heartbeat of more than half of this; write the same times in all",
+            "has a heartbeat longer than half of this value; use the same timeouts in all files",
         ),
         (
             "supervisor_listen",
             |own, other| own.supervision.listen.is_none() && other.supervision.listen.is_some(),
-            "is supervised, and this one is not; write where quorate supervise is to listen",
+            "is supervised, but this instance is not; set the address on which quorate supervise should listen",
         ),
     ];
     let mut broken = BTreeMap::new();
@@ -156,7 +157,10 @@ pub async fn files(files: &[PathBuf]) -> anyhow::Result<String> {
     let lines =
         all.iter().flat_map(|own| own.wrong.iter().map(|(key, what)| format!("\n  {}: {key}: {what}", own.label)));
     let lines: String = lines.collect();
-    anyhow::ensure!(lines.is_empty(), "the following keys are incorrect; all keys are in: quorate start --help{lines}");
+    anyhow::ensure!(
+        lines.is_empty(),
+        "the following keys are incorrect; for all keys, see: quorate start --help{lines}"
+    );
     Ok(format!("Configuration: correct on {} instances", all.len()))
 }
 
@@ -180,7 +184,7 @@ mod tests {
         assert_eq!(found.len(), 8, "{found:#?}");
         assert_eq!(
             found[7],
-            "file4 peer_address: 127.0.0.1:2 cannot be reached from the other hosts; write an address of host h4"
+            "file4 peer_address: 127.0.0.1:2 cannot be reached from the other hosts; use an address of host h4"
         );
     }
 

@@ -44,27 +44,28 @@ impl Supervision {
 
     pub(super) fn judge(&self, rule: &mut impl FnMut(&'static str, bool, String)) {
         let intervals = Duration::from_millis(100)..=Duration::from_secs(60);
-        rule("probe_interval", intervals.contains(&self.probe_interval), "from 100ms to 60s".to_owned());
-        rule("probe_timeout", self.probe_timeout > self.probe_interval, "more than probe_interval".to_owned());
+        rule("probe_interval", intervals.contains(&self.probe_interval), "must be from 100ms to 60s".to_owned());
+        rule("probe_timeout", self.probe_timeout > self.probe_interval, "must be more than probe_interval".to_owned());
         let least = (self.probe_interval + self.probe_timeout + self.soft_stop()).saturating_mul(self.restart_count);
         rule(
             "restart_window",
             self.restart_window >= least,
             format!(
-                "at least {}s, restart_count times probe_interval, probe_timeout and the soft stop: else an instance that hangs is restarted for ever",
+                "must be at least {}s (restart_count times the sum of probe_interval, probe_timeout and the graceful \
+                 stop time), or a hanging instance is restarted forever",
                 least.as_secs_f64().ceil()
             ),
         );
-        rule("soft_stop_pct", (1..=100).contains(&self.soft_stop_pct), "from 1 to 100".to_owned());
+        rule("soft_stop_pct", (1..=100).contains(&self.soft_stop_pct), "must be from 1 to 100".to_owned());
         rule(
             "supervisor_address",
             self.address.is_none() || self.listen.is_some(),
-            "it needs supervisor_listen".to_owned(),
+            "requires the key supervisor_listen".to_owned(),
         );
         rule(
             "supervisor_address",
             !self.reached_at().is_some_and(Address::is_unspecified),
-            "supervisor_listen means every address of the machine; name the one to connect to".to_owned(),
+            "supervisor_listen is a wildcard address; set the address that operators should connect to".to_owned(),
         );
     }
 }

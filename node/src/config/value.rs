@@ -57,7 +57,7 @@ impl FromStr for Address {
             None => host,
         };
         match port.parse() {
-            Ok(0) => Err(format!("\"{text}\" has port 0; others have to know the port")),
+            Ok(0) => Err(format!("\"{text}\" has port 0; a fixed port is required")),
             Ok(port) => Ok(Self::new(host, port)),
             Err(_) => Err(wrong()),
         }
@@ -79,7 +79,7 @@ impl<'a> Value<'a> {
 
     pub(super) fn text(self) -> Result<String, String> {
         match self.0.as_str() {
-            Some("") => Err("it is empty".to_owned()),
+            Some("") => Err("must not be empty".to_owned()),
             Some(text) => Ok(text.to_owned()),
             None => self.expected("text"),
         }
@@ -94,7 +94,7 @@ impl<'a> Value<'a> {
         if fits {
             Ok(name)
         } else {
-            Err(format!("\"{name}\" is not a name: up to 63 letters, digits, _ and -, not starting with -"))
+            Err(format!("\"{name}\" is not a valid name: use up to 63 letters, digits, _ and -, not starting with -"))
         }
     }
 
@@ -103,7 +103,7 @@ impl<'a> Value<'a> {
         if let Some(text) = self.0.as_str() {
             return Ok(text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect());
         }
-        let Some(list) = self.0.as_array() else { return self.expected("a list of texts") };
+        let Some(list) = self.0.as_array() else { return self.expected("a list of strings") };
         list.iter().map(|item| Value(item).text()).collect()
     }
 
@@ -153,7 +153,7 @@ impl<'a> Value<'a> {
 
     /// A time with its unit, such as `150ms`. A bare number would be a guess.
     pub(super) fn time(self) -> Result<Duration, String> {
-        Some(self.time_or_zero()?).filter(|time| !time.is_zero()).ok_or_else(|| "it is zero".to_owned())
+        Some(self.time_or_zero()?).filter(|time| !time.is_zero()).ok_or_else(|| "must not be zero".to_owned())
     }
 
     /// The same where `0s` turns something off.

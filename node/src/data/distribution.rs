@@ -92,7 +92,9 @@ impl Schema for Database {
         self.inner.refresh_anywhere().await.map_err(failed)?;
         let mut session = own_session(&self.inner, Access::Mending).map_err(failed)?;
         let notes = session.mend_after_loss(&|slot| lost.contains(&slot)).await.map_err(failed)?;
-        notes.iter().for_each(|note| tracing::warn!(database = self.inner.name, note = ?note, "after a loss"));
+        notes.iter().for_each(
+            |note| tracing::warn!(database = self.inner.name, note = ?note, "recovery after the loss of a replica set"),
+        );
         Ok(notes)
     }
 }

@@ -41,7 +41,7 @@ pub(super) async fn keep_discarding(database: Arc<Inner>, makes_epochs: bool) {
         sets.retain(|set, _| is_whole(&known, *set));
         for set in known.sets_from(0).filter(|set| is_whole(&known, *set) && database.works_at_level_2()) {
             if let Err(error) = sets.entry(set).or_default().tend(&database, set, makes_epochs).await {
-                tracing::debug!(database = database.name, set, %error, "rows that were dropped are removed later");
+                tracing::debug!(database = database.name, set, %error, "cannot remove dropped rows yet; will retry");
             }
         }
     }

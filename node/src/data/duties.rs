@@ -175,13 +175,13 @@ impl Duties {
             // Beside the rest: a disk may take its time, and the timers of transactions must not.
             let flushing = async move {
                 if let Some(Err(error)) = marks.map(|marks| tokio::task::block_in_place(|| marks.keep(&directory))) {
-                    tracing::warn!(element, %error, "cannot note how old the log is");
+                    tracing::warn!(element, %error, "cannot record the log position used to detect outdated copies");
                 }
                 let needless = holdings.as_ref().and_then(Holdings::needless);
                 if let Some(Err(error)) =
                     holdings.map(|holdings| tokio::task::block_in_place(|| holdings.keep(&directory)))
                 {
-                    tracing::warn!(element, %error, "cannot note what the copies hold");
+                    tracing::warn!(element, %error, "cannot record how much of the log the copies hold");
                 }
                 if let Err(error) = group.flush_and_purge_past(keep, needless).await {
                     tracing::warn!(element, %error, "cannot flush");

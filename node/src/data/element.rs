@@ -336,7 +336,7 @@ fn note_damage(directory: &Path, fatal: &Fatal) {
     }
     // If this fails too, the next start finds the damage where this one did.
     if let Err(error) = replace_file(&directory.join(DAMAGED), format!("{error}\n").as_bytes()) {
-        tracing::warn!(error = format!("{error:#}"), "cannot leave a note of the damage");
+        tracing::warn!(error = format!("{error:#}"), "cannot write the marker file for the damage");
     }
 }
 

@@ -214,7 +214,8 @@ impl Elements {
         if forgotten {
             entries.remove(&order.element);
             let files = self.surroundings.directory.element(order.element);
-            tracing::warn!(database = order.database_name, files = %files.display(), "the grid does not know this element; its files stay");
+            tracing::warn!(database = order.database_name, files = %files.display(), "the grid does not know this \
+                 element; keeping its files");
         }
         forgotten
     }

@@ -63,7 +63,7 @@ pub(super) async fn keep_making(database: Arc<Inner>, interval: Duration) {
         if (is_failing || database.router.leads(database.starting_point().await.sets[0].0))
             && let Err(error) = database.make_epoch(!is_awaited).await
         {
-            tracing::debug!(database = database.name, %error, "an epoch is made later");
+            tracing::debug!(database = database.name, %error, "cannot create an epoch yet; will retry");
         }
     }
 }
@@ -138,8 +138,8 @@ impl Inner {
             }
             tokio::time::sleep(ATTEMPTS.1.mul_f64(rand::random())).await;
         }
-        Err(Error::new(SqlState::SYSTEM_ERROR, "the replica sets could not be brought to one moment")
-            .with_hint("Try again; `quorate-admin dbStatus` shows whether one of them is in trouble."))
+        Err(Error::new(SqlState::SYSTEM_ERROR, "could not create an epoch across all replica sets")
+            .with_hint("Try again. `quorate-admin dbStatus` shows whether a replica set has a problem."))
     }
 
     /// What a loss has torn is no state to go back to.

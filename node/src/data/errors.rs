@@ -14,19 +14,22 @@ pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Err
         TxnError::Retry { cause, key, with } => {
             let why = match cause {
                 RetryCause::Conflict => "could not serialize access due to a concurrent transaction",
-                RetryCause::SnapshotTooOld => "could not serialize access: the transaction's snapshot is older than what is kept",
+                RetryCause::SnapshotTooOld => "could not serialize access: the transaction's snapshot is too old",
                 RetryCause::Lock => "could not obtain a lock held by a concurrent transaction in time",
                 RetryCause::Deadlock => "deadlock detected",
                 RetryCause::Newer => "could not serialize access due to concurrent update",
                 RetryCause::LeaderChanged => "the leader of a replica set changed during the transaction",
-                RetryCause::Doomed => "the transaction can only be rolled back after a failure while its rows were sent ahead",
+                RetryCause::Doomed => {
+                    "the transaction must be rolled back, because a statement failed while its \
+                     writes were being streamed"
+                }
             };
             let mut detail = String::from("TT005: the transaction was not committed");
             if let Some(key) = key {
-                detail.push_str(&format!("; it lost over {}", describe(&key, catalog)));
+                detail.push_str(&format!("; it conflicted on {}", describe(&key, catalog)));
             }
             if let Some(with) = with {
-                detail.push_str(&format!(" to transaction {}", with.0));
+                detail.push_str(&format!(" with transaction {}", with.0));
             }
             Error::retry(why).with_detail(detail + ".").with_hint("The transaction might succeed if retried.")
         }
@@ -41,18 +44,25 @@ pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Err
         TxnError::Unavailable { set } => match router.number_of(set) {
             Some(set) => Error::new(SqlState::SYSTEM_ERROR, format!("replica set {set} is down"))
                 .with_detail("TT-03723: no leader of the replica set can be reached.")
-                .with_hint(format!("Roll back, and retry after replica set {set} has recovered; `quorate-admin dbStatus -replicaset` shows it.")),
+                .with_hint(format!(
+                    "Roll back, and retry after replica set {set} has recovered; `quorate-admin \
+                     dbStatus -replicaset` shows its status."
+                )),
             None => recovering(),
         },
         TxnError::Unknown { txn } => {
             Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, "the outcome of the transaction is unknown")
                 .with_detail(format!("Transaction {} may or may not have been committed.", txn.0))
                 .with_hint(
-                    "Look at its rows. A transaction that asks for txid_current() can be asked for with txid_status() afterwards.",
+                    "Check whether its changes are visible. If a transaction calls txid_current(), txid_status() can \
+                     report its outcome later.",
                 )
         }
-        TxnError::EpochGone => Error::new(SqlState::SNAPSHOT_TOO_OLD, "the epoch that is read is no longer kept")
-            .with_hint("quorate_epochs lists those that are; history_retention and history_size say for how long."),
+        TxnError::EpochGone => Error::new(SqlState::SNAPSHOT_TOO_OLD, "the epoch being read is no longer retained")
+            .with_hint(
+                "quorate_epochs lists the readable epochs; history_retention and history_size control how long \
+                 they are kept.",
+            ),
         TxnError::Limit(text) => Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, text),
         TxnError::Cancelled => {
             Error::new(SqlState::ADMIN_SHUTDOWN, "terminating connection: the instance is shutting down")
@@ -72,23 +82,27 @@ pub fn require_room(set: SetId, router: &Router) -> Result<(), Error> {
     let Some(whose) = router.short_of_room(set) else { return Ok(()) };
     Err(Error::new(SqlState::DISK_FULL, format!("could not write a row: the disk of {whose} is nearly full"))
         .with_detail(
-            "What is left is disk_reserve, which keeps the instance running. Reads, DELETE, TRUNCATE and DROP go on.",
+            "Free space is down to disk_reserve, which keeps the instance running. Reads, DELETE, TRUNCATE and DROP \
+             still work.",
         )
-        .with_hint("Make room there, or remove rows; `quorate-admin dbStatus` shows when it is over."))
+        .with_hint(
+            "Free disk space there, or delete rows; `quorate-admin dbStatus` shows when writes are accepted \
+             again.",
+        ))
 }
 
 /// The transaction went by a map that holds no longer.
 pub fn moved() -> Error {
     Error::retry("the distribution map was changed by a concurrent transaction")
-        .with_detail("TT005: rows have moved to other replica sets, or have begun to.")
+        .with_detail("TT005: rows have moved, or are moving, to other replica sets.")
         .with_hint("The transaction might succeed if retried.")
 }
 
 /// What is needed lies in slots whose replica set was evicted or founded anew.
 pub fn recovering() -> Error {
     Error::new(SqlState::SYSTEM_ERROR, "rows of a lost replica set are being recovered")
-        .with_detail("TT-03723: their slots are closed until indexes agree with their tables again.")
-        .with_hint("Roll back, and retry in a moment; `quorate-admin dbStatus` shows when it is over.")
+        .with_detail("TT-03723: their slots are unavailable until the indexes match their tables again.")
+        .with_hint("Roll back, and retry in a moment; `quorate-admin dbStatus` shows when the recovery is complete.")
 }
 
 /// `table "t" (id)=(7)` where the key can be read, else as much as is known of it.

@@ -102,7 +102,7 @@ impl Handover {
                 replica.drain_locks(Duration::ZERO);
                 let pause = self.put_off.map_or(INTERVAL / 2, |(_, pause)| (2 * pause).min(PAUSE_MAX));
                 self.put_off = Some((Instant::now(), pause));
-                tracing::info!(group = %group.id(), to = next.element, ?pause, "a handover is put off: locks are held");
+                tracing::info!(group = %group.id(), to = next.element, ?pause, "leadership transfer postponed: locks are held");
             }
             // It may be behind, or not be loaded yet: it is asked again soon.
             Err(error) => tracing::debug!(group = %group.id(), %error, "cannot hand over leadership yet"),

@@ -55,7 +55,8 @@ pub(super) async fn keep_building(database: Arc<Inner>) {
         match look(&database, &mut seen).await {
             Ok(()) => looked_after = written,
             Err(error) => {
-                tracing::debug!(database = database.name, %error, "builds of indexes are looked at again later");
+                tracing::debug!(database = database.name, %error, "cannot check for stalled index builds yet; will \
+                     retry");
             }
         }
     }
@@ -76,9 +77,9 @@ async fn look(database: &Arc<Inner>, seen: &mut Vec<Build>) -> Result<(), Error>
     for build in before.into_iter().filter(|build| seen.contains(build)) {
         match session.continue_build(build).await {
             Ok(false) => {}
-            Ok(true) => tracing::info!(database = database.name, "an index whose build stood still is complete"),
+            Ok(true) => tracing::info!(database = database.name, "completed a stalled index build"),
             Err(error) => {
-                tracing::info!(database = database.name, error = ?error.message, "an index whose build stood still was not completed")
+                tracing::info!(database = database.name, error = ?error.message, "could not complete a stalled index build")
             }
         }
     }

@@ -28,7 +28,7 @@ fn wrong(error: Error) -> Bytes {
 }
 
 fn panicked() -> Bytes {
-    wrong(Error::internal("working out the rows at a replica panicked; the log of its instance says where"))
+    wrong(Error::internal("a pushed-down scan panicked on a replica; see the log of that replica's instance"))
 }
 
 impl Programs for SqlPrograms {

@@ -215,7 +215,7 @@ impl Router {
         let message = encode(self.database, set, request);
         match Box::pin(self.peers.call_around(to, SERVICE, message)).await {
             Ok(bytes) => postcard::from_bytes(&bytes).map_err(|error| {
-                tracing::error!(instance = to, set, %error, "an instance answered with something else");
+                tracing::error!(instance = to, set, %error, "unexpected response from an instance");
                 Miss::Lost
             }),
             Err(peers::CallError::NotSent { .. }) => Err(Miss::Unreachable),
@@ -302,7 +302,7 @@ fn encode_answer(response: Response) -> postcard::Result<Bytes> {
     if bytes.len() <= MESSAGE_BYTES_MAX {
         return Ok(bytes.into());
     }
-    let text = format!("an answer of {} MiB, at most {} MiB", bytes.len() >> 20, MESSAGE_BYTES_MAX >> 20);
+    let text = format!("a response of {} MiB exceeds the limit of {} MiB", bytes.len() >> 20, MESSAGE_BYTES_MAX >> 20);
     let result = Err(Failure::Refused(Refusal::Limit(text)));
     postcard::to_stdvec(&Response { result, ..response }).map(Bytes::from)
 }
@@ -318,7 +318,7 @@ pub struct Receiver {
 impl Service for Receiver {
     fn call(&self, _from: Identity, mut message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         if message.remaining() < 8 {
-            return Box::pin(futures::future::ready(Err("the request is cut short".into())));
+            return Box::pin(futures::future::ready(Err("the request is truncated".into())));
         }
         let (database, set) = (message.get_u32(), message.get_u32());
         let element = self.elements.upgrade().and_then(|elements| elements.serving(database, set));

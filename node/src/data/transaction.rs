@@ -598,7 +598,8 @@ impl Transaction for SessionTransaction {
         if !self.recorded {
             self.relies_on_map().await;
             if let Err(error) = Box::pin(self.database.note_losses(&self.known)).await {
-                tracing::debug!(database = self.database.name, %error, "a loss is written down later");
+                tracing::debug!(database = self.database.name, %error, "cannot record the loss of a replica set yet; \
+                     will retry");
             }
             self.record().await?;
             self.recorded = true;
@@ -656,16 +657,16 @@ impl Transaction for SessionTransaction {
             this.database.durability.note_commit(at);
         }
         committed.map(drop).map_err(|error| match (fail(error), recorded) {
-            (error, Some(id)) if error.code == SqlState::STATEMENT_COMPLETION_UNKNOWN => {
-                error.with_hint(format!("SELECT txid_status({id}) tells once its replica sets answer again."))
-            }
+            (error, Some(id)) if error.code == SqlState::STATEMENT_COMPLETION_UNKNOWN => error.with_hint(format!(
+                "SELECT txid_status({id}) reports the outcome once the transaction's replica sets respond again."
+            )),
             (error, _) => error,
         })?;
         if this.altered.is_some() {
             // The next statement of this gateway sees its own DDL without having to stumble over it. Failing to is no failure of the commit.
             let set = this.known.sets[0].0;
             if let Err(error) = Box::pin(this.database.refresh_catalog(set)).await {
-                tracing::debug!(database = this.database.name, %error, "the catalog is read again later");
+                tracing::debug!(database = this.database.name, %error, "cannot refresh the catalog yet; will retry");
             }
             if this.queues {
                 Box::pin(this.database.announce_catalog(this.known.version.version + 1)).await;

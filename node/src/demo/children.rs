@@ -62,7 +62,7 @@ impl fmt::Display for Event {
                 let (log, tail) = (log.display(), tail(log));
                 write!(
                     formatter,
-                    "{instance} stays down until the demo is started again: {reason}\nthe end of {log}:\n{tail}"
+                    "{instance} stays down until the demo is restarted: {reason}\nlast lines of {log}:\n{tail}"
                 )
             }
         }
@@ -86,7 +86,7 @@ struct Supervised {
 impl Children {
     /// Starts every instance of the layout.
     pub fn start(layout: &Layout) -> anyhow::Result<(Children, mpsc::UnboundedReceiver<Event>)> {
-        let program = std::env::current_exe().context("find this program, which each instance runs")?;
+        let program = std::env::current_exe().context("cannot locate this program to start the instances")?;
         let (stop, stopped) = watch::channel(false);
         // Unbounded is bounded here: each child makes at most RESTARTS_MAX + 1 events in a window of minutes.
         let (events, received) = mpsc::unbounded_channel();
@@ -159,7 +159,7 @@ async fn supervise(
         pid.send_replace(None);
         let ended = match ended {
             Ok(ended) => ended,
-            Err(error) => return give_up(format!("its end cannot be awaited: {error}")),
+            Err(error) => return give_up(format!("cannot wait for its process: {error}")),
         };
         let now = Instant::now();
         while restarts.front().is_some_and(|at| now.duration_since(*at) > RESTART_WINDOW) {
@@ -167,7 +167,7 @@ async fn supervise(
         }
         if restarts.len() == RESTARTS_MAX {
             return give_up(format!(
-                "it ended ({ended}) and was already started again {RESTARTS_MAX} times in {} s",
+                "it ended ({ended}) and was already restarted {RESTARTS_MAX} times in {} s",
                 RESTART_WINDOW.as_secs()
             ));
         }

@@ -212,11 +212,11 @@ impl Layout {
             for (port, purpose) in [(instance.sql_port, "SQL"), (instance.peer_port, "operators and peers")] {
                 if let Err(error) = TcpListener::bind(("127.0.0.1", port)) {
                     let advice = if self.is_complete() {
-                        "end what uses it: this demo was made with its ports"
+                        "stop the process that uses it: an existing demo keeps its ports"
                     } else {
-                        "choose others with --base-port"
+                        "choose other ports with --base-port"
                     };
-                    bail!("port {port} ({purpose} of {}) cannot be had: {error}; {advice}", instance.name);
+                    bail!("port {port} ({purpose} of {}) is not available: {error}; {advice}", instance.name);
                 }
             }
         }
@@ -259,8 +259,8 @@ impl Record {
         ensure!(instances != 0, "--instances 0: a grid needs at least one instance");
         ensure!(
             instances != 2,
-            "--instances 2: with two copies, either one alone is no majority, so losing any instance would stop the database; \
-             use 1 (no copies) or 3"
+            "--instances 2: one of two copies is not a majority, so losing either instance would stop the database; \
+             use 1 (no replication) or 3"
         );
         ensure!(
             instances == 1 || instances.is_multiple_of(3),
@@ -272,11 +272,11 @@ impl Record {
             "--instances {instances}: the demo runs at most {INSTANCES_MAX} on one machine"
         );
         let replica_sets = args.replica_sets.unwrap_or(instances.into());
-        ensure!(replica_sets != 0, "--replica-sets 0: rows have to be somewhere");
+        ensure!(replica_sets != 0, "--replica-sets 0: a database needs at least one replica set");
         let base_port = args.base_port.unwrap_or(DEFAULT_SQL_PORT);
         ensure!(
             base_port != 0 && base_port.checked_add(PEER_PORT_OFFSET + instances).is_some(),
-            "--base-port {base_port}: the ports up to {} above it are needed too",
+            "--base-port {base_port} is too high: the demo also needs the next {} ports",
             PEER_PORT_OFFSET + instances - 1
         );
         Ok(Record { format: FORMAT, instances, replica_sets, base_port, complete: false })
@@ -292,8 +292,8 @@ impl Record {
         for (flag, asked, found) in different {
             if let Some(asked) = asked.filter(|asked| *asked != found) {
                 bail!(
-                    "the demo in {} was made with {flag} {found} and cannot become {flag} {asked}; leave the flag out, or name a new \
-                     directory with --data",
+                    "the demo in {} was created with {flag} {found} and cannot be changed to {flag} {asked}; omit the \
+                     flag, or choose a new directory with --data",
                     folder.display()
                 );
             }
@@ -308,10 +308,10 @@ impl Record {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(about("read", &path)(error)),
         };
-        let record: Record = toml::from_str(&text).with_context(|| format!("understand {}", path.display()))?;
+        let record: Record = toml::from_str(&text).with_context(|| format!("cannot parse {}", path.display()))?;
         ensure!(
             record.format == FORMAT,
-            "{} has format {}, this program knows {FORMAT}",
+            "{} has format {}, but this version supports format {FORMAT}",
             path.display(),
             record.format
         );
@@ -346,7 +346,7 @@ fn refuse_strangers(folder: &Path) -> anyhow::Result<()> {
     ensure!(
         names.iter().any(|name| name == "demo.toml")
             || names.iter().all(|name| name == "demo.lock" || name == "demo.toml.new"),
-        "{} holds other things than a demo: name an empty or a new directory with --data",
+        "{} contains files that are not a demo: choose an empty or a new directory with --data",
         folder.display()
     );
     Ok(())
@@ -359,7 +359,7 @@ fn lock(folder: &Path) -> anyhow::Result<File> {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
             bail!(
-                "a demo is running on {} already: use it, end it, or name another directory with --data",
+                "a demo is already running on {}: use it, stop it, or choose another directory with --data",
                 folder.display()
             )
         }
@@ -391,7 +391,7 @@ mod tests {
     #[test]
     fn numbers_of_instances_that_make_no_grid_are_refused_with_the_reason() {
         let folder = tempfile::tempdir().unwrap();
-        assert!(refused(&DemoArgs { instances: Some(2), ..args(folder.path()) }).contains("no majority"));
+        assert!(refused(&DemoArgs { instances: Some(2), ..args(folder.path()) }).contains("not a majority"));
         assert!(refused(&DemoArgs { instances: Some(4), ..args(folder.path()) }).contains("data space groups"));
         assert!(!folder.path().join("demo.lock").exists(), "nothing is made for a refused demo");
     }
@@ -427,7 +427,7 @@ mod tests {
     fn a_directory_with_other_things_is_left_alone() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("thesis.txt"), "years of work").unwrap();
-        assert!(refused(&args(folder.path())).contains("other things"));
+        assert!(refused(&args(folder.path())).contains("files that are not a demo"));
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "nothing is added");
     }
 

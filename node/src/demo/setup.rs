@@ -32,7 +32,7 @@ pub async fn bring_up(layout: &mut Layout) -> anyhow::Result<()> {
     let until = Instant::now() + LIMIT;
     let mut admin = Admin::connect(layout)?;
     if !layout.is_complete() {
-        create_grid(&mut admin, layout, until).await.context("make the grid")?;
+        create_grid(&mut admin, layout, until).await.context("create the grid")?;
     }
     open_database(&mut admin, layout, until).await.with_context(|| format!("open the database {DATABASE}"))?;
     if !layout.is_complete() {
@@ -116,7 +116,7 @@ async fn create_grid(admin: &mut Admin, layout: &Layout, until: Instant) -> anyh
         if members == layout.instances().len() {
             return Ok(());
         }
-        ensure!(Instant::now() < until, "only {members} of {} instances are in it", layout.instances().len());
+        ensure!(Instant::now() < until, "only {members} of {} instances have joined", layout.instances().len());
         tokio::time::sleep(PAUSE).await;
     }
 }
@@ -137,7 +137,7 @@ async fn open_database(admin: &mut Admin, layout: &Layout, until: Instant) -> an
     }
     let mut opened = false;
     loop {
-        let found = status(admin, until).await?.context("it is not there although it was made")?;
+        let found = status(admin, until).await?.context("the database is missing although it was created")?;
         if found.open == "open" && found.replica_sets.iter().all(|set| set.available && set.leader != 0) {
             return Ok(());
         }

@@ -132,12 +132,7 @@ impl KnownDatabases {
                 DisconnectMode::Immediate => gateway.disconnect_all(&database, Farewell::Told).await,
                 DisconnectMode::Abort => gateway.disconnect_all(&database, Farewell::Cut).await,
             };
-            tracing::info!(
-                database,
-                sessions = ended,
-                mode = mode.word(),
-                "sessions disconnected, as an operator wished"
-            );
+            tracing::info!(database, sessions = ended, mode = mode.word(), "sessions disconnected by an operator");
             if let Some(known) = disconnects.lock().get_mut(&number).filter(|known| known.wish == wish) {
                 known.ended = Some(u32::try_from(ended).unwrap_or(u32::MAX));
             }
@@ -278,11 +273,11 @@ impl State {
         let (message, hint) = if self.closed {
             ("the instance is shutting down", "Connect to another instance.")
         } else if self.surroundings.is_none() && !self.member {
-            ("this instance does not belong to a grid yet", "quorate-admin gridCreate makes one.")
+            ("this instance does not belong to a grid yet", "Create one with quorate-admin gridCreate.")
         } else if !self.informed {
             (
                 "this instance is starting and does not know its databases yet",
-                "Try again in a moment, or ask another instance.",
+                "Try again in a moment, or connect to another instance.",
             )
         } else {
             return Ok(());

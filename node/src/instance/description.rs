@@ -15,7 +15,8 @@ pub(super) fn accept_move(config: &Config, directory: &DataDirectory, identity: 
     let to = spec(config, identity).location();
     if to != known.location() {
         let model = kept::read(directory)?.and_then(|orders| orders.model).context(
-            "moving an instance needs feature level 2, and this one has no orders of that level: start it as it was, and see quorate-admin gridUpgrade",
+            "moving an instance needs feature level 2, which this instance has not recorded: start it with its old \
+             configuration, and see quorate-admin gridUpgrade",
         )?;
         model.would_relocate(membership.instance, &to).context("choose another host or address")?;
         (identity.spec, identity.moved) = (Some(known.at(&to)), true);
@@ -30,8 +31,9 @@ pub(super) fn unchanged(config: &Config, identity: &Identity) -> anyhow::Result<
     let differences: Vec<String> = differences(config, known).into_iter().map(line).collect();
     anyhow::ensure!(
         differences.is_empty(),
-        "the configuration does not fit the data directory {}: grid {} knows this instance otherwise; \
-         set it back, or name the directory that belongs to this configuration. Host and addresses can be changed by a start with --moved:{}",
+        "the configuration does not match the data directory {}: grid {} has recorded different values for this \
+         instance. Restore those values, or use the data directory that belongs to this configuration. To change the \
+         host or addresses, start with --moved:{}",
         config.data.display(),
         membership.name,
         differences.concat()

@@ -51,8 +51,8 @@ impl Descriptors {
     pub fn objection(&self, sessions: usize) -> Option<String> {
         (sessions > self.sessions).then(|| {
             format!(
-                "max_connections is {sessions}, but there is room for {} sessions only, since this process may have {} files open: raise its hard limit to \
-                 {} or more (ulimit -Hn, or LimitNOFILE of a systemd service)",
+                "max_connections is {sessions}, but only {} sessions fit, because this process may open only {} files: \
+                 raise its hard limit to {} or more (ulimit -Hn, or LimitNOFILE of a systemd service)",
                 self.sessions,
                 self.limit,
                 2 * (sessions + 3 * STRANGERS_MAX),
@@ -63,7 +63,7 @@ impl Descriptors {
     /// What bounds the number of sessions, for a client that is refused.
     pub fn bound(&self, sessions: usize) -> String {
         match self.objection(sessions) {
-            Some(_) => format!("as it may have {} files open", self.limit),
+            Some(_) => format!("limited by its maximum of {} open files", self.limit),
             None => "max_connections".to_owned(),
         }
     }
@@ -79,10 +79,7 @@ mod tests {
         assert_eq!(Descriptors::share(1 << 20).store, STORE_FILES_MAX);
         assert_eq!(Descriptors::share(1024).objection(200), None);
         let objection = Descriptors::share(1024).objection(1000).expect("too many");
-        assert!(
-            objection.contains("room for 212 sessions") && objection.contains("limit to 2600 or more"),
-            "{objection}"
-        );
+        assert!(objection.contains("only 212 sessions") && objection.contains("limit to 2600 or more"), "{objection}");
         // What it advises helps, and nothing is too low to be shared.
         assert_eq!(Descriptors::share(2600).objection(1000), None);
         assert!(

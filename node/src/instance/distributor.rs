@@ -138,7 +138,8 @@ async fn release_outcomes(model: &Model, databases: &KnownDatabases, retention: 
     for (recorded, database) in loaded(model, databases).into_iter().filter(|_| model.level >= ERAS_LEVEL) {
         let sets: Vec<_> = recorded.sets.iter().map(|set| set.id).collect();
         if let Err(error) = database.release_outcomes(&sets, retention).await {
-            tracing::debug!(database = recorded.name, %error, "outcomes are kept until all replica sets answer");
+            tracing::debug!(database = recorded.name, %error, "keeping transaction outcomes until all replica sets \
+                 respond");
         }
     }
 }
@@ -155,7 +156,7 @@ impl Errand {
                     self.say(format!("waiting: {why}"));
                     // A set may be down for days.
                     if why != logged {
-                        tracing::info!(database = name, why = ?why, "the distribution is tried again");
+                        tracing::info!(database = name, why = ?why, "retrying the distribution");
                         logged = why;
                     }
                 }
@@ -182,7 +183,7 @@ impl Errand {
                     database = name,
                     version = self.version,
                     recorded = recorded.is_ok(),
-                    "the distribution map is as wanted"
+                    "the distribution is complete"
                 );
             }
             tokio::time::sleep(LOOK).await;
@@ -210,7 +211,10 @@ impl Overseer for Errand {
         progress.state = match phase {
             Phase::Waiting(set) => format!("waiting for replica set {}", number(set)),
             Phase::InDoubt(set) => {
-                format!("waiting for transactions in doubt in replica set {}, and the sets that they need", number(set))
+                format!(
+                    "waiting for in-doubt transactions in replica set {}, and for their other participants",
+                    number(set)
+                )
             }
             Phase::Switching => "changing the map".to_owned(),
             Phase::Counting(rows) => {
@@ -219,7 +223,7 @@ impl Overseer for Errand {
             }
             Phase::Copying => "copying rows".to_owned(),
             Phase::Purging => "deleting rows that have moved".to_owned(),
-            Phase::Mending => "making indexes agree with their tables".to_owned(),
+            Phase::Mending => "repairing indexes".to_owned(),
         };
     }
 

@@ -110,8 +110,9 @@ impl Door {
                     .filter(|_| !is_refused)
                     .and_then(|kind| operator(&name, kind, Some(Proof::Key(subject.key)), from));
                 if caller.is_none() {
-                    tracing::warn!(%from, caller = name, is_refused, "a certificate that gives no commands was shown");
-                    let why = if is_refused { "is revoked" } else { "is not that of an operator or a viewer" };
+                    tracing::warn!(%from, caller = name, is_refused, "refused a certificate that is not authorized for \
+                         any command");
+                    let why = if is_refused { "is revoked" } else { "is not an operator or viewer certificate" };
                     return refuse_operator(stream, &format!("the certificate {why}")).await.map(|()| None);
                 }
                 Some(Admitted { stream, operator: caller, key })

@@ -47,7 +47,7 @@ impl Stop {
         if let Some((data, by)) = self.supervised.get().zip(self.by.get())
             && let Err(error) = presence::record_stop(data, by)
         {
-            tracing::warn!(error = format!("{error:#}"), "the supervisor cannot be told that this stop is on purpose");
+            tracing::warn!(error = format!("{error:#}"), "cannot tell the supervisor that this stop is intentional");
         }
     }
 }
@@ -74,7 +74,7 @@ pub(super) async fn drain(running: &Running, gateway: &Gateway, limit: Duration)
     if tokio::time::timeout(limit, drained).await.is_err() {
         tracing::warn!(
             sessions = gateway.connection_count(),
-            "drain_timeout is over: what is still open is rolled back"
+            "drain_timeout has expired: rolling back open transactions"
         );
         join_all(running.raft.led().iter().map(Group::abdicate)).await;
     }

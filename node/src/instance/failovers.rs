@@ -65,7 +65,7 @@ impl Failovers {
         loop {
             match seen.recv().await {
                 Ok(failover) => self.note(&failover),
-                Err(RecvError::Lagged(missed)) => tracing::warn!(missed, "changes of leaders were not recorded"),
+                Err(RecvError::Lagged(missed)) => tracing::warn!(missed, "some leader changes were not recorded"),
                 Err(RecvError::Closed) => return,
             }
             if seen.is_empty() {

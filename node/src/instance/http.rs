@@ -115,12 +115,8 @@ async fn refusal(request: &Request, from: IpAddr, is_encrypted: bool, console: &
         return None;
     }
     if !is_encrypted && !config.without_tls {
-        let way = if config.certificates.is_some() { "use https://" } else { "that takes certificates" };
-        return Some(answer(
-            "403 Forbidden",
-            TEXT,
-            format!("the console is shown at localhost, and to other machines only with TLS: {way}"),
-        ));
+        let way = if config.certificates.is_some() { "use https://" } else { "configure certificates" };
+        return Some(answer("403 Forbidden", TEXT, format!("the console requires TLS except on localhost: {way}")));
     }
     match &request.login {
         Some((role, password)) if console.observed.gateway.is_viewer(role, password, from).await => None,
@@ -129,7 +125,7 @@ async fn refusal(request: &Request, from: IpAddr, is_encrypted: bool, console: &
             ..answer(
                 "401 Unauthorized",
                 TEXT,
-                "the console is for superusers and members of quorate_viewer, after quorate-admin gridSecure",
+                "log in as a superuser or a member of quorate_viewer; passwords work after quorate-admin gridSecure",
             )
         }),
     }
@@ -164,7 +160,7 @@ async fn respond(request: &Request, from: IpAddr, is_encrypted: bool, console: A
         }
         "/console/grid" => answer("200 OK", JSON, console.grid().await.to_string()),
         "/console/work" => answer("200 OK", JSON, console.work().await.to_string()),
-        _ => answer("404 Not Found", TEXT, "there are /, /live, /ready, /state and /metrics"),
+        _ => answer("404 Not Found", TEXT, "not found; available paths: /, /live, /ready, /state and /metrics"),
     })
 }
 

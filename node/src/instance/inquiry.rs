@@ -58,7 +58,7 @@ pub(crate) async fn answer(
     let elements = &running.elements;
     Ok(match question {
         Question::Stop { drain } => {
-            tracing::info!(drain, "an operator stops this instance");
+            tracing::info!(drain, "an operator is stopping this instance");
             // Before the answer: whoever wants to stop the next instance has to see it.
             running.raft.retire();
             tokio::task::block_in_place(|| running.stop.on_purpose("instanceStop"));

@@ -44,8 +44,9 @@ impl Instance {
                     self.directory.keep();
                     anyhow::ensure!(
                         missed < MISSED_FOUNDING,
-                        "the management peer {address} belongs to grid {grid}, but the data directory {} holds nothing of it: \
-                         if the data was lost or the directory is not mounted, bring it back; it is not made anew. If it is lost for good: quorate-admin instanceReplace HOST.INSTANCE -apply",
+                        "the management peer {address} belongs to grid {grid}, but the data directory {} has no data \
+                         of that grid. If the directory is not mounted or was moved, restore it; it is not recreated \
+                         automatically. If it is permanently lost: quorate-admin instanceReplace HOST.INSTANCE -apply",
                         self.config.data.display()
                     );
                 }
@@ -63,7 +64,7 @@ impl Instance {
                     tracing::info!(
                         sql,
                         admin,
-                        "this instance belongs to no grid yet and waits until its management_peers let it in"
+                        "this instance belongs to no grid yet and waits to be admitted by its management_peers"
                     );
                 }
             }
@@ -96,9 +97,9 @@ impl Instance {
                 if matches!(kind, Some(ErrorKind::PermissionDenied | ErrorKind::InvalidData))
                     && said.insert(error.clone())
                 {
-                    tracing::warn!(address, error, "not let into a grid");
+                    tracing::warn!(address, error, "refused admission to a grid");
                 }
-                tracing::debug!(address, error, "not let into a grid yet");
+                tracing::debug!(address, error, "not admitted to a grid yet");
                 Ok(None)
             }
         }

@@ -81,7 +81,8 @@ async fn accept(
         tokio::spawn(async move {
             let admitted = tokio::select! {
                 admitted = tokio::time::timeout(SPEAK_WITHIN, door.admit(stream, from)) => admitted,
-                _ = sent_away => return tracing::debug!(%from, "too many connections say nothing, this one for longest"),
+                _ = sent_away => return tracing::debug!(%from, "too many connections are waiting for a handshake; \
+                     closing the oldest"),
             };
             match admitted {
                 Ok(Ok(Some(Admitted { stream, operator: None, key }))) => tokio::select! {
@@ -92,14 +93,15 @@ async fn accept(
                     Ok(place) => drop(operators.send(Operator::new(stream, caller, place)).await),
                     Err(_) => {
                         let text = format!(
-                            "this instance serves {most} operators at a time: end some, or ask another instance"
+                            "this instance serves at most {most} operator connections: close some, or use another \
+                             instance"
                         );
                         drop(refuse_operator(stream, &text).await);
                     }
                 },
                 Ok(Ok(None)) => {}
-                Ok(Err(error)) => tracing::debug!(%from, %error, "connection ended before it said what it is"),
-                Err(_) => tracing::debug!(%from, "connection did not say what it is"),
+                Ok(Err(error)) => tracing::debug!(%from, %error, "connection closed before its handshake"),
+                Err(_) => tracing::debug!(%from, "connection timed out before its handshake"),
             }
         });
     }

@@ -15,6 +15,6 @@ pub(crate) fn notify(state: &str) {
         UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address)
     };
     if let Err(error) = send() {
-        tracing::warn!(%error, state, "systemd cannot be told");
+        tracing::warn!(%error, state, "cannot notify systemd");
     }
 }

@@ -38,7 +38,9 @@ pub(super) async fn accept(
         addresses.iter().map(|at| founding::go_back(&stranger, at, identity.identity)).collect();
     let verdict = asked.filter_map(std::future::ready).next().await;
     let orders = verdict
-        .context("--old-copy needs another instance to manage the grid, and none does: see quorate-admin mgmtExamine")?
+        .context(
+            "--old-copy requires another instance to be managing the grid, and none is: see quorate-admin mgmtExamine",
+        )?
         .and_then(|now| voted_alone(&elements, &now.elements).map(|()| now))
         .context("--old-copy is refused")?;
     replace_file(&directory.orders(), &serde_json::to_vec(&orders)?)?;
@@ -47,6 +49,9 @@ pub(super) async fn accept(
     identity.starts = [(identity.incarnation, draw_start())].into();
     identity.log_lengths = [(identity.incarnation, u64::MAX)].into();
     identity.superseded = false;
-    tracing::warn!("going on with an old copy of the data directory: what was written to this instance since is lost");
+    tracing::warn!(
+        "starting from an old copy of the data directory: everything written to this instance since the copy was made \
+         is lost"
+    );
     Ok(())
 }

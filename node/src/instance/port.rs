@@ -111,7 +111,7 @@ impl Port for OperatorPort {
             self.in_grid()?.seat.orders().and_then(|orders| Some(Arc::new(Model::clone(orders.model.as_ref()?))));
         let newest = ordered.into_iter().chain(self.last_known()).max_by_key(|model| (model.era, model.sequence));
         newest.ok_or_else(|| {
-            PortError::Failed("this instance has not been told of its grid; ask a management instance".into())
+            PortError::Failed("this instance has no information about its grid yet; ask a management instance".into())
         })
     }
 
@@ -125,7 +125,10 @@ impl Port for OperatorPort {
             if let Some(config) = own.config.as_ref().filter(|config| !config.moved && own.wrong.is_empty()) {
                 let differences = super::description::differences(config, &instance.spec).into_iter();
                 let told = |(key, known, now): (&str, _, _)| {
-                    (key.to_owned(), format!("it is {now}, with which the instance would not start; write {known}"))
+                    (
+                        key.to_owned(),
+                        format!("the instance would not start with the value {now}; set it back to {known}"),
+                    )
                 };
                 own.wrong.extend(differences.map(told));
             }

@@ -66,13 +66,13 @@ impl RoleChanges {
                 Answer::Done(version) => break version,
                 Answer::NotNow if Instant::now() < until => tokio::time::sleep(ASK_AGAIN).await,
                 Answer::NotNow => {
-                    let message = "roles cannot be changed while no majority of the management instances answers";
+                    let message = "roles cannot be changed while a majority of the management instances is unavailable";
                     return Err(Error::new(SqlState::SYSTEM_ERROR, message).with_hint("quorate-admin mgmtExamine"));
                 }
                 Answer::Unknown => {
-                    let message = "whether the roles were changed is not known";
+                    let message = "the outcome of the role change is unknown";
                     return Err(
-                        Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message).with_hint("Look at pg_roles.")
+                        Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message).with_hint("Check pg_roles.")
                     );
                 }
                 Answer::Refused(Refused::Roles(Objection::Outdated)) => {

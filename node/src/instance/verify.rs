@@ -44,7 +44,7 @@ impl Service for Receiver {
         let found = self.elements.upgrade().ok_or_else(|| "the instance is stopping".to_owned()).and_then(|elements| {
             let mut message = message;
             if message.remaining() != 16 {
-                return Err("the message is cut short".to_owned());
+                return Err("the message is truncated".to_owned());
             }
             hash(&elements, message.get_u32(), message.get_u32(), message.get_u64())
         });
@@ -94,7 +94,11 @@ async fn verify_set(
     let index = answers.values().flatten().map(|(index, _)| *index).max().unwrap_or(0);
     let hashes = answers.into_iter().map(|(element, answer)| {
         let hash = answer.and_then(|(at, hash)| {
-            if at == index { Ok(hash) } else { Err(format!("it hashed its rows at {at} instead of {index}")) }
+            if at == index {
+                Ok(hash)
+            } else {
+                Err(format!("it hashed its rows at log position {at} instead of {index}"))
+            }
         });
         (element, hash)
     });
@@ -114,7 +118,7 @@ async fn mark(router: &Arc<Router>, set: SetId) -> Result<u64, String> {
             Err(error @ SetError::Unavailable(_)) => return Err(error.to_string()),
             Ok(Err(Failure::Refused(Refusal::Limit(why)))) => return Err(why),
             Err(error) => error.to_string(),
-            Ok(other) => format!("the mark was not taken: {other:?}"),
+            Ok(other) => format!("the verification request was not accepted: {other:?}"),
         };
         if Instant::now() >= until {
             return Err(failure);

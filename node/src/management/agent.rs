@@ -54,14 +54,15 @@ pub fn is_superseded(directory: &DataDirectory, identity: &DirectoryIdentity) ->
 }
 
 /// Why an instance ends of which others know a newer start, or a longer log.
-pub const SUPERSEDED: &str = "this instance has been started on another copy of its data directory since, or has run on after this copy was made: what the grid counts on is \
-     missing here, so this copy is not used any more. Start the instance on the newest copy of the directory, and remove this one. If there is none, \
-     keep this one: with k = 1 nobody else has its rows, and a start with --old-copy goes on with them as they are here. Otherwise empty it only \
-     once this was accepted: quorate-admin instanceReplace HOST.INSTANCE -apply";
+pub const SUPERSEDED: &str = "this instance has been started on another copy of its data directory, or has run on \
+     after this copy was made, so this copy is outdated and cannot be used. Start the instance on the newest copy of \
+     the directory, and remove this one. If there is no newer copy, keep this one: with k = 1 no other instance has \
+     its rows, and --old-copy starts from them as they are. Otherwise empty it only after this command has succeeded: \
+     quorate-admin instanceReplace HOST.INSTANCE -apply";
 
 /// Why an instance ends that an operator has taken out.
-pub const DELETED: &str = "this instance was deleted from its grid, or replaced, and others hold what it had: remove its data directory. \
-     With an empty one it joins as a new instance";
+pub const DELETED: &str = "this instance was deleted from its grid or replaced, and other instances now hold its data: \
+     remove its data directory. With an empty directory it joins as a new instance";
 
 /// Whether that is so.
 pub fn is_deleted(orders: &Orders, instance: InstanceNumber) -> bool {
@@ -69,8 +70,9 @@ pub fn is_deleted(orders: &Orders, instance: InstanceNumber) -> bool {
 }
 
 /// Why an instance ends that its grid does not know.
-const FORGOTTEN: &str = "management was begun anew (mgmtActiveStart) from a state in which this instance had not joined yet, so the grid \
-     knows neither it nor its databases. Start it with an empty data directory, and it joins as a new instance";
+const FORGOTTEN: &str = "management was recovered by force (mgmtActiveStart) from a state in which this instance had \
+     not joined yet, so the grid knows neither it nor its databases. Start it with an empty data directory to join as \
+     a new instance";
 
 fn is_forgotten(orders: &Orders, instance: InstanceNumber, identity: uuid::Uuid) -> bool {
     // Orders that another instance passed on may be from before this one joined.
@@ -130,7 +132,7 @@ pub async fn enter<T>(
 pub async fn end_if_superseded(peers: Peers, directory: Arc<DataDirectory>) {
     peers.overtaken().await;
     if let Err(error) = directory.change_identity(|identity| identity.superseded = true) {
-        tracing::error!(error = format!("{error:#}"), "cannot note that this data directory is out of date");
+        tracing::error!(error = format!("{error:#}"), "cannot record that this data directory is out of date");
     }
     quorate_raft::fatal(SUPERSEDED);
 }
@@ -204,7 +206,7 @@ pub struct Receiver {
 impl Service for Receiver {
     fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let Some(group) = self.seat.upgrade().and_then(|seat| seat.member()) else {
-            return Box::pin(futures::future::ready(Err("this instance manages nothing".into())));
+            return Box::pin(futures::future::ready(Err("this instance is not a management instance".into())));
         };
         let answer = self.runtime.spawn(async move {
             let report = serde_json::from_slice(&message).map_err(|e| format!("decode a report: {e}"))?;
@@ -299,7 +301,10 @@ impl Agent {
             kept.take(orders);
             elements.confirm_orders(asked);
         };
-        Taking { since: Instant::now(), work: tokio::spawn(quorate_raft::vital("taking orders panicked", work)) }
+        Taking {
+            since: Instant::now(),
+            work: tokio::spawn(quorate_raft::vital("applying the desired state panicked", work)),
+        }
     }
 
     async fn report(&self, to: InstanceNumber, taking: Option<&Taking>) -> Option<Answer> {

@@ -200,7 +200,7 @@ impl Founding {
         match &mut *self.state.lock() {
             State::Waiting(found) => match found.take() {
                 Some(found) => drop(found.send(membership)),
-                None => return Err("this instance is being taken into a grid".into()),
+                None => return Err("this instance is joining a grid".into()),
             },
             State::Member(known, _) if known.uuid == membership.uuid => {}
             State::Member(known, _) => return Err(format!("this instance belongs to grid {}", known.name)),
@@ -237,11 +237,11 @@ impl Founding {
                     State::Member(_, seat) => seat.upgrade(),
                     State::Waiting(_) => None,
                 };
-                let seat = seat.ok_or("this instance runs in no grid")?;
+                let seat = seat.ok_or("this instance is not running in a grid")?;
                 if let Some(active) = seat.active_elsewhere() {
                     return Ok(Answer::Elsewhere(active));
                 }
-                let group = seat.member().ok_or("this instance is no management instance")?;
+                let group = seat.member().ok_or("this instance is not a management instance")?;
                 let model = group.read().await.map_err(|error| error.to_string())?;
                 let instance = model.may_go_back(directory);
                 Ok(Answer::GoBack(instance.and_then(|own| orders(&model, own).map(Box::new).ok_or(Obstacle::Unknown))))
@@ -257,7 +257,7 @@ impl Founding {
                 if let Some(active) = seat.active_elsewhere().filter(|_| level >= ERAS_LEVEL) {
                     return Ok(Answer::Elsewhere(active));
                 }
-                let group = seat.member().ok_or("this instance is no management instance")?;
+                let group = seat.member().ok_or("this instance is not a management instance")?;
                 let model = group.last_known();
                 let later = model.management().filter(|manager| {
                     !membership.first_managers().any(|first| first == (manager.number, &manager.spec.peer_address))
@@ -292,11 +292,13 @@ fn place_of_founder(
     group: &ManagementGroup,
 ) -> Result<Membership, String> {
     let place = (1..).zip(&membership.founders).find(|(_, founder)| founder.identity == spec.identity);
-    let instance = place.map(|(number, _)| number).ok_or("only those who founded the grid manage it")?;
+    let instance = place
+        .map(|(number, _)| number)
+        .ok_or("only the instances that created the grid can join it as management instances")?;
     // One that has run in the grid and knows nothing of it has lost its votes.
     let known = group.last_known().instances.get(&instance).map_or(0, |known| known.incarnation);
     if known > 0 {
-        return Err("this instance has run in the grid already".into());
+        return Err("this instance has already run in the grid".into());
     }
     Ok(Membership { instance, ..membership })
 }
@@ -307,7 +309,7 @@ fn verdict(outcome: Result<Reply, Refused>, membership: Membership) -> Result<An
         Ok(Reply::Registered { instance, .. }) => Ok(Answer::Joined(Membership { instance, ..membership })),
         Ok(reply) => Err(format!("unexpected reply: {reply:?}")),
         // The managers have found each other; that there is a grid is the first thing that they record.
-        Err(Refused::NoGrid) => Err("the grid is being made".into()),
+        Err(Refused::NoGrid) => Err("the grid is being created".into()),
         Err(refused) => Ok(Answer::Refused(refused)),
     }
 }
@@ -335,7 +337,7 @@ async fn ask(peers: &Peers, address: &str, ask: &Ask) -> anyhow::Result<Answer> 
     let answer = tokio::time::timeout(ANSWER_MAX, peers.call_address(address, SERVICE, message.into()));
     let bytes = answer.await.with_context(|| format!("wait for the instance at {address}"))?;
     let bytes = bytes.with_context(|| format!("ask the instance at {address}"))?;
-    serde_json::from_slice(&bytes).with_context(|| format!("understand the instance at {address}"))
+    serde_json::from_slice(&bytes).with_context(|| format!("decode the response of the instance at {address}"))
 }
 
 async fn ask_active(peers: &Peers, address: &str, wish: &Ask) -> anyhow::Result<Answer> {
@@ -430,7 +432,7 @@ mod tests {
             later_managers: Vec::new(),
         };
         let early = verdict(Err(Refused::NoGrid), membership());
-        assert_eq!(early.unwrap_err(), "the grid is being made");
+        assert_eq!(early.unwrap_err(), "the grid is being created");
         let refused = verdict(Err(Refused::NoInstance("a.b".into())), membership());
         assert!(matches!(refused, Ok(Answer::Refused(Refused::NoInstance(_)))), "{refused:?}");
     }

@@ -25,7 +25,7 @@ pub(super) fn founders(
         answers.iter().filter_map(|(_, answer)| Some(format!("{:#}", answer.as_ref().err()?))).collect();
     if !silent.is_empty() {
         let them = if silent.len() == 1 { "it" } else { "them" };
-        return Err(format!("{}; start {them}, or take {them} out of management_peers", silent.join("; ")));
+        return Err(format!("{}; start {them}, or remove {them} from management_peers", silent.join("; ")));
     }
     let count = answers.len();
     let mut founders: Vec<InstanceSpec> = Vec::with_capacity(count);
@@ -34,37 +34,41 @@ pub(super) fn founders(
         let called = full_name(&spec);
         if let Some(wants) = wants.filter(|wants| wants != name) {
             return Err(format!(
-                "{called} is configured for grid {wants}, not {name}: nothing was made; use that name, or change `grid` in the configuration"
+                "{called} is configured for grid {wants}, not {name}: nothing was created; use that name, or change \
+                 `grid` in the configuration"
             ));
         }
         if let Some(grid) = grid {
             return Err(format!(
-                "{called} at {address} belongs to grid {grid} already; take it out of management_peers, or start it with a data directory of its own for this grid"
+                "{called} at {address} already belongs to grid {grid}; remove it from management_peers, or start it \
+                 with a separate data directory for this grid"
             ));
         }
         if !spec.management {
             return Err(format!(
-                "{called} at {address} has no management role; take it out of management_peers, or give it that role"
+                "{called} at {address} has no management role; remove it from management_peers, or give it that role"
             ));
         }
         if let Some(same) = founders.iter().find(|known| known.identity == spec.identity) {
             let (first, also) = (&same.peer_address, full_name(same));
             return Err(if also == called {
-                format!("management_peers names {called} twice, as {first} and as {address}; leave one of them")
+                format!("management_peers names {called} twice, as {first} and as {address}; remove one of them")
             } else {
                 format!("the data directory of {called} is a copy of that of {also}; start {called} with an empty one")
             });
         }
         if let Some(same) = founders.iter().find(|known| full_name(known) == called) {
             return Err(format!(
-                "two instances are called {called}, those at {} and at {address}; set another `host` in the configuration of one, or another `instance` if they are on one machine, and start it again",
+                "two instances are called {called}, at {} and at {address}; change `host` in the configuration of one \
+                 (or `instance` if they are on the same machine), and restart it",
                 same.peer_address
             ));
         }
         // Addresses may be spelt in several ways, so only their number is compared.
         if let Some(peers) = management_peers.filter(|peers| peers.len() != count) {
             return Err(format!(
-                "{called} at {address} names {} in its management_peers, and {} names {count}; give all of them the same list, and start them again",
+                "{called} at {address} lists {} in its management_peers, but {} lists {count}; give all of them the \
+                 same list, and restart them",
                 if peers.len() == 1 { "only itself".to_owned() } else { format!("{} instances", peers.len()) },
                 full_name(own),
             ));
@@ -77,7 +81,8 @@ pub(super) fn founders(
     });
     if let Some((address, greeting)) = left_out {
         return Err(format!(
-            "{} at {address} waits to found a grid with {}, whose management_peers does not name it; give both the same list, and start them again",
+            "{} at {address} is waiting to create a grid with {}, whose management_peers does not list it; give both \
+             the same list, and restart them",
             full_name(&greeting.spec),
             full_name(own),
         ));
@@ -153,7 +158,7 @@ mod tests {
         let own = greeting(1).spec;
         let waiting = |greeting: Greeting| founders("g", &own, alone(), vec![("h2:7510".to_owned(), greeting)]);
         let text = waiting(greeting(2)).expect_err("refused");
-        assert!(text.contains("host2.instance1 at h2:7510 waits to found a grid with host1.instance1"), "{text}");
+        assert!(text.contains("host2.instance1 at h2:7510 is waiting to create a grid with host1.instance1"), "{text}");
         assert_eq!(waiting(Greeting { grid: Some("old".into()), ..greeting(2) }).map(|found| found.len()), Ok(1));
         assert_eq!(waiting(greeting(1)).map(|found| found.len()), Ok(1), "it is this one by another address");
     }

@@ -164,9 +164,11 @@ impl ManagementGroup {
             Ok(Ok(bytes)) if bytes == NOT_TAKEN => Err(self.not_active()),
             Ok(Ok(bytes)) => decode_reply(&bytes).map_err(PortError::Failed),
             Ok(Err(_)) if self.active().is_some_and(|active| active != self.membership.instance) => {
-                Err(PortError::Unknown("the active management instance changed meanwhile".into()))
+                Err(PortError::Unknown("the active management instance changed during the request".into()))
             }
-            Ok(Err(_)) => Err(PortError::Unknown("the management instances lost their majority meanwhile".into())),
+            Ok(Err(_)) => {
+                Err(PortError::Unknown("the management instances lost their majority during the request".into()))
+            }
             Err(_) => Err(PortError::Unknown("a majority of the management instances does not answer".into())),
         };
         if let (Ok(Ok(Reply::Changed { .. })), Command::InstanceDown { instance, message, .. }) = (&outcome, &command) {
@@ -236,7 +238,7 @@ impl ManagementGroup {
                             element,
                             recorded = recorded.word(),
                             reported = reported.word(),
-                            "an element's report does not fit what is recorded"
+                            "an element's report does not match the recorded state"
                         );
                     }
                 }
@@ -263,7 +265,7 @@ impl ManagementGroup {
                 Err(instance) => self.name_of(instance),
             };
             if Instant::now() >= until {
-                let text = format!("instance {silent} has not said how many sessions it has; repeat the command");
+                let text = format!("instance {silent} has not reported its number of sessions; repeat the command");
                 return Err(PortError::Failed(text));
             }
             tokio::time::sleep(LOOK).await;
@@ -446,7 +448,7 @@ impl Majority {
             self.said = true;
             tracing::warn!(
                 missing = missing.join(", "),
-                "no majority of the management instances answers: start those that are down, or look at the network"
+                "no majority of the management instances answers: start those that are down, or check the network"
             );
         }
     }

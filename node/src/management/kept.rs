@@ -74,7 +74,7 @@ impl KeptOrders {
             let acting = self.on_orders.lock();
             if orders.position() > self.position() {
                 if let Err(error) = self.write(&orders) {
-                    tracing::warn!(error = format!("{error:#}"), "cannot keep the newest orders");
+                    tracing::warn!(error = format!("{error:#}"), "cannot save the latest desired state");
                 }
                 self.publish(orders, acting.as_ref());
             }
@@ -96,7 +96,7 @@ impl KeptOrders {
         tokio::task::block_in_place(|| {
             let acting = self.on_orders.lock();
             if self.position().era.number >= first.era.number {
-                return Err(PortError::Failed("another era was begun meanwhile: see mgmtExamine".into()));
+                return Err(PortError::Failed("another forced recovery has started a new era: see mgmtExamine".into()));
             }
             self.write(&orders).map_err(|error| PortError::Unknown(format!("{error:#}")))?;
             self.publish(orders, acting.as_ref());
@@ -111,7 +111,7 @@ impl KeptOrders {
     fn publish(&self, orders: Orders, on_orders: Option<&OnOrders>) {
         let (before, era) = (self.position(), orders.position().era);
         if before.sequence > 0 && before.era != era {
-            tracing::warn!(%era, old_era = %before.era, old_sequence = before.sequence, "management was begun anew by force");
+            tracing::warn!(%era, old_era = %before.era, old_sequence = before.sequence, "management was recovered by force");
         }
         if let Some(on_orders) = on_orders {
             on_orders(&orders);

@@ -170,7 +170,7 @@ impl Seat {
             (_, Some(member)) => {
                 tracing::info!(era = %wanted.era, member, "this instance is a management instance now")
             }
-            (Some(_), None) => tracing::info!(era = %wanted.era, "this instance is no management instance any more"),
+            (Some(_), None) => tracing::info!(era = %wanted.era, "this instance is no longer a management instance"),
             (None, None) => {}
         }
         Ok(())
@@ -192,7 +192,7 @@ impl Seat {
                 () = stop.cancelled() => break,
             }
             if let Err(error) = self.follow_orders().await {
-                quorate_raft::fatal(&format!("cannot change this instance's part in management: {error:#}"));
+                quorate_raft::fatal(&format!("cannot change this instance's management role: {error:#}"));
             }
         }
         self.shut_down().await;
@@ -210,7 +210,7 @@ impl Seat {
         let Some((turn, _)) = (0..).zip(members.keys()).find(|(_, member)| **member == group.element()) else { return };
         tokio::time::sleep(FOUNDING_TURN * turn).await;
         if let Err(error) = group.initialize(members).await {
-            tracing::warn!(%error, "cannot found the management group");
+            tracing::warn!(%error, "cannot bootstrap the management group");
         }
     }
 

@@ -214,8 +214,9 @@ impl Seat {
         let kept = &self.surroundings.orders;
         let mut heard = BTreeMap::new();
         let orders = loop {
-            let orders =
-                kept.newest().ok_or_else(|| PortError::NoMajority("this instance has had no orders yet".into()))?;
+            let orders = kept.newest().ok_or_else(|| {
+                PortError::NoMajority("this instance has not received any state from management yet".into())
+            })?;
             let unasked: Vec<_> = orders
                 .instances
                 .iter()
@@ -271,7 +272,7 @@ impl Seat {
             }
         };
         tokio::time::timeout(QUORUM_WAIT, begun).await.map_err(|_| {
-            PortError::Unknown(format!("era {era} is recorded and does not decide yet, or a higher one has won"))
+            PortError::Unknown(format!("era {era} is recorded but not active yet, or a higher era has superseded it"))
         })
     }
 }

@@ -172,7 +172,8 @@ impl Judge {
         if self.has_given_up || self.restarts.len() >= rules.restart_count as usize {
             let (count, window) = (rules.restart_count, rules.restart_window.as_secs());
             let reason = format!(
-                "{failure}, after {count} restarts within {window} s; its log says why, and instanceExec start tries again"
+                "{failure}, after {count} restarts within {window} s; see its log for the cause, and retry with \
+                 instanceExec start"
             );
             let is_news = !std::mem::replace(&mut self.has_given_up, true);
             return verdict(State::Failed, reason, if is_news { Action::Alarm } else { Action::Nothing });

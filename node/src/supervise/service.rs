@@ -85,9 +85,12 @@ impl Door {
             Some(Kind::Operator | Kind::Instance) => Clearance::Operator,
             Some(Kind::Viewer) => Clearance::Viewer,
             _ => {
-                return refuse_operator(stream, "the certificate is revoked, or not that of an operator or a viewer")
-                    .await
-                    .map(|()| None);
+                return refuse_operator(
+                    stream,
+                    "the certificate is revoked, or is not an operator or viewer certificate",
+                )
+                .await
+                .map(|()| None);
             }
         };
         Ok(Some((stream, caller(&format!("{subject} with key {}", subject.key), clearance))))
@@ -180,7 +183,12 @@ impl Supervisor for Service {
             "start" => Some(Wish::Start { force }),
             "stop" => Some(Wish::Stop { by: caller.name.clone(), force }),
             "restart" => Some(Wish::Restart { force }),
-            _ => return Err(refusal(Code::InvalidArgument, "the action is start, stop, restart or status".to_owned())),
+            _ => {
+                return Err(refusal(
+                    Code::InvalidArgument,
+                    "the action must be start, stop, restart or status".to_owned(),
+                ));
+            }
         };
         let outcome = match wish {
             None => Ok(String::new()),
@@ -188,7 +196,10 @@ impl Supervisor for Service {
                 let is_allowed = caller.clearance >= Clearance::Operator;
                 tracing::info!(caller = caller.name, instance, action, force, is_allowed, "an operator's command");
                 if !is_allowed {
-                    return Err(refusal(Code::PermissionDenied, format!("This command is not for {}", caller.name)));
+                    return Err(refusal(
+                        Code::PermissionDenied,
+                        format!("This command is not permitted for {}", caller.name),
+                    ));
                 }
                 carry_out(ward.clone(), wish).await
             }
@@ -209,9 +220,9 @@ async fn carry_out(mut ward: Handle, wish: Wish) -> anyhow::Result<String> {
     // A restart is done when the next instance can be restarted.
     let has_to_be_ready = matches!(wish, Wish::Restart { .. }) && is_ready(before);
     if matches!(wish, Wish::Restart { .. }) && before == State::Stopped {
-        return Ok(format!("Instance {} was stopped on purpose, and stays so.", ward.config.instance));
+        return Ok(format!("Instance {} was stopped on purpose, and stays stopped.", ward.config.instance));
     }
-    let gone = || anyhow::anyhow!("its supervisor is ending");
+    let gone = || anyhow::anyhow!("its supervisor is shutting down");
     ward.orders.send((wish, answer)).await.map_err(|_| gone())?;
     let ended = answered.await.map_err(|_| gone())??;
     let (name, address) = (&ward.config.instance, ward.config.peer_listen.to_string());
@@ -219,7 +230,7 @@ async fn carry_out(mut ward: Handle, wish: Wish) -> anyhow::Result<String> {
         format!("Instance {name} (PID: {pid}, port: {}) {what}", address.rsplit(':').next().unwrap_or_default())
     };
     if stops {
-        return Ok(ended.map_or_else(|| format!("Instance {name} is stopped already."), |pid| said(pid, "stopped.")));
+        return Ok(ended.map_or_else(|| format!("Instance {name} is already stopped."), |pid| said(pid, "stopped.")));
     }
     let is_settled = |(state, _): &(State, pb::Supervised)| match state {
         State::Running(Phase::Starting) | State::Error => false,

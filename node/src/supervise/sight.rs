@@ -42,7 +42,7 @@ pub(super) async fn probe(address: SocketAddr, pid: u32, limit: Duration) -> Pro
     let took = began.elapsed();
     match ended {
         _ if took > limit * 3 / 2 + Duration::from_secs(1) => {
-            Probe::Impossible("the supervisor itself has stood still".to_owned())
+            Probe::Impossible("the supervisor itself was stalled".to_owned())
         }
         Err(_) => Probe::Silent(format!("it has not answered a probe within {} ms", limit.as_millis())),
         Ok(Err(error)) if own_faults.iter().any(|own| error.raw_os_error() == Some(*own as i32)) => {
@@ -57,7 +57,7 @@ pub(super) async fn probe(address: SocketAddr, pid: u32, limit: Duration) -> Pro
             let body = answer.split(|byte| *byte == b'\n').rfind(|line| !line.is_empty()).unwrap_or_default();
             match serde_json::from_slice::<Probed>(body) {
                 Ok(probed) if probed.pid == pid => Probe::Answered(probed, took),
-                _ => Probe::Garbled(format!("what answers at {address} is not this instance")),
+                _ => Probe::Garbled(format!("the process that answers at {address} is not this instance")),
             }
         }
     }
@@ -70,19 +70,21 @@ pub(super) fn lacking(config: &Config, had_data: bool, runs: bool) -> Option<Str
         Ok(metadata) => metadata.uid(),
         Err(error) => {
             return Some(format!(
-                "its data directory {data} is not there ({error}): mount its disk, or make the directory"
+                "its data directory {data} is missing ({error}): mount its disk, or create the directory"
             ));
         }
     };
     let user = std::fs::metadata("/proc/self").map_or(owner, |own| own.uid());
     if owner != user {
         return Some(format!(
-            "its data directory {data} belongs to user {owner}, and it is run as user {user}: chown -R {user} {data}"
+            "its data directory {data} belongs to user {owner}, but the instance runs as user {user}: chown -R {user} \
+             {data}"
         ));
     }
     if had_data && !crate::files::may_exist(&config.data.join("identity")) {
         return Some(format!(
-            "its data directory {data} is empty: mount its disk; if it was emptied on purpose, instanceExec start -force"
+            "its data directory {data} is empty: mount its disk; if it was emptied on purpose, run instanceExec start \
+             -force"
         ));
     }
     if let Err(error) = nix::unistd::access(&config.data, AccessFlags::R_OK | AccessFlags::W_OK) {

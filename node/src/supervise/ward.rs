@@ -200,7 +200,7 @@ impl Ward {
             Ok(sight) => self.judge.look(sight, &self.config.supervision, Instant::now()),
             Err(error) => Verdict {
                 state: State::Unknown,
-                reason: format!("the supervisor cannot look: {error:#}"),
+                reason: format!("the supervisor cannot check it: {error:#}"),
                 action: Action::Nothing,
             },
         };
@@ -267,10 +267,14 @@ impl Ward {
         let read =
             block_in_place(|| super::load(&self.file)).map_err(|error| format!("{:#}", anyhow::Error::from(error)));
         let read = read.and_then(|new| {
-            let fixed = |config: &Config| (config.host.clone(), config.instance.clone(), config.data.clone(), config.supervision.listen.clone());
+            let fixed = |config: &Config| {
+                (config.host.clone(), config.instance.clone(), config.data.clone(), config.supervision.listen.clone())
+            };
             match fixed(&new) == fixed(old) {
                 true => Ok(new),
-                false => Err("host, instance, data and supervisor_listen cannot change under a supervisor: set them back, or restart it".to_owned()),
+                false => Err("host, instance, data and supervisor_listen cannot change while the supervisor runs: \
+                     restore them, or restart the supervisor"
+                    .to_owned()),
             }
         });
         let mut refused = read.as_ref().err().map(|why| why.split_whitespace().collect::<Vec<_>>().join(" "));
@@ -352,7 +356,7 @@ impl Ward {
             tracing::warn!(
                 instance = self.config.instance,
                 pid,
-                "it has not ended by itself within {} ms, and is killed",
+                "it did not stop within {} ms, and is being killed",
                 soft.as_millis()
             );
             running.signal(Signal::SIGKILL);

@@ -131,7 +131,10 @@ async fn details_readiness_and_a_status_that_is_watched_tell_of_a_lost_instance(
     grid.kill(2);
     eventually("two of three copies are down", SETTLE, async || {
         let ready = admin.run(&["dbStatus", DATABASE, "-loadReadiness"]).await.out;
-        anyhow::ensure!(ready.contains("Replica set 1 cannot be loaded: 1 of 3 elements can, 2 must"), "{ready}");
+        anyhow::ensure!(
+            ready.contains("Replica set 1 cannot be loaded: 1 of 3 elements are loadable, 2 are needed"),
+            "{ready}"
+        );
         Ok(())
     })
     .await;

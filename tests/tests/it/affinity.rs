@@ -58,7 +58,7 @@ async fn a_leader_moves_to_its_clients_under_load_and_takes_nobody_s_lock() {
     holder.batch("BEGIN; UPDATE t SET n = 1 WHERE id = 3").await.unwrap();
     let moves_behind_the_holder = async {
         eventually("the move is put off", 2 * SETTLE, async || {
-            ensure!(grid.log_text(preferred).contains("a handover is put off"));
+            ensure!(grid.log_text(preferred).contains("leadership transfer postponed"));
             Ok(())
         })
         .await;

@@ -99,7 +99,7 @@ async fn a_clock_that_jumps_ten_years_stops_nothing() {
     grid.operate_with(Some(grid.folder().join("authority")));
     eventually("dbStatus warns", SETTLE, async || {
         let status = grid.admin().run(&["dbStatus"]).await.done()?;
-        ensure!(status.contains("The certificate of localhost.instance2 has ended"), "{status}");
+        ensure!(status.contains("The certificate of localhost.instance2 has expired"), "{status}");
         Ok(())
     })
     .await;

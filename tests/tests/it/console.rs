@@ -45,7 +45,7 @@ async fn the_console_shows_what_is_wrong_at_once_and_what_to_type() {
     grid.leaders_spread().await;
     let mut browser = Browser::open(&address);
     browser.shows("#verdict", "All is well").await;
-    browser.shows("#curves", "Requests a second").await;
+    browser.shows("#curves", "Requests per second").await;
     browser.does("look well").await;
 
     // At another instance than the page's; and what users write stays text.

@@ -194,7 +194,7 @@ async fn a_disk_that_hung_or_was_full_serves_again() {
     // New orders, which it cannot keep.
     grid.admin().must("gridBalance -bandwidth 100").await;
     fill(&grid, "u", 1).await;
-    verdict(&grid, "the disk of instance localhost.instance3 hangs").await;
+    verdict(&grid, "the disk of instance localhost.instance3 is not responding").await;
     fs::remove_file(hangs).unwrap();
     grid.settled().await;
 

@@ -155,7 +155,7 @@ async fn t29_t30_t33_t34_t35_t37_everything_moves_and_can_be_held_and_taken_back
     block.batch("ROLLBACK; BEGIN; INSERT INTO heap VALUES (0)").await.unwrap();
     let before = contents(&grid).await;
     assert!(admin.must("dbDistribute demo -resync").await.contains("No DbDistribute is currently in progress"));
-    assert!(admin.must("dbDistribute demo -replicaSets 2 -apply").await.contains("as wanted already"));
+    assert!(admin.must("dbDistribute demo -replicaSets 2 -apply").await.contains("already matches the request"));
 
     let copying = |reply: &DbDistributeReply| reply.rows_done > 0 && reply.seconds_left.is_some();
     admin.must("dbDistribute demo -bandwidth 1 -replicaSets 5 -apply -nowait").await;

@@ -189,7 +189,7 @@ async fn strangers_get_nothing_and_viewers_change_nothing() {
     by_password.must("--user vic dbStatus").await;
     for (user, why) in [
         ("vic", "Error 72"),
-        ("app", "no operator"),
+        ("app", "not permitted to administer"),
         ("boss", "authentication failed"),
         ("who", "authentication failed"),
     ] {

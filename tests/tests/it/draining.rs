@@ -89,6 +89,6 @@ async fn a_transaction_that_does_not_end_is_waited_for_only_so_long() {
     session.batch("BEGIN").await.unwrap();
     grid.admin().must("instanceStop localhost -drain -force -wait").await;
     assert!(grid.instance(1).ended(SETTLE).await.success());
-    assert!(grid.log_text(1).contains("drain_timeout is over"));
+    assert!(grid.log_text(1).contains("drain_timeout has expired"));
     grid.finish().await;
 }

@@ -201,7 +201,7 @@ async fn a_forgetful_copy_is_kept_while_it_may_be_needed_and_is_gone_back_from_o
     eventually("it names both ways", SETTLE, async || {
         let status = grid.status().await?;
         ensure!(
-            status.elements.iter().filter(|is| is.message.contains("may have forgotten")).count() == 2,
+            status.elements.iter().filter(|is| is.message.contains("may have lost commits")).count() == 2,
             "{status:?}"
         );
         let [start, revive] = &status.next_steps[..] else { anyhow::bail!("{status:?}") };
@@ -212,8 +212,8 @@ async fn a_forgetful_copy_is_kept_while_it_may_be_needed_and_is_gone_back_from_o
         Ok(())
     })
     .await;
-    refused(&grid, "dbRevive demo", "All replica sets go back").await;
-    assert!(grid.admin().must("dbRevive demo -yes").await.contains("go back to epoch"));
+    refused(&grid, "dbRevive demo", "All replica sets are rolled back").await;
+    assert!(grid.admin().must("dbRevive demo -yes").await.contains("rolled back to epoch"));
     eventually("it takes changes", SETTLE, async || Ok(grid.session(1).batch("DELETE FROM done WHERE false").await?))
         .await;
     assert_eq!(done(&grid).await, safe);

@@ -76,7 +76,7 @@ async fn t135_a_stale_standby_undoes_nothing_and_the_old_majority_changes_nothin
     grid.kill(3);
     [1, 2].into_iter().for_each(|number| grid.restart(number));
     for old in [1, 2] {
-        logged(&grid, old, "no management instance any more").await;
+        logged(&grid, old, "no longer a management instance").await;
     }
     assert_eq!(grid.admin_at(1).run(&["dbClose", DATABASE]).await.code, 3);
     grid.restart(3);
@@ -163,6 +163,6 @@ async fn changes_of_managers_go_on_whoever_is_killed() {
         grid.admin_at(4).must(&format!("mgmtStandbyStop localhost.instance{founder}")).await;
     }
     grid.restart(1);
-    logged(&grid, 1, "no management instance any more").await;
+    logged(&grid, 1, "no longer a management instance").await;
     grid.finish().await;
 }

@@ -38,7 +38,7 @@ async fn every_type_comes_back_from_both_formats_and_a_wrong_file_adds_no_row() 
         session.batch(&format!("DROP TABLE child, \"z/../parent\", every; {TABLES}")).await.unwrap();
         let export = format!("dbExport demo -to {directory} -format {format} -epoch {epoch}");
         assert!(grid.admin().must(&export).await.contains("3000"));
-        refused(&grid, &export, "is there already").await;
+        refused(&grid, &export, "already exists").await;
         assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 3);
         grid.admin().must(&format!("dbImport demo -from {directory}")).await;
         assert_eq!(contents().await, before, "{format}");
@@ -54,7 +54,7 @@ async fn every_type_comes_back_from_both_formats_and_a_wrong_file_adds_no_row() 
     let whole = std::fs::read(folder.join("parquet/every.parquet")).unwrap();
     refused(&grid, &import("cut.parquet", &whole[..whole.len() / 2]), "cut.parquet").await;
     refused(&grid, &import("wrong.csv", b"c,j\n7,a\nseven,b\n"), "line 3").await;
-    refused(&grid, &import("european.csv", b"c;j\n7;a\n"), "not separated by commas").await;
+    refused(&grid, &import("european.csv", b"c;j\n7;a\n"), "not comma-separated").await;
     refused(&grid, &import("unknown.csv", b"\"c) FROM x --\"\n7\n"), "42703").await;
     grid.admin().must(&import("sheet.csv", b"\xef\xbb\xbfJ,C\r\n\"a,b\",7\r\n")).await;
     assert_eq!(session.value("SELECT j FROM every WHERE c = 7").await.unwrap(), "a,b");

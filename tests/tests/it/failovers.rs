@@ -123,7 +123,7 @@ async fn d10_all_that_is_wrong_in_the_files_of_a_running_grid_is_told_at_once() 
     for words in [
         ["instance2", "memory_limt", "memory_limit"],
         ["instance2", "heartbeat", "fast"],
-        ["instance3", "sql_address", "would not start; write"],
+        ["instance3", "sql_address", "would not start with the value"],
     ] {
         assert!(ended.out.lines().any(|line| words.iter().all(|word| line.contains(word))), "{words:?}: {}", ended.out);
     }

@@ -104,7 +104,7 @@ async fn more_clients_than_files_are_refused_and_the_others_served() {
     let (peer_port, sql_port) = (instance.peer_port, instance.sql_port);
     instance.start_as(command);
     grid.settled().await;
-    assert!(grid.log_text(1).contains("max_connections is 1000, but there is room for 80 sessions"));
+    assert!(grid.log_text(1).contains("max_connections is 1000, but only 80 sessions"));
 
     let mut session = grid.session(1);
     session.batch("CREATE TABLE t (id bigint PRIMARY KEY)").await.unwrap();

@@ -14,8 +14,9 @@ use crate::lifecycle::{count, until};
 async fn last_resort(grid: &Grid) -> String {
     eventually("dbStatus names the last resort", SETTLE, async || {
         let steps = grid.status().await?.next_steps;
-        let named =
-            steps.iter().find_map(|step| step.strip_prefix("if what is missing is lost for good: quorate-admin "));
+        let named = steps
+            .iter()
+            .find_map(|step| step.strip_prefix("if the missing copies are permanently lost: quorate-admin "));
         named.map(str::to_owned).ok_or_else(|| anyhow::anyhow!("{steps:?}"))
     })
     .await
@@ -189,7 +190,7 @@ async fn a_survivor_that_lags_spoils_no_other_and_what_it_has_missed_is_named() 
         Ok(planned + &grid.admin().run(&["dbRevive", "demo", "-yes"]).await.done()?)
     })
     .await;
-    assert_eq!(said.matches("it lacks").count(), 1, "{said}");
+    assert_eq!(said.matches("also lacks").count(), 1, "{said}");
     assert!(
         said.contains("all its rows of table \"wide\"") && said.contains("NOT NULL of column \"v\" is broken"),
         "{said}"

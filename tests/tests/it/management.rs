@@ -312,7 +312,7 @@ async fn t118_t119_databases_work_without_any_management_instance() {
     let admin = Admin::new([grid.instance(4).peer_port]);
     let status = admin.run(&["dbStatus", DATABASE]).await;
     assert_eq!(status.code, 3, "{status:?}");
-    assert!(status.err.contains("The grid's management cannot decide at the moment"), "{status:?}");
+    assert!(status.err.contains("The grid's management is unavailable at the moment"), "{status:?}");
     assert!(status.err.contains("management instances"), "it says what is missing: {status:?}");
     let change = admin.run(&["dbClose", DATABASE]).await;
     assert_eq!(change.code, 3, "{change:?}");

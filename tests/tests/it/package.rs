@@ -160,7 +160,7 @@ async fn three_hosts_are_installed_and_secured_by_following_the_manual() {
         assert_eq!(output(command).await.unwrap(), "shop 1\n", "{program}");
     }
     for (settings, why) in [
-        ("PGSSLMODE=disable", "need TLS"),
+        ("PGSSLMODE=disable", "require TLS"),
         ("PGHOST=10.0.0.1", "does not match"),
         ("PGPASSWORD=x", "authentication failed"),
     ] {

@@ -41,7 +41,7 @@ async fn a_database_that_nobody_uses_logs_nothing_and_finds_a_disk_that_hangs() 
 
     let hangs = folder.path().join("hangs");
     std::fs::write(&hangs, "").unwrap();
-    verdict(&grid, "the disk of instance localhost.instance3 hangs").await;
+    verdict(&grid, "the disk of instance localhost.instance3 is not responding").await;
     std::fs::remove_file(hangs).unwrap();
     grid.settled().await;
 

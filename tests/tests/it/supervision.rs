@@ -99,7 +99,7 @@ async fn s08_s13_s21_s22_s23_s34_a_stop_on_purpose_is_told_from_a_crash_whoever_
 
     let second = supervisor.command().output().unwrap();
     let said = String::from_utf8_lossy(&second.stderr);
-    assert!(!second.status.success() && said.contains("does a supervisor run here already?"), "{said}");
+    assert!(!second.status.success() && said.contains("is a supervisor already running here?"), "{said}");
     assert!(said.contains("Address already in use"), "{said}");
     grid.restart(1);
     assert!(!grid.instance(1).ended(SETTLE).await.success());
@@ -148,7 +148,7 @@ async fn s12_an_instance_that_hangs_is_killed_and_one_that_keeps_failing_is_an_a
     assert!(signal(first.process_id, "STOP"));
     let second = supervisor.until_restarted(&first).await;
     assert!(has_been(&second, "stopping", "has not answered a probe within 5000 ms"), "{second:?}");
-    assert!(supervisor.log_text().contains("it has not ended by itself within 1000 ms, and is killed"));
+    assert!(supervisor.log_text().contains("it did not stop within 1000 ms, and is being killed"));
     assert!(frozen.elapsed() > Duration::from_millis(5900));
 
     assert!(signal(second.process_id, "KILL"));
@@ -175,7 +175,7 @@ async fn s05_s15_s33_nothing_is_restarted_that_cannot_run_or_was_not_seen_to_fai
     };
     supervisor.exec("stop").await.done().unwrap();
     std::fs::rename(&data, &aside).unwrap();
-    refused("mount its disk, or make the directory").await;
+    refused("mount its disk, or create the directory").await;
     assert!(!data.exists());
     std::fs::create_dir(&data).unwrap();
     refused("is empty: mount its disk").await;
@@ -251,7 +251,7 @@ async fn a_supervisor_locks_its_door_when_its_instance_is_told_to() {
     })
     .await;
     exec(Some(&vera), "status").await.done().unwrap();
-    assert!(exec(Some(&vera), "stop").await.out.contains("This command is not for "));
+    assert!(exec(Some(&vera), "stop").await.out.contains("This command is not permitted for "));
     exec(Some(&ann), "restart").await.done().unwrap();
     grid.operate_with(Some(ann));
     finish(grid, [supervisor]).await;

@@ -95,7 +95,7 @@ async fn a_grid_grows_shrinks_and_loses_a_host_under_load() {
     grid.add(&[1]).await;
     assert_eq!(loads(&grid).await, [2; 3]);
     assert!(grid.admin().display().await.unwrap().instances.iter().all(|instance| instance.management));
-    assert!(grid.admin().must(replace).await.contains("is deleted already"));
+    assert!(grid.admin().must(replace).await.contains("is already deleted"));
     // It was not lost after all.
     grid.restart(3);
     leaves(&mut grid, 3).await;

@@ -32,25 +32,25 @@ pub const DATABASE: &str = "torture";
 
 /// What grid is wanted.
 #[derive(Debug, clap::Args)]
-#[command(next_help_heading = "A grid that the rig makes")]
+#[command(next_help_heading = "A temporary local grid")]
 #[group(id = "local")]
 pub struct Options {
-    /// Instances, with three copies of every row; the first three manage
+    /// Number of instances. Every row has three copies, and the first three instances manage the grid
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=9))]
     instances: u8,
-    /// Replica sets of the database
+    /// Number of replica sets
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=32))]
     replica_sets: u8,
-    /// The folder with quorate and quorate-admin [default: that of this program]
+    /// Directory with quorate and quorate-admin [default: this program's directory]
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
-    /// An older quorate, which founds the grid; for the fault `upgrade`
+    /// An older quorate binary that creates the grid, for the fault `upgrade`
     #[arg(long, value_name = "PROGRAM")]
     pub old_quorate: Option<PathBuf>,
-    /// Instances read by leases
+    /// Enable lease-based reads
     #[arg(long, conflicts_with = "old_quorate")]
     read_lease: bool,
-    /// Armed in every instance, such as rule.read_validation=break
+    /// Failpoint to set in every instance, such as rule.read_validation=break
     #[arg(long, value_name = "NAME=ACTION")]
     failpoint: Vec<String>,
 }

@@ -23,9 +23,9 @@ pub enum Fault {
     Add,
     /// An instance is lost with its disk, and replaced
     Replace,
-    /// An instance is restarted with the other of two programs; needs --old-quorate
+    /// An instance is restarted with the other version; needs --old-quorate
     Upgrade,
-    /// An instance hands over all that it leads, stops, and gets it back
+    /// An instance transfers its leaderships, stops, and takes them back
     Drain,
     /// The database is unloaded by force, and loaded again
     Reload,
@@ -33,33 +33,33 @@ pub enum Fault {
     Damage,
     /// A wall clock jumps, by a second to a month, ahead or back
     Clock,
-    /// kill -9 of all who hold one replica set
+    /// kill -9 of all instances of one replica set
     KillSet,
     /// Every fsync of an instance takes 300 ms
     SlowDisk,
-    /// Its disk is full
+    /// An instance's disk is full
     FullDisk,
-    /// Its writes fail
+    /// An instance's disk writes fail
     WriteError,
-    /// Its fsyncs fail, and what they were to save is lost
+    /// An instance's fsyncs fail, and the unsynced data is lost
     SyncError,
     /// Every link delays by up to 150 ms
     Slow,
     /// An instance is cut off from the others, though not from clients
     Partition,
-    /// Two instances reach all but each other
+    /// Two instances cannot reach each other, but reach all others
     Bridge,
-    /// An instance hears and is not heard, or the other way round
+    /// An instance can only receive, or only send
     OneWay,
-    /// The links of an instance come and go
+    /// An instance's network links flap
     Flap,
     /// SIGSTOP for an instance
     Freeze,
     /// kill -9 of an instance
     Kill,
-    /// kill -9 of all
+    /// kill -9 of all instances
     KillAll,
-    /// All lose their power, and with it what they had not synced
+    /// All instances lose power, and with it their unsynced data
     PowerCut,
 }
 

@@ -70,7 +70,7 @@ pub fn foresee(today: &Model) -> Result<Plan, Refused> {
             }
             Command::AddManager { instance, .. } => Some(format!("make {} a management instance", name(instance))),
             Command::RemoveManager { instance, .. } => {
-                Some(format!("take {} out of the management instances", name(instance)))
+                Some(format!("remove {} from the management instances", name(instance)))
             }
             _ => None,
         });
@@ -99,7 +99,7 @@ fn stranded_after(model: &Model, set: &ReplicaSet, moving: &Move) -> Option<Next
     let left = voters.iter().filter(|voter| is_up(voter) && !voter.status.is_failed()).count();
     (left * 2 <= voters.len() && model.databases[&missed.database].target != Target::Destroyed).then(|| {
         Next::Wait(format!(
-            "{} is changing its members, and may have no majority without {} by now",
+            "{} is changing its members, and may now have no majority without {}",
             model.set_name(missed),
             model.instances[&missed.instance].full_name()
         ))

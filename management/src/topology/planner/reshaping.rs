@@ -62,7 +62,7 @@ impl Planner<'_> {
             (None, _) => Next::Wait(why),
             (Some(refuge), None) => self.shift(set, witness, refuge),
             (Some(_), Some(away)) => Next::Wait(format!(
-                "{why}; its witness on {} cannot make way without the copy on {}, unless k is set to 1 and back",
+                "{why}; its witness on {} cannot be moved without the copy on {}, unless you set k to 1 and then back",
                 name(witness),
                 name(away)
             )),

@@ -69,7 +69,8 @@ pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
                     if duties.warns() {
                         tracing::error!(
                             database, set, element = order.element, %missing,
-                            "the files of a running element are gone, and no other can take over: it goes on with what it has open"
+                            "the files of a running element are gone, and no other element can take over: continuing \
+                             with the files that are still open"
                         );
                     }
                 }
@@ -180,7 +181,7 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) -> 
                         && patience.is_some_and(|patience| state.loading_for() >= patience)
                         && !found(elements, &group, order).await
                     {
-                        let begun = "another element has begun to found its replica set: waiting for that one";
+                        let begun = "another element is bootstrapping its replica set: waiting for it";
                         entry.state.lock().message = begun.to_owned();
                     }
                     false
@@ -253,7 +254,7 @@ fn loading(group: &Group) -> Option<String> {
         return Some(format!("receiving a copy: {} of {} MiB", received >> 20, all >> 20));
     }
     if !group.members().contains_key(&group.element()) {
-        return Some("waiting to be let in by its replica set".to_owned());
+        return Some("waiting to be added to its replica set".to_owned());
     }
     let (Some(_), Some(left)) = (group.leader_hint(), group.left_to_apply()) else {
         return Some("waiting for a leader of its replica set".to_owned());
@@ -262,7 +263,7 @@ fn loading(group: &Group) -> Option<String> {
         return Some(format!("catching up from the log: {left} entries to go"));
     }
     // Without one it is no help against the loss of another.
-    (!group.has_vote()).then(|| "waiting for its vote in the replica set".to_owned())
+    (!group.has_vote()).then(|| "waiting to become a voter in its replica set".to_owned())
 }
 
 /// The copy from which an element is still to be made, and its set.
@@ -290,7 +291,7 @@ async fn load(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) {
         return elements.set_status(
             entry,
             Status::CreateFailed,
-            format!("founding from element {}: {error:#}", seed.0),
+            format!("bootstrapping from element {}: {error:#}", seed.0),
         );
     }
     let (set, clock, memory) = (order.set, surroundings.clock.clone(), surroundings.memory.clone());
@@ -337,8 +338,8 @@ async fn wait_for_seed(
 ) {
     let has = tokio::task::block_in_place(|| revival::recollection(&elements.surroundings, order, &copy, is_forgetful));
     let why = match is_forgetful {
-        true => "its machine stopped at durability 0, so it may have forgotten commits",
-        false => "all replica sets go back to the last epoch",
+        true => "its machine crashed or lost power at durability 0, so it may have lost commits",
+        false => "all replica sets are rolling back to the last epoch",
     };
     match copy.close().await.map_err(anyhow::Error::from).and(has) {
         Ok(has) => {
@@ -385,7 +386,7 @@ async fn found(elements: &Elements, group: &Group, order: &ElementOrder) -> bool
     };
     let founded = founding.await.map_err(std::io::Error::other).and_then(|founded| founded);
     founded.unwrap_or_else(|error| {
-        tracing::debug!(group = %group.id(), %error, "cannot found the group");
+        tracing::debug!(group = %group.id(), %error, "cannot bootstrap the Raft group");
         false
     })
 }

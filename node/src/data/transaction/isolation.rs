@@ -221,7 +221,7 @@ impl SessionTransaction {
         if weak.sight.cut == CutAt::Scan {
             if weak.sight.view.has_begun() {
                 // It could lose after rows were given out.
-                return Err(Error::retry("a long result needs a snapshot of all replica sets"));
+                return Err(Error::retry("a large result needs a snapshot of all replica sets"));
             }
             weak.sight.cut = CutAt::Any;
         }

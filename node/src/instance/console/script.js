@@ -114,7 +114,7 @@ function chart(title, key, format, instances, from, to) {
 function showWork({ unknown, as_of_ms: now, instances, open, transactions, failovers, events }) {
   if (unknown) return;
   const from = Math.max(now - HOUR_MS, Math.min(now - 60e3, ...instances.map(it => it.history[0]?.at_ms ?? now)));
-  const charts = [["Requests a second", "requests", rounded], ["Latency, p99", "p99_ms", duration], ["CPU", "processor", percent], ["Memory", "memory", bytes]];
+  const charts = [["Requests per second", "requests", rounded], ["Latency, p99", "p99_ms", duration], ["CPU", "processor", percent], ["Memory", "memory", bytes]];
   show("curves", make("div", { class: "charts" }, charts.map(it => chart(...it, instances, from, now))),
     make("p", { class: "copies" }, instances.map(it => make("span", { class: `legend c${(it.number - 1) % 6}` }, it.name))));
   const transactionRow = ([database, it]) => [
@@ -122,15 +122,15 @@ function showWork({ unknown, as_of_ms: now, instances, open, transactions, failo
     it.blocks.length ? badge("bad", it.blocks.length > 3 ? `${it.blocks.length} others` : it.blocks.join(", ")) : "", it.waits_for.slice(0, 3).join(", "),
     [it.statement ? make("code", {}, it.statement) : null, it.blocks.length && it.transaction && !it.waits_for.length ? command(`quorate-admin xactRollback ${database} ${it.transaction}`) : null],
   ];
-  show("transactions", table(["Transaction", "Session", "State", "#Age", "Blocks", "Waits for", "Statement"], transactions.map(transactionRow), "None is open."),
+  show("transactions", table(["Transaction", "Session", "State", "#Age", "Blocks", "Waits for", "Statement"], transactions.map(transactionRow), "No open transactions."),
     open > transactions.length ? faint(`${open - transactions.length} more are open: quorate-admin xactList DATABASE`) : []);
   const slow = instances.flatMap(it => it.slow).sort((a, b) => b.at_ms - a.at_ms).slice(0, 15);
   const slowRow = it => [moment(it.at_ms), `${it.user}@${it.database}`, duration(it.ms), duration(it.cpu_ms), it.spilled ? bytes(it.spilled) : "",
     [it.failed ? [badge("bad", "failed"), " "] : null, make("code", {}, it.text)]];
-  show("slow", table(["Ended", "Session", "#Took", "#CPU", "#Disk", "Statement"], slow.map(slowRow), "None has taken as long as slow_statement."));
+  show("slow", table(["Ended", "Session", "#Duration", "#CPU", "#Disk", "Statement"], slow.map(slowRow), "No statement has exceeded slow_statement."));
   const failoverRow = it => [moment(it.at_ms), it.group_name, it.trigger, it.old_leader, it.new_leader,
     it.new_leader ? duration(it.detection_ms + it.election_ms + it.takeover_ms) : "", badge(it.new_leader ? "good" : "bad", it.result)];
-  show("failovers", table(["Began", "Group", "Trigger", "From", "To", "#Took", "Result"], failovers.reverse().slice(0, 15).map(failoverRow), "No leader has changed."));
+  show("failovers", table(["Started", "Group", "Trigger", "From", "To", "#Duration", "Result"], failovers.reverse().slice(0, 15).map(failoverRow), "No leader has changed."));
   show("events", table(["Time", "Event"], (events ?? []).slice(0, 15).map(it => [moment(it.at_ms), it.text]), "No management instance answers."));
 }
 
@@ -142,8 +142,8 @@ function showSilence(error) {
     return host && name !== own ? make("a", { href: `${location.protocol}//${reached}:${port}/` }, name) : null;
   };
   const others = (lastGrid?.grid.instances ?? []).map(link).filter(Boolean);
-  banner("bad", `${own} does not answer`, make("p", {}, error.status ?? "What is shown below is the last that it said."),
-    others.length ? make("p", { class: "copies" }, "The others have consoles too:", others) : null, command("quorate-admin gridDisplay"));
+  banner("bad", `${own} does not answer`, make("p", {}, error.status ?? "The data below is from its last response."),
+    others.length ? make("p", { class: "copies" }, "Consoles of the other instances:", others) : null, command("quorate-admin gridDisplay"));
 }
 
 async function keepAsking(path, every, answered, failed) {
