@@ -48,8 +48,10 @@ impl Page {
     fn check(self, name: &str) {
         // Read at run time, because clones can share one target directory.
         let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo runs this test"));
-        let path = package.join("../docs/reference").join(name);
+        let directory = package.join("../docs/reference");
+        let path = directory.join(name);
         if std::env::var_os(UPDATE_VARIABLE).is_some() {
+            std::fs::create_dir_all(&directory).expect("docs is writable");
             std::fs::write(&path, &self.0).expect("the page is writable");
         }
         let committed = std::fs::read_to_string(&path).unwrap_or_default();
@@ -170,7 +172,8 @@ fn the_configuration_page_is_current() {
         page.table(
             ["Key", "Default", "Value", "Meaning"],
             keys().map(|key| {
-                [&format!("`{}`", key.name), key.default.unwrap_or("–"), key.value, key.summary()].map(str::to_owned)
+                let name = format!("`{}`", key.name);
+                [name.as_str(), key.default.unwrap_or("–"), key.value, key.summary()].map(str::to_owned)
             }),
         );
         let detailed = keys().filter(|key| !key.details().is_empty());
@@ -192,7 +195,8 @@ fn the_metrics_page_is_current() {
         page.table(
             ["Metric", "Type", "Labels", "Meaning"],
             section.iter().map(|metric| {
-                [&format!("`{}`", metric.name), metric.kind, &metric.labels.join(", "), metric.help].map(str::to_owned)
+                let (name, labels) = (format!("`{}`", metric.name), metric.labels.join(", "));
+                [name.as_str(), metric.kind, labels.as_str(), metric.help].map(str::to_owned)
             }),
         );
     }

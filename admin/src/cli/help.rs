@@ -3,7 +3,8 @@
 //! Every command is in exactly one group and has an example that parses. The manual pages and the command reference
 //! are generated from [`command`] too.
 
-use clap::builder::StyledStr;
+use std::fmt::Display;
+
 use clap::{Arg, Command, CommandFactory as _};
 
 use super::Cli;
@@ -173,7 +174,10 @@ pub fn command() -> Command {
         root = root.mut_subcommand(name, |command| {
             let description = command.get_long_about().map(|text| wrap_paragraphs(text, WIDTH));
             let command = command.mut_args(wrap_option).after_help(format!("Examples:{lines}"));
-            description.into_iter().fold(command, Command::long_about)
+            match description {
+                Some(description) => command.long_about(description),
+                None => command,
+            }
         });
     }
     // clap cannot group subcommands, so the template lists them itself.
@@ -187,7 +191,7 @@ pub fn command() -> Command {
             list += &format!("  {name:name_width$}  {about}\n");
         }
     }
-    let conventions = wrap_paragraphs(&CONVENTIONS.join("\n\n").into(), WIDTH);
+    let conventions = wrap_paragraphs(&CONVENTIONS.join("\n\n"), WIDTH);
     let template = format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n{list}\n{heading}Options:{heading:#}\n{{options}}{{after-help}}"
     );
@@ -204,7 +208,7 @@ fn wrap_option(mut option: Arg) -> Arg {
     option
 }
 
-fn wrap_paragraphs(text: &StyledStr, width: usize) -> String {
+fn wrap_paragraphs(text: &impl Display, width: usize) -> String {
     text.to_string().lines().flat_map(|line| wrap("", line, width)).collect::<Vec<_>>().join("\n")
 }
 

@@ -49,7 +49,7 @@ const SECTIONS: &[(&str, &str)] = &[
 /// All keys in order, each with the title of its section.
 pub fn keys_by_section() -> impl Iterator<Item = (&'static str, &'static Key)> {
     KEYS.iter().scan("", |section, key| {
-        if let Some((_, title)) = SECTIONS.iter().find(|(first, _)| *first == key.name) {
+        if let Some(&(_, title)) = SECTIONS.iter().find(|(first, _)| *first == key.name) {
             *section = title;
         }
         Some((*section, key))

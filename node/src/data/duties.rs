@@ -175,7 +175,7 @@ impl Duties {
             // Beside the rest: a disk may take its time, and the timers of transactions must not.
             let flushing = async move {
                 if let Some(Err(error)) = marks.map(|marks| tokio::task::block_in_place(|| marks.keep(&directory))) {
-                    tracing::warn!(element, %error, "cannot record the log position used to detect outdated copies");
+                    tracing::warn!(element, %error, "cannot save the timestamps used for log retention");
                 }
                 let needless = holdings.as_ref().and_then(Holdings::needless);
                 if let Some(Err(error)) =

@@ -20,7 +20,7 @@ pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Err
                 RetryCause::Newer => "could not serialize access due to concurrent update",
                 RetryCause::LeaderChanged => "the leader of a replica set changed during the transaction",
                 RetryCause::Doomed => {
-                    "the transaction must be rolled back, because a statement failed while its \
+                    "the transaction must be rolled back, because of a failure while its \
                      writes were being streamed"
                 }
             };

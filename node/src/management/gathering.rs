@@ -67,7 +67,7 @@ pub(super) fn founders(
         // Addresses may be spelt in several ways, so only their number is compared.
         if let Some(peers) = management_peers.filter(|peers| peers.len() != count) {
             return Err(format!(
-                "{called} at {address} lists {} in its management_peers, but {} lists {count}; give all of them the \
+                "{called} at {address} names {} in its management_peers, but {} names {count}; give all of them the \
                  same list, and restart them",
                 if peers.len() == 1 { "only itself".to_owned() } else { format!("{} instances", peers.len()) },
                 full_name(own),
