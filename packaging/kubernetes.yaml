@@ -1,4 +1,5 @@
-# A grid of three instances; docs/operations.md says how it is made. It needs the secret quorate-certificates, and the image of the Dockerfile.
+# A grid of three instances. It needs the secret quorate-certificates and the image built from the Dockerfile.
+# See docs/operating/deploy.md for the steps.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,5 @@
-//! What `docs/operations.md` tells operators to do about a failure cures it. [`SHOWN_BY`] names the test of each; those that have no other place are here.
+//! The remedies in `docs/operating/troubleshooting.md` work. [`SHOWN_BY`] names the test of each failure; tests that
+//! belong nowhere else are here.
 
 use std::fs;
 use std::process::Command;
@@ -11,7 +12,8 @@ use crate::lifecycle::{count, until};
 use crate::topology::{fill, load_of, replace_in_place, shown};
 use crate::witnesses::verdict;
 
-/// Words from each row of the manual's table of failures, in its order, and from the name of its test; `None` where nothing is left to be cured.
+/// For each row of the manual's failure tables, in order: words from the row, and the end of its test's name. `None`
+/// marks a failure that needs no remedy.
 const SHOWN_BY: &[(&str, Option<&str>)] = &[
     ("is killed", Some("each_instance_killed_once_under_transfers")),
     ("network is cut", Some("heals_without_an_operator")),
@@ -20,38 +22,37 @@ const SHOWN_BY: &[(&str, Option<&str>)] = &[
     ("majority of a replica set", Some("takes_only_its_own_rows_with_it")),
     ("a copy is left", Some("and_the_third_is_revived")),
     ("no copy is left", Some("and_their_set_is_evicted")),
+    ("Management has no majority", Some("repairs_the_loss_of_most_managers_and_of_all")),
     ("during `dbDistribute`", Some("ends_right_whoever_is_killed_under_load")),
-    ("all instances", Some("killed_at_once_lose_nothing_acknowledged")),
+    ("All instances", Some("killed_at_once_lose_nothing_acknowledged")),
     ("during COMMIT", Some("how_a_commit_ended_whose_gateway_died")),
-    ("loses sight of a commit", None),
-    ("management has no majority", Some("repairs_the_loss_of_most_managers_and_of_all")),
+    ("a commit's participants", None),
     ("files of an element", Some("is_replaced_without_an_operator")),
     ("damaged block", Some("only_reading_finds_costs_one_more_start")),
-    ("the log (`log/`)", Some("without_a_sound_log_or_identity_is_replaced")),
+    ("log (`log/`)", Some("without_a_sound_log_or_identity_is_replaced")),
     ("`identity`", Some("without_a_sound_log_or_identity_is_replaced")),
+    ("whole data directory", Some("is_cured_by_the_command_that_it_names")),
     ("cannot be read", Some("what_could_not_be_read_is_loaded_once_it_can")),
-    ("whoever reads the log", Some("the_reader_of_the_log_or_misses_it")),
-    ("the configuration's", Some("a_start_by_mistake_costs_nothing")),
+    ("configured name", Some("a_start_by_mistake_costs_nothing")),
     ("runs twice", Some("a_start_by_mistake_costs_nothing")),
     ("before its last start", Some("that_is_older_than_its_last_start")),
     ("while it last ran", Some("set_back_within_one_start_does_not_vote")),
     ("only an old copy", Some("the_only_copy_goes_on_from_a_snapshot_on_request")),
     ("too old for the grid", Some("is_upgraded_under_load_and_back")),
-    ("whole data directory", Some("is_cured_by_the_command_that_it_names")),
-    ("clocks jump", None),
     ("disk hangs", Some("a_disk_that_hung_or_was_full_serves_again")),
     ("nearly full", Some("is_filled_by_nobody_and_gets_its_room_back")),
-    ("disk full", Some("a_disk_that_hung_or_was_full_serves_again")),
+    ("completely full", Some("a_disk_that_hung_or_was_full_serves_again")),
+    ("Clocks jump", None),
+    ("reader of the log", Some("the_reader_of_the_log_or_misses_it")),
 ];
 
 #[test]
 fn every_failure_of_the_manual_has_its_test() {
-    let manual = fs::read_to_string("../docs/operations.md").unwrap();
+    let manual = fs::read_to_string("../docs/operating/troubleshooting.md").unwrap();
     let rows: Vec<_> = manual
-        .lines()
-        .skip_while(|line| !line.starts_with("| What fails"))
-        .skip(2)
-        .map_while(|row| row.split('|').nth(1))
+        .split("\n| What fails")
+        .skip(1)
+        .flat_map(|table| table.lines().skip(2).map_while(|row| row.split('|').nth(1)))
         .collect();
     assert_eq!(rows.len(), SHOWN_BY.len(), "{rows:#?}");
     let tests: String =

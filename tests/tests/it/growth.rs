@@ -94,9 +94,9 @@ async fn t139_a_demo_of_one_becomes_three_hosts_by_following_the_manual() {
         assert_eq!(count, "2\n");
     };
 
-    let manual = std::fs::read_to_string("../docs/copies.md").unwrap().replace("\\\n", "");
+    let manual = std::fs::read_to_string("../docs/operating/copies.md").unwrap().replace("\\\n", "");
     let mut servers = BTreeMap::new();
-    for (host, line) in manual.lines().filter_map(|line| line.strip_prefix("    ")?.split_once("$ ")) {
+    for (host, line) in manual.lines().filter_map(|line| line.split_once("$ ")) {
         if line.starts_with("quorate demo") {
             let demo = ready(command(host, &format!("{line} --no-shell"))).await;
             run(host, &sql("127.0.0.1", "CREATE TABLE own (id int); INSERT INTO own VALUES (1), (2)")).await.unwrap();

@@ -103,13 +103,13 @@ async fn output(mut command: Command) -> anyhow::Result<String> {
 
 /// The commands of the manual, each with its prompt.
 fn manual() -> Vec<(String, String)> {
-    let text = std::fs::read_to_string("../docs/operations.md").unwrap();
+    let text = std::fs::read_to_string("../docs/operating/deploy.md").unwrap();
     let mut commands: Vec<(String, String)> = Vec::new();
-    for line in text.split("\n## 2.").next().unwrap().lines() {
-        if let Some((prompt @ ("each#" | "laptop$"), command)) = line.trim_start().split_once(' ') {
+    for line in text.split("```console\n").skip(1).flat_map(|block| block.lines().take_while(|line| *line != "```")) {
+        if let Some((prompt @ ("each#" | "laptop$"), command)) = line.split_once(' ') {
             commands.push((prompt.to_owned(), command.to_owned()));
-        } else if let Some(more) = line.strip_prefix("          ") {
-            commands.last_mut().unwrap().1 += &format!("\n{more}");
+        } else {
+            commands.last_mut().unwrap().1 += &format!("\n{line}");
         }
     }
     commands

@@ -52,7 +52,7 @@ async fn an_instance_says_whether_it_is_ready_and_what_it_has_done() {
         assert!(value(name) >= Some(1.0), "{name}: {metrics}");
     }
     assert_eq!(metrics.matches("quorate_element_applied_index{database=\"demo\",").count(), 3);
-    for named in include_str!("../../../docs/operations.md")
+    for named in include_str!("../../../docs/operating/monitoring.md")
         .split('`')
         .filter(|word| word.starts_with("quorate_") && !word.contains(' '))
     {

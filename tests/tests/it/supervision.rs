@@ -322,7 +322,7 @@ fn d01_each_of_two_installations_says_where_it_is() {
 
 #[test]
 fn d13_the_manual_has_every_key_and_every_state_of_supervision() {
-    let manual = include_str!("../../../docs/supervision.md");
+    let manual = include_str!("../../../docs/operating/supervision.md");
     let keys = quorate_node::config::KEYS.iter().skip_while(|key| key.name != "supervisor_listen");
     for key in keys {
         let row = format!("| `{}` | {} |", key.name, key.default.unwrap_or("–"));
