@@ -1,4 +1,4 @@
-//! What `docs/clients.md` tells applications: they get past an instance that is lost, and wait for nothing without end.
+//! Tests `docs/getting-started/client-failover.md`: clients get past a lost instance and never wait indefinitely.
 
 use std::path::Path;
 use std::process::{Output, Stdio};
@@ -40,7 +40,8 @@ const FRAMES: [[&str; 4]; 5] = [
 ];
 
 async fn run_example(grid: &Grid, [language, file, before, behind]: [&str; 4]) -> Output {
-    let mut text = drivers::examples(include_str!("../../../docs/clients.md"), language)[0].to_owned();
+    let page = include_str!("../../../docs/getting-started/client-failover.md");
+    let mut text = drivers::examples(page, language)[0].to_owned();
     for (host, port) in ["alpha", "beta", "gamma"].into_iter().zip(grid.gateways().ports) {
         text = text.replace(&format!("{host}:7500"), &format!("127.0.0.1:{port}"));
     }

@@ -1,12 +1,17 @@
-//! What `docs/sql.md` and `docs/schema.md` show is what a grid answers.
+//! Runs the SQL examples of the README, the tutorial and the SQL reference, and compares the results with those shown.
 //!
-//! Every block that begins with ```` ```sql ```` is run, statement by statement, in one session on a grid, and all blocks one after the other. A statement ends with
-//! a line that ends with a semicolon. Its answer stands behind it, in lines that begin with a blank, a `-` or a `(`: the rows as psql prints them, or `-- error SQLSTATE: message`.
-//! A statement without such lines has to succeed.
+//! The ```` ```sql ```` blocks of a page run in order, in one session. All pages share a grid, and each page starts
+//! without the tables of the previous one. A statement ends at a line that ends with a semicolon. Its result follows in
+//! lines that start with a space, `-` or `(`: the rows as psql prints them, or `-- error SQLSTATE: message`. A
+//! statement without such lines must succeed.
 
 use quorate_tests::grid::Grid;
 use quorate_tests::sql::Session;
 use tokio_postgres::types::Type;
+
+/// The pages whose examples run on the demo's sample database.
+const DEMO_PAGES: [&str; 2] = ["README.md", "docs/getting-started/tutorial.md"];
+const DEMO_SAMPLE: &str = include_str!("../../../node/src/demo/sample.sql");
 
 /// A statement of the document with its answer.
 struct Example {
@@ -97,30 +102,46 @@ fn aligned(columns: &[(String, bool)], rows: &[Vec<String>]) -> Vec<String> {
     lines
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_examples_of_the_sql_document_are_true() {
-    run_examples("docs/sql.md", 20).await;
+/// The pages of the SQL reference, relative to the repository.
+fn reference_pages() -> Vec<String> {
+    let names = std::fs::read_dir("../docs/sql").unwrap().map(|entry| entry.unwrap().file_name());
+    let mut pages: Vec<String> = names.map(|name| format!("docs/sql/{}", name.to_str().unwrap())).collect();
+    pages.retain(|page| page.ends_with(".md"));
+    pages.sort();
+    pages
+}
+
+async fn drop_all_tables(session: &mut Session) {
+    for row in session.rows("SELECT tablename FROM pg_tables WHERE schemaname = 'public'").await.unwrap() {
+        session.batch(&format!("DROP TABLE {} CASCADE", row[0].as_deref().unwrap())).await.unwrap();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_examples_of_the_schema_document_are_true() {
-    run_examples("docs/schema.md", 5).await;
-}
-
-async fn run_examples(document: &str, more_than: usize) {
-    let examples = examples(&std::fs::read_to_string(format!("../{document}")).unwrap());
-    assert!(examples.len() > more_than, "there are {} examples", examples.len());
+async fn the_sql_examples_of_the_manual_give_the_results_shown() {
     let grid = Grid::start().await;
-    let mut session = grid.session(1);
-    let mut report = String::new();
-    for Example { line, statement, answer: shown } in examples {
-        let given = answer(&mut session, &statement).await;
-        let agrees =
-            if shown.is_empty() { !given.iter().any(|line| line.starts_with("-- error")) } else { given == shown };
-        if !agrees {
-            report += &format!("{document}:{line}: {statement}{}\n", given.join("\n"));
+    let (mut report, mut total) = (String::new(), 0);
+    for page in DEMO_PAGES.map(str::to_owned).into_iter().chain(reference_pages()) {
+        let examples = examples(&std::fs::read_to_string(format!("../{page}")).unwrap());
+        let mut session = grid.session(1);
+        if DEMO_PAGES.contains(&page.as_str()) {
+            assert!(!examples.is_empty(), "no examples were found in {page}");
+            session.batch(DEMO_SAMPLE).await.unwrap();
         }
+        total += examples.len();
+        for Example { line, statement, answer: shown } in examples {
+            let given = answer(&mut session, &statement).await;
+            let agrees =
+                if shown.is_empty() { !given.iter().any(|line| line.starts_with("-- error")) } else { given == shown };
+            if !agrees {
+                report += &format!("{page}:{line}: {statement}{}\n", given.join("\n"));
+            }
+        }
+        // An example that went wrong may have left its transaction open.
+        session.batch("ROLLBACK").await.unwrap();
+        drop_all_tables(&mut session).await;
     }
     assert!(report.is_empty(), "{report}");
+    assert!(total > 70, "only {total} examples were found");
     grid.finish().await;
 }

@@ -2,7 +2,8 @@
 //!
 //! Each has a program in `tests/drivers/`, which ends with an error at the first thing that is not as it should be. The programs pass on PostgreSQL
 //! too: `PGHOST=… PGPORT=… PGUSER=… PGDATABASE=… PROGRAM` runs one by hand. Here they run on the gateways of one grid in turn, one after another:
-//! most create tables in transaction blocks, and of two such blocks that overlap one is told to begin again. The examples of `docs/sql.md` run, too. `scripts/install-prerequisites test` has put the drivers where this looks for them.
+//! most create tables in transaction blocks, and of two such blocks that overlap one is told to begin again.
+//! The examples of `docs/getting-started/` run too. `scripts/install-prerequisites test` has put the drivers where this looks for them.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -10,6 +11,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use quorate_tests::grid::{DATABASE, Grid};
+use quorate_tests::sql::Gateways;
 use tokio::process::Command;
 
 /// How long a program may take: many times what it does take.
@@ -110,7 +112,7 @@ async fn the_examples_of_the_reference_run() {
     let mut session = grid.session(1);
     session.batch("CREATE TABLE customer (id bigint PRIMARY KEY, name text, country text)").await.unwrap();
     session.batch("INSERT INTO customer VALUES (1, 'Ana', 'CL'), (2, 'Bo', 'DK')").await.unwrap();
-    let reference = std::fs::read_to_string("../docs/sql.md").unwrap();
+    let reference = std::fs::read_to_string("../docs/getting-started/applications.md").unwrap();
     let folder = tempfile::tempdir().unwrap();
     let (mut report, mut ran) = (String::new(), Vec::new());
     // What makes a program of the lines that are shown.
@@ -136,5 +138,31 @@ async fn the_examples_of_the_reference_run() {
     assert!(report.is_empty(), "{report}");
     assert_eq!(ran, ["python", "python", "js", "java"]);
     assert_eq!(session.number("SELECT amount::bigint FROM wallet").await.unwrap(), 10);
+    follow_the_django_page(&grid).await;
     grid.finish().await;
+}
+
+/// Creates the database as the page says, and migrates Django's own applications with the page's settings.
+async fn follow_the_django_page(grid: &Grid) {
+    const MIGRATE: &str = r#"
+import django
+from django.conf import settings
+from django.core.management import call_command
+
+settings.configure(DATABASES=DATABASES, INSTALLED_APPS=["django.contrib.contenttypes", "django.contrib.auth"])
+django.setup()
+call_command("migrate")
+call_command("createsuperuser", interactive=False, username="ann", email="ann@example.org")
+"#;
+    let page = std::fs::read_to_string("../docs/getting-started/django.md").unwrap();
+    for line in examples(&page, "sh")[0].lines() {
+        grid.admin().must(line.strip_prefix("quorate-admin ").unwrap()).await;
+    }
+    let gateways = Gateways { database: "mysite".to_owned(), ..grid.gateways() };
+    let ports: Vec<String> = gateways.ports.iter().map(u16::to_string).collect();
+    let settings = examples(&page, "python")[0].replace("7500,7501,7502", &ports.join(","));
+    let program = grid.folder().join("django_example.py");
+    std::fs::write(&program, settings + MIGRATE).unwrap();
+    run(&[program.to_str().unwrap()], gateways.ports[0]).await.unwrap_or_else(|failure| panic!("{failure}"));
+    assert_eq!(gateways.session(0).value("SELECT username FROM auth_user").await.unwrap(), "ann");
 }
