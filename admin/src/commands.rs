@@ -157,7 +157,7 @@ impl Session {
                     isolation: isolation.clone(),
                 };
                 let send = async |mut client: pb::AdminClient<_>| client.db_create(request.clone()).await;
-                let words = ["creation started", "exists already"];
+                let words = ["creation started", "already exists"];
                 self.change(Goal::Loaded, words, *wait, send).await
             }
             Command::DbDurability { database, durability, wait } => {

@@ -418,7 +418,7 @@ pub enum Refused {
     #[error("Database {0} does not exist")]
     NoDatabase(String),
     /// `gridCreate` was done.
-    #[error("Grid {0} exists already")]
+    #[error("Grid {0} already exists")]
     GridExists(String),
     /// k is not one that can be kept.
     #[error("k must be 1, 2, 3 or 5, not {0}")]
@@ -434,7 +434,7 @@ pub enum Refused {
         why: String,
     },
     /// There is a database of this name.
-    #[error("Database {0} exists already")]
+    #[error("Database {0} already exists")]
     DatabaseExists(String),
     /// The instances do not allow the wanted layout.
     #[error("Database {name} cannot be placed: {why}")]
@@ -570,7 +570,7 @@ pub enum Refused {
         to: String,
     },
     /// Finalising an upgrade that has not reached every instance.
-    #[error("The upgrade to feature level {level} cannot be finalised: {instances}")]
+    #[error("The upgrade to feature level {level} cannot be finalized: {instances}")]
     NotUpgraded {
         /// The level that some programs know.
         level: FeatureLevel,
@@ -589,7 +589,7 @@ pub enum Refused {
         elements: usize,
     },
     /// Older programs, which may still take over, would not understand it.
-    #[error("{what} needs feature level {needed}, and this grid works at level {level} until its upgrade is finalised")]
+    #[error("{what} needs feature level {needed}, and this grid works at level {level} until its upgrade is finalized")]
     NeedsLevel {
         /// The command.
         what: String,

@@ -1,5 +1,5 @@
 //! Durability 0: when replica sets may acknowledge what they have not synced, and how all go back to an epoch when a power cut has taken too much
-//! (rule 21 in `docs/transactions.md`).
+//! (rule 21 in `docs/internals/transactions.md`).
 //!
 //! Sets are *relaxed* only in [`Phase::Relaxed`], which is entered by an epoch through the very sets that there are, and left before those change. So
 //! there is always an epoch to go back to. A copy that was relaxed when its machine stopped is *forgetful*: it never runs again, and says what it has.

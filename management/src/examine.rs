@@ -51,7 +51,7 @@ fn row(survey: &Survey, manager: &Surveyed) -> pb::Manager {
     let furthest = survey.managers().filter_map(|other| Some(survey.member(other)?.applied)).max().unwrap_or(0);
     let message = match (&manager.heard, manager.seat) {
         (Heard::Silent, _) => "Management database is not available",
-        (Heard::Alive, _) => "It is starting, or runs an older program",
+        (Heard::Alive, _) => "It is starting, or runs an older version",
         (_, Some(Stage::Joining)) => "It is joining",
         (_, Some(Stage::Leaving)) => "It is leaving",
         _ => "",
@@ -193,7 +193,7 @@ impl<'a> Advice<'a> {
         let possible = self.survey.level >= ERAS_LEVEL;
         self.commands.push(match possible {
             true => "# Nothing else is needed then. Run the following only if they are permanently lost:".to_owned(),
-            false => "# There is no other way until the upgrade of this grid is finalised".to_owned(),
+            false => "# There is no other way until the upgrade of this grid is finalized".to_owned(),
         });
         possible
     }

@@ -411,7 +411,7 @@ fn hops<Q>(request: &Request<Q>) -> u32 {
 fn forwarded_change(status: GrpcStatus) -> GrpcStatus {
     match status.code() {
         Code::Unimplemented => refusal(PortError::Failed(
-            "the active management instance runs an older program: start the newer one there, too".to_owned(),
+            "the active management instance runs an older version: upgrade that instance too".to_owned(),
         )),
         _ if status.details().is_empty() => refusal(PortError::Unknown(status.message().to_owned())),
         _ => status,

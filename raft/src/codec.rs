@@ -199,7 +199,7 @@ pub(crate) fn get_entry(bytes: Bytes) -> Result<RaftEntry, io::Error> {
     let mut rest = bytes.slice(..bytes.len() - 4);
     let version = rest.get_u8();
     if version != ENTRY_VERSION {
-        let message = format!("log entry has format version {version}; this program reads {ENTRY_VERSION}");
+        let message = format!("log entry has format version {version}; this version reads {ENTRY_VERSION}");
         return Err(io::Error::new(io::ErrorKind::Unsupported, message));
     }
     let term = rest.get_u64();

@@ -1,4 +1,5 @@
-//! Read leases: for a moment an element knows by itself whether it has all that is committed (rule 27 in `docs/transactions.md`).
+//! Read leases: for a moment an element knows by itself whether it has all that is committed (rule 27 in
+//! `docs/internals/transactions.md`).
 //!
 //! A *holder* asks the leader, and other voters if that is no quorum. Each promises not to change its vote for [`PROMISED`], so no other leader can come; the leader also promises to
 //! commit nothing that the holder lacks ([`Gate`]), and names the end of its log. With promises of a quorum, the leader among them, the holder has a lease

@@ -332,7 +332,7 @@ fn tests_of_features() -> Vec<(String, Vec<String>)> {
 
 #[test]
 fn the_list_of_features_and_the_tests_agree() {
-    let list = std::fs::read_to_string(root().join("docs/features.md")).unwrap();
+    let list = std::fs::read_to_string(root().join("docs/reference/features.md")).unwrap();
     let mut rows = std::collections::BTreeMap::new();
     for line in
         list.lines().filter(|line| line.starts_with("| T-") || line.starts_with("| D-") || line.starts_with("| S-"))
@@ -348,14 +348,14 @@ fn the_list_of_features_and_the_tests_agree() {
     for (test, ids) in &tests {
         for id in ids {
             if !rows.get(id).is_some_and(|named| named.iter().any(|name| test.ends_with(name.as_str()))) {
-                offences.push(format!("{test} shows {id}, and docs/features.md does not name it there"));
+                offences.push(format!("{test} shows {id}, and docs/reference/features.md does not name it there"));
             }
         }
     }
     for (id, named) in &rows {
         for name in named {
             if !tests.iter().any(|(test, ids)| ids.contains(id) && test.ends_with(name.as_str())) {
-                offences.push(format!("docs/features.md names {name} for {id}, and there is no such test"));
+                offences.push(format!("docs/reference/features.md names {name} for {id}, and there is no such test"));
             }
         }
     }

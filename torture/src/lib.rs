@@ -1,4 +1,5 @@
-//! The torture rig: clients work while faults strike, and checkers judge what the clients saw. `docs/testing.md` is its manual.
+//! The torture rig: clients work while faults strike, and checkers judge what the clients saw.
+//! `docs/internals/testing.md` is its manual.
 //!
 //! A [`run`] lets [`workload`]s use a database through [`client`]s while the [`nemesis`] breaks a [`grid`]. All that it leaves is a directory with
 //! the [`history`]. From that alone the [`verdict`] is made, with the help of [`check`], and shown as a [`report`].

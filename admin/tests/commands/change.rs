@@ -36,7 +36,7 @@ Next: quorate-admin dbCreate NAME --replica-sets 3
 "
     );
     let again = grid.run("gridCreate grid2");
-    assert_eq!((again.code, again.err.as_str()), (1, "Error 3: Grid grid1 exists already\n"));
+    assert_eq!((again.code, again.err.as_str()), (1, "Error 3: Grid grid1 already exists\n"));
     let shown = grid.run("gridDisplay").out;
     let first = "Grid grid1: all instances are up\n\nGrid name:     grid1\nGrid GUID:     00000000-";
     assert!(shown.starts_with(first), "{shown}");
@@ -72,7 +72,7 @@ fn refusals_have_numbers_and_advice() {
         "Error 7: Database database1 cannot be placed: the number of replica sets must be from 1 to 1024, not 0\n"
     );
     assert_eq!(grid.run("dbCreate database1").code, 0);
-    assert!(message("dbCreate database1").starts_with("Error 6: Database database1 exists already\n"));
+    assert!(message("dbCreate database1").starts_with("Error 6: Database database1 already exists\n"));
     grid.group.all_report(Status::Loaded);
     let again = grid.run("dbLoad database1");
     assert_eq!((again.code, again.out.as_str()), (0, "Database database1 is already loaded, or being loaded\n"));

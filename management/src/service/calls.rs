@@ -17,7 +17,7 @@ use crate::{durability, inquiry, upgrade};
 
 /// Why an upgrade cannot be looked at yet.
 const OLD_MANAGER: &str =
-    "the active management instance runs an older program, which knows no upgrades: start the newer one there, too";
+    "the active management instance runs an older version that has no gridUpgrade: upgrade that instance too";
 
 #[tonic::async_trait]
 impl<P: Port> pb::Admin for AdminService<P> {
@@ -95,7 +95,7 @@ impl<P: Port> pb::Admin for AdminService<P> {
             if let Some(level) = upgrade::next_level(&model, &self.port.live()).map_err(PortError::Refused)? {
                 let command = Command::FinalizeUpgrade { level, at_ms: self.port.now_ms() };
                 self.port.propose(command).await?.map_err(PortError::Refused)?;
-                info!(level, "upgrade finalised");
+                info!(level, "upgrade finalized");
             }
             let model = self.port.read().await?;
             upgrade::upgrade_status(&model, &self.port.live()).map_err(PortError::Refused)

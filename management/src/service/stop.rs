@@ -40,7 +40,7 @@ impl<P: Port> AdminService<P> {
             }
             _ => {
                 return Err(PortError::Failed(format!(
-                    "instance {name} is starting, or runs an older program: send its process SIGTERM"
+                    "instance {name} is starting, or runs an older version: send its process SIGTERM"
                 )));
             }
         }

@@ -210,7 +210,7 @@ impl Inner {
             return Ok(());
         }
         let message = format!(
-            "{feature} needs feature level {LEVEL_2}, and this grid works at level {level} until its upgrade is finalised"
+            "{feature} needs feature level {LEVEL_2}, and this grid works at level {level} until its upgrade is finalized"
         );
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("quorate-admin gridUpgrade"))
     }

@@ -267,7 +267,7 @@ impl Founding {
                 let required = model.level;
                 if level < required {
                     let why = format!(
-                        "it runs a program of feature level {level}, and the grid was upgraded to level {required}: start the newer program"
+                        "it supports feature level {level}, but the grid is at level {required}: upgrade it"
                     );
                     return Ok(Answer::Refused(Refused::UnfitInstance {
                         name: format!("{}.{}", spec.host, spec.name),

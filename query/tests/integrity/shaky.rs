@@ -18,7 +18,7 @@ use quorate_sql::storage::{
     SequenceBlocks, StatementOptions, Transaction, TransactionOptions,
 };
 
-/// The storage id of the rows that tell of builds under way (`docs/data.md`).
+/// The storage id of the rows that tell of builds under way (`docs/internals/row-formats.md`).
 const BUILDS: u32 = 18;
 
 /// One of the things that constraints rest on, left out.

@@ -130,7 +130,7 @@ impl LogStore {
             Some(found) if found == FORMAT => {}
             Some(found) => {
                 return Err(io::Error::other(format!(
-                    "{}: log of format {:?}; this program reads {:?}",
+                    "{}: log of format {:?}; this version reads {:?}",
                     path.display(),
                     String::from_utf8_lossy(&found),
                     String::from_utf8_lossy(FORMAT)

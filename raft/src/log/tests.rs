@@ -404,7 +404,7 @@ async fn an_entry_of_a_later_version_is_not_taken_for_damage() {
     let error = open(&path).group(ONE).err().expect("the last entry is read when a group is opened");
     // Elements with damaged files are replaced by copies.
     assert_eq!(error.kind(), std::io::ErrorKind::Unsupported);
-    assert!(error.to_string().ends_with("entry 2: log entry has format version 2; this program reads 1"), "{error}");
+    assert!(error.to_string().ends_with("entry 2: log entry has format version 2; this version reads 1"), "{error}");
 }
 
 #[tokio::test]

@@ -122,7 +122,7 @@ async fn a_database_under_load_comes_back_in_a_grid_of_another_size_as_it_was_at
 
     let grid = Grid::start_with(Options { instances: 4, managers: Some(3), k: 1, ..Options::default() }).await;
     let restore = format!("dbRestore demo -from {location} -epoch {} -replicaSets 5", named.epoch);
-    refused(&grid, &restore, "exists already").await;
+    refused(&grid, &restore, "already exists").await;
     destroy(&grid).await;
     refused(&grid, &format!("dbRestore demo -from {location} -epoch 99999"), "Error 60").await;
     grid.admin().must(&restore).await;

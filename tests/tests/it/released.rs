@@ -246,7 +246,7 @@ async fn operators_tools_of_both_versions_understand_both_grids() {
         eventually("mgmtExamine finds all well", SETTLE, async || {
             let shown = grid.admin().run(&["mgmtExamine"]).await.done()?;
             anyhow::ensure!(
-                shown.contains("No action required") && shown.matches("older program").count() == 3 - number,
+                shown.contains("No action required") && shown.matches("runs an older").count() == 3 - number,
                 "{shown}"
             );
             Ok(())

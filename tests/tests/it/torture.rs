@@ -87,7 +87,8 @@ fn an_acknowledgement_before_the_fsync_is_found() {
 
 #[tokio::test]
 async fn postgresql_shows_what_its_levels_are_known_for() {
-    // Room for the records of all transactions of a run: PostgreSQL lets write skew through once it has to sum them up (docs/testing.md).
+    // Room for the records of all transactions of a run: PostgreSQL lets write skew through once it has to sum them up
+    // (docs/internals/testing.md).
     let room = ["max_prepared_transactions=20000", "max_pred_locks_per_transaction=24", "max_locks_per_transaction=10"];
     let postgres = Postgres::start_with(&room).await;
     let at = |level| {

@@ -150,7 +150,8 @@ async fn resolve(shared: Arc<Shared>, found: InDoubt) {
 }
 
 /// Finds out what became of a transaction by asking its participants, each of which refuses it for good if it knows
-/// nothing of it (`docs/transactions.md`, "It is in doubt"). `prepared` says what is known already. `Ok(None)`: it was
+/// nothing of it (`docs/internals/commit-protocol.md`, "In-doubt transactions"). `prepared` says what is known already.
+/// `Ok(None)`: it was
 /// forgotten, a participant has ended, or the time given is over.
 pub(crate) async fn settle(
     shared: &Shared,

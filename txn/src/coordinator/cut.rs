@@ -1,4 +1,4 @@
-//! Cuts through all sets, for transactions that only read (rule 17 in `docs/transactions.md`).
+//! Cuts through all sets, for transactions that only read (rule 17 in `docs/internals/transactions.md`).
 //!
 //! One task makes them, one after the other; a cut serves all sessions that asked for one before it began, so it shows
 //! everything acknowledged before they asked. The first set is frozen, where gateways take turns, then the others, then all are told the

@@ -1,4 +1,5 @@
-//! The gateway's part of epochs (rule 20 in `docs/transactions.md`): making them, finding them, holding them and comparing them.
+//! The gateway's part of epochs (rule 20 in `docs/internals/transactions.md`): making them, finding them, holding them
+//! and comparing them.
 //!
 //! An epoch is a cut that every set has *marked* in its log: so a majority of each has synced all that lies below it, and keeps it readable. Then it is
 //! *complete*, which the sets are told. Any gateway may make one at any time, and may die half way: a mark that is never completed is only a gap.

@@ -1,7 +1,8 @@
 //! The gateway's part of transactions: a [`Coordinator`] for each gateway process and database, and its [`Transaction`]s.
 //!
 //! A transaction reads at one snapshot S, buffers its writes, and commits with one message to the only set involved or
-//! with one parallel round of prepares (`docs/transactions.md`, which also has the rules named in comments). Read in this
+//! with one parallel round of prepares (`docs/internals/transactions.md`, which also has the rules named in comments).
+//! Read in this
 //! order: `transaction` is what a session sees, `lane` how the sessions' snapshot requests are joined, `cut` how read-only transactions
 //! get a snapshot of several sets, `epochs` how one is kept, `deadlocks` how waiting ends, `shared` how messages are sent and repeated, `background` what goes on after the answer.
 //!

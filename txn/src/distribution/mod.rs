@@ -1,4 +1,5 @@
-//! Which replica set has which slot, and how that changes while transactions go on (rule 16 in `docs/transactions.md`).
+//! Which replica set has which slot, and how that changes while transactions go on (rule 16 in
+//! `docs/internals/transactions.md`).
 //!
 //! The [`Map`] is a row of the catalog, so slots move as a schema changes online: by ordinary transactions, in steps of which any two neighbours can be
 //! in use at once. Replica sets know nothing of it. `map` says what each step means for readers and writers, `mover` takes the steps, `rows` does the

@@ -1,5 +1,5 @@
 //! The leader's part of a cut through all sets: a snapshot at which read-only transactions see several sets as they were at one
-//! instant, whatever is written meanwhile (rule 17 in `docs/transactions.md`).
+//! instant, whatever is written meanwhile (rule 17 in `docs/internals/transactions.md`).
 //!
 //! A gateway freezes all sets, waits until each has said so, and then sends all of them the highest timestamp that they answered with:
 //! the cut. While a set is frozen, no commit and no prepare gets a timestamp. So there is an instant, when the last set has

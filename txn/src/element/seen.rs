@@ -1,5 +1,5 @@
 //! Which transactions' messages a leader has taken: one bit each, for at most one execution in a term (rule 8 in
-//! `docs/transactions.md`).
+//! `docs/internals/transactions.md`).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! What travels about epochs: cuts through all sets that every one of them has logged, and can be read later (rule 20 in `docs/transactions.md`).
+//! What travels about epochs: cuts through all sets that every one of them has logged, and can be read later (rule 20
+//! in `docs/internals/transactions.md`).
 //!
 //! All of it needs feature level 2.
 
