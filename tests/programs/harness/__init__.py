@@ -1,0 +1,1 @@
+"""Servers, processes and installations. Shared with tests/regress."""

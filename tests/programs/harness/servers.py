@@ -1,0 +1,146 @@
+"""A temporary Quorate grid or PostgreSQL server, and empty databases in it."""
+
+import contextlib
+import os
+import shutil
+import signal
+import tempfile
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from .ports import HOST, Ports
+from .process import HarnessError, client_environment, run, service
+
+USER = "postgres"
+
+
+@dataclass(frozen=True)
+class Database:
+    """The address of a database that accepts the superuser without a password."""
+
+    port: int
+    name: str
+
+    @property
+    def url(self) -> str:
+        return f"postgresql://{USER}@{HOST}:{self.port}/{self.name}"
+
+    @property
+    def variables(self) -> dict[str, str]:
+        """The environment variables that direct a client to this database."""
+        libpq = {"PGHOST": HOST, "PGPORT": str(self.port), "PGUSER": USER, "PGDATABASE": self.name}
+        return libpq | {"DATABASE_URL": self.url}
+
+    def sql(self, statement: str, **variables: str) -> str:
+        """Runs a statement in a new session. Returns one line per row, with `|` between the columns."""
+        command = ["psql", "-XqAt", "-v", "ON_ERROR_STOP=1", "-c", statement, self.url]
+        return run(command, env=client_environment() | variables, timeout=120).strip()
+
+
+class Server(ABC):
+    """A running server. `maintenance` is a database that always exists."""
+
+    def __init__(self, maintenance: Database) -> None:
+        self.maintenance = maintenance
+
+    @contextlib.contextmanager
+    def database(self, name: str) -> Iterator[Database]:
+        """An empty database at READ COMMITTED. It is dropped after the block, unless the block raises."""
+        self._create(name)
+        yield Database(self.maintenance.port, name)
+        self._drop(name)
+
+    @abstractmethod
+    def _create(self, name: str) -> None: ...
+
+    @abstractmethod
+    def _drop(self, name: str) -> None: ...
+
+
+class _Grid(Server):
+    def __init__(self, admin: Path, base_port: int, replica_sets: int) -> None:
+        super().__init__(Database(base_port, "demo"))
+        self._admin = [str(admin), "--at", f"{HOST}:{base_port + 10}"]
+        self._replica_sets = replica_sets
+
+    def _create(self, name: str) -> None:
+        self._administer("dbCreate", name, "--isolation=readCommitted", f"--replica-sets={self._replica_sets}")
+        self._administer("dbOpen", name)
+
+    def _drop(self, name: str) -> None:
+        self._administer("dbClose", name)
+        self._administer("dbDisconnect", name, "--immediate")
+        self._administer("dbUnload", name)
+        self._administer("dbDestroy", name)
+
+    def _administer(self, *arguments: str) -> None:
+        run([*self._admin, *arguments, "--wait=120"], env=client_environment())
+
+
+class _Postgres(Server):
+    def _create(self, name: str) -> None:
+        self.maintenance.sql(f'CREATE DATABASE "{name}"')
+
+    def _drop(self, name: str) -> None:
+        self.maintenance.sql(f'DROP DATABASE "{name}" WITH (FORCE)')
+
+
+@contextlib.contextmanager
+def quorate(binary: Path, ports: Ports, *, instances: int, replica_sets: int) -> Iterator[Server]:
+    """Runs `quorate demo`. Each new database gets `replica_sets` replica sets."""
+    binary = binary.absolute()
+    admin = binary.with_name("quorate-admin")
+    for needed in (binary, admin):
+        if not needed.is_file():
+            raise HarnessError(f"{needed} does not exist: run `make build`, or correct --quorate")
+    # The demo uses the ports from the base port up for SQL, from +10 for peers and from +20 for the console.
+    base_port = ports.take(20 + instances)
+    with tempfile.TemporaryDirectory(prefix="quorate-grid-") as folder:
+        log = Path(folder, "demo.log")
+        options = [f"--data={folder}/data", f"--base-port={base_port}", f"--instances={instances}"]
+        with service(
+            [binary, "demo", "--no-shell", *options],
+            log=log,
+            ready=lambda: "ready" in log.read_text().splitlines(),
+            env=client_environment(),
+        ):
+            yield _Grid(admin, base_port, replica_sets)
+
+
+@contextlib.contextmanager
+def postgres(ports: Ports) -> Iterator[Server]:
+    """Runs a private PostgreSQL server with Quorate's locale."""
+    binaries = _postgres_binaries()
+    # PostgreSQL refuses to run as root.
+    user = "nobody" if os.geteuid() == 0 else None
+    port = ports.take()
+    with tempfile.TemporaryDirectory(prefix="quorate-postgres-") as folder:
+        if user:
+            shutil.chown(folder, user)
+        locale = ["--encoding=UTF8", "--locale=C", "--lc-ctype=C.UTF-8"]
+        initdb = [str(binaries / "initdb"), "-D", "data", "-U", USER, "--auth=trust", "--no-sync", *locale]
+        run(initdb, cwd=Path(folder), env=client_environment(), user=user)
+        settings = [f"--port={port}", f"--listen_addresses={HOST}", "--unix_socket_directories=", "--timezone=UTC"]
+        # Without autovacuum, plans and row order do not depend on timing.
+        settings += ["--fsync=off", "--autovacuum=off", "--jit=off"]
+        log = Path(folder, "postgres.log")
+        with service(
+            [binaries / "postgres", "-D", "data", *settings],
+            log=log,
+            ready=lambda: "ready to accept connections" in log.read_text(),
+            env=client_environment(),
+            user=user,
+            stop_signal=signal.SIGQUIT,
+        ):
+            yield _Postgres(Database(port, "postgres"))
+
+
+def _postgres_binaries() -> Path:
+    """Prefers version 15, which Quorate follows. Debian keeps the server's binaries off the PATH."""
+    for initdb in sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"), key=lambda path: "15" not in path.parts):
+        return initdb.parent
+    if on_path := shutil.which("initdb"):
+        return Path(on_path).parent
+    raise HarnessError("the PostgreSQL server is not installed: run scripts/install-prerequisites programs")

@@ -1,0 +1,74 @@
+"""Ways to install a program at a pinned version into an empty folder. None runs a package's install scripts."""
+
+import re
+import shutil
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol
+
+from .harness.apt import private_apt
+from .harness.process import run
+
+
+class Installer(Protocol):
+    """`source` is the recipe's folder."""
+
+    def key(self, source: Path) -> str:
+        """Text that changes whenever the installation must be repeated."""
+
+    def install(self, source: Path, target: Path) -> None: ...
+
+
+class Pip:
+    """A virtual environment with the recipe's requirements.txt, which must pin every package."""
+
+    def key(self, source: Path) -> str:
+        return f"{sys.version}\n{(source / 'requirements.txt').read_text()}"
+
+    def install(self, source: Path, target: Path) -> None:
+        run([sys.executable, "-m", "venv", target])
+        pip = [str(target / "bin/python"), "-m", "pip", "--disable-pip-version-check"]
+        run([*pip, "install", "--no-deps", "--only-binary=:all:", "--requirement", source / "requirements.txt"])
+        run([*pip, "check"])
+
+
+class Npm:
+    """node_modules for the recipe's package-lock.json. Write that with `--omit-lockfile-registry-resolved`."""
+
+    def key(self, source: Path) -> str:
+        return (source / "package-lock.json").read_text()
+
+    def install(self, source: Path, target: Path) -> None:
+        for name in ("package.json", "package-lock.json"):
+            shutil.copy(source / name, target)
+        run(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--no-update-notifier"], cwd=target)
+
+
+@dataclass(frozen=True)
+class Debian:
+    """Debian 12 packages and the dependencies that the machine lacks, unpacked. No service is set up or started.
+
+    Pin the upstream version only (`name=1.2.3-*`), because the archive drops a revision when the next one appears.
+    Packages whose names match `private` are unpacked even if the machine has them.
+    """
+
+    packages: tuple[str, ...]
+    private: str
+
+    def key(self, source: Path) -> str:
+        return repr(self)
+
+    def install(self, source: Path, target: Path) -> None:
+        states = run(["dpkg-query", "--show", "--showformat=${Package} ${db:Status-Status}\n"])
+        present = set(re.findall(r"(?m)^(\S+) installed$", states))
+        with private_apt("deb") as apt:
+            plan = apt.get("install", "--simulate", "--no-install-recommends", *self.packages)
+            wanted = [
+                f"{name}={version}"
+                for name, version in re.findall(r"(?m)^Inst (\S+) \((\S+)", plan)
+                if name not in present or re.search(self.private, name)
+            ]
+            apt.get("download", *wanted)
+            for archive in sorted(apt.folder.glob("*.deb")):
+                run(["dpkg-deb", "--extract", archive, target])

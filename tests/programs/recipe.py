@@ -1,0 +1,95 @@
+"""The interface between the runner and a program's recipe.
+
+A recipe is a package in recipes/ that defines `RECIPE` and registers checks with it. The checks of a program run in
+the order of their definition, in one empty database and one scratch folder. The scratch folder starts as a copy of
+the recipe's folder `project`, if there is one. A check fails by raising HarnessError.
+"""
+
+import contextlib
+import os
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from .harness import process
+from .harness.ports import Ports, is_listening
+from .harness.process import HarnessError
+from .harness.servers import Database
+from .installers import Installer
+
+
+class Context:
+    """The database, installation, scratch folder and environment that the checks of one program share."""
+
+    def __init__(
+        self, database: Database, installation: Path, folder: Path, ports: Ports, cleanup: contextlib.ExitStack
+    ) -> None:
+        self.database = database
+        self.installation = installation
+        self.folder = folder
+        self.ports = ports
+        self._cleanup = cleanup
+        binaries = [str(installation / part) for part in ("bin", "usr/bin", "usr/sbin", "node_modules/.bin")]
+        libraries = [path for part in ("lib", "usr/lib") for path in installation.glob(f"{part}/*-linux-gnu*")]
+        # Only PATH is inherited, so the user's settings cannot change a result.
+        self.environment = database.variables | {
+            "PATH": os.pathsep.join([*binaries, os.environ["PATH"]]),
+            "LD_LIBRARY_PATH": os.pathsep.join(map(str, libraries)),
+            "HOME": str(folder),
+            "LANG": "C.UTF-8",
+            "TZ": "UTC",
+        }
+        if (installation / "node_modules").exists():
+            (folder / "node_modules").symlink_to(installation / "node_modules")
+
+    def run(self, *command: str | Path, timeout: float = 300) -> str:
+        """Runs a command in the scratch folder and returns its standard output."""
+        return process.run(command, cwd=self.folder, env=self.environment, timeout=timeout)
+
+    def serve(self, port: int, *command: str | Path) -> None:
+        """Starts a server that runs until the program's last check, and waits until it listens on `port`."""
+        log = self.folder / f"server-{port}.log"
+        self._cleanup.enter_context(
+            process.service(command, log=log, ready=lambda: is_listening(port), env=self.environment)
+        )
+
+    def expect_sql(self, query: str, expected: str) -> None:
+        """Checks the database's content through psql, independently of the program."""
+        expect_equal(self.database.sql(query), expected, query)
+
+
+Step = Callable[[Context], None]
+
+
+@dataclass(frozen=True)
+class Check:
+    """A named step. It is skipped, and does not pass, if the step `after` has not passed."""
+
+    name: str
+    step: Step
+    after: Step | None
+
+
+@dataclass
+class Recipe:
+    installer: Installer
+    checks: list[Check] = field(default_factory=list)
+
+    def check(self, name: str, *, after: Step | None = None) -> Callable[[Step], Step]:
+        """A decorator that registers a check. passing.txt refers to the check by `name`."""
+
+        def register(step: Step) -> Step:
+            self.checks.append(Check(name, step, after))
+            return step
+
+        return register
+
+
+def expect_equal(actual: object, expected: object, subject: str) -> None:
+    if actual != expected:
+        raise HarnessError(f"{subject}: expected {expected!r}, got {actual!r}")
+
+
+def expect_in(part: str, text: str, subject: str) -> None:
+    if part not in text:
+        raise HarnessError(f"{subject}: {part!r} is missing from\n{text}")

@@ -1,0 +1,1 @@
+"""One package per program. Each defines RECIPE and is found by its folder name."""
