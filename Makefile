@@ -4,6 +4,8 @@
 #   make test     build, then all tests, those with real instances too                      (ARGS="name of a test")
 #   make check    formatting, clippy and docs, warnings denied; reads only
 #   make fix      writes what `make check` would ask for and a tool can do
+#   make programs real programs (Django, Redmine, …) on a grid; a regression fails          (ARGS="django --update …")
+#   make regress  PostgreSQL's regression files on both servers; a regression fails         (ARGS="join --update …")
 #   make bench    pgbench and sysbench beside PostgreSQL and etcd; neighbours; TLS          (ARGS="--short …")
 #   make compare  pgbench and TPC-H against this program and another one, in turn           (ARGS="--baseline PROGRAM …")
 #   make bench-indexes  changes of the schema and the build of an index under pgbench       (ARGS="--scale 10 …")
@@ -88,9 +90,18 @@ soak: build
 	QUORATE_SPILL= cargo test $(CARGO_SCOPE) --test it greed::greedy
 	QUORATE_STATEMENTS=1000000 cargo test $(CARGO_SCOPE) --test it generated::
 
+.PHONY: programs
+programs: build
+	@exec tests/programs/run --quorate "$(BIN)/quorate" $(ARGS)
+
+.PHONY: regress
+regress: build
+	@exec tests/regress/run --quorate "$(BIN)/quorate" $(ARGS)
+
 .PHONY: check
 check:
 	@scripts/install-prerequisites build
+	scripts/lint
 	cargo fmt --all --check
 	cargo clippy $(CARGO_SCOPE) --locked --all-targets -- -D warnings
 	RUSTDOCFLAGS="-D warnings" cargo doc $(CARGO_SCOPE) --locked --no-deps --document-private-items
