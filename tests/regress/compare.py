@@ -52,6 +52,8 @@ def judge(file: RegressionFile, answers: Sequence[Answers]) -> Iterator[Judgemen
             verdict = Verdict.EQUAL
         elif actual.sqlstate == "0A000":
             verdict = Verdict.REFUSED
+        elif actual.sqlstate == "25P02":
+            verdict = Verdict.FOLLOW_UP
         elif not answer.mirror:
             verdict = Verdict.OTHER_ERROR
         elif diverged.intersection(statement.tokens) or not difference(statement, answer.mirror, actual):
