@@ -1,7 +1,9 @@
 # The daily loop. Everything is built with the one profile `release`, outside the clone.
 #
 #   make demo     build, then a grid of three instances on this machine with a SQL prompt   (ARGS="--no-shell --data DIR …")
-#   make test     build, then all tests, those with real instances too                      (ARGS="name of a test")
+#   make test     build, then the tests, those with real instances too                      (ARGS="name of a test")
+#   make test-quick  only the tests that start no server                                    (ARGS="name of a test")
+#   make test-long   million-row tests and the torture canaries, which make test leaves out (ARGS="name of a test")
 #   make check    formatting, clippy and docs, warnings denied; reads only
 #   make fix      writes what `make check` would ask for and a tool can do
 #   make programs real programs (Django, Redmine, …) on a grid; a regression fails          (ARGS="django --update …")
@@ -12,7 +14,7 @@
 #   make bench-epochs   durability 0 beside 1, and a GiB backed up and restored             (ARGS="--mib 100 …")
 #   make bench-neighbours  what others notice of a million rows in one transaction          (ARGS="--rows 100000 …")
 #   make bench-instructions  instructions of one statement on the hot paths, by callgrind   (ARGS="--baseline PROGRAM")
-#   make torture  every fault of docs/testing.md for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
+#   make torture  every fault of quorate-torture for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
 #   make simulate  the simulations of transactions with many seeds: 10 to 20 minutes   (RUNS=40000 FIRST=1)
 #   make soak     greedy statements on a small disk, and a million generated ones
 #   make package  a Debian package and a tar archive, for any x86-64 Linux since glibc 2.28, in dist/
@@ -49,19 +51,21 @@ package:
 demo: build
 	@exec "$(BIN)/quorate" demo $(ARGS)
 
-# The programs are built with the tests, which start them as processes of their own. Tests that measure how long a failure is felt run
-# alone (nextest's configuration says so for them; cargo knows no such thing, and runs one test at a time).
-.PHONY: test
-test:
-	@scripts/install-prerequisites build test
+# Tests that need the released binaries are reported as skipped unless QUORATE_RELEASED names their folder.
+NEXTEST := cargo nextest run $(CARGO_SCOPE) $(if $(QUORATE_RELEASED),,-E 'not test(/(^|::)released::/)')
+
+# .config/nextest.toml says which tests each target runs, and how many at once.
+.PHONY: test test-long
+test test-long:
+	@scripts/install-prerequisites build test nextest
 	cargo build $(CARGO_SCOPE) --bins --tests --example manuals
-	@if cargo nextest --version >/dev/null 2>&1; then \
-		echo "cargo nextest run $(CARGO_SCOPE) $(ARGS)"; \
-		cargo nextest run $(CARGO_SCOPE) --no-fail-fast $(ARGS); \
-	else \
-		echo "cargo test $(CARGO_SCOPE) $(ARGS)"; \
-		RUST_TEST_THREADS=1 cargo test $(CARGO_SCOPE) --no-fail-fast --all-targets $(ARGS); \
-	fi
+	$(NEXTEST) --profile $(if $(filter test-long,$@),long,default) $(ARGS)
+	$(if $(QUORATE_RELEASED),,@echo "Skipped the released:: tests, because QUORATE_RELEASED is not set.")
+
+.PHONY: test-quick
+test-quick:
+	@scripts/install-prerequisites build nextest
+	$(NEXTEST) --profile quick $(ARGS)
 
 # A run that finds something ends it, and keeps its directory.
 TIME ?= 10m
