@@ -8,6 +8,8 @@
 //! - [`supervise`]: runs the instances of a host
 //! - [`demo`]: a whole grid on one machine
 //! - [`files`]: what its files have in common
+//! - [`signals`]: signals that must not end a server
+//! - [`metrics`]: the name and help of every metric
 //! - [`logging`]: the process's log, which nobody waits for
 
 pub mod certificates;
@@ -19,4 +21,8 @@ pub mod files;
 pub mod instance;
 pub mod logging;
 pub mod management;
+pub mod metrics;
+#[cfg(test)]
+mod reference;
+pub mod signals;
 pub mod supervise;

@@ -20,12 +20,16 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::databases::KnownDatabases;
+use super::panics;
 use crate::data::database::Database;
 use crate::management::group::{ManagementGroup, now_ms};
 use crate::management::seat::Seat;
 
 /// Between two looks at the model, and two attempts at a goal.
 const LOOK: Duration = quorate_raft::CALM;
+
+/// Before the next attempt after a panic, each of which is logged.
+const AFTER_PANIC: Duration = Duration::from_secs(30);
 
 /// Outcomes are released so many times within their retention.
 const RELEASES: u32 = 10;
@@ -96,7 +100,8 @@ impl Distributor {
             loop {
                 tokio::time::sleep(retention / RELEASES).await;
                 if let Some(model) = active().map(|manager| manager.last_known()) {
-                    release_outcomes(&model, &databases, retention).await;
+                    // The panic hook logs a panic, and the next round retries.
+                    drop(panics::catch(release_outcomes(&model, &databases, retention)).await);
                 }
             }
         };
@@ -117,8 +122,10 @@ impl Distributor {
                 let counts = |set: &u32| recorded.distribution.is_recovering() || recorded.map.slots.contains(set);
                 let mut from: Vec<_> = recorded.sets.iter().map(|set| set.id).filter(counts).collect();
                 from.sort_by_key(|set| recorded.distribution.survivors.get(set));
-                let work = errand.clone().run(recorded.name.clone(), Goal { version, slots: goal.slots.clone(), from });
-                (errand, AbortOnDropHandle::new(tokio::spawn(quorate_raft::vital("a distribution panicked", work))))
+                let work = errand
+                    .clone()
+                    .retry_after_panics(recorded.name.clone(), Goal { version, slots: goal.slots.clone(), from });
+                (errand, AbortOnDropHandle::new(tokio::spawn(work)))
             });
             at_work.insert(number, work);
         }
@@ -138,13 +145,23 @@ async fn release_outcomes(model: &Model, databases: &KnownDatabases, retention: 
     for (recorded, database) in loaded(model, databases).into_iter().filter(|_| model.level >= ERAS_LEVEL) {
         let sets: Vec<_> = recorded.sets.iter().map(|set| set.id).collect();
         if let Err(error) = database.release_outcomes(&sets, retention).await {
-            tracing::debug!(database = recorded.name, %error, "outcomes are kept until all replica sets answer");
+            tracing::debug!(database = recorded.name, %error, "keeping transaction outcomes until all replica sets \
+                 respond");
         }
     }
 }
 
 impl Errand {
+    /// A goal has no failed state, since slots may be half moved: it shows the panic and starts again.
+    async fn retry_after_panics(self: Arc<Self>, name: String, goal: Goal) {
+        while let Err(panic) = panics::catch(self.clone().run(name.clone(), goal.clone())).await {
+            self.say(format!("waiting: {panic}"));
+            tokio::time::sleep(AFTER_PANIC).await;
+        }
+    }
+
     async fn run(self: Arc<Self>, name: String, goal: Goal) {
+        quorate_txn::failpoint::hit("job.distribution");
         let mut logged = String::new();
         let notes = loop {
             self.pace(0, 0).await;
@@ -155,7 +172,7 @@ impl Errand {
                     self.say(format!("waiting: {why}"));
                     // A set may be down for days.
                     if why != logged {
-                        tracing::info!(database = name, why = ?why, "the distribution is tried again");
+                        tracing::info!(database = name, why = ?why, "retrying the distribution");
                         logged = why;
                     }
                 }
@@ -182,7 +199,7 @@ impl Errand {
                     database = name,
                     version = self.version,
                     recorded = recorded.is_ok(),
-                    "the distribution map is as wanted"
+                    "the distribution is complete"
                 );
             }
             tokio::time::sleep(LOOK).await;
@@ -210,7 +227,10 @@ impl Overseer for Errand {
         progress.state = match phase {
             Phase::Waiting(set) => format!("waiting for replica set {}", number(set)),
             Phase::InDoubt(set) => {
-                format!("waiting for transactions in doubt in replica set {}, and the sets that they need", number(set))
+                format!(
+                    "waiting for in-doubt transactions in replica set {}, and for their other participants",
+                    number(set)
+                )
             }
             Phase::Switching => "changing the map".to_owned(),
             Phase::Counting(rows) => {
@@ -219,7 +239,7 @@ impl Overseer for Errand {
             }
             Phase::Copying => "copying rows".to_owned(),
             Phase::Purging => "deleting rows that have moved".to_owned(),
-            Phase::Mending => "making indexes agree with their tables".to_owned(),
+            Phase::Mending => "repairing indexes".to_owned(),
         };
     }
 

@@ -111,7 +111,7 @@ impl Port for OperatorPort {
             self.in_grid()?.seat.orders().and_then(|orders| Some(Arc::new(Model::clone(orders.model.as_ref()?))));
         let newest = ordered.into_iter().chain(self.last_known()).max_by_key(|model| (model.era, model.sequence));
         newest.ok_or_else(|| {
-            PortError::Failed("this instance has not been told of its grid; ask a management instance".into())
+            PortError::Failed("this instance has no information about its grid yet; ask a management instance".into())
         })
     }
 
@@ -125,7 +125,10 @@ impl Port for OperatorPort {
             if let Some(config) = own.config.as_ref().filter(|config| !config.moved && own.wrong.is_empty()) {
                 let differences = super::description::differences(config, &instance.spec).into_iter();
                 let told = |(key, known, now): (&str, _, _)| {
-                    (key.to_owned(), format!("it is {now}, with which the instance would not start; write {known}"))
+                    (
+                        key.to_owned(),
+                        format!("the instance would not start with the value {now}; set it back to {known}"),
+                    )
                 };
                 own.wrong.extend(differences.map(told));
             }
@@ -302,11 +305,15 @@ impl BackupPort for OperatorPort {
     }
 
     async fn probe(&self, place: &Place) -> Result<(), String> {
-        async { backups::open(place).await?.probe().await }.await.map_err(|error| error.to_string())
+        backups::catch_panic(async { backups::open(place).await?.probe().await })
+            .await
+            .map_err(|error| error.to_string())
     }
 
     async fn stored(&self, place: &Place) -> Result<Vec<pb::StoredBackup>, String> {
-        let names = async { backups::open(place).await?.list().await }.await.map_err(|error| error.to_string())?;
+        let names = backups::catch_panic(async { backups::open(place).await?.list().await })
+            .await
+            .map_err(|error| error.to_string())?;
         let told = |name: quorate_backup::Name| pb::StoredBackup {
             name: name.to_string(),
             epoch: name.epoch,
@@ -318,7 +325,7 @@ impl BackupPort for OperatorPort {
 
     async fn lineage(&self, place: &Place, backup: &str) -> Result<u16, String> {
         let manifest = async { backups::open(place).await?.manifest(backups::name_of(backup)?).await };
-        manifest.await.map(|manifest| manifest.origin.lineage).map_err(|error| error.to_string())
+        backups::catch_panic(manifest).await.map(|manifest| manifest.origin.lineage).map_err(|error| error.to_string())
     }
 
     fn job_progress(&self, run: u64) -> Option<backup::Progress> {

@@ -1,0 +1,282 @@
+//! A grid of each released version is upgraded instance by instance under load, and can go back until it is finalized.
+//!
+//! Every test here needs the released binaries (`QUORATE_RELEASED`). The tests in `formats` need none.
+
+use std::path::Path;
+
+use quorate_proto::admin::GridUpgradeReply;
+use quorate_tests::check::bank::Bank;
+use quorate_tests::grid::{Grid, Options, SETTLE};
+use quorate_tests::released::Released;
+use quorate_tests::wait::eventually;
+
+use crate::distribution::{ALL_KINDS, contents};
+use crate::formats::NEWEST_LEVEL;
+use crate::topology::second_returns_among_strangers;
+
+/// The first release; it knows no feature levels.
+const FIRST: &str = "496a7fb";
+/// The release of feature level 2.
+const SECOND: &str = "83fbcf3";
+const ACCOUNTS: i64 = 60;
+
+/// Ends an instance as an operator would, and starts it with another program.
+async fn change_program(grid: &mut Grid, number: usize, program: Option<&Path>) {
+    let up_since = async |grid: &Grid| {
+        let (known, name) = (grid.admin().display().await?.instances, format!("instance{number}"));
+        anyhow::Ok(known.iter().find(|it| it.name == name && it.up).map(|it| it.since_ms))
+    };
+    let before = eventually("the grid is shown", SETTLE, async || up_since(grid).await).await;
+    let instance = grid.instance(number);
+    instance.signal("TERM");
+    assert!(instance.ended(SETTLE).await.success(), "instance{number} stops cleanly");
+    instance.set_program(program);
+    grid.restart(number);
+    // A sole manager has nobody to record its stop: until its first report it shows its elements as they were.
+    eventually("the new start is recorded", SETTLE, async || {
+        anyhow::ensure!(up_since(grid).await?.is_some_and(|since| Some(since) != before));
+        Ok(())
+    })
+    .await;
+    grid.settled().await;
+    grid.leaders_spread().await;
+}
+
+/// Everything that clients can bring into the log of a replica set, so that programs of both kinds apply it: schema changes, large transactions in batches,
+/// transactions that are taken back, rows that are deleted.
+async fn write_all_kinds(grid: &Grid, gateway: usize, table: &str) {
+    let mut session = grid.session(gateway);
+    session.batch(&format!("CREATE TABLE {table} (id bigint PRIMARY KEY, v text)")).await.unwrap();
+    let fill = format!("INSERT INTO {table} SELECT i, repeat('x', 900) || i FROM generate_series(1, 6000) AS g(i)");
+    session.batch(&fill).await.unwrap();
+    session.batch(&format!("BEGIN; UPDATE {table} SET v = 'gone'; ROLLBACK")).await.unwrap();
+    session.batch(&format!("DELETE FROM {table} WHERE id % 3 = 0")).await.unwrap();
+    session.batch(&format!("ALTER TABLE {table} ADD COLUMN w int DEFAULT 7")).await.unwrap();
+    assert_eq!(session.number(&format!("SELECT sum(w) FROM {table}")).await.unwrap(), 28_000);
+}
+
+async fn upgrade_status(grid: &Grid) -> anyhow::Result<GridUpgradeReply> {
+    Ok(serde_json::from_str(&grid.admin().run(&["--json", "gridUpgrade"]).await.done()?)?)
+}
+
+/// Waits until all instances are known to run this build, while the grid is still at `level`.
+async fn await_finalizable(grid: &Grid, level: u32) {
+    eventually("the upgrade can be finalized", SETTLE, async || {
+        let status = upgrade_status(grid).await?;
+        anyhow::ensure!((status.level, status.next_level) == (level, NEWEST_LEVEL), "{status:?}");
+        Ok(())
+    })
+    .await;
+}
+
+/// The active manager may be of either version, and one of the first has no such command.
+async fn assert_not_finalizable(grid: &Grid, level: u32) {
+    let refused = grid.admin().run(&["gridUpgrade", "-finalize"]).await;
+    assert_eq!(refused.code, 1, "{refused:?}");
+    assert!(refused.err.contains("older") || refused.err.contains(&format!("feature level {level}")), "{refused:?}");
+}
+
+/// Finalizes the upgrade, and waits until every instance has recorded the new level.
+async fn finalize(grid: &mut Grid) {
+    let identities = [1, 2, 3].map(|number| grid.instance(number).data().join("identity"));
+    eventually("the upgrade is finalized", SETTLE, async || {
+        grid.admin().run(&["gridUpgrade", "-finalize"]).await.done()?;
+        for path in &identities {
+            let identity: serde_json::Value = serde_json::from_slice(&std::fs::read(path)?)?;
+            anyhow::ensure!(identity["format"] == NEWEST_LEVEL, "{identity}");
+        }
+        Ok(())
+    })
+    .await;
+}
+
+/// A released version refuses the finalized data directory of instance 3 by its format. The instance stays stopped.
+async fn assert_third_refuses(grid: &mut Grid, old: &Path) {
+    let instance = grid.instance(3);
+    instance.signal("TERM");
+    assert!(instance.ended(SETTLE).await.success());
+    instance.set_program(Some(old));
+    grid.restart(3);
+    let (ended, log) = (grid.instance(3).ended(SETTLE).await, grid.log_text(3));
+    assert!(!ended.success() && log.contains(&format!("has format {NEWEST_LEVEL}; this program reads")), "{log}");
+}
+
+/// Uses the features of level 2 through one gateway. `name` makes the objects unique.
+async fn use_level_2(grid: &Grid, gateway: usize, name: &str, backups: &Path) {
+    let mut session = grid.session(gateway);
+    for statement in [
+        format!("CREATE TABLE {name} (id serial PRIMARY KEY, parent int REFERENCES parent, n int CHECK (n > 0))"),
+        format!("INSERT INTO {name} (parent, n) SELECT i, i FROM generate_series(1, 50) AS g(i)"),
+        format!("CREATE UNIQUE INDEX ON {name} (n)"),
+        format!("CREATE ROLE {name}"),
+        format!("GRANT SELECT ON {name} TO {name}"),
+        format!("BEGIN ISOLATION LEVEL READ COMMITTED; SELECT id FROM {name} FOR UPDATE SKIP LOCKED; COMMIT"),
+        "SELECT pg_advisory_xact_lock(1)".to_owned(),
+        "NOTIFY upgraded".to_owned(),
+    ] {
+        session.batch(&statement).await.unwrap_or_else(|failure| panic!("{statement}: {failure}"));
+    }
+    assert_eq!(session.refused(&format!("INSERT INTO {name} (n) VALUES (7)")).await, "23505");
+    grid.admin().must(&format!("dbBackup demo -to {} -incremental", backups.display())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_grid_at_level_2_keeps_its_features_while_it_is_upgraded_under_load_and_back() {
+    let (released, backups) = (Released::unpack(SECOND), tempfile::tempdir().unwrap());
+    let (old, backups) = (released.server(), backups.path());
+    let config = "transaction_memory = \"1MiB\"\nleaders_follow_load = false".to_owned();
+    let mut grid = Grid::start_with(Options { program: Some(old.clone()), config, ..Options::default() }).await;
+    grid.session(1).batch(ALL_KINDS).await.unwrap();
+    let (before, gateways) = (contents(&grid).await, grid.gateways());
+    Bank::create(&gateways, ACCOUNTS).await.unwrap();
+    let bank = Bank::start_persistent(&gateways, ACCOUNTS, 2, 1, 16);
+
+    change_program(&mut grid, 1, None).await;
+    write_all_kinds(&grid, 1, "kinds").await;
+    use_level_2(&grid, 1, "mixed", backups).await;
+    grid.verify().await;
+    for number in [2, 3] {
+        change_program(&mut grid, number, None).await;
+    }
+    await_finalizable(&grid, 2).await;
+    use_level_2(&grid, 2, "upgraded", backups).await;
+    bank.progress(50).await;
+    assert_eq!(grid.admin().using(&released.admin()).status("demo").await.unwrap().open, "open");
+
+    // The released version reads what this one wrote, as a gateway, a leader and the active manager.
+    change_program(&mut grid, 3, Some(&old)).await;
+    assert_not_finalizable(&grid, 2).await;
+    grid.admin().must("mgmtActiveSwitch localhost.instance3").await;
+    assert_eq!(grid.session(3).number("SELECT n FROM upgraded WHERE n = 7").await.unwrap(), 7);
+    use_level_2(&grid, 3, "back", backups).await;
+    grid.admin().must(&format!("dbBackup demo -to {} -verify", backups.display())).await;
+    grid.verify().await;
+
+    change_program(&mut grid, 3, None).await;
+    finalize(&mut grid).await;
+    bank.progress(50).await;
+    assert_third_refuses(&mut grid, &old).await;
+    grid.instance(3).set_program(None);
+    grid.restart(3);
+    grid.settled().await;
+    grid.leaders_spread().await;
+    use_level_2(&grid, 3, "finalized", backups).await;
+    assert_eq!(contents(&grid).await, before);
+    bank.finish().await.unwrap();
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_grid_is_upgraded_under_load_and_back() {
+    let released = Released::unpack(FIRST);
+    let old = released.server();
+    // So little that the larger transactions are sent ahead in batches.
+    let config = "transaction_memory = \"1MiB\"".to_owned();
+    let mut grid = Grid::start_with(Options { program: Some(old.clone()), config, ..Options::default() }).await;
+    let gateways = grid.gateways();
+    Bank::create(&gateways, ACCOUNTS).await.unwrap();
+    let bank = Bank::start_persistent(&gateways, ACCOUNTS, 4, 1, 15);
+    bank.progress(100).await;
+
+    // Restarts may gather the clients at one gateway. An instance gets the key when it has run the old program for the last time.
+    let keep_spread = |grid: &mut Grid, number| grid.configure(number, "leaders_follow_load", "off");
+    keep_spread(&mut grid, 1);
+
+    // One log, applied by both programs: every comparison of replicas checks that they do the same.
+    for number in 1..=3 {
+        change_program(&mut grid, number, None).await;
+        write_all_kinds(&grid, number % 3 + 1, &format!("kinds{number}")).await;
+        bank.progress(100).await;
+        grid.verify().await;
+    }
+    await_finalizable(&grid, 1).await;
+
+    for new in ["CREATE INDEX ON kinds1 (w)", "CREATE SEQUENCE s", "ALTER TABLE kinds1 ADD CHECK (w > 0)"] {
+        let refusal = grid.session(1).batch(new).await.unwrap_err();
+        assert!(refusal.to_string().contains("needs feature level 2"), "{new}: {refusal}");
+    }
+
+    // The way back, which leads over the same data.
+    for number in [2, 3] {
+        change_program(&mut grid, number, Some(&old)).await;
+        bank.progress(100).await;
+    }
+    write_all_kinds(&grid, 2, "back").await;
+    grid.verify().await;
+    assert_not_finalizable(&grid, 1).await;
+
+    keep_spread(&mut grid, 2);
+    for number in [2, 3] {
+        change_program(&mut grid, number, None).await;
+    }
+    finalize(&mut grid).await;
+    bank.progress(100).await;
+    assert_third_refuses(&mut grid, &old).await;
+    keep_spread(&mut grid, 3);
+    grid.instance(3).set_program(None);
+    grid.restart(3);
+    grid.settled().await;
+    grid.leaders_spread().await;
+    write_all_kinds(&grid, 3, "after").await;
+    // The released program wrote this table.
+    let mut session = grid.session(3);
+    session.batch("CREATE UNIQUE INDEX ON kinds1 (right(v, 5), w)").await.unwrap();
+    session.batch("ALTER TABLE back ADD FOREIGN KEY (id) REFERENCES kinds1").await.unwrap();
+    assert_eq!(session.refused("INSERT INTO kinds1 VALUES (0, 'x1000')").await, "23505");
+    assert_eq!(session.refused("DELETE FROM kinds1 WHERE right(v, 5) = 'x1000'").await, "23503");
+    bank.finish().await.unwrap();
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn operators_tools_of_both_versions_understand_both_grids() {
+    let released = Released::unpack(FIRST);
+    let mut grid = Grid::start_with(Options { program: Some(released.server()), ..Options::default() }).await;
+    for number in 1..=3 {
+        for (name, tool) in [("today's", grid.admin()), ("the released", &grid.admin().using(&released.admin()))] {
+            eventually(&format!("{name} tool shows a healthy grid"), SETTLE, async || {
+                let health = tool.status("demo").await?.health;
+                anyhow::ensure!(health == "Normal", "{health}");
+                Ok(())
+            })
+            .await;
+        }
+        change_program(&mut grid, number, None).await;
+        // Managers of both kinds are looked at, and none is given a command that would end an older one.
+        eventually("mgmtExamine finds all well", SETTLE, async || {
+            let shown = grid.admin().run(&["mgmtExamine"]).await.done()?;
+            anyhow::ensure!(
+                shown.contains("No action required") && shown.matches("runs an older").count() == 3 - number,
+                "{shown}"
+            );
+            Ok(())
+        })
+        .await;
+        assert_eq!(grid.admin().run(&["mgmtStandbyStop", "localhost.instance1"]).await.code, 1);
+    }
+    grid.admin().must("mgmtActiveSwitch localhost.instance2").await;
+    let refused = grid.admin().run(&["mgmtStandbyStop", "localhost.instance1"]).await;
+    assert!(refused.err.starts_with("Error 32: mgmtStandbyStop needs feature level 2"), "{refused:?}");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_instance_that_missed_the_end_of_the_upgrade_finds_the_grid_by_its_configuration() {
+    let released = Released::unpack(FIRST);
+    let program = Some(released.server());
+    let mut grid = Grid::start_with(Options {
+        instances: 2,
+        managers: Some(1),
+        k: 1,
+        replica_sets: 1,
+        program,
+        ..Options::default()
+    })
+    .await;
+    for number in [2, 1] {
+        change_program(&mut grid, number, None).await;
+    }
+    grid.kill(2);
+    eventually("it is finalised", SETTLE, async || grid.admin().run(&["gridUpgrade", "-finalize"]).await.done()).await;
+    second_returns_among_strangers(grid).await;
+}
