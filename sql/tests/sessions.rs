@@ -65,6 +65,7 @@ fn sessions_and_streams_may_move_between_threads() {
     is_send(&session.script("select 1").expect("parses").next(&mut session));
     is_send(&run(&mut session, "select 1"));
     is_send(&session.sync());
+    is_send(&session.begin_rebuild(1));
     is_send(&session);
 }
 

@@ -266,9 +266,8 @@ impl Founding {
                     later.map(|manager| (manager.number, manager.spec.peer_address.clone())).collect();
                 let required = model.level;
                 if level < required {
-                    let why = format!(
-                        "it supports feature level {level}, but the grid is at level {required}: upgrade it"
-                    );
+                    let why =
+                        format!("it supports feature level {level}, but the grid is at level {required}: upgrade it");
                     return Ok(Answer::Refused(Refused::UnfitInstance {
                         name: format!("{}.{}", spec.host, spec.name),
                         why,

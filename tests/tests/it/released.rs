@@ -2,6 +2,8 @@
 //!
 //! Every test here needs the released binaries (`QUORATE_RELEASED`). The tests in `formats` need none.
 
+mod corrections;
+
 use std::path::Path;
 
 use quorate_proto::admin::GridUpgradeReply;
