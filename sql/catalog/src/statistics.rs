@@ -92,6 +92,7 @@ pub struct SlowStatement {
 
 impl Activity {
     /// That of a session whose work this thread is doing.
+    #[expect(clippy::new_without_default, reason = "it reads the clock and the thread's memory account")]
     pub fn new() -> Activity {
         let now = Instant::now();
         Activity {
