@@ -184,13 +184,13 @@ impl Translator {
                 Ok(Relation { plan: build(start(input.plan).sort(sorts))?, ..input })
             }
             Node::Limit { input: below, limit, offset } => {
-                let input = self.node(below)?;
+                let (input, order) = self.input_of_limit(below)?;
                 let limit = self.count(limit.as_ref(), "LIMIT", SqlState::INVALID_ROW_COUNT_IN_LIMIT)?;
                 let offset = self.count(offset.as_ref(), "OFFSET", SqlState::INVALID_ROW_COUNT_IN_OFFSET)?;
                 let limit = limit.filter(|limit| *limit < ROWS_MAX);
                 let offset = offset.map(|offset| offset.min(ROWS_MAX));
                 if !input.domain.is_empty() {
-                    return self.limited_each(input, below, limit, offset.unwrap_or(0));
+                    return self.limited_each(input, order, limit, offset.unwrap_or(0));
                 }
                 Ok(Relation { plan: build(start(input.plan).limit(offset.unwrap_or(0), limit))?, ..input })
             }

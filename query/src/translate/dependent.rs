@@ -8,6 +8,8 @@
 //! The price is that the relation around is read once more for the domain. What the engine can turn into a join by itself is left to it
 //! ([`engine_takes`]).
 
+use std::borrow::Cow;
+
 use datafusion::functions_aggregate::bool_and_or::bool_or_udaf;
 use datafusion::logical_expr::when;
 use quorate_sql::plan::series::SeriesPlan;
@@ -230,18 +232,30 @@ impl Translator {
         Ok(Relation { plan, columns, types: grouped.types, domain: domain.columns })
     }
 
+    /// Translates the input of a LIMIT. If it is correlated, also returns its order, whose keys are further columns of
+    /// the relation's plan.
+    pub(super) fn input_of_limit(&mut self, input: &Node) -> Result<(Relation, Vec<SortExpr>), Error> {
+        if self.domain().is_none() {
+            return Ok((self.node(input)?, Vec::new()));
+        }
+        let width = input.types().len();
+        let mut input = input.clone();
+        let keys = input.expose_sort_keys();
+        let mut relation = self.node(&input)?;
+        let order = self.sorts(&relation, &keys);
+        relation.columns.truncate(width);
+        relation.types.truncate(width);
+        Ok((relation, order))
+    }
+
     /// LIMIT for each row around.
     pub(super) fn limited_each(
         &mut self,
         input: Relation,
-        below: &Node,
+        order: Vec<SortExpr>,
         limit: Option<usize>,
         offset: usize,
     ) -> Result<Relation, Error> {
-        let order = match below {
-            Node::Sort { keys, .. } => self.sorts(&input, keys),
-            _ => Vec::new(),
-        };
         let parts = input.domain.iter().map(|name| column(name)).collect();
         let (plan, number) = self.numbered(input.plan.clone(), parts, order)?;
         let mut conditions = vec![column(&number).gt(lit(offset as u64))];
@@ -393,8 +407,13 @@ impl Translator {
             around.plan = build(start(around.plan).project(shown))?;
         }
         let own = references.len();
-        let found = self.for_each(&subquery.plan, &around.plan, references, &sources)?;
-        let (found, value) = self.reduced(subquery, found, own)?;
+        let mut query = Cow::Borrowed(&subquery.plan);
+        let order = match subquery.kind {
+            SubqueryKind::Array(_) => query.to_mut().expose_sort_keys(),
+            _ => Vec::new(),
+        };
+        let found = self.for_each(&query, &around.plan, references, &sources)?;
+        let (found, value) = self.reduced(subquery, found, own, &order)?;
         let names: Vec<String> = sources.into_iter().map(|(name, _)| name).collect();
         let plan = self.joined_by(around.plan, JoinType::Left, &names, found.plan, &found.domain)?;
         if let Some(scope) = self.scopes.last_mut() {
@@ -404,7 +423,14 @@ impl Translator {
     }
 
     /// One row for each row around, and the value that it gives there; without a row the value is that of no rows.
-    fn reduced(&mut self, subquery: &Subquery, found: Relation, own: usize) -> Result<(Relation, EngineExpr), Error> {
+    /// `order` is the order of an array's elements.
+    fn reduced(
+        &mut self,
+        subquery: &Subquery,
+        found: Relation,
+        own: usize,
+        order: &[SortKey],
+    ) -> Result<(Relation, EngineExpr), Error> {
         let by: Vec<EngineExpr> = found.domain.iter().map(|name| column(name)).collect();
         let element = found.types.first().cloned().unwrap_or(Type::Bool);
         match &subquery.kind {
@@ -429,11 +455,10 @@ impl Translator {
             }
             SubqueryKind::Array(_) => {
                 let function = resolve_aggregate("array_agg", std::slice::from_ref(&element))?;
-                let keys = order_of(&subquery.plan);
                 let mut types = function.arguments.clone();
                 let mut arguments = vec![column(&found.columns[0])];
                 let mut directions = Vec::new();
-                for key in keys {
+                for key in order {
                     types.push(found.types[key.place].clone());
                     arguments.push(column(&found.columns[key.place]));
                     directions.push((key.descending, key.nulls_first));
@@ -470,14 +495,5 @@ impl Translator {
                 Ok((Relation { plan, domain, ..found }, value))
             }
         }
-    }
-}
-
-/// The order of a query's rows, by columns that come out of it.
-fn order_of(node: &Node) -> Vec<SortKey> {
-    match node {
-        Node::Sort { keys, .. } => keys.clone(),
-        Node::Limit { input, .. } => order_of(input),
-        _ => Vec::new(),
     }
 }

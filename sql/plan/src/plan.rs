@@ -37,6 +37,7 @@ mod literals;
 mod operators;
 mod outer;
 mod output;
+mod row_order;
 mod sequences;
 mod similar;
 mod stages;

@@ -35,33 +35,11 @@ fn inherit_order(input: &mut Node, aggregates: &mut [AggregateCall]) {
     if !aggregates.iter().any(inherits) {
         return;
     }
-    let keys = sort_keys(input);
+    let keys = input.expose_sort_keys();
     let types = input.types();
     let key = |key: &SortKey| (Expr::Column(key.place), types[key.place].clone(), key.descending, key.nulls_first);
     for call in aggregates.iter_mut().filter(|call| inherits(call)) {
         call.order_by = keys.iter().map(key).collect();
-    }
-}
-
-/// The columns by which a node's rows are sorted, if they are; those that it does not show are added behind the others.
-fn sort_keys(node: &mut Node) -> Vec<SortKey> {
-    match node {
-        Node::Sort { keys, .. } => keys.clone(),
-        Node::Filter { input, .. } | Node::Limit { input, .. } => sort_keys(input),
-        Node::Project { input, output } => {
-            let keys = sort_keys(input);
-            let types = input.types();
-            let mut shown = |place: usize| {
-                let known =
-                    output.iter().position(|(expr, _)| matches!(expr, Expr::Column(column) if *column == place));
-                known.unwrap_or_else(|| {
-                    output.push((Expr::Column(place), types[place].clone()));
-                    output.len() - 1
-                })
-            };
-            keys.into_iter().map(|key| SortKey { place: shown(key.place), ..key }).collect()
-        }
-        _ => Vec::new(),
     }
 }
 
