@@ -222,7 +222,6 @@ impl Shell {
                 Box::pin(self.command(command, &mut splitter, source, depth)).await?;
                 continue;
             }
-            // With the carriage return that a line may end with: it can be within a string.
             for piece in splitter.push(&text) {
                 match piece {
                     Piece::Statement(statement) => {
@@ -542,11 +541,8 @@ impl Shell {
                 Err(error) => return self.connection()?.copy_end(Some(&format!("reading failed: {error}"))).await,
             };
             match line {
-                Line::Text(text) if matches!(&*text, "\\." | "\\.\r") => break,
-                Line::Text(text) => {
-                    piece.extend_from_slice(text.as_bytes());
-                    piece.push(b'\n');
-                }
+                Line::Text(text) if text.trim_end_matches(['\r', '\n']) == "\\." => break,
+                Line::Text(text) => piece.extend_from_slice(text.as_bytes()),
                 Line::Interrupted => return self.connection()?.copy_end(Some("canceled by user")).await,
                 Line::End => break,
             }

@@ -13,7 +13,8 @@ const HISTORY_ENTRIES: usize = 5000;
 /// What came.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Line {
-    /// A line, without its line feed. A carriage return before that stays: it may be part of data.
+    /// A line with its line end (LF, CRLF or CR), which may be part of a string or of COPY data. The last line of a
+    /// file may have none.
     Text(String),
     /// Ctrl-C at the prompt: forget what was typed.
     Interrupted,
@@ -41,7 +42,26 @@ pub struct Terminal {
 /// The lines of what the editor gives at once. Its last line feed ends a line, as the key that sent it did, and begins no empty one.
 fn split_pasted(text: &str) -> VecDeque<String> {
     let text = text.strip_suffix('\n').filter(|text| !text.is_empty()).unwrap_or(text);
-    text.split('\n').map(str::to_owned).collect()
+    text.split('\n').map(|line| format!("{line}\n")).collect()
+}
+
+/// Reads up to and including the next LF, CRLF or CR; nothing at the end of the input.
+async fn read_line(reader: &mut (impl AsyncBufRead + Unpin)) -> std::io::Result<Vec<u8>> {
+    let mut line = Vec::new();
+    while !matches!(line.last(), Some(b'\n' | b'\r')) {
+        let buffer = reader.fill_buf().await?;
+        if buffer.is_empty() {
+            break;
+        }
+        let length = buffer.iter().position(|byte| matches!(byte, b'\n' | b'\r')).map_or(buffer.len(), |at| at + 1);
+        line.extend_from_slice(&buffer[..length]);
+        reader.consume(length);
+    }
+    if line.ends_with(b"\r") && reader.fill_buf().await?.starts_with(b"\n") {
+        line.push(b'\n');
+        reader.consume(1);
+    }
+    Ok(line)
 }
 
 impl Source {
@@ -78,12 +98,9 @@ impl Source {
     pub async fn next(&mut self, prompt: &str) -> std::io::Result<Line> {
         match self {
             Source::Reader(reader) => {
-                let mut bytes = Vec::new();
-                if reader.read_until(b'\n', &mut bytes).await? == 0 {
+                let bytes = read_line(reader).await?;
+                if bytes.is_empty() {
                     return Ok(Line::End);
-                }
-                if bytes.last() == Some(&b'\n') {
-                    bytes.pop();
                 }
                 let text = String::from_utf8(bytes)
                     .map_err(|_| std::io::Error::new(std::io::ErrorKind::InvalidData, "the input is not UTF-8"))?;
@@ -135,16 +152,20 @@ mod tests {
     #[test]
     fn what_is_pasted_at_once_is_given_line_by_line() {
         let lines = |text| Vec::from(split_pasted(text));
-        assert_eq!(lines("1\tone\n2\ttwo\n\\.\n"), ["1\tone", "2\ttwo", "\\."]);
-        assert_eq!(lines("1\tone\n\\."), ["1\tone", "\\."]);
-        assert_eq!((lines(""), lines("SELECT 1;")), (vec![String::new()], vec!["SELECT 1;".to_owned()]));
+        assert_eq!(lines("1\tone\n2\ttwo\n\\.\n"), ["1\tone\n", "2\ttwo\n", "\\.\n"]);
+        assert_eq!(lines("1\tone\n\\."), ["1\tone\n", "\\.\n"]);
+        assert_eq!(lines(""), ["\n"]);
     }
 
     #[tokio::test]
     async fn a_script_gives_its_lines_and_then_ends() {
-        let mut source = Source::Reader(Box::new(std::io::Cursor::new(b"one\r\n\ntwo".to_vec())));
-        for expected in [Line::Text("one\r".into()), Line::Text("".into()), Line::Text("two".into()), Line::End] {
-            assert_eq!(source.next("").await.expect("it reads"), expected);
+        let lines = ["one\r\n", "\n", "two\r", "\r", "\r\n", "three"];
+        for capacity in 1..8 {
+            let script = std::io::Cursor::new(lines.concat().into_bytes());
+            let mut source = Source::Reader(Box::new(BufReader::with_capacity(capacity, script)));
+            for expected in lines.map(|line| Line::Text(line.into())).into_iter().chain([Line::End]) {
+                assert_eq!(source.next("").await.expect("it reads"), expected, "buffer of {capacity} bytes");
+            }
         }
     }
 }

@@ -41,8 +41,12 @@ impl Default for Splitter {
 }
 
 impl Splitter {
-    /// Adds one line (without its line feed) and returns what it completed.
+    /// Adds one line and returns what it completed. A line without a line end counts as ending with a line feed.
     pub fn push(&mut self, line: &str) -> Vec<Piece> {
+        let (line, line_end) = match line.strip_suffix('\r') {
+            Some(line) => (line, '\r'),
+            None => (line.strip_suffix('\n').unwrap_or(line), '\n'),
+        };
         let mut pieces = Vec::new();
         let characters: Vec<char> = line.chars().collect();
         let mut at = 0;
@@ -102,7 +106,7 @@ impl Splitter {
                         pieces.push(Piece::Command(rest.trim().to_string()));
                         self.text.truncate(self.text.trim_end_matches(' ').len());
                         // A line with nothing but a command is no line of the statement.
-                        if self.text.ends_with('\n') {
+                        if self.text.ends_with(line_end) {
                             self.text.pop();
                         }
                         break;
@@ -162,7 +166,7 @@ impl Splitter {
         }
         // Line feeds before the statement would only shift the lines that errors name.
         if self.begun || self.state != State::Plain {
-            self.text.push('\n');
+            self.text.push(line_end);
         } else {
             self.text.clear();
         }
@@ -201,13 +205,13 @@ impl Splitter {
     }
 }
 
-/// Whether a quote behind `between`, which follows a constant, goes on with it: nothing but blanks and comments to the end of a line, and a line feed.
+/// Whether a quote behind `between`, which follows a constant, goes on with it: nothing but blanks and comments to the end of a line, and a line end.
 fn goes_on(between: &str) -> bool {
     let is_blank = |line: &str| {
-        let rest = line.trim_start_matches([' ', '\t', '\r', '\x0c']);
+        let rest = line.trim_start_matches([' ', '\t', '\x0c']);
         rest.is_empty() || rest.starts_with("--")
     };
-    between.contains('\n') && between.split('\n').all(is_blank)
+    between.contains(['\n', '\r']) && between.split(['\n', '\r']).all(is_blank)
 }
 
 /// The letters and digits at the end of `text`: what a quote or dollar sign right after it belongs to.
@@ -302,6 +306,12 @@ mod tests {
             let lines: Vec<&str> = text.split('\n').collect();
             assert_eq!(statements(&lines), [first.as_str(), "SELECT 2;"], "{text}");
         }
+    }
+
+    #[test]
+    fn a_carriage_return_ends_a_line() {
+        let lines = ["-- note\r", "SELECT 'a\r", "b', E'c' -- ;\r", "'\\';';\r", "\\echo x\r", "SELECT 2;\r"];
+        assert_eq!(statements(&lines), ["SELECT 'a\rb', E'c' -- ;\r'\\';';", "\\echo x", "SELECT 2;"]);
     }
 
     #[test]

@@ -217,6 +217,18 @@ async fn strings_keep_their_carriage_returns() {
 }
 
 #[tokio::test]
+async fn scripts_and_copy_data_may_have_any_line_end() {
+    for line_end in ["\n", "\r\n", "\r"] {
+        let server = server().await;
+        let text = "-- note\nCREATE TABLE t (v text);\nCOPY t FROM STDIN;\na\nb\n\\.\n\\t on\n\\a\n\
+                    SELECT string_agg(v, '' ORDER BY v) FROM t;\nCOPY t FROM STDIN;\nc\nd";
+        let (code, results, messages) = run_script(&server, &text.replace('\n', line_end), false).await;
+        assert_eq!((code, messages.as_str()), (EXIT_OK, ""), "{line_end:?}");
+        assert!(results.starts_with("CREATE TABLE\nCOPY 2\n") && results.ends_with("ab\nCOPY 2\n"), "{results}");
+    }
+}
+
+#[tokio::test]
 async fn tables_are_described() {
     let server = server().await;
     let text = "CREATE TABLE t (id int PRIMARY KEY, v varchar(10) NOT NULL DEFAULT 'x');\n\\d t\n\\dt\n";

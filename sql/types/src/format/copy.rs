@@ -2,6 +2,9 @@
 //!
 //! [`CopyReader`] is fed with pieces of the stream as they come and gives back whole records; the fields of a record are its text,
 //! unescaped, `None` for NULL. [`write_record`] is the other direction. Types and counts of columns are the caller's business.
+//!
+//! Lines end with LF, CRLF or CR. As in PostgreSQL, the first line decides which, and any other line end that is not
+//! quoted or escaped is an error: it may be data that its writer failed to escape.
 
 use std::ops::Range;
 
@@ -73,6 +76,14 @@ impl CopyOptions {
     }
 }
 
+/// How the lines of a stream end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LineEnd {
+    Lf,
+    CrLf,
+    Cr,
+}
+
 /// Turns a stream into records.
 #[derive(Debug)]
 pub struct CopyReader {
@@ -83,6 +94,8 @@ pub struct CopyReader {
     /// Up to where the unfinished record has been looked through already, and whether that place is within quotes.
     scanned: usize,
     in_quotes: bool,
+    /// `None` until the first line has ended.
+    line_end: Option<LineEnd>,
     skip_header: bool,
     finished: bool,
     line: u64,
@@ -124,6 +137,7 @@ impl CopyReader {
             start: 0,
             scanned: 0,
             in_quotes: false,
+            line_end: None,
             skip_header,
             finished: false,
             line: 0,
@@ -162,7 +176,8 @@ impl CopyReader {
     pub fn next_record(&mut self) -> Result<Option<Record<'_>>, Error> {
         loop {
             let Some(end) = self.find_end()? else { return Ok(None) };
-            if self.take_line(self.start..end, end + 1)? {
+            let Some(next) = self.skip_line_end(end, false)? else { return Ok(None) };
+            if self.take_line(self.start..end, next)? {
                 return Ok(Some(Record { text: &self.text, fields: &self.fields }));
             }
             if self.finished {
@@ -182,12 +197,33 @@ impl CopyReader {
         if self.in_quotes {
             return Err(bad_format("unterminated CSV quoted field"));
         }
-        let end = self.input.len();
-        let whole = self.take_line(self.start..end, end)?;
+        let length = self.input.len();
+        // A carriage return at the very end was waiting for the byte after it.
+        let end = self.find_end()?;
+        if let Some(end) = end {
+            self.skip_line_end(end, true)?;
+        }
+        let whole = self.take_line(self.start..end.unwrap_or(length), length)?;
         Ok(whole.then_some(Record { text: &self.text, fields: &self.fields }))
     }
 
-    /// The place of the line feed that ends the record.
+    /// Checks the line end at `at` and returns where the next line starts; `None` if that depends on input to come.
+    fn skip_line_end(&mut self, at: usize, is_last_input: bool) -> Result<Option<usize>, Error> {
+        let found = match (self.input[at], self.line_end, self.input.get(at + 1)) {
+            (b'\n', ..) => LineEnd::Lf,
+            (_, Some(LineEnd::Lf | LineEnd::Cr), _) => LineEnd::Cr,
+            (_, _, Some(b'\n')) => LineEnd::CrLf,
+            (_, _, None) if !is_last_input => return Ok(None),
+            _ => LineEnd::Cr,
+        };
+        if *self.line_end.get_or_insert(found) != found {
+            self.line += 1;
+            return Err(mixed_line_ends(found, self.options.csv));
+        }
+        Ok(Some(at + if found == LineEnd::CrLf { 2 } else { 1 }))
+    }
+
+    /// The offset of the line feed or carriage return that ends the record.
     fn find_end(&mut self) -> Result<Option<usize>, Error> {
         if self.finished {
             return Ok(None);
@@ -208,7 +244,7 @@ impl CopyReader {
                 }
                 if *byte == quote {
                     self.in_quotes = !self.in_quotes;
-                } else if *byte == b'\n' && !self.in_quotes {
+                } else if matches!(byte, b'\n' | b'\r') && !self.in_quotes {
                     break Some(at);
                 }
                 at += 1;
@@ -216,15 +252,15 @@ impl CopyReader {
         } else {
             loop {
                 let rest = &input[at..];
-                let Some(offset) = rest.iter().position(|byte| matches!(byte, b'\n' | b'\\')) else {
+                let Some(offset) = rest.iter().position(|byte| matches!(byte, b'\n' | b'\r' | b'\\')) else {
                     at = input.len();
                     break None;
                 };
                 at += offset;
-                if input[at] == b'\n' {
+                if input[at] != b'\\' {
                     break Some(at);
                 }
-                // An escaped line feed belongs to the field.
+                // An escaped line feed or carriage return belongs to the field.
                 if at + 1 == input.len() {
                     break None;
                 }
@@ -243,10 +279,7 @@ impl CopyReader {
         self.line += 1;
         self.start = next;
         self.scanned = next;
-        let mut line = &self.input[range];
-        if let [head @ .., b'\r'] = line {
-            line = head;
-        }
+        let line = &self.input[range];
         if line == b"\\." {
             self.finished = true;
             return Ok(false);
@@ -285,6 +318,16 @@ impl CopyReader {
 #[cold]
 fn bad_format(message: &str) -> Error {
     Error::new(SqlState::BAD_COPY_FILE_FORMAT, message)
+}
+
+#[cold]
+fn mixed_line_ends(found: LineEnd, csv: bool) -> Error {
+    let (name, escape) = if found == LineEnd::Lf { ("newline", "\\n") } else { ("carriage return", "\\r") };
+    let (kind, remedy) =
+        if csv { ("unquoted", "quoted CSV field".to_owned()) } else { ("literal", format!("\"{escape}\"")) };
+    bad_format(&format!("{kind} {name} found in data"))
+        .with_detail("All lines must end like the first one: with LF, with CRLF or with CR.")
+        .with_hint(format!("Use {remedy} to represent {name}."))
 }
 
 fn split_text(
@@ -484,6 +527,10 @@ fn write_csv_field(text: &str, options: &CopyOptions, out: &mut BytesMut) {
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::seq::IndexedRandom as _;
+    use rand::{Rng as _, SeedableRng as _};
+
     use super::*;
 
     /// All records of a stream that comes in pieces of `size` bytes.
@@ -518,7 +565,7 @@ mod tests {
 
     #[test]
     fn text_escapes_are_undone() {
-        let data = "1\ta\\tb\\\\\\n\t\\N\r\n\t\\101\\x41\\q\\\n!\t\\\\N\n\\.\nrest\n";
+        let data = "1\ta\\tb\\\\\\n\t\\N\n\t\\101\\x41\\q\\\n!\t\\\\N\n\\.\nrest\n";
         let expected = vec![row(&[Some("1"), Some("a\tb\\\n"), None]), row(&[Some(""), Some("AAq\n!"), Some("\\N")])];
         assert_eq!(both(&CopyOptions::text(), data), expected);
         assert_eq!(both(&CopyOptions::text(), "x"), vec![row(&[Some("x")])], "the last line feed may be missing");
@@ -527,7 +574,7 @@ mod tests {
 
     #[test]
     fn csv_quotes_span_lines() {
-        let data = "a,\"b,\"\"c\"\"\nd\",,\"\"\r\n1,2,3,4\n";
+        let data = "a,\"b,\"\"c\"\"\nd\",,\"\"\n1,2,3,4\n";
         let expected = vec![
             row(&[Some("a"), Some("b,\"c\"\nd"), None, Some("")]),
             row(&[Some("1"), Some("2"), Some("3"), Some("4")]),
@@ -537,6 +584,72 @@ mod tests {
         assert_eq!(error, Err("unterminated CSV quoted field".to_owned()));
         let backslash = CopyOptions { escape: b'\\', header: true, ..CopyOptions::csv() };
         assert_eq!(both(&backslash, "h1,h2\n\"a\\\"b\\\\\n\",x\n"), vec![row(&[Some("a\"b\\\n"), Some("x")])]);
+    }
+
+    /// The results are those of PostgreSQL 15.
+    #[test]
+    fn the_first_line_decides_how_lines_end() {
+        let column = |values: &[&str]| values.iter().map(|value| row(&[Some(value)])).collect::<Vec<_>>();
+        for options in [CopyOptions::text(), CopyOptions::csv()] {
+            for data in ["1\r2\r", "1\r2", "1\r\n2\r\n", "1\r\n2", "1\r2\r\\.\r3\r", "1\r\n2\r\n\\.\r\n3"] {
+                assert_eq!(both(&options, data), column(&["1", "2"]), "{data:?}");
+            }
+            assert_eq!(both(&options, "1\r"), column(&["1"]));
+            assert_eq!(both(&CopyOptions { header: true, ..options.clone() }, "a\r1\r2\r"), column(&["1", "2"]));
+            for (data, found) in [
+                ("1\n2\r\n", "carriage return"),
+                ("1\n2\r", "carriage return"),
+                ("1\r\n2\r3\r\n", "carriage return"),
+                ("1\r\n2\r", "carriage return"),
+                ("1\r\n2\n", "newline"),
+                ("1\r2\r\n", "newline"),
+            ] {
+                let message = format!("{} {found} found in data", if options.csv { "unquoted" } else { "literal" });
+                for size in 1..=data.len() {
+                    let error = read(&options, data.as_bytes(), size).expect_err(data);
+                    assert_eq!((error.code, &error.message), (SqlState::BAD_COPY_FILE_FORMAT, &message), "{data:?}");
+                }
+            }
+        }
+        assert_eq!(both(&CopyOptions::text(), "a\\\r\nb\n"), column(&["a\r", "b"]));
+        assert_eq!(both(&CopyOptions::text(), "a\\\rb\r"), column(&["a\rb"]));
+        assert_eq!(both(&CopyOptions::csv(), "\"a\rb\"\r\"c\r\nd\"\r"), column(&["a\rb", "c\r\nd"]));
+    }
+
+    #[test]
+    fn any_line_end_reads_back_in_any_pieces_and_a_mixture_is_refused() {
+        const LINE_ENDS: [&str; 3] = ["\n", "\r\n", "\r"];
+        let layouts = [CopyOptions::text(), CopyOptions::csv(), CopyOptions { escape: b'\\', ..CopyOptions::csv() }];
+        for seed in 0..2000 {
+            let mut rng = StdRng::seed_from_u64(seed);
+            let options = layouts.choose(&mut rng).expect("not empty");
+            let field = |rng: &mut StdRng| {
+                let characters = ['a', 'ä', '\r', '\n', '\\', '.', '"', ',', '\t'];
+                let length = rng.random_range(0..5);
+                rng.random_bool(0.8).then(|| (0..length).filter_map(|_| characters.choose(rng)).collect::<String>())
+            };
+            let count = rng.random_range(2..6);
+            let records: Vec<_> = (0..count).map(|_| vec![field(&mut rng), field(&mut rng)]).collect();
+            let stream = |line_end_of: &dyn Fn(usize) -> usize| {
+                let mut out = BytesMut::new();
+                for (line, record) in records.iter().enumerate() {
+                    write_record(record.iter().map(Option::as_deref), options, &mut out);
+                    out.truncate(out.len() - 1);
+                    out.put_slice(LINE_ENDS[line_end_of(line) % 3].as_bytes());
+                }
+                out
+            };
+            let (style, size) = (rng.random_range(0..3), rng.random_range(1..12));
+            let uniform = stream(&|_| style);
+            let unterminated = &uniform[..uniform.len() - LINE_ENDS[style].len()];
+            for data in [&uniform[..], unterminated] {
+                assert_eq!(read(options, data, size).as_ref(), Ok(&records), "seed {seed}");
+            }
+            let (odd_line, shift) = (rng.random_range(0..count), rng.random_range(1..3));
+            let mixed = stream(&|line| if line == odd_line { style + shift } else { style });
+            let code = read(options, &mixed, size).map_err(|error| error.code);
+            assert_eq!(code, Err(SqlState::BAD_COPY_FILE_FORMAT), "seed {seed}");
+        }
     }
 
     #[test]
