@@ -56,6 +56,7 @@ use crate::coordination::Coordination;
 use crate::error::{Error, SqlState};
 use crate::exec::context::{Identity, Remembered};
 use crate::format::FormatSettings;
+use crate::parse::TransactionModes;
 use crate::settings::Settings;
 use crate::storage::{Database, Past};
 use crate::types::Type;
@@ -77,6 +78,8 @@ pub struct Session {
     block: Block,
     /// `now()` of a block whose storage transaction has not begun.
     block_began: Option<i64>,
+    /// The characteristics that AND CHAIN passed to the block; none for a block that began otherwise.
+    chained_modes: TransactionModes,
     open: Option<Open>,
     /// What the block reads, if not the present.
     past: Option<Arc<dyn Past>>,
@@ -124,6 +127,7 @@ impl Session {
             remembered: Arc::new(Remembered::new(coordination)),
             block: Block::None,
             block_began: None,
+            chained_modes: TransactionModes::default(),
             open: None,
             past: None,
             wants_epoch: false,

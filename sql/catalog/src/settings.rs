@@ -341,13 +341,12 @@ impl Settings {
         LEVELS.iter().copied().find(|level| *level == name).unwrap_or(LEVELS[0])
     }
 
-    /// The level of this transaction and whether it is read-only are settled: other defaults count from the next one on.
-    pub fn settle_modes(&mut self) {
-        if self.current.isolation.is_none() {
-            self.set_modes(TransactionModes { isolation: Some(self.isolation_name()), ..TransactionModes::default() });
-        }
-        if self.current.read_only.is_none() {
-            Arc::make_mut(&mut self.current).read_only = Some(self.current.read_only_default);
+    /// All characteristics of the transaction, or of the next one.
+    pub fn modes(&self) -> TransactionModes {
+        TransactionModes {
+            isolation: Some(self.isolation_name()),
+            read_only: Some(self.read_only()),
+            deferrable: Some(self.get("transaction_deferrable").as_deref() == Some("on")),
         }
     }
 
@@ -370,19 +369,21 @@ impl Settings {
         }
     }
 
-    /// The modes that SET SESSION CHARACTERISTICS gives to later transactions.
-    pub fn set_default_modes(&mut self, modes: TransactionModes) {
-        for values in [&mut self.current, &mut self.pending] {
-            let values = Arc::make_mut(values);
-            if let Some(isolation) = modes.isolation {
-                values.isolation_default = Isolation::of(isolation);
-                values.texts.insert("default_transaction_isolation".to_owned(), isolation.to_owned());
-            }
-            if let Some(read_only) = modes.read_only {
-                values.read_only_default = read_only;
-                values.texts.insert("default_transaction_read_only".to_owned(), on_off(read_only).to_owned());
+    /// SET SESSION CHARACTERISTICS: sets the defaults of later transactions.
+    ///
+    /// # Errors
+    /// As [`Settings::set`].
+    pub fn set_default_modes(&mut self, scope: SetScope, modes: TransactionModes) -> Result<(), Error> {
+        for (name, value) in [
+            ("default_transaction_isolation", modes.isolation),
+            ("default_transaction_read_only", modes.read_only.map(on_off)),
+            ("default_transaction_deferrable", modes.deferrable.map(on_off)),
+        ] {
+            if let Some(value) = value {
+                self.set(scope, name, &SetValue::Values(vec![value.to_owned()]))?;
             }
         }
+        Ok(())
     }
 
     /// Whether a commit would make a difference.
@@ -466,8 +467,8 @@ impl Values {
             "transaction_read_only" => {
                 return Some(on_off(self.read_only.unwrap_or(self.read_only_default)).to_owned());
             }
-            "transaction_isolation" if !self.texts.contains_key(&lower) => {
-                return self.get("default_transaction_isolation");
+            "transaction_isolation" | "transaction_deferrable" if !self.texts.contains_key(&lower) => {
+                return self.get(&format!("default_{lower}"));
             }
             _ => {}
         }

@@ -23,6 +23,8 @@ pub(super) struct Savepoint {
     /// Rises within a session.
     pub(super) number: u64,
     settings: Mark,
+    /// Whether the transaction was read-only. READ ONLY that is set later ends with the savepoint, also at RELEASE.
+    pub(super) read_only: bool,
     deferred: DeferredMark,
     coordination: coordination::Mark,
 }
@@ -118,6 +120,7 @@ impl Session {
             name: name.to_owned(),
             number,
             settings: self.settings.mark(),
+            read_only: self.settings.read_only(),
             deferred: self.remembered.deferred().mark(),
             coordination: self.remembered.coordination.mark(),
         });
@@ -130,6 +133,10 @@ impl Session {
         let at = self.find_savepoint(name)?;
         if let Some(open) = &mut self.open {
             open.transaction.release(self.savepoints[at].number);
+        }
+        let read_only = self.savepoints[at].read_only;
+        if read_only != self.settings.read_only() {
+            self.settings.set_modes(TransactionModes { read_only: Some(read_only), ..TransactionModes::default() });
         }
         self.savepoints.truncate(at);
         Ok(CommandTag::plain("RELEASE"))
@@ -153,23 +160,6 @@ impl Session {
         self.portals_end = Some(self.portals_end.map_or(number, |end| end.min(number)));
         self.end_cursors_since(number);
         Ok(CommandTag::plain("ROLLBACK"))
-    }
-
-    /// What PostgreSQL does not let be set behind a savepoint.
-    pub(super) fn refuse_modes_at_savepoint(&self, modes: TransactionModes) -> Result<(), Error> {
-        if self.savepoints.is_empty() {
-            return Ok(());
-        }
-        let message = if modes.isolation.is_some() {
-            "SET TRANSACTION ISOLATION LEVEL must not be called in a subtransaction"
-        } else if modes.read_only == Some(false) && self.settings.read_only() {
-            "cannot set transaction read-write mode inside a read-only transaction"
-        } else if modes.deferrable.is_some() {
-            "SET TRANSACTION [NOT] DEFERRABLE cannot be called within a subtransaction"
-        } else {
-            return Ok(());
-        };
-        Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message))
     }
 
     /// How many savepoints this session has made: for a portal that is bound now, to be compared with [`Session::portals_end`].

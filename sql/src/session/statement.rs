@@ -434,6 +434,7 @@ pub(super) async fn plan(
     let (isolation, lock_timeout) = (settings.isolation(), settings.lock_timeout());
     let (alone, repeated, locks_tables) = (*alone, *repeated, matches!(*compiled.parsed.statement, Statement::Lock(_)));
     open.transaction.begin_statement(StatementOptions { isolation, lock_timeout, alone, repeated, locks_tables });
+    open.has_queried |= !locks_tables && !matches!(*compiled.parsed.statement, Statement::SetConstraints { .. });
     if surroundings.read_only && !surroundings.commits {
         open.transaction.only_reads(ReadExtent::Block);
     }

@@ -36,6 +36,8 @@ pub(super) struct Open {
     pub(super) began: i64,
     /// Statements that were answered in it.
     pub(super) answered: u64,
+    /// A statement for which PostgreSQL takes a snapshot has started in it.
+    pub(super) has_queried: bool,
     /// Something of it is kept in the session for its commit.
     pub(super) is_enlisted: bool,
     /// The catalog that the last statement saw, which statements prepared before have to fit.
@@ -92,6 +94,7 @@ impl Session {
             serial: self.serial,
             began,
             answered: 0,
+            has_queried: false,
             is_enlisted: false,
             catalog: None,
             deadline: self
@@ -183,17 +186,13 @@ impl Session {
             Statement::Savepoint(name) => self.savepoint(name),
             Statement::Release(name) => self.release(name),
             Statement::RollbackTo(name) => self.roll_back_to(name).await,
-            Statement::SetTransaction { modes, session: true } => {
-                let changed = self.change_settings(|settings| {
-                    settings.set_default_modes(*modes);
-                    Ok(())
-                });
+            Statement::SetTransaction { modes, defaults: Some(scope) } => {
+                let changed = self.change_settings(|settings| settings.set_default_modes(*scope, *modes));
                 changed.map(|()| CommandTag::plain("SET"))
             }
-            Statement::SetTransaction { modes, session: false } => {
-                if self.block == Block::None {
+            Statement::SetTransaction { modes, defaults: None } => {
+                if self.block == Block::None && !self.several {
                     self.warn("25P01", "SET TRANSACTION can only be used in transaction blocks");
-                    return Some(Ok(CommandTag::plain("SET")));
                 }
                 self.set_modes(*modes).map(|()| CommandTag::plain("SET"))
             }
@@ -204,60 +203,70 @@ impl Session {
     fn begin_block(&mut self, modes: TransactionModes, tag: &'static str) -> Result<CommandTag, Error> {
         if self.block == Block::Open {
             self.warn("25001", "there is already a transaction in progress");
-        } else {
+        }
+        self.set_modes(modes)?;
+        if self.block != Block::Open {
             // An implicit transaction that has begun becomes the block's.
             self.block = Block::Open;
             self.block_began = Some(self.open.as_ref().map_or_else(|| self.now(), |open| open.began));
         }
-        self.set_modes(modes)?;
         Ok(CommandTag::plain(tag))
     }
 
     fn set_modes(&mut self, modes: TransactionModes) -> Result<(), Error> {
-        let begun = self.open.as_ref().is_some_and(|open| open.answered > 0);
-        if begun && modes.isolation.is_some_and(|level| level != self.settings.isolation_name()) {
-            return Err(level_too_late());
+        if modes != TransactionModes::default() {
+            self.refuse_late_modes(self.settings.modes(), modes)?;
+            self.settings.set_modes(modes);
         }
-        if modes.read_only == Some(false) && (self.past.is_some() || (begun && self.settings.read_only())) {
-            return Err(writable_too_late());
-        }
-        self.refuse_modes_at_savepoint(modes)?;
-        self.settings.set_modes(modes);
         Ok(())
     }
 
-    /// Changes settings. A transaction keeps its level, and a read-only one stays that, once it has read something or made a savepoint, by whatever
-    /// name it is told otherwise. A role has to be one that the user may be.
+    /// 25001 if it is too late to change the transaction's characteristics from `old` to `new`. After a query or a
+    /// savepoint it can only become read-only.
+    fn refuse_late_modes(&self, old: TransactionModes, new: TransactionModes) -> Result<(), Error> {
+        let has_begun = self.open.as_ref().is_some_and(|open| open.answered > 0);
+        let has_queried = self.open.as_ref().is_some_and(|open| open.has_queried);
+        let has_savepoint = !self.savepoints.is_empty();
+        let changes_level = new.isolation.is_some() && new.isolation != old.isolation;
+        let allows_writes = new.read_only == Some(false) && old.read_only == Some(true);
+        let message = if changes_level && has_begun {
+            "SET TRANSACTION ISOLATION LEVEL must be called before any query"
+        } else if changes_level && has_savepoint {
+            "SET TRANSACTION ISOLATION LEVEL must not be called in a subtransaction"
+        } else if allows_writes && has_savepoint {
+            "cannot set transaction read-write mode inside a read-only transaction"
+        } else if allows_writes && (has_begun || self.past.is_some()) {
+            "transaction read-write mode must be set before any query"
+        } else if new.deferrable.is_some() && has_savepoint {
+            "SET TRANSACTION [NOT] DEFERRABLE cannot be called within a subtransaction"
+        } else if new.deferrable.is_some() && has_queried {
+            "SET TRANSACTION [NOT] DEFERRABLE must be called before any query"
+        } else {
+            return Ok(());
+        };
+        Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message))
+    }
+
+    /// Changes settings. The transaction's characteristics follow the rules of SET TRANSACTION, and a role has to be
+    /// one that the user may be.
     pub(super) fn change_settings(
         &mut self,
         change: impl FnOnce(&mut Settings) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let (before, role) = (self.settings.mark(), self.settings.view());
-        self.change_modes_in_time(change)?;
+        self.change_modes_in_time(change).inspect_err(|_| self.settings.restore(&before))?;
         let is_other = self.settings.view().role().is_some_and(|new| role.role() != Some(new));
         if is_other { self.rights().map(drop).inspect_err(|_| self.settings.restore(&before)) } else { Ok(()) }
     }
 
     fn change_modes_in_time(&mut self, change: impl FnOnce(&mut Settings) -> Result<(), Error>) -> Result<(), Error> {
-        let begun = self.open.as_ref().is_some_and(|open| open.answered > 0);
-        if self.block == Block::None && !begun {
-            return change(&mut self.settings);
-        }
-        self.settings.settle_modes();
-        let level = self.settings.isolation_name();
-        let fixed = self.settings.read_only() && (begun || !self.savepoints.is_empty() || self.past.is_some());
-        let before = self.settings.mark();
+        let old = self.settings.modes();
+        // New defaults apply from the next transaction on.
+        self.settings.set_modes(old);
         change(&mut self.settings)?;
-        if (begun || !self.savepoints.is_empty()) && self.settings.isolation_name() != level {
-            self.settings.restore(&before);
-            return Err(level_too_late());
-        }
-        if fixed && !self.settings.read_only() {
-            self.settings.restore(&before);
-            self.refuse_modes_at_savepoint(TransactionModes { read_only: Some(false), ..TransactionModes::default() })?;
-            return Err(writable_too_late());
-        }
-        Ok(())
+        let new = self.settings.modes();
+        let deferrable = new.deferrable.filter(|_| new.deferrable != old.deferrable);
+        self.refuse_late_modes(old, TransactionModes { deferrable, ..new })
     }
 
     /// Changes settings as a statement's functions asked for.
@@ -280,9 +289,10 @@ impl Session {
             }
             self.warn("25P01", "there is no transaction in progress");
         }
-        let isolation = chain.then(|| self.settings.isolation_name());
-        let modes = TransactionModes { isolation, read_only: Some(self.settings.read_only()), deferrable: None };
-        let tag = if commit && block != Block::Failed {
+        let commits = commit && block != Block::Failed;
+        let modes = chain.then(|| self.modes_to_chain(commits));
+        self.chained_modes = TransactionModes::default();
+        let tag = if commits {
             if let Some(lost) = self.lost.take() {
                 self.roll_back().await;
                 return Err(lost);
@@ -295,17 +305,20 @@ impl Session {
         };
         // Also when another one begins at once.
         self.portals_end = Some(0);
-        if chain {
+        if let Some(modes) = modes {
             self.begin_block(modes, tag)?;
+            self.chained_modes = modes;
         }
         Ok(CommandTag::plain(tag))
     }
-}
 
-fn level_too_late() -> Error {
-    Error::new(SqlState::ACTIVE_SQL_TRANSACTION, "SET TRANSACTION ISOLATION LEVEL must be called before any query")
-}
-
-fn writable_too_late() -> Error {
-    Error::new(SqlState::ACTIVE_SQL_TRANSACTION, "transaction read-write mode must be set before any query")
+    /// The characteristics that AND CHAIN passes on. As in PostgreSQL, a rollback first undoes what was set after a
+    /// savepoint, and an error without a savepoint has undone what BEGIN and SET TRANSACTION set.
+    fn modes_to_chain(&self, commits: bool) -> TransactionModes {
+        match self.savepoints.first() {
+            None if self.block == Block::Failed => self.chained_modes,
+            Some(oldest) if !commits => TransactionModes { read_only: Some(oldest.read_only), ..self.settings.modes() },
+            _ => self.settings.modes(),
+        }
+    }
 }

@@ -10,7 +10,7 @@ use super::streams::{Execution, RowStream};
 use crate::answer::{Column, CommandTag, Notice};
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
-use crate::parse::{Parsed, Positions, Statement};
+use crate::parse::{Parsed, Positions, SetScope, Statement};
 use crate::plan::binder::Binder;
 use crate::plan::expression::Scope;
 use crate::plan::name_scope::Clause;
@@ -30,7 +30,7 @@ impl Session {
         };
         match statement {
             Statement::Set { scope, name, value } => {
-                if *scope == crate::parse::SetScope::Local && self.status() == super::TransactionStatus::Idle {
+                if *scope == SetScope::Local && self.status() == super::TransactionStatus::Idle && !self.several {
                     self.warn("25P01", "SET LOCAL can only be used in transaction blocks");
                 }
                 done(self.change_settings(|settings| settings.set(*scope, name, value)), "SET")

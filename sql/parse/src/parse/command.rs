@@ -187,8 +187,12 @@ impl Reader<'_> {
 
     /// SET, its first word already read.
     pub(super) fn set(&mut self) -> Result<Statement, Stop> {
-        if self.words(&["SESSION", "CHARACTERISTICS", "AS", "TRANSACTION"]) {
-            return Ok(Statement::SetTransaction { modes: self.transaction_modes()?, session: true });
+        const CHARACTERISTICS: &[&str] = &["SESSION", "CHARACTERISTICS", "AS", "TRANSACTION"];
+        if self.words(CHARACTERISTICS) {
+            return Ok(Statement::SetTransaction {
+                modes: self.transaction_modes()?,
+                defaults: Some(SetScope::Session),
+            });
         }
         if self.word("CONSTRAINTS") {
             let names = if self.word("ALL") { Vec::new() } else { self.list(|reader| Ok(reader.table_name()?.name))? };
@@ -208,11 +212,14 @@ impl Reader<'_> {
             self.word("SESSION");
             SetScope::Session
         };
+        if self.words(CHARACTERISTICS) {
+            return Ok(Statement::SetTransaction { modes: self.transaction_modes()?, defaults: Some(scope) });
+        }
         if self.word("TRANSACTION") {
             if self.word("SNAPSHOT") {
                 return Err(Error::unsupported("SET TRANSACTION SNAPSHOT", "").into());
             }
-            return Ok(Statement::SetTransaction { modes: self.transaction_modes()?, session: false });
+            return Ok(Statement::SetTransaction { modes: self.transaction_modes()?, defaults: None });
         }
         if self.words(&["TIME", "ZONE"]) {
             let value = if self.word("LOCAL") || self.word("DEFAULT") {

@@ -69,8 +69,8 @@ pub enum Statement {
     SetTransaction {
         /// The modes.
         modes: TransactionModes,
-        /// For all later transactions, not this one.
-        session: bool,
+        /// For SESSION CHARACTERISTICS, which sets the defaults of later transactions: how long they last.
+        defaults: Option<SetScope>,
     },
     /// SET.
     Set {
