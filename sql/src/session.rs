@@ -173,7 +173,7 @@ impl Session {
                 return Ok(prepared);
             }
         }
-        let Some(parsed) = single(sql)? else {
+        let Some(parsed) = single(sql, &self.identity.database)? else {
             return Ok(Arc::new(Prepared { compiled: None, parameters: Vec::new(), columns: None }));
         };
         self.refuse_in_failed_block(&parsed.statement)?;
@@ -234,7 +234,7 @@ impl Session {
     pub fn script(&mut self, sql: &str) -> Result<Script, Error> {
         // A request that came for what ran before means nothing for this.
         self.cancel.clear();
-        match self.cache.script(sql) {
+        match self.cache.script(sql, &self.identity.database) {
             Ok(statements) => Ok(Script::new(statements)),
             Err(error) => {
                 if !self.fail_at_savepoint(&error) {

@@ -126,9 +126,12 @@ pub trait EvalContext: Send + Sync {
         None
     }
     /// The OID of a relation by its name as written (perhaps quoted, perhaps with a schema): `'t'::regclass`.
-    fn relation_oid(&self, name: &str) -> Option<u32> {
+    ///
+    /// # Errors
+    /// 0A000 for a name in another database, 42601 for one with too many parts.
+    fn relation_oid(&self, name: &str) -> Result<Option<u32>, Error> {
         let _ = name;
-        None
+        Ok(None)
     }
     /// Whether a relation's name alone means it, as the search path is; `None` if there is none of this OID.
     fn relation_is_visible(&self, oid: u32) -> Option<bool> {

@@ -23,6 +23,7 @@ mod dialect;
 mod index;
 mod insert;
 pub mod privileges;
+pub mod qualified;
 mod refuse;
 pub mod roles;
 mod sequence;
@@ -121,10 +122,21 @@ impl Parsed {
 /// # Errors
 /// 42601 with a position, 0A000 for what is refused by name, 54001 for too deep a nesting, 53200.
 pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
+    parse_in(text, None)
+}
+
+/// As [`parse`], for a session in `database`: names may be qualified with that database.
+///
+/// # Errors
+/// As [`parse`].
+pub fn parse_in(text: &str, database: Option<&str>) -> Result<Vec<Parsed>, Error> {
     let text = strings::join_lines(text)?;
     let mut cutter = source::Cutter::new(&text);
     let positions = Arc::new(Positions::new(&text));
-    let tokens = tokens(&text, &positions)?;
+    let mut tokens = tokens(&text, &positions)?;
+    if let Some(database) = database {
+        qualified::remove_database(&mut tokens, database);
+    }
     let mut statements = Vec::new();
     let mut piece = Vec::with_capacity(tokens.iter().take_while(|token| token.token != Token::SemiColon).count());
     for mut token in tokens {

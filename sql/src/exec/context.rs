@@ -16,6 +16,7 @@ use crate::error::{Error, SqlState};
 use crate::format::FormatSettings;
 use crate::keywords::quote_ident;
 use crate::parse::privileges::{ObjectKind, Privileges};
+use crate::parse::qualified::without_database;
 use crate::parse::{Positions, SetScope, stored};
 use crate::plan::binder::Binder;
 use crate::sequences::{Numbers, position};
@@ -169,15 +170,10 @@ impl EvalContext for StatementContext {
         format!("PostgreSQL {SERVER_VERSION} on {}-{}", std::env::consts::ARCH, std::env::consts::OS)
     }
 
-    fn relation_oid(&self, name: &str) -> Option<u32> {
-        let mut parts = stored::name_parts(name);
-        let table = parts.pop()?;
-        let schema = match parts.as_slice() {
-            [] => None,
-            [schema] => Some(schema.as_str()),
-            _ => return None,
-        };
-        virtual_tables::relation_oid(&self.catalog, schema, &table)
+    fn relation_oid(&self, name: &str) -> Result<Option<u32>, Error> {
+        let mut parts = stored::name_parts(without_database(name, self.database())?);
+        let relation = parts.pop().unwrap_or_default();
+        Ok(virtual_tables::relation_oid(&self.catalog, parts.pop().as_deref(), &relation))
     }
 
     fn relation_name(&self, oid: u32) -> Option<String> {

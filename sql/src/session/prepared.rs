@@ -10,7 +10,7 @@ use crate::answer::Column;
 use crate::catalog::Catalog;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::parse::{Parsed, Statement, parse};
+use crate::parse::{Parsed, Statement, parse_in};
 use crate::plan::Plan;
 use crate::statistics::Counters;
 use crate::storage::Past;
@@ -184,7 +184,7 @@ impl Cache {
     ///
     /// # Errors
     /// What parsing reports.
-    pub(super) fn script(&mut self, sql: &str) -> Result<Arc<[Arc<Compiled>]>, Error> {
+    pub(super) fn script(&mut self, sql: &str, database: &str) -> Result<Arc<[Arc<Compiled>]>, Error> {
         self.give_way();
         self.clock += 1;
         if let Some(entry) = self.scripts.get_mut(sql) {
@@ -192,7 +192,7 @@ impl Cache {
             return Ok(entry.value.clone());
         }
         let statements: Arc<[Arc<Compiled>]> =
-            parse(sql)?.into_iter().map(|parsed| Arc::new(Compiled::new(parsed, &[]))).collect();
+            parse_in(sql, Some(database))?.into_iter().map(|parsed| Arc::new(Compiled::new(parsed, &[]))).collect();
         if self.admits(sql) {
             keep(&mut self.scripts, sql, self.clock, statements.clone());
         }
@@ -253,8 +253,8 @@ fn keep<T>(entries: &mut HashMap<Arc<str>, Entry<T>>, sql: &str, clock: u64, val
 ///
 /// # Errors
 /// 42601 for several.
-pub(super) fn single(sql: &str) -> Result<Option<Parsed>, Error> {
-    let mut statements = parse(sql)?;
+pub(super) fn single(sql: &str, database: &str) -> Result<Option<Parsed>, Error> {
+    let mut statements = parse_in(sql, Some(database))?;
     if statements.len() > 1 {
         return Err(Error::new(SqlState::SYNTAX_ERROR, "cannot insert multiple commands into a prepared statement"));
     }
@@ -269,16 +269,16 @@ mod tests {
     fn the_cache_is_bounded_and_keeps_what_is_used() {
         let mut cache = Cache::default();
         for n in 0..TEXTS_MAX * 3 {
-            cache.script("select 1").expect("parses");
+            cache.script("select 1", "app").expect("parses");
             for _ in 0..2 {
-                cache.script(&format!("select {n} + 1")).expect("parses");
+                cache.script(&format!("select {n} + 1"), "app").expect("parses");
             }
             assert!(cache.scripts.len() <= TEXTS_MAX);
         }
-        cache.script("select 2").expect("parses");
+        cache.script("select 2", "app").expect("parses");
         assert!(cache.scripts.contains_key("select 1") && !cache.scripts.contains_key("select 2"));
         for _ in 0..2 {
-            cache.script(&format!("select '{}'", "x".repeat(TEXT_BYTES_MAX))).expect("parses");
+            cache.script(&format!("select '{}'", "x".repeat(TEXT_BYTES_MAX)), "app").expect("parses");
         }
         assert!(cache.scripts.keys().all(|text| text.len() <= TEXT_BYTES_MAX));
     }

@@ -53,8 +53,8 @@ impl EvalContext for TestContext {
         42
     }
 
-    fn relation_oid(&self, name: &str) -> Option<u32> {
-        (name == "known").then_some(16_384)
+    fn relation_oid(&self, name: &str) -> Result<Option<u32>, Error> {
+        Ok((name == "known").then_some(16_384))
     }
 
     fn relation_name(&self, oid: u32) -> Option<String> {

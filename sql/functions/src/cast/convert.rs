@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::to_text;
+use crate::parse::qualified::without_database;
 use crate::types::Type;
 use crate::value::{
     Array, DATE_INFINITY, DATE_NEG_INFINITY, Interval, Numeric, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY,
@@ -44,10 +45,11 @@ fn parse(context: &dyn EvalContext, text: &str, to: &Type) -> Result<Value, Erro
             return Ok(Value::Oid(0));
         }
         return context
-            .relation_oid(text.trim())
+            .relation_oid(text.trim())?
             .map(Value::Oid)
             .ok_or_else(|| crate::format::undefined_relation(text));
     }
+    let text = if matches!(to, Type::Regtype) { without_database(text, context.database())? } else { text };
     crate::format::parse_value(text, to, context.format())
 }
 

@@ -7,6 +7,7 @@ use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::functions::listed;
 use crate::functions::procedure::Procedure;
+use crate::parse::qualified::without_database;
 use crate::types::Type;
 use crate::value::{Array, Value};
 
@@ -207,14 +208,14 @@ pub(super) fn function_name(_: Context<'_>, a: &[Value]) -> Result<Value> {
 }
 
 /// `name::regproc`, which stays a name.
-pub(super) fn bare_name(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    let name = a[0].as_str().unwrap_or("");
+pub(super) fn bare_name(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    let name = without_database(a[0].as_str().unwrap_or(""), context.database())?;
     Ok(Value::text(name.strip_prefix("pg_catalog.").unwrap_or(name)))
 }
 
 /// `to_regtype(name)`: NULL where the cast would fail.
-pub(super) fn to_type(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    let name = a[0].as_str().unwrap_or("").trim().to_lowercase();
+pub(super) fn to_type(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    let name = without_database(a[0].as_str().unwrap_or(""), context.database())?.trim().to_lowercase();
     Ok(Type::from_name(&name, &[]).map_or(Value::Null, |ty| Value::Oid(ty.oid())))
 }
 

@@ -54,7 +54,7 @@ fn has(
 fn relation_oid(context: Context<'_>, relation: &Value) -> Result<u32, Error> {
     relation
         .as_str()
-        .map_or(Ok(oid(relation)), |name| context.relation_oid(name).ok_or_else(|| undefined_relation(name)))
+        .map_or(Ok(oid(relation)), |name| context.relation_oid(name)?.ok_or_else(|| undefined_relation(name)))
 }
 
 /// On a relation: NULL if there is none of its OID. Everybody may read those of the system.

@@ -34,7 +34,7 @@ pub(super) fn position(context: &dyn EvalContext, a: &[Value]) -> Result<Value, 
 /// `pg_get_serial_sequence(table, column)`
 pub(super) fn of_column(context: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {
     let (name, column) = (a[0].as_str().unwrap_or_default(), a[1].as_str().unwrap_or_default());
-    let id = context.relation_oid(name).ok_or_else(|| undefined_relation(name))?;
+    let id = context.relation_oid(name)?.ok_or_else(|| undefined_relation(name))?;
     let Some((catalog, table)) = context.catalog().and_then(|catalog| Some((catalog, catalog.table_by_id(id)?))) else {
         return Ok(Value::Null);
     };

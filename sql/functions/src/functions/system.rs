@@ -109,7 +109,7 @@ pub(super) fn set_config(context: Context<'_>, a: &[Value]) -> Result<Value> {
 
 /// `to_regclass(text)`: NULL where the cast would fail.
 pub(super) fn to_regclass(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(context.relation_oid(a[0].as_str().unwrap_or("")).map_or(Value::Null, Value::Oid))
+    Ok(context.relation_oid(a[0].as_str().unwrap_or(""))?.map_or(Value::Null, Value::Oid))
 }
 
 pub(super) fn inet_none(_: Context<'_>, _: &[Value]) -> Result<Value> {

@@ -29,7 +29,11 @@ const MISSING: &[(&str, &str)] = &[
 /// # Errors
 /// 42704 for an unknown name, 22023 for a modifier out of bounds, 0A000 for types of PostgreSQL that do not exist here.
 pub fn data_type(written: &DataType) -> Result<Type, Error> {
-    by_text(&written.to_string())
+    let text = written.to_string();
+    if text.contains('.') {
+        super::qualified::check_parts(&super::stored::name_parts(&text), 2)?;
+    }
+    by_text(&text)
 }
 
 fn by_text(written: &str) -> Result<Type, Error> {

@@ -8,6 +8,7 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments, Visi
 
 use super::{Positions, fold, parse_expression};
 use crate::keywords::quote_ident;
+use crate::types::Type;
 
 /// The text that is kept of an expression.
 pub fn text(mut expr: ast::Expr) -> String {
@@ -157,6 +158,25 @@ pub fn with_sequence_renamed(stored: &str, from: &str, to: &str) -> String {
     })
 }
 
+/// Without `database` in the strings that name a relation, so that the expression works under another database name.
+pub fn without_database(stored: &str, database: &str) -> String {
+    let remove = |name: &mut String| {
+        if let Ok(local) = super::qualified::without_database(name, database) {
+            *name = local.to_owned();
+        }
+    };
+    rewritten(stored, &mut |part| match part {
+        ast::Expr::Cast { expr, data_type, .. } if super::data_type(data_type) == Ok(Type::Regclass) => {
+            if let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(name), .. }) =
+                &mut **expr
+            {
+                remove(name);
+            }
+        }
+        _ => naming(part).into_iter().for_each(remove),
+    })
+}
+
 /// The parts of a relation's name within a string, as `regclass` reads it: `public."A.b"` has two.
 pub fn name_parts(written: &str) -> Vec<String> {
     let mut quoted = false;
@@ -168,7 +188,7 @@ pub fn name_parts(written: &str) -> Vec<String> {
         Some(quoted) => quoted.replace("\"\"", "\""),
         None => part.to_lowercase(),
     };
-    parts.map(folded).collect()
+    parts.map(str::trim).map(folded).collect()
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use sqlparser::ast;
 use sqlparser::tokenizer::Token;
 
 use super::ddl::{Change, CreateTable, Ddl, DistributeBy, Names, RelationKind};
+use super::qualified::check_parts;
 use super::statement::TableName;
 use super::{Positions, Reader, Stop, fold};
 use crate::error::{Error, SqlState};
@@ -160,7 +161,7 @@ impl Reader<'_> {
 
 impl TableName {
     /// # Errors
-    /// 0A000 for a name with a database, 42601 for what is no name.
+    /// 0A000 for a name in another database, 42601 for what is no name.
     pub fn new(name: &ast::ObjectName, positions: &Positions) -> Result<TableName, Error> {
         let parts: Option<Vec<&ast::Ident>> = name.0.iter().map(|part| part.as_ident()).collect();
         let parts = parts.ok_or_else(|| Error::syntax(format!("{name} is not the name of a table")))?;
@@ -174,10 +175,9 @@ impl TableName {
                 None => error,
             });
         }
-        match parts[..] {
-            [name] => Ok(TableName { schema: None, name: fold(name), position }),
-            [schema, name] => Ok(TableName { schema: Some(fold(schema)), name: fold(name), position }),
-            _ => Err(Error::unsupported("a reference to another database", "Connect to that database.")),
-        }
+        let mut names: Vec<String> = parts.into_iter().map(fold).collect();
+        check_parts(&names, 2).map_err(|error| error.located(position))?;
+        let name = names.pop().unwrap_or_default();
+        Ok(TableName { schema: names.pop(), name, position })
     }
 }

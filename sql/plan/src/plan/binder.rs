@@ -19,6 +19,7 @@ use crate::cast::{CastContext, resolve_cast};
 use crate::catalog::{Catalog, Sequence, Table};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
+use crate::parse::qualified::check_parts;
 use crate::parse::{Positions, TableName, fold};
 use crate::storage::Past;
 use crate::types::{Category, Type};
@@ -240,11 +241,12 @@ impl<'a> Binder<'a> {
     pub fn column(&mut self, parts: &[ast::Ident]) -> Result<Typed, Error> {
         let position = parts.first().and_then(|first| self.place_of(first));
         let names: Vec<String> = parts.iter().map(fold).collect();
+        check_parts(&names, 3).map_err(|error| error.located(position))?;
         let (qualifier, name) = match &names[..] {
             [name] => (None, name),
             [table, name] => (Some((None, table)), name),
             [schema, table, name] => (Some((Some(schema), table)), name),
-            _ => return Err(self.locate_at(Error::syntax("improper qualified name (too many dotted names)"), position)),
+            _ => return Err(Error::internal("a column reference has no name")),
         };
         if let Some((found, ty)) =
             self.level.find(qualifier, name, position).map_err(|e| self.locate_at(e, position))?

@@ -18,6 +18,7 @@ use crate::functions::{
     BinaryOp, is_aggregate, resolve_aggregate, resolve_binary, resolve_function, subscript_function,
 };
 use crate::parse::fold;
+use crate::parse::qualified::check_parts;
 use crate::types::Type;
 use crate::value::Value;
 
@@ -162,6 +163,7 @@ impl Binder<'_> {
 
     fn function(&mut self, function: &ast::Function) -> Result<Typed, Error> {
         let parts: Option<Vec<String>> = function.name.0.iter().map(|part| part.as_ident().map(fold)).collect();
+        check_parts(parts.as_deref().unwrap_or_default(), 2)?;
         let name = match parts.as_deref() {
             Some([name]) => name.clone(),
             Some([schema, name]) if schema == "pg_catalog" => name.clone(),

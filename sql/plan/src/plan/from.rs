@@ -19,6 +19,7 @@ use crate::catalog::{PUBLIC, Table};
 use crate::error::{Error, SqlState};
 use crate::functions::{BinaryOp, is_aggregate, resolve_binary};
 use crate::keywords;
+use crate::parse::qualified::check_parts;
 use crate::parse::{TableName, fold};
 use crate::types::Type;
 use crate::value::{Array, Value};
@@ -119,6 +120,7 @@ impl Binder<'_> {
         ordinality: bool,
     ) -> Result<(Source, Relation), Error> {
         let parts: Option<Vec<String>> = name.0.iter().map(|part| part.as_ident().map(fold)).collect();
+        check_parts(parts.as_deref().unwrap_or_default(), 2)?;
         let name = match parts.as_deref() {
             Some([name]) => name.clone(),
             Some([schema, name]) if schema == "pg_catalog" => name.clone(),

@@ -559,6 +559,9 @@ fn all_of(pattern: &ast::Expr) -> Option<&ast::Expr> {
 }
 
 pub(super) fn binary_operator(op: &BinaryOperator) -> Result<BinaryOp, Error> {
+    if let BinaryOperator::PGCustomBinaryOperator(parts) = op {
+        crate::parse::qualified::check_parts(parts, 2)?;
+    }
     Ok(match op {
         BinaryOperator::Plus => BinaryOp::Add,
         BinaryOperator::Minus => BinaryOp::Subtract,

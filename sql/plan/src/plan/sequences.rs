@@ -17,7 +17,7 @@ impl Binder<'_> {
         if let Expr::Function(_, arguments) = &mut call.expr
             && let Expr::Cast(cast) = &arguments[0]
             && let Expr::Constant(Value::Text(name)) = &cast.1
-            && let Some(sequence) = self.context.relation_oid(name).and_then(|oid| self.catalog.sequence_by_id(oid))
+            && let Some(sequence) = self.context.relation_oid(name)?.and_then(|oid| self.catalog.sequence_by_id(oid))
         {
             arguments[0] = Expr::Constant(Value::Oid(sequence.id));
             self.shows_catalog = showed_catalog;

@@ -153,7 +153,7 @@ impl<'a> Binder<'a> {
                 .find(|(at, _)| *at == place)
                 .map(|(_, value)| to_text(value, &FormatSettings::default()))
         };
-        Ok(stored::with_constants(text, &reading))
+        Ok(stored::without_database(&stored::with_constants(text, &reading), self.context.database()))
     }
 
     /// Binds stored text, in a binder from [`Binder::over`].
