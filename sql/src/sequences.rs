@@ -146,8 +146,13 @@ impl Numbers {
 
     /// `lastval`. Errors: 55000.
     pub(crate) fn last(&self, catalog: &Catalog) -> Result<i64, Error> {
-        let last = self.known().last.and_then(|id| catalog.sequence_by_id(id));
+        let last = self.last_sequence().and_then(|id| catalog.sequence_by_id(id));
         self.current(last.ok_or_else(|| undefined("lastval"))?)
+    }
+
+    /// The OID of the sequence that `lastval` reads.
+    pub(crate) fn last_sequence(&self) -> Option<u32> {
+        self.known().last
     }
 }
 

@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use serde::{Deserialize, Serialize};
 
 pub use acl::DatabaseAcl;
-pub use acl::{Acl, Granted};
+pub use acl::{Acl, Granted, system_table_acl};
 pub use constraint::{Check, Constraint, ForeignKey, Link, Reference};
 pub use description::{Description, TableStatistics};
 pub use edit::admit_key;

@@ -16,8 +16,8 @@ use crate::format::FormatSettings;
 use crate::parse::{MAX_NAME_BYTES, SetScope, SetValue, TransactionModes};
 
 pub use described::Described;
-pub use known::SERVER_VERSION;
 use known::{KNOWN, Kind, LEVELS, find};
+pub use known::{SERVER_VERSION, needs_superuser};
 
 /// What is said of the current transaction: it ends with that, however it is said, and RESET ALL leaves it alone.
 const OF_TRANSACTION: [&str; 3] = ["transaction_deferrable", "transaction_isolation", "transaction_read_only"];
@@ -48,6 +48,18 @@ impl Isolation {
 /// A setting's name as SHOW spells it.
 pub fn display_name(name: &str) -> String {
     find(name).map_or_else(|| name.to_owned(), |known| known.name.to_owned())
+}
+
+/// Checks that a user may change a setting.
+///
+/// # Errors
+/// 42501 if only superusers may.
+pub fn check_privilege(name: &str, is_superuser: bool) -> Result<(), Error> {
+    if is_superuser || !needs_superuser(name) {
+        return Ok(());
+    }
+    let message = format!("permission denied to set parameter \"{}\"", display_name(name));
+    Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message).with_hint("Only superusers may set it."))
 }
 
 /// How the gateway finds that a client's machine is gone. 0 stands for the default.

@@ -157,7 +157,7 @@ impl Plan {
             Statement::Lock(lock) => {
                 let changes = Privileges::UPDATE | Privileges::DELETE | Privileges::TRUNCATE;
                 let privileges = match lock.mode {
-                    TableLock::AccessShare => changes | Privileges::SELECT,
+                    TableLock::AccessShare => Privileges::SELECT,
                     TableLock::RowExclusive => changes | Privileges::INSERT,
                     _ => changes,
                 };

@@ -8,6 +8,7 @@ use super::Coordination;
 use crate::board::SessionDefault;
 use crate::cancel::within;
 use crate::error::{Error, SqlState};
+use crate::settings::needs_superuser;
 use crate::storage::system_rows::{SystemRow, encode};
 use crate::storage::{ReadMode, Transaction, repeated};
 
@@ -50,18 +51,20 @@ impl Coordination {
         transaction.commit().await.map(|()| all.unwrap_or_default())
     }
 
-    /// Sets one for a role or for all, or takes it away; all of them without a `name`.
+    /// Sets one for a role or for all, or takes it away; without a `name`, all that the user may change.
     pub(crate) async fn change_default(
         &self,
         role: Option<&str>,
         name: Option<&str>,
         value: Option<String>,
+        is_superuser: bool,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         self.database.require("a setting for later sessions")?;
         let row = SystemRow::defaults();
         let mut all: Vec<SessionDefault> = row.read(ReadMode::EXCLUSIVE, transaction).await?.unwrap_or_default();
-        all.retain(|known| known.role.as_deref() != role || name.is_some_and(|name| known.name != name));
+        let is_changed = |known: &str| name.map_or(is_superuser || !needs_superuser(known), |name| known == name);
+        all.retain(|known| known.role.as_deref() != role || !is_changed(&known.name));
         let role = role.map(str::to_owned);
         all.extend(name.zip(value).map(|(name, value)| SessionDefault { role, name: name.to_owned(), value }));
         let value = encode(&all);

@@ -20,7 +20,7 @@ use crate::parse::qualified::without_database;
 use crate::parse::{Positions, SetScope, stored};
 use crate::plan::binder::Binder;
 use crate::sequences::{Numbers, position};
-use crate::settings::{SERVER_VERSION, View, Wishes};
+use crate::settings::{SERVER_VERSION, View, Wishes, check_privilege};
 use crate::statistics::{Shown, StatementUse, TableUse};
 use crate::storage::{Database, blocking, repeated};
 use crate::types::Type;
@@ -131,6 +131,7 @@ impl EvalContext for StatementContext {
     }
 
     fn change_setting(&self, name: &str, value: &str, local: bool) -> Result<String, Error> {
+        check_privilege(name, self.rights()?.is_superuser)?;
         let shown = self.settings.changed(name, value)?;
         self.wishes.push(if local { SetScope::Local } else { SetScope::Session }, name, value);
         Ok(shown)
@@ -194,11 +195,7 @@ impl EvalContext for StatementContext {
                 Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence"))
             })
         };
-        match self.admit_sequence(&call) {
-            // As in `pg_sequences`.
-            Err(_) if matches!(call, SequenceCall::Position(_, false)) => return Ok(Value::Null),
-            admitted => admitted?,
-        }
+        self.admit_sequence(&call)?;
         let number = match call {
             SequenceCall::Next(_) if self.read_only => return Err(Error::read_only("nextval()")),
             SequenceCall::Set(..) if self.read_only => return Err(Error::read_only("setval()")),
@@ -262,7 +259,10 @@ impl StatementContext {
             SequenceCall::Current(oid) | SequenceCall::Position(oid, false) => {
                 (oid, Privileges::USAGE | Privileges::SELECT)
             }
-            SequenceCall::Last => return Ok(()),
+            SequenceCall::Last => match self.remembered.numbers.last_sequence() {
+                Some(oid) => (oid, Privileges::USAGE | Privileges::SELECT),
+                None => return Ok(()),
+            },
         };
         let rights = self.rights()?;
         let Some(sequence) = self.catalog.sequence_by_id(oid).filter(|_| !rights.is_superuser) else { return Ok(()) };

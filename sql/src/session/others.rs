@@ -10,16 +10,17 @@ use crate::coordination::Notification;
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
 use crate::parse::{Role, SetDefault, SetValue};
-use crate::settings::{Settings, unknown_setting};
+use crate::settings::{Settings, check_privilege, unknown_setting};
 use crate::storage::{Transaction, current_catalog};
 
 impl Session {
     /// Before its first statement: takes over the settings of its database and its user. Those of the startup message come after them.
     ///
     /// # Errors
-    /// As [`Session::new`]; 42501 if its user may not connect.
+    /// As [`Session::new`]; 42501 if its user may not connect, or may not change a setting of the startup message.
     pub async fn start(&mut self) -> Result<(), Error> {
         let is_superuser = self.admit().await?;
+        self.environment.startup_parameters.iter().try_for_each(|(name, _)| check_privilege(name, is_superuser))?;
         let mut settings = self.remembered.coordination.defaults(&self.identity.user).await;
         // One that it cannot be any more must not keep it out.
         settings.retain(|(name, value)| name != "role" || self.identity.rights(&*self.database, Some(value)).is_ok());
@@ -120,6 +121,7 @@ pub(super) async fn set_default(
         return Err(denied("must be superuser to set the role of all sessions"));
     }
     let (name, settings) = (statement.name.as_deref(), &context.settings);
+    name.into_iter().try_for_each(|name| check_privilege(name, rights.is_superuser))?;
     let value = match (name, &statement.value) {
         (Some(name), Some(SetValue::Values(parts))) => Some(settings.as_default(name, parts)?),
         (Some(name), None) => {
@@ -127,5 +129,5 @@ pub(super) async fn set_default(
         }
         _ => None,
     };
-    context.remembered.coordination.change_default(role, name, value, transaction).await
+    context.remembered.coordination.change_default(role, name, value, rights.is_superuser, transaction).await
 }

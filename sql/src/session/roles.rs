@@ -143,10 +143,24 @@ impl RoleEditor<'_> {
             }
             RoleChange::Alter(role, options) => {
                 let name = rights.existing(role)?;
-                let only_password = options.valid_until.is_none()
-                    && [options.superuser, options.creates_roles, options.login, options.inherits] == [None; 4];
+                let flags = [
+                    options.superuser,
+                    options.creates_roles,
+                    options.creates_databases,
+                    options.login,
+                    options.inherits,
+                ];
+                let only_password = options.verifier.is_some()
+                    && options.valid_until.is_none()
+                    && !options.has_connection_limit
+                    && flags == [None; 5];
                 if !(rights.manages(&name) || (only_password && name == rights.user)) {
                     return Err(denied(format!("permission denied to alter role \"{name}\"")));
+                }
+                if (options.superuser == Some(false) || options.has_superuser_option) && !rights.is_superuser {
+                    return Err(denied(
+                        "must be superuser to change the SUPERUSER, REPLICATION or BYPASSRLS attribute",
+                    ));
                 }
                 self.put(&name, self.roles.all[&name].clone(), options, format)
             }

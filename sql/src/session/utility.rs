@@ -10,11 +10,11 @@ use super::streams::{Execution, RowStream};
 use crate::answer::{Column, CommandTag, Notice};
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
-use crate::parse::{Parsed, Positions, SetScope, Statement};
+use crate::parse::{Parsed, Positions, SetScope, SetValue, Statement};
 use crate::plan::binder::Binder;
 use crate::plan::expression::Scope;
 use crate::plan::name_scope::Clause;
-use crate::settings::{display_name, unknown_setting};
+use crate::settings::{check_privilege, display_name, needs_superuser, unknown_setting};
 use crate::types::Type;
 use crate::value::{Row, Value};
 
@@ -33,9 +33,10 @@ impl Session {
                 if *scope == SetScope::Local && self.status() == super::TransactionStatus::Idle && !self.several {
                     self.warn("25P01", "SET LOCAL can only be used in transaction blocks");
                 }
-                done(self.change_settings(|settings| settings.set(*scope, name, value)), "SET")
+                done(self.set(*scope, name, value), "SET")
             }
-            Statement::Reset(name) => done(self.change_settings(|settings| settings.reset(name.as_deref())), "RESET"),
+            Statement::Reset(Some(name)) => done(self.set(SetScope::Session, name, &SetValue::Default), "RESET"),
+            Statement::Reset(None) => done(self.change_settings(|settings| settings.reset(None)), "RESET"),
             Statement::Show(name) => Some(self.show(name.as_deref()).map(Execution::Rows)),
             Statement::Prepare { name, types, statement } => {
                 let parsed = Parsed::inner(statement.clone(), positions.clone());
@@ -67,6 +68,14 @@ impl Session {
             Statement::Vacuum(tables) => Some(Box::pin(self.vacuum(tables)).await.map(Execution::Done)),
             _ => None,
         }
+    }
+
+    fn set(&mut self, scope: SetScope, name: &str, value: &SetValue) -> Result<(), Error> {
+        // A session whose role was dropped has no rights to look up, and must still be able to RESET ROLE.
+        if needs_superuser(name) {
+            check_privilege(name, self.rights()?.is_superuser)?;
+        }
+        self.change_settings(|settings| settings.set(scope, name, value))
     }
 
     fn show(&mut self, name: Option<&str>) -> Result<RowStream, Error> {

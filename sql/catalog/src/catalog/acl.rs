@@ -92,6 +92,14 @@ impl Acl {
     }
 }
 
+/// The privileges on a system table. Only superusers read those in which PostgreSQL keeps credentials.
+pub fn system_table_acl(name: &str) -> Acl {
+    match name {
+        "pg_authid" | "pg_shadow" | "pg_user_mapping" => Acl::default(),
+        _ => Acl::for_all(Privileges::SELECT),
+    }
+}
+
 /// What is not about single relations.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseAcl {

@@ -1,7 +1,7 @@
 //! Settings as `pg_settings` shows them.
 
 use super::View;
-use super::known::{KNOWN, Kind};
+use super::known::{KNOWN, Kind, needs_superuser};
 
 /// A setting with what there is to say about it.
 pub struct Described {
@@ -11,7 +11,7 @@ pub struct Described {
     pub value: String,
     /// What it is about.
     pub description: &'static str,
-    /// `internal` if it cannot be changed, else `user`.
+    /// `internal` if it cannot be changed, else who may change it: `superuser` or `user`.
     pub context: &'static str,
     /// `bool`, `integer`, `enum` or `string`.
     pub kind: &'static str,
@@ -45,7 +45,11 @@ impl View {
             Described {
                 name: known.name.to_owned(),
                 description: known.description,
-                context: if known.kind == Kind::Fixed { "internal" } else { "user" },
+                context: match known.kind {
+                    Kind::Fixed => "internal",
+                    _ if needs_superuser(known.name) => "superuser",
+                    _ => "user",
+                },
                 kind,
                 category: if known.kind == Kind::Fixed { "Preset Options" } else { "Client Connection Defaults" },
                 default: Some(known.default),

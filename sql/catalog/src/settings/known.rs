@@ -154,6 +154,11 @@ pub(super) static KNOWN: &[Known] = &[
     known("xmloption", "content", Kind::Text, ACCEPTED),
 ];
 
+/// Whether only superusers may change a setting, as in PostgreSQL.
+pub fn needs_superuser(name: &str) -> bool {
+    ["lc_messages", "log_statement", "session_replication_role"].iter().any(|known| known.eq_ignore_ascii_case(name))
+}
+
 /// The setting of this name, in any case.
 pub(super) fn find(name: &str) -> Option<&'static Known> {
     KNOWN.iter().find(|known| known.name.eq_ignore_ascii_case(name))

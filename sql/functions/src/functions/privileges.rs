@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::catalog::oid;
-use crate::catalog::{Acl, Catalog, PUBLIC, Rights, oids};
+use crate::catalog::{Acl, Catalog, PUBLIC, Rights, oids, system_table_acl};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::undefined_relation;
@@ -57,7 +57,7 @@ fn relation_oid(context: Context<'_>, relation: &Value) -> Result<u32, Error> {
         .map_or(Ok(oid(relation)), |name| context.relation_oid(name)?.ok_or_else(|| undefined_relation(name)))
 }
 
-/// On a relation: NULL if there is none of its OID. Everybody may read those of the system.
+/// On a relation: NULL if there is none of its OID.
 fn on_relation(
     (context, rights, catalog): (Context<'_>, &Rights, &Catalog),
     (kind, relation): (ObjectKind, &Value),
@@ -67,10 +67,9 @@ fn on_relation(
     let id = relation_oid(context, relation)?;
     match catalog.acl_of(id) {
         Some(acl) => has(rights, acl, kind, list, counts),
-        None if context.relation_name(id).is_some() => {
-            has(rights, &Acl::for_all(Privileges::SELECT), kind, list, counts)
+        None => {
+            context.relation_name(id).map_or(Ok(None), |name| has(rights, &system_table_acl(&name), kind, list, counts))
         }
-        None => Ok(None),
     }
 }
 

@@ -95,6 +95,12 @@ pub struct RoleOptions {
     pub creates_roles: Option<bool>,
     pub login: Option<bool>,
     pub inherits: Option<bool>,
+    /// CREATEDB or NOCREATEDB, which have no effect.
+    pub creates_databases: Option<bool>,
+    /// CONNECTION LIMIT -1, which has no effect.
+    pub has_connection_limit: bool,
+    /// NOREPLICATION or NOBYPASSRLS, which have no effect.
+    pub has_superuser_option: bool,
     pub verifier: Option<Option<Verifier>>,
     pub valid_until: Option<String>,
     pub in_roles: Vec<String>,
@@ -167,6 +173,7 @@ impl Reader<'_> {
             let flags = [
                 ("SUPERUSER", &mut options.superuser),
                 ("CREATEROLE", &mut options.creates_roles),
+                ("CREATEDB", &mut options.creates_databases),
                 ("LOGIN", &mut options.login),
                 ("INHERIT", &mut options.inherits),
             ];
@@ -191,12 +198,15 @@ impl Reader<'_> {
                 if self.setting_value()? != "-1" {
                     return Err(Error::unsupported("CONNECTION LIMIT", "An instance has max_connections.").into());
                 }
+                options.has_connection_limit = true;
             } else if self.sees("REPLICATION") || self.sees("BYPASSRLS") {
                 return Err(Error::unsupported("a role with REPLICATION or BYPASSRLS", "Leave it out.").into());
             } else if text_of(&self.parser.peek_token_ref().token).is_some() {
                 // The usual error would quote it.
                 return Err(Error::syntax("PASSWORD or VALID UNTIL has to stand before a text").into());
-            } else if !["CREATEDB", "NOCREATEDB", "NOREPLICATION", "NOBYPASSRLS"].iter().any(|word| self.word(word)) {
+            } else if self.word("NOREPLICATION") || self.word("NOBYPASSRLS") {
+                options.has_superuser_option = true;
+            } else {
                 return self.unexpected();
             }
         }

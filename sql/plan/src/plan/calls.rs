@@ -355,6 +355,8 @@ impl Binder<'_> {
             return Err(self.locate_at(Error::new(SqlState::UNDEFINED_TABLE, message), wanted.position));
         };
         let relation = &self.level.relations[place];
+        // A whole row takes the privilege on every column.
+        relation.named.iter().for_each(|named| named.note(0..relation.columns.len()));
         let table = self.catalog.table_by_id(relation.table);
         let column = table.and_then(|table| {
             let not_null: Vec<i16> =

@@ -99,6 +99,7 @@ impl Binder<'_> {
         // As PostgreSQL's search path has it, pg_catalog comes before public.
         if let Some(system) = VirtualTable::find(name.schema.as_deref(), &name.name) {
             self.shows_catalog = true;
+            self.need_system_table(&name.name);
             let columns = system.columns().into_iter().map(|(name, ty)| (name.to_owned(), ty));
             let mut relation = Relation::of_columns(alias.clone().unwrap_or_else(|| name.name.clone()), columns);
             relation.schema = if alias.is_none() { Some(system.schema().to_owned()) } else { None };

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use super::binder::Binder;
 use super::level::Relation;
 use crate::board::locked;
-use crate::catalog::{Acl, Catalog, PUBLIC, Rights, Table};
+use crate::catalog::{Acl, Catalog, PUBLIC, Rights, Table, system_table_acl};
 use crate::error::Error;
 use crate::parse::privileges::{ObjectKind, Privileges};
 
@@ -32,18 +32,27 @@ pub(super) enum On {
     OnlyColumns(Named),
 }
 
-/// Any of some privileges on a table.
+/// A privilege that a plan requires.
 #[derive(Clone, Debug)]
-pub struct Need {
-    table: Arc<Table>,
-    privileges: Privileges,
-    on: On,
+pub struct Need(RequiredPrivilege);
+
+#[derive(Clone, Debug)]
+enum RequiredPrivilege {
+    /// Any of some privileges on a stored table.
+    Table { table: Arc<Table>, privileges: Privileges, on: On },
+    /// SELECT on the system table of this name.
+    SystemTable(String),
 }
 
 impl Need {
     /// By the privileges that there are in `present`, also where the table is read as it was. One that has been dropped is for its owner of then, if that owns the database now.
     pub fn check(&self, rights: &Rights, present: &Catalog) -> Result<(), Error> {
-        let Need { table, privileges, on } = self;
+        let (table, privileges, on) = match &self.0 {
+            RequiredPrivilege::Table { table, privileges, on } => (table, privileges, on),
+            RequiredPrivilege::SystemTable(name) => {
+                return rights.require(&system_table_acl(name), Privileges::SELECT, ObjectKind::Table, name);
+            }
+        };
         rights.require(&present.acl().schema, Privileges::USAGE, ObjectKind::Schema, PUBLIC)?;
         let of_dropped;
         let acl = match present.table_by_id(table.id) {
@@ -70,7 +79,11 @@ impl Need {
 
 impl Binder<'_> {
     pub(super) fn need(&mut self, table: &Arc<Table>, privileges: Privileges, on: On) {
-        self.needs.push(Need { table: table.clone(), privileges, on });
+        self.needs.push(Need(RequiredPrivilege::Table { table: table.clone(), privileges, on }));
+    }
+
+    pub(super) fn need_system_table(&mut self, name: &str) {
+        self.needs.push(Need(RequiredPrivilege::SystemTable(name.to_owned())));
     }
 
     pub(super) fn need_columns(&mut self, table: &Arc<Table>, privileges: Privileges, columns: &[usize]) {
@@ -81,7 +94,10 @@ impl Binder<'_> {
 
     /// Whether anything that is bound so far reads a table.
     pub(super) fn reads(&self, table: &Table) -> bool {
-        self.needs.iter().any(|need| need.table.id == table.id && need.privileges == Privileges::SELECT)
+        self.needs.iter().any(|need| {
+            matches!(&need.0, RequiredPrivilege::Table { table: read, privileges, .. }
+                if read.id == table.id && *privileges == Privileges::SELECT)
+        })
     }
 
     /// The relation of a table that is read: `on` says whether SELECT is needed even if no column is named.

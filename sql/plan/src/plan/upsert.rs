@@ -8,13 +8,15 @@ use super::access::conjuncts;
 use super::binder::Binder;
 use super::expression::Expr;
 use super::implication::implies;
-use super::level::{Level, Relation};
+use super::level::Level;
 use super::name_scope::Clause;
+use super::needs::{Named, On};
 use super::select::same;
 use super::target::BoundIndex;
 use crate::catalog::{Constraint, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{IndexDefinition, Indexed, Timing};
+use crate::parse::privileges::Privileges;
 
 /// ON CONFLICT.
 #[derive(Clone, Debug)]
@@ -36,6 +38,9 @@ impl Binder<'_> {
     ) -> Result<Upsert, Error> {
         let unique = table.visible_indexes().filter(|index| index.unique && !index.building);
         let mut arbiters = unique.map(|index| self.bound_index(table, &index)).collect::<Result<Vec<_>, _>>()?;
+        // Whether a row conflicts reveals the values in the columns of the conflict target.
+        let target_columns = Named::default();
+        self.need(table, Privileges::SELECT, On::OnlyColumns(target_columns.clone()));
         match (&conflict.conflict_target, inferred, &conflict.action) {
             (Some(ast::ConflictTarget::OnConstraint(name)), ..) => {
                 let Constraint::Key(index) = table.find_constraint(&self.table_name(name)?.name)? else {
@@ -45,8 +50,9 @@ impl Binder<'_> {
                     ));
                 };
                 arbiters.retain(|arbiter| arbiter.index.id == index.id);
+                target_columns.note(arbiters.iter().flat_map(|arbiter| &arbiter.keys).flat_map(Expr::columns));
             }
-            (_, Some(inferred), _) => self.keep_inferred(table, inferred, &mut arbiters)?,
+            (_, Some(inferred), _) => target_columns.note(self.keep_inferred(table, inferred, &mut arbiters)?),
             (_, None, ast::OnConflictAction::DoNothing) => {}
             (_, None, ast::OnConflictAction::DoUpdate(_)) => {
                 let message = "ON CONFLICT DO UPDATE requires inference specification or constraint name";
@@ -64,11 +70,12 @@ impl Binder<'_> {
         let ast::OnConflictAction::DoUpdate(update) = &conflict.action else {
             return Ok(Upsert { arbiters, new_row: None, filter: None });
         };
-        self.level = Level::new(Some(self.reading(table, alias, super::needs::On::OnlyColumns)), Clause::Set);
+        self.level = Level::new(Some(self.reading(table, alias, On::OnlyColumns)), Clause::Set);
         self.level.use_all();
-        self.level.relations.push(Relation::of_table(table, Some("excluded".to_owned())));
+        let excluded = self.reading(table, Some("excluded".to_owned()), On::OnlyColumns);
+        self.level.relations.push(excluded);
         for column in 0..table.columns.len() {
-            self.level.place(1, column, None);
+            self.level.hidden_place(1, column, None);
         }
         let new_row = self.new_row(table, &update.assignments)?;
         let filter = update.selection.as_ref().map(|filter| self.bind_condition(filter, Clause::Where)).transpose()?;
@@ -79,13 +86,14 @@ impl Binder<'_> {
         Ok(Upsert { arbiters, new_row: Some(new_row), filter })
     }
 
-    /// Keeps the indexes that have these keys in any order, and a predicate that follows from the one given.
+    /// Keeps the indexes that have these keys in any order, and a predicate that follows from the one given. Returns
+    /// the columns that the keys and the predicate name.
     fn keep_inferred(
         &self,
         table: &Table,
         inferred: &IndexDefinition,
         indexes: &mut Vec<BoundIndex>,
-    ) -> Result<(), Error> {
+    ) -> Result<Vec<usize>, Error> {
         let mut binder = self.over(table, Clause::Index);
         let keys = inferred.keys.iter().map(|key| match &key.indexed {
             Indexed::Column(name) => table.find_column(name).map(Expr::Column),
@@ -103,6 +111,6 @@ impl Binder<'_> {
         indexes.retain(|index| {
             within(&keys, &index.keys) && within(&index.keys, &keys) && implies(&given, &index.predicate)
         });
-        Ok(())
+        Ok(keys.iter().chain(&given).flat_map(Expr::columns).collect())
     }
 }

@@ -1,9 +1,10 @@
 //! Sequences: `pg_sequence` and the views of it.
 
 use super::information_schema::{precision, yes};
-use super::{Definition, system_table};
-use crate::catalog::PUBLIC;
+use super::{Definition, Sources, system_table};
+use crate::catalog::{PUBLIC, Sequence};
 use crate::context::SequenceCall;
+use crate::error::{Error, SqlState};
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&SEQUENCE, &PG_SEQUENCES, &SEQUENCES];
@@ -23,6 +24,14 @@ system_table! {
     }
 }
 
+/// NULL for a sequence that the user may not read.
+fn last_value(sources: &Sources<'_>, sequence: &Sequence) -> Result<Value, Error> {
+    match sources.context.sequence(SequenceCall::Position(sequence.id, false)) {
+        Err(error) if error.code == SqlState::INSUFFICIENT_PRIVILEGE => Ok(Value::Null),
+        result => result,
+    }
+}
+
 system_table! {
     PG_SEQUENCES = "pg_catalog"."pg_sequences"(12048),
     |sources| sources.catalog.sequences(),
@@ -37,7 +46,7 @@ system_table! {
         "increment_by" "int8" = sequence.steps.increment;
         "cycle" "bool" = sequence.steps.cycle;
         "cache_size" "int8" = sequence.steps.cache;
-        "last_value" "int8" = sources.context.sequence(SequenceCall::Position(sequence.id, false))?;
+        "last_value" "int8" = last_value(sources, sequence)?;
     }
 }
 
