@@ -9,6 +9,7 @@ use quorate_sql::error::{Error, SqlState};
 use quorate_sql::exec::relational::NoEngine;
 use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::session::{Environment, Execution, RowStream, Session, Timer, TransactionStatus};
+use quorate_sql::storage::Database as _;
 use quorate_sql::value::Value;
 
 /// Nothing here waits for time to pass.
@@ -21,14 +22,18 @@ impl Timer for NoTime {
 }
 
 fn session(database: &MemoryDatabase) -> Session {
+    session_with(database, Vec::new())
+}
+
+fn session_with(database: &MemoryDatabase, startup_parameters: Vec<(String, String)>) -> Session {
     let environment = Environment {
         timer: Arc::new(NoTime),
         process_id: 1,
-        startup_parameters: Vec::new(),
+        startup_parameters,
         work_memory: 64 << 20,
         engine: Arc::new(NoEngine),
     };
-    Session::new(Arc::new(database.clone()), "ann".to_owned(), "test".to_owned(), environment).expect("no settings")
+    Session::new(Arc::new(database.clone()), "ann".to_owned(), "test".to_owned(), environment).expect("valid settings")
 }
 
 /// Runs statements to their ends; the rows of the last one.
@@ -66,6 +71,18 @@ fn sessions_and_streams_may_move_between_threads() {
     is_send(&run(&mut session, "select 1"));
     is_send(&session.sync());
     is_send(&session);
+}
+
+#[test]
+fn only_a_superuser_may_connect_with_a_superuser_setting() {
+    for (attribute, expected) in [("superuser", Ok(())), ("nosuperuser", Err(SqlState::INSUFFICIENT_PRIVILEGE))] {
+        let database = MemoryDatabase::new();
+        block_on(run(&mut session(&database), &format!("create user ann {attribute}"))).expect("set up");
+        database.secure();
+        let mut session = session_with(&database, vec![("Session_Replication_Role".to_owned(), "replica".to_owned())]);
+        session.authenticated_as(database.roles().all["ann"].oid);
+        assert_eq!(block_on(session.start()).map_err(|error| error.code), expected, "{attribute}");
+    }
 }
 
 #[test]
