@@ -28,6 +28,11 @@ pub(super) fn remove_database(tokens: &mut Vec<TokenWithSpan>, database: &str) {
     tokens.retain(|_| indexes.next().is_none_or(|index| removed.next_if_eq(&index).is_none()));
 }
 
+/// Whether [`remove_database`] would change `tokens`.
+pub(super) fn names_database(tokens: &[TokenWithSpan], database: &str) -> bool {
+    (0..tokens.len()).any(|at| starts_with_database(tokens, at, database))
+}
+
 fn starts_with_database(tokens: &[TokenWithSpan], at: usize, database: &str) -> bool {
     let (before, [first, dot, second, next_dot, ..]) = tokens.split_at(at) else { return false };
     let (Token::Word(word), Token::Period, Token::Word(_), Token::Period) =
@@ -89,6 +94,16 @@ mod tests {
 
     use super::*;
     use crate::parse::{Statement, parse_in};
+
+    #[test]
+    fn the_database_is_removed_inside_a_long_list() {
+        let many = "(1.5), ".repeat(20_000);
+        let parsed = parse_in(&format!("VALUES {many}(app.pg_catalog.abs(2)), {many}(3)"), Some("app")).unwrap();
+        let Statement::Query(query) = &*parsed[0].statement else { panic!("no query") };
+        let sqlparser::ast::SetExpr::Values(values) = &*query.body else { panic!("no VALUES") };
+        let row = crate::parse::long_list::rows(values).nth(20_000).unwrap().unwrap();
+        assert_eq!(row[0].to_string(), "pg_catalog.abs(2)");
+    }
 
     #[test]
     fn any_database_name_is_removed_and_no_other() {
