@@ -21,10 +21,12 @@ fn strong_name(expr: &ast::Expr) -> Option<String> {
         ast::Expr::Exists { negated: false, .. } => Some("exists".to_owned()),
         ast::Expr::Extract { .. } => Some("extract".to_owned()),
         ast::Expr::Substring { shorthand, .. } => Some(if *shorthand { "substr" } else { "substring" }.to_owned()),
-        ast::Expr::CompoundFieldAccess { root, access_chain }
-            if access_chain.iter().all(|access| matches!(access, ast::AccessExpr::Subscript(_))) =>
-        {
-            strong_name(root)
+        ast::Expr::CompoundFieldAccess { root, access_chain } => {
+            let field = access_chain.iter().rev().find_map(|access| match access {
+                ast::AccessExpr::Dot(field) => Some(field),
+                ast::AccessExpr::Subscript(_) => None,
+            });
+            strong_name(field.unwrap_or(root))
         }
         ast::Expr::Overlay { .. } => Some("overlay".to_owned()),
         ast::Expr::Position { .. } => Some("position".to_owned()),
