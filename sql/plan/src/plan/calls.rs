@@ -281,7 +281,7 @@ impl Binder<'_> {
                 self.signals = true;
                 self.call(name, arguments)
             }
-            ("to_regclass" | "pg_get_serial_sequence" | "pg_get_indexdef" | "pg_get_constraintdef", _) => {
+            ("lastval" | "to_regclass" | "pg_get_serial_sequence" | "pg_get_indexdef" | "pg_get_constraintdef", _) => {
                 self.shows_catalog = true;
                 self.call(name, arguments)
             }
