@@ -220,11 +220,12 @@ async fn strings_keep_their_carriage_returns() {
 async fn scripts_and_copy_data_may_have_any_line_end() {
     for line_end in ["\n", "\r\n", "\r"] {
         let server = server().await;
-        let text = "-- note\nCREATE TABLE t (v text);\nCOPY t FROM STDIN;\na\nb\n\\.\n\\t on\n\\a\n\
-                    SELECT string_agg(v, '' ORDER BY v) FROM t;\nCOPY t FROM STDIN;\nc\nd";
+        let text = "-- note\nCREATE TABLE t (v text);\nCOPY t FROM STDIN;\na\nb\n\\.\nCOPY t FROM STDIN;\nc\nd";
         let (code, results, messages) = run_script(&server, &text.replace('\n', line_end), false).await;
         assert_eq!((code, messages.as_str()), (EXIT_OK, ""), "{line_end:?}");
-        assert!(results.starts_with("CREATE TABLE\nCOPY 2\n") && results.ends_with("ab\nCOPY 2\n"), "{results}");
+        assert_eq!(results, "CREATE TABLE\nCOPY 2\nCOPY 2\n", "{line_end:?}");
+        let commands = vec!["COPY (SELECT v FROM t ORDER BY v) TO STDOUT".to_string()];
+        assert_eq!(shell(Args { commands, ..args(&server) }).await.1, "a\nb\nc\nd\n", "{line_end:?}");
     }
 }
 
