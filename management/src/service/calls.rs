@@ -17,7 +17,7 @@ use crate::{durability, inquiry, upgrade};
 
 /// Why an upgrade cannot be looked at yet.
 const OLD_MANAGER: &str =
-    "the active management instance runs an older program, which knows no upgrades: start the newer one there, too";
+    "the active management instance runs an older version that has no gridUpgrade: upgrade that instance too";
 
 #[tonic::async_trait]
 impl<P: Port> pb::Admin for AdminService<P> {
@@ -35,7 +35,7 @@ impl<P: Port> pb::Admin for AdminService<P> {
         let model = self.all_up(made).await;
         let shown =
             status::grid_display(&model, &self.port.live()).map_err(|refused| refusal(PortError::Refused(refused)))?;
-        info!(grid = shown.name, uuid = shown.uuid, "grid made");
+        info!(grid = shown.name, uuid = shown.uuid, "grid created");
         Ok(Response::new(pb::GridCreateReply {
             name: shown.name,
             uuid: shown.uuid,
@@ -95,7 +95,7 @@ impl<P: Port> pb::Admin for AdminService<P> {
             if let Some(level) = upgrade::next_level(&model, &self.port.live()).map_err(PortError::Refused)? {
                 let command = Command::FinalizeUpgrade { level, at_ms: self.port.now_ms() };
                 self.port.propose(command).await?.map_err(PortError::Refused)?;
-                info!(level, "upgrade finalised");
+                info!(level, "upgrade finalized");
             }
             let model = self.port.read().await?;
             upgrade::upgrade_status(&model, &self.port.live()).map_err(PortError::Refused)
@@ -214,7 +214,9 @@ impl<P: Port> pb::Admin for AdminService<P> {
             Some("repeatableRead") => Some(crate::model::Isolation::RepeatableRead),
             Some("readCommitted") => Some(crate::model::Isolation::ReadCommitted),
             Some(_) => {
-                return Err(GrpcStatus::invalid_argument("isolation is serializable, repeatableRead or readCommitted"));
+                return Err(GrpcStatus::invalid_argument(
+                    "isolation must be serializable, repeatableRead or readCommitted",
+                ));
             }
         };
         let command = |at_ms| match &instance {

@@ -26,7 +26,7 @@ async fn taken(grid: &Grid, line: &str) -> GoodBackup {
 }
 
 /// Waits for something to hold of the newest job.
-async fn job(grid: &Grid, what: &str, holds: impl Fn(&BackupJob) -> bool) -> BackupJob {
+pub(super) async fn job(grid: &Grid, what: &str, holds: impl Fn(&BackupJob) -> bool) -> BackupJob {
     eventually(what, 2 * SETTLE, async || {
         let said = grid.admin().run(&["--json", "dbBackup", "demo"]).await.done()?;
         let job = serde_json::from_str::<DbBackupReply>(&said)?.jobs.pop().unwrap();
@@ -122,7 +122,7 @@ async fn a_database_under_load_comes_back_in_a_grid_of_another_size_as_it_was_at
 
     let grid = Grid::start_with(Options { instances: 4, managers: Some(3), k: 1, ..Options::default() }).await;
     let restore = format!("dbRestore demo -from {location} -epoch {} -replicaSets 5", named.epoch);
-    refused(&grid, &restore, "exists already").await;
+    refused(&grid, &restore, "already exists").await;
     destroy(&grid).await;
     refused(&grid, &format!("dbRestore demo -from {location} -epoch 99999"), "Error 60").await;
     grid.admin().must(&restore).await;
@@ -156,7 +156,7 @@ async fn backups_and_restores_are_steered_and_go_on_when_the_active_manager_is_k
     fill(&grid, "t", 24_000).await;
     let digest = "SELECT count(*), sum(length(v)), min(v), max(v) FROM t";
     let before = grid.session(1).rows(digest).await.unwrap();
-    refused(&grid, &format!("dbBackup demo -to {location}/nowhere"), "there is no directory").await;
+    refused(&grid, &format!("dbBackup demo -to {location}/nowhere"), "nowhere does not exist").await;
     refused(&grid, &format!("dbBackup demo -to {location} -verify"), "Error 60").await;
 
     let slowly = format!("dbBackup demo -to {location} -bandwidth 1 -nowait");

@@ -99,7 +99,7 @@ async fn s08_s13_s21_s22_s23_s34_a_stop_on_purpose_is_told_from_a_crash_whoever_
 
     let second = supervisor.command().output().unwrap();
     let said = String::from_utf8_lossy(&second.stderr);
-    assert!(!second.status.success() && said.contains("does a supervisor run here already?"), "{said}");
+    assert!(!second.status.success() && said.contains("is a supervisor already running here?"), "{said}");
     assert!(said.contains("Address already in use"), "{said}");
     grid.restart(1);
     assert!(!grid.instance(1).ended(SETTLE).await.success());
@@ -148,7 +148,7 @@ async fn s12_an_instance_that_hangs_is_killed_and_one_that_keeps_failing_is_an_a
     assert!(signal(first.process_id, "STOP"));
     let second = supervisor.until_restarted(&first).await;
     assert!(has_been(&second, "stopping", "has not answered a probe within 5000 ms"), "{second:?}");
-    assert!(supervisor.log_text().contains("it has not ended by itself within 1000 ms, and is killed"));
+    assert!(supervisor.log_text().contains("it did not stop within 1000 ms, and is being killed"));
     assert!(frozen.elapsed() > Duration::from_millis(5900));
 
     assert!(signal(second.process_id, "KILL"));
@@ -175,7 +175,7 @@ async fn s05_s15_s33_nothing_is_restarted_that_cannot_run_or_was_not_seen_to_fai
     };
     supervisor.exec("stop").await.done().unwrap();
     std::fs::rename(&data, &aside).unwrap();
-    refused("mount its disk, or make the directory").await;
+    refused("mount its disk, or create the directory").await;
     assert!(!data.exists());
     std::fs::create_dir(&data).unwrap();
     refused("is empty: mount its disk").await;
@@ -251,7 +251,7 @@ async fn a_supervisor_locks_its_door_when_its_instance_is_told_to() {
     })
     .await;
     exec(Some(&vera), "status").await.done().unwrap();
-    assert!(exec(Some(&vera), "stop").await.out.contains("This command is not for "));
+    assert!(exec(Some(&vera), "stop").await.out.contains("This command is not permitted for "));
     exec(Some(&ann), "restart").await.done().unwrap();
     grid.operate_with(Some(ann));
     finish(grid, [supervisor]).await;
@@ -322,7 +322,7 @@ fn d01_each_of_two_installations_says_where_it_is() {
 
 #[test]
 fn d13_the_manual_has_every_key_and_every_state_of_supervision() {
-    let manual = include_str!("../../../docs/supervision.md");
+    let manual = include_str!("../../../docs/operating/supervision.md");
     let keys = quorate_node::config::KEYS.iter().skip_while(|key| key.name != "supervisor_listen");
     for key in keys {
         let row = format!("| `{}` | {} |", key.name, key.default.unwrap_or("–"));
@@ -332,4 +332,25 @@ fn d13_the_manual_has_every_key_and_every_state_of_supervision() {
     for state in contract.lines().find(|line| line.contains("// starting, ")).unwrap()["  // ".len()..].split(", ") {
         assert!(manual.contains(&format!("`{state}`")), "{state}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn signals_for_reloading_end_neither_an_instance_nor_its_supervisor() {
+    let (grid, supervisor) = single("").await;
+    let before = supervisor.status().await.unwrap().process_id;
+    let instance = quorate_node::instance::presence::of(&grid.folder().join("instance1/data")).unwrap().0.unwrap().pid;
+    let sent = [(instance, "HUP"), (instance, "USR2")]
+        .into_iter()
+        .chain(["HUP", "USR1", "USR2"].map(|name| (supervisor.pid(), name)));
+    for (count, (pid, name)) in (1..).zip(sent) {
+        assert!(signal(pid, name));
+        eventually(&format!("SIG{name} is logged"), SETTLE, async || {
+            ensure!(supervisor.log_text().matches("and ignored it").count() == count);
+            Ok(())
+        })
+        .await;
+    }
+    assert_eq!(supervisor.status().await.unwrap().process_id, before);
+    assert_eq!(grid.session(1).number("SELECT id FROM t").await.unwrap(), 7);
+    finish(grid, [supervisor]).await;
 }

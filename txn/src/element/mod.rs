@@ -1,5 +1,5 @@
 //! One element of a replica set: its store, what is kept in memory beside it, and, while it leads, the leader's part of the
-//! transaction protocol (`docs/transactions.md`; the rules named in comments are those of that text).
+//! transaction protocol (`docs/internals/transactions.md`; the rules named in comments are those of that text).
 //!
 //! [`ReplicaSet::apply`] is called by the consensus layer, [`ReplicaSet::serve`] by the network for messages to the leader,
 //! [`LocalReads::read`](crate::traits::LocalReads::read) by the gateway of the same instance, [`ReplicaSet::tick`] by a timer. Timestamps are assigned and
@@ -575,7 +575,7 @@ impl ReplicaSet {
 
     async fn mark_checkpoint(&self, nonce: u64) -> Result<Reply, Failure> {
         if self.is_short_of_room.load(Ordering::Relaxed) && self.store.backlog().is_some() {
-            let why = "the rows of a large transaction have to be installed first, and a disk has no room for that";
+            let why = "not enough disk space to finish applying an earlier large transaction";
             return Err(Failure::Refused(Refusal::Limit(why.to_owned())));
         }
         let proposal = {
