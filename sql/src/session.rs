@@ -56,6 +56,7 @@ use crate::coordination::Coordination;
 use crate::error::{Error, SqlState};
 use crate::exec::context::{Identity, Remembered};
 use crate::format::FormatSettings;
+use crate::parse::TransactionModes;
 use crate::settings::Settings;
 use crate::storage::{Database, Past};
 use crate::types::Type;
@@ -77,6 +78,8 @@ pub struct Session {
     block: Block,
     /// `now()` of a block whose storage transaction has not begun.
     block_began: Option<i64>,
+    /// The characteristics that AND CHAIN passed to the block; none for a block that began otherwise.
+    chained_modes: TransactionModes,
     open: Option<Open>,
     /// What the block reads, if not the present.
     past: Option<Arc<dyn Past>>,
@@ -124,6 +127,7 @@ impl Session {
             remembered: Arc::new(Remembered::new(coordination)),
             block: Block::None,
             block_began: None,
+            chained_modes: TransactionModes::default(),
             open: None,
             past: None,
             wants_epoch: false,
@@ -169,7 +173,7 @@ impl Session {
                 return Ok(prepared);
             }
         }
-        let Some(parsed) = single(sql)? else {
+        let Some(parsed) = single(sql, &self.identity.database)? else {
             return Ok(Arc::new(Prepared { compiled: None, parameters: Vec::new(), columns: None }));
         };
         self.refuse_in_failed_block(&parsed.statement)?;
@@ -230,7 +234,7 @@ impl Session {
     pub fn script(&mut self, sql: &str) -> Result<Script, Error> {
         // A request that came for what ran before means nothing for this.
         self.cancel.clear();
-        match self.cache.script(sql) {
+        match self.cache.script(sql, &self.identity.database) {
             Ok(statements) => Ok(Script::new(statements)),
             Err(error) => {
                 if !self.fail_at_savepoint(&error) {

@@ -39,6 +39,7 @@ mod literals;
 mod operators;
 mod outer;
 mod output;
+mod row_order;
 mod sequences;
 mod similar;
 mod stages;
@@ -158,7 +159,7 @@ impl Plan {
             Statement::Lock(lock) => {
                 let changes = Privileges::UPDATE | Privileges::DELETE | Privileges::TRUNCATE;
                 let privileges = match lock.mode {
-                    TableLock::AccessShare => changes | Privileges::SELECT,
+                    TableLock::AccessShare => Privileges::SELECT,
                     TableLock::RowExclusive => changes | Privileges::INSERT,
                     _ => changes,
                 };

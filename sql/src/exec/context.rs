@@ -17,10 +17,11 @@ use crate::error::{Error, SqlState};
 use crate::format::FormatSettings;
 use crate::keywords::quote_ident;
 use crate::parse::privileges::{ObjectKind, Privileges};
+use crate::parse::qualified::without_database;
 use crate::parse::{Positions, SetScope, stored};
 use crate::plan::binder::Binder;
 use crate::sequences::{Numbers, position};
-use crate::settings::{SERVER_VERSION, View, Wishes};
+use crate::settings::{SERVER_VERSION, View, Wishes, check_privilege};
 use crate::statistics::{Shown, StatementUse, TableUse};
 use crate::storage::{Database, blocking, repeated};
 use crate::types::Type;
@@ -131,6 +132,7 @@ impl EvalContext for StatementContext {
     }
 
     fn change_setting(&self, name: &str, value: &str, local: bool) -> Result<String, Error> {
+        check_privilege(name, self.rights()?.is_superuser)?;
         let shown = self.settings.changed(name, value)?;
         self.wishes.push(if local { SetScope::Local } else { SetScope::Session }, name, value);
         Ok(shown)
@@ -170,15 +172,10 @@ impl EvalContext for StatementContext {
         format!("PostgreSQL {SERVER_VERSION} on {}-{}", std::env::consts::ARCH, std::env::consts::OS)
     }
 
-    fn relation_oid(&self, name: &str) -> Option<u32> {
-        let mut parts = stored::name_parts(name);
-        let table = parts.pop()?;
-        let schema = match parts.as_slice() {
-            [] => None,
-            [schema] => Some(schema.as_str()),
-            _ => return None,
-        };
-        virtual_tables::relation_oid(&self.catalog, schema, &table)
+    fn relation_oid(&self, name: &str) -> Result<Option<u32>, Error> {
+        let mut parts = stored::name_parts(without_database(name, self.database())?);
+        let relation = parts.pop().unwrap_or_default();
+        Ok(virtual_tables::relation_oid(&self.catalog, parts.pop().as_deref(), &relation))
     }
 
     fn relation_name(&self, oid: u32) -> Option<String> {
@@ -199,11 +196,7 @@ impl EvalContext for StatementContext {
                 Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence"))
             })
         };
-        match self.admit_sequence(&call) {
-            // As in `pg_sequences`.
-            Err(_) if matches!(call, SequenceCall::Position(_, false)) => return Ok(Value::Null),
-            admitted => admitted?,
-        }
+        self.admit_sequence(&call)?;
         let number = match call {
             SequenceCall::Next(_) if self.read_only => return Err(Error::read_only("nextval()")),
             SequenceCall::Set(..) if self.read_only => return Err(Error::read_only("setval()")),
@@ -275,7 +268,10 @@ impl StatementContext {
             SequenceCall::Current(oid) | SequenceCall::Position(oid, false) => {
                 (oid, Privileges::USAGE | Privileges::SELECT)
             }
-            SequenceCall::Last => return Ok(()),
+            SequenceCall::Last => match self.remembered.numbers.last_sequence() {
+                Some(oid) => (oid, Privileges::USAGE | Privileges::SELECT),
+                None => return Ok(()),
+            },
         };
         let rights = self.rights()?;
         let Some(sequence) = self.catalog.sequence_by_id(oid).filter(|_| !rights.is_superuser) else { return Ok(()) };

@@ -8,6 +8,7 @@ use crate::error::{Error, SqlState};
 use crate::format::parse_type_name;
 use crate::functions::listed;
 use crate::functions::procedure::Procedure;
+use crate::parse::qualified::without_database;
 use crate::types::Type;
 use crate::value::{Array, Value};
 
@@ -208,14 +209,14 @@ pub(super) fn function_name(_: Context<'_>, a: &[Value]) -> Result<Value> {
 }
 
 /// `name::regproc`, which stays a name.
-pub(super) fn bare_name(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    let name = a[0].as_str().unwrap_or("");
+pub(super) fn bare_name(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    let name = without_database(a[0].as_str().unwrap_or(""), context.database())?;
     Ok(Value::text(name.strip_prefix("pg_catalog.").unwrap_or(name)))
 }
 
 /// `to_regtype(name)`: NULL for a type that does not exist. Bad syntax is an error, as in PostgreSQL.
-pub(super) fn to_type(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    match parse_type_name(a[0].as_str().unwrap_or("")) {
+pub(super) fn to_type(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    match parse_type_name(without_database(a[0].as_str().unwrap_or(""), context.database())?) {
         Ok(ty) => Ok(Value::Oid(ty.oid())),
         Err(error) if [SqlState::UNDEFINED_OBJECT, SqlState::INVALID_SCHEMA_NAME].contains(&error.code) => {
             Ok(Value::Null)

@@ -20,7 +20,7 @@ use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan};
 
 use self::chunks::ListKind;
 use super::dialect::QuorateDialect;
-use super::{MAX_NESTING, Positions, START, check, compat, grammar_error, prepare, tokenize, unexpected};
+use super::{MAX_NESTING, Positions, START, check, compat, grammar_error, prepare, qualified, tokenize, unexpected};
 use crate::error::Error;
 
 /// Shorter texts are tokenized whole, which saves parsing their lists twice.
@@ -34,7 +34,7 @@ pub(super) fn is_chunk(placeholder: &str) -> bool {
 }
 
 /// Tokenizes a client's text, with one placeholder for each chunk.
-pub(super) fn tokens(text: &str, positions: &Positions) -> Result<Vec<TokenWithSpan>, Error> {
+pub(super) fn tokens(text: &str, positions: &Positions, database: Option<&str>) -> Result<Vec<TokenWithSpan>, Error> {
     if text.len() < LONG_TEXT_BYTES {
         return tokenize(text, START, positions);
     }
@@ -46,14 +46,21 @@ pub(super) fn tokens(text: &str, positions: &Positions) -> Result<Vec<TokenWithS
         tokens.extend(ordinary);
         let start = advance(location, before);
         (done, location) = (range.end, advance(start, chunk));
+        let written = tokenize(chunk, start, positions)?;
+        // The database is removed from names in the statement's tokens, so such a chunk has to be among them.
+        if database.is_some_and(|database| qualified::names_database(&written, database)) {
+            quorate_budget::admit(size_of_val(&written[..]))?;
+            tokens.extend(written);
+            continue;
+        }
         let placeholder = Token::Placeholder(format!("{MARK}{chunk}"));
         let stand_in = match kind {
             ListKind::Rows => {
-                parse_chunk(chunk, start, positions, row)?;
+                parse_chunk(written, positions, row)?;
                 vec![Token::LParen, placeholder, Token::RParen, Token::Comma]
             }
             ListKind::Items => {
-                parse_chunk(chunk, start, positions, item)?;
+                parse_chunk(written, positions, item)?;
                 vec![placeholder, Token::Comma]
             }
         };
@@ -95,7 +102,8 @@ fn expand<'a, T: ToOwned + ?Sized>(
     chunk: Option<(&str, Location)>,
     parse_item: ParseItem<T::Owned>,
 ) -> impl Iterator<Item = Result<Cow<'a, T>, Error>> + use<'a, T> {
-    let (single, parsed) = match chunk.map(|(text, start)| parse_chunk(text, start, Positions::NONE, parse_item)) {
+    let parse = |(text, start)| parse_chunk(tokenize(text, start, Positions::NONE)?, Positions::NONE, parse_item);
+    let (single, parsed) = match chunk.map(parse) {
         None => (Some(Ok(Cow::Borrowed(written))), Vec::new()),
         Some(Ok(parsed)) => (None, parsed),
         Some(Err(error)) => (Some(Err(error)), Vec::new()),
@@ -105,12 +113,10 @@ fn expand<'a, T: ToOwned + ?Sized>(
 
 /// Parses a chunk: items, each followed by a comma.
 fn parse_chunk<T>(
-    text: &str,
-    start: Location,
+    written: Vec<TokenWithSpan>,
     positions: &Positions,
     parse_item: ParseItem<T>,
 ) -> Result<Vec<T>, Error> {
-    let written = tokenize(text, start, positions)?;
     let mut tokens = Vec::with_capacity(written.len());
     written.into_iter().for_each(|token| compat::append(&mut tokens, token));
     prepare(&mut tokens)?;

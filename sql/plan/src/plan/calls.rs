@@ -17,6 +17,7 @@ use crate::error::{Error, SqlState};
 use crate::functions::{
     BinaryOp, is_aggregate, resolve_aggregate, resolve_binary, resolve_function, subscript_function,
 };
+use crate::parse::qualified::check_parts;
 use crate::parse::{SortOrder, fold, sort_order};
 use crate::types::Type;
 use crate::value::Value;
@@ -164,6 +165,7 @@ impl Binder<'_> {
 
     fn function(&mut self, function: &ast::Function) -> Result<Typed, Error> {
         let parts: Option<Vec<String>> = function.name.0.iter().map(|part| part.as_ident().map(fold)).collect();
+        check_parts(parts.as_deref().unwrap_or_default(), 2)?;
         let name = match parts.as_deref() {
             Some([name]) => name.clone(),
             Some([schema, name]) if schema == "pg_catalog" => name.clone(),
@@ -279,7 +281,7 @@ impl Binder<'_> {
                 self.signals = true;
                 self.call(name, arguments)
             }
-            ("to_regclass" | "pg_get_serial_sequence" | "pg_get_indexdef" | "pg_get_constraintdef", _) => {
+            ("lastval" | "to_regclass" | "pg_get_serial_sequence" | "pg_get_indexdef" | "pg_get_constraintdef", _) => {
                 self.shows_catalog = true;
                 self.call(name, arguments)
             }
@@ -355,6 +357,8 @@ impl Binder<'_> {
             return Err(self.locate_at(Error::new(SqlState::UNDEFINED_TABLE, message), wanted.position));
         };
         let relation = &self.level.relations[place];
+        // A whole row takes the privilege on every column.
+        relation.named.iter().for_each(|named| named.note(0..relation.columns.len()));
         let table = self.catalog.table_by_id(relation.table);
         let column = table.and_then(|table| {
             let not_null: Vec<i16> =

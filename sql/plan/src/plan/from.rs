@@ -19,6 +19,7 @@ use crate::catalog::{PUBLIC, Table};
 use crate::error::{Error, SqlState};
 use crate::functions::{BinaryOp, is_aggregate, resolve_binary};
 use crate::keywords;
+use crate::parse::qualified::check_parts;
 use crate::parse::{TableName, fold};
 use crate::types::Type;
 use crate::value::{Array, Value};
@@ -98,6 +99,7 @@ impl Binder<'_> {
         // As PostgreSQL's search path has it, pg_catalog comes before public.
         if let Some(system) = VirtualTable::find(name.schema.as_deref(), &name.name) {
             self.shows_catalog = true;
+            self.need_system_table(&name.name);
             let columns = system.columns().into_iter().map(|(name, ty)| (name.to_owned(), ty));
             let mut relation = Relation::of_columns(alias.clone().unwrap_or_else(|| name.name.clone()), columns);
             relation.schema = if alias.is_none() { Some(system.schema().to_owned()) } else { None };
@@ -119,6 +121,7 @@ impl Binder<'_> {
         ordinality: bool,
     ) -> Result<(Source, Relation), Error> {
         let parts: Option<Vec<String>> = name.0.iter().map(|part| part.as_ident().map(fold)).collect();
+        check_parts(parts.as_deref().unwrap_or_default(), 2)?;
         let name = match parts.as_deref() {
             Some([name]) => name.clone(),
             Some([schema, name]) if schema == "pg_catalog" => name.clone(),
