@@ -102,7 +102,7 @@ fn fits(held: usize, more: usize) -> Result<(), Error> {
     let detail = "The values of one column in one batch of rows take more than 2 GiB.";
     Err(Error::new(SqlState::OUT_OF_MEMORY, "out of memory")
         .with_detail(detail)
-        .with_hint("Make fewer or shorter values at once."))
+        .with_hint("Produce fewer or shorter values in one query."))
 }
 
 fn misfit(ty: &str, value: &Value) -> Error {

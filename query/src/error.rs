@@ -13,9 +13,12 @@ pub fn to_engine(error: Error) -> DataFusionError {
 /// The engine's, or ours that it carried.
 pub fn from_engine(error: DataFusionError) -> Error {
     if is_out_of_disk(&error) {
-        return Error::new(SqlState::DISK_FULL, "no room on disk for what the query sorts or groups")
-            .with_detail("All queries of an instance together may take spill_limit, and nothing near disk_reserve.")
-            .with_hint("Select fewer rows or columns, raise spill_limit, or make room in the data directory.");
+        return Error::new(SqlState::DISK_FULL, "not enough disk space for the query's temporary files")
+            .with_detail(
+                "The temporary files of all queries on an instance are limited to spill_limit, and cannot grow \
+                 when free space is close to disk_reserve.",
+            )
+            .with_hint("Select fewer rows or columns, raise spill_limit, or free disk space in the data directory.");
     }
     match error {
         DataFusionError::External(inner) => match inner.downcast::<Error>() {

@@ -408,8 +408,8 @@ impl Translator {
             Some(sets) => {
                 if !domain.is_empty() && sets.iter().any(Vec::is_empty) {
                     return Err(Error::unsupported(
-                        "the grouping set () in a subquery that refers to the query around it",
-                        "Add it with UNION ALL.",
+                        "the empty grouping set () in a correlated subquery",
+                        "Compute the grand total separately, and add it with UNION ALL.",
                     ));
                 }
                 let set = |set: &Vec<usize>| {

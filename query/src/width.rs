@@ -66,6 +66,7 @@ impl Width {
             return value.admit_copy();
         }
         self.rows.fetch_min((COLUMN_BYTES / bytes).max(1), Relaxed);
-        Err(Error::new(SqlState::OUT_OF_MEMORY, "out of memory").with_hint("Make fewer or shorter values at once."))
+        Err(Error::new(SqlState::OUT_OF_MEMORY, "out of memory")
+            .with_hint("Produce fewer or shorter values in one query."))
     }
 }

@@ -96,7 +96,7 @@ impl Coordination {
                 Value::Bool(blocking(&*self.database, self.signal(process_id, signal, rights))?)
             }
             SessionCall::ResetStatements if !rights.is_superuser => {
-                return Err(denied("must be superuser to reset the sums of statements"));
+                return Err(denied("must be superuser to reset statement statistics"));
             }
             SessionCall::ResetStatements => {
                 blocking(&*self.database, self.reset_statements().map(Ok)).map(|()| nothing())?

@@ -266,7 +266,7 @@ impl Translator {
     pub(super) fn constant(&self, expr: &Expr, ty: &Type) -> Result<EngineExpr, Error> {
         if expr.uses_columns() {
             return Err(Error::unsupported(
-                "an argument of a window function that differs from row to row",
+                "a non-constant value for this window function argument",
                 "Use a constant.",
             ));
         }

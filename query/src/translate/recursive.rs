@@ -51,8 +51,8 @@ impl Translator {
     fn term(&mut self, relation: Relation, carries: bool) -> Result<Relation, Error> {
         if !carries && !relation.domain.is_empty() {
             return Err(Error::unsupported(
-                "a recursive query whose step alone reads another recursive query that depends on the rows around it",
-                "Join with its result.",
+                "a recursive query that reads a correlated recursive query only in its recursive term",
+                "Remove the outer reference from the recursive query, and join with its result instead.",
             ));
         }
         exact(if carries { self.carried_first(relation)? } else { relation })
@@ -64,8 +64,8 @@ impl Translator {
         let whole = work.carried.len();
         if whole > 0 && work.depth != self.frames.len() {
             return Err(Error::unsupported(
-                "a recursive query that refers to the query around it, and to itself in a subquery",
-                "Join with its result.",
+                "a correlated recursive query that references itself in a subquery",
+                "Remove the outer reference from the recursive query, and join with its result instead.",
             ));
         }
         let source = provider_as_source(Arc::new(CteWorkTable::new(&work.name, work.schema.clone())));

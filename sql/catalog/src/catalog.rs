@@ -369,7 +369,7 @@ impl Table {
         if sound {
             Ok(())
         } else {
-            Err(Error::corrupted(format!("the description of table \"{}\" contradicts itself", self.name)))
+            Err(Error::corrupted(format!("the catalog entry of table \"{}\" is inconsistent", self.name)))
         }
     }
 }

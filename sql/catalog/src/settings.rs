@@ -145,10 +145,14 @@ impl View {
         if OF_TRANSACTION.contains(&name) || find(name).is_some_and(|known| known.kind == Kind::Fixed) {
             let error = Error::new(
                 SqlState::CANT_CHANGE_RUNTIME_PARAM,
-                format!("parameter \"{name}\" cannot be set for later sessions"),
+                format!("parameter \"{name}\" cannot be set with ALTER DATABASE or ALTER ROLE"),
             );
             let is_of_transaction = OF_TRANSACTION.contains(&name);
-            return Err(if is_of_transaction { error.with_hint(format!("Set default_{name}.")) } else { error });
+            return Err(if is_of_transaction {
+                error.with_hint(format!("Set default_{name} instead."))
+            } else {
+                error
+            });
         }
         self.changed(name, &join(name, parts))
     }

@@ -225,7 +225,7 @@ pub fn blocking<T: Send>(
 ) -> Result<T, Error> {
     let mut result = None;
     database.block_on(Box::pin(async { result = Some(work.await) }));
-    result.unwrap_or_else(|| Err(Error::retry("too many statements wait for sequences or locks at once")))
+    result.unwrap_or_else(|| Err(Error::retry("too many statements are waiting for sequences or locks at once")))
 }
 
 /// Runs a small transaction of SQL's own, and again while it loses races. Those wait for locks, so there is no pause between attempts.

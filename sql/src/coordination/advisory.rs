@@ -119,8 +119,10 @@ impl Coordination {
                 return Ok(false);
             }
             self.member.posted().wanted = Some(lock);
-            return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, "could not obtain an advisory lock")
-                .with_hint("A statement cannot wait for one after it has begun to give out rows."));
+            return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, "could not obtain an advisory lock").with_hint(
+                "A statement cannot wait for an advisory lock after it has started returning rows. Take the lock \
+                 in a separate statement.",
+            ));
         }
         let locks = &mut self.state().locks;
         if !for_transaction {
@@ -270,6 +272,6 @@ impl Coordination {
         }
         transaction.validate().await?;
         self.member.end(Termination::LockLost);
-        Err(Error::new(SqlState::ADMIN_SHUTDOWN, "an advisory lock of this session was taken away"))
+        Err(Error::new(SqlState::ADMIN_SHUTDOWN, "this session has lost an advisory lock that it held"))
     }
 }

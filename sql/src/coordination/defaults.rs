@@ -60,7 +60,7 @@ impl Coordination {
         is_superuser: bool,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        self.database.require("a setting for later sessions")?;
+        self.database.require("SET in ALTER DATABASE or ALTER ROLE")?;
         let row = SystemRow::defaults();
         let mut all: Vec<SessionDefault> = row.read(ReadMode::EXCLUSIVE, transaction).await?.unwrap_or_default();
         let is_changed = |known: &str| name.map_or(is_superuser || !needs_superuser(known), |name| known == name);
@@ -69,8 +69,12 @@ impl Coordination {
         all.extend(name.zip(value).map(|(name, value)| SessionDefault { role, name: name.to_owned(), value }));
         let value = encode(&all);
         if value.len() > BYTES_MAX {
-            let message = format!("the settings for later sessions may take at most {} KiB", BYTES_MAX >> 10);
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("RESET some."));
+            let message = format!(
+                "settings stored by ALTER DATABASE and ALTER ROLE cannot exceed {} KiB in total",
+                BYTES_MAX >> 10
+            );
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+                .with_hint("Remove some with ALTER DATABASE ... RESET or ALTER ROLE ... RESET."));
         }
         self.state().changes_defaults = true;
         row.write(Some(value), transaction).await

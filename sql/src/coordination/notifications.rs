@@ -111,7 +111,8 @@ impl Coordination {
         let (notification, outbox) = (Notification { process_id, channel, payload }, &mut self.state().outbox);
         if outbox.bytes > OUTBOX_BYTES_MAX {
             let message = format!("a transaction may send at most {} MiB of notifications", OUTBOX_BYTES_MAX >> 20);
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Send them in several."));
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+                .with_hint("Split the notifications across several transactions."));
         }
         if outbox.known.insert(notification.clone()) {
             outbox.bytes += notification.bytes();
@@ -251,9 +252,13 @@ impl Coordination {
         if sent < passed || !batches.iter().zip(passed..).all(is_whole) {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "notifications for this session were lost")
                 .with_detail(format!(
-                    "Those of the last {RING} transactions are kept, as long as their replica set is."
+                    "Only the notifications of the last {RING} notifying transactions are retained, and they do \
+                     not survive the loss of their replica set."
                 ))
-                .with_hint("Connect and LISTEN again. Notifications are delivered only between transactions."));
+                .with_hint(
+                    "Reconnect and run LISTEN again. Avoid long transactions in a listening session: \
+                     notifications are delivered only between transactions.",
+                ));
         }
         let passed = passed + batches.len() as u64;
         again.0 = (passed < sent).then_some(self);

@@ -13,7 +13,7 @@ impl Coordination {
         let answers: Vec<_> = self.ask_all(question).collect().await;
         let silent = answers.iter().filter(|answer| answer.is_none()).count();
         if silent > 0 {
-            self.warn(format!("{silent} of {} instances did not answer: their part is missing", answers.len()));
+            self.warn(format!("{silent} of {} instances did not answer: the result is incomplete", answers.len()));
         }
         answers.into_iter().flatten().collect()
     }

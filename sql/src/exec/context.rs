@@ -293,7 +293,10 @@ impl StatementContext {
         if name == self.identity.database {
             Ok(())
         } else if self.database.all().iter().any(|(_, known)| known == name) {
-            Err(Error::unsupported("a change of another database", format!("Connect to {name} for it.")))
+            Err(Error::unsupported(
+                "changing another database",
+                format!("Connect to database \"{name}\" and run the statement there."),
+            ))
         } else {
             Err(Error::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist")))
         }

@@ -111,9 +111,10 @@ impl Editor<'_> {
 
     fn save(&mut self, mut table: Table) -> Result<(), Error> {
         if self.context.catalog.table_by_id(table.id).is_some_and(|old| old.successor.is_some()) {
-            let message = format!("table \"{}\" cannot be changed while the type of one of its columns is", table.name);
+            let message =
+                format!("table \"{}\" cannot be altered while a column type change is in progress", table.name);
             return Err(Error::new(SqlState::OBJECT_IN_USE, message)
-                .with_hint("Try again when pg_stat_progress_create_index does not show it any more."));
+                .with_hint("Retry when the change no longer appears in pg_stat_progress_create_index."));
         }
         table.version += 1;
         table.check()?;

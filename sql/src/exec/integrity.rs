@@ -33,7 +33,7 @@ pub(super) fn admit_kept(keys: usize) -> Result<(), Error> {
     if keys <= KEPT_MAX {
         return Ok(());
     }
-    let message = format!("more than {KEPT_MAX} keys wait for their constraints to be checked");
+    let message = format!("more than {KEPT_MAX} keys have pending constraint checks");
     Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Change the rows in several transactions."))
 }
 

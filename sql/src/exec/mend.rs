@@ -33,11 +33,11 @@ pub(crate) async fn indexes(context: &StatementContext) -> Result<Vec<String>, E
     for table in catalog.tables() {
         let building = table.indexes.iter().filter(|index| index.building);
         let building = building.map(|index| (index.id, format!("the build of index \"{}\"", index.name)));
-        let changing = table.successor.iter().map(|new| (new.storage_id, "the change of a column's type".to_owned()));
+        let changing = table.successor.iter().map(|new| (new.storage_id, "a column type change".to_owned()));
         for (index, what) in building.chain(changing) {
             let build = Build { table: table.id, index, process_id: 0, rows_done: 0, from: None };
             repeated(|| build.end(false, database)).await?;
-            notes.push(format!("Table \"{}\": {what} was taken back; run the statement again", table.name));
+            notes.push(format!("Table \"{}\": {what} was rolled back; run the statement again", table.name));
         }
     }
     for id in catalog.tables().map(|table| table.id).collect::<Vec<_>>() {
@@ -68,7 +68,11 @@ async fn indexes_of(id: u32, context: &StatementContext) -> Result<Vec<String>, 
             format!("Table \"{name}\" has several rows with {keys}: delete all but one of each, then REINDEX TABLE")
         }));
         notes.extend(mender.unfit.get().map(|why| {
-            format!("Table \"{name}\" has rows for which index \"{}\" can have no entry ({why}): drop the index, and change them", index.name)
+            format!(
+                "Table \"{name}\" has rows that cannot be added to index \"{}\" ({why}): drop the index, then \
+                 correct the rows",
+                index.name
+            )
         }));
     }
     Ok(notes)
@@ -100,7 +104,7 @@ async fn violations(table: &Arc<Table>, context: &StatementContext) -> Result<Ve
     let required = required.into_iter().map(|(_, name, count)| (format!("NOT NULL of column \"{name}\""), count));
     let checks = checks.into_iter().map(|(_, name, count)| (format!("constraint \"{name}\""), count));
     let note =
-        |(what, count)| format!("Table \"{}\": {what} is broken by {count} of its rows; change them", table.name);
+        |(what, count)| format!("Table \"{}\": {what} is violated by {count} of its rows; correct them", table.name);
     Ok(required.chain(checks).filter(|(_, count)| *count > 0).map(note).collect())
 }
 
@@ -272,7 +276,8 @@ pub(crate) async fn sequences(
         crate::sequences::restore(database, sequence, furthest).await?;
         if !is_used || is_hidden {
             notes.push(format!(
-                "Sequence \"{}\" cannot be told from the columns that use it, and may give numbers again that it has given: set it with setval",
+                "Sequence \"{}\" may return duplicates, because its last value cannot be derived from the \
+                 columns that use it: set it with setval",
                 sequence.name
             ));
         }

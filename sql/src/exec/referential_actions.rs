@@ -38,9 +38,9 @@ impl Circles {
     /// 54000 if a key has changed in the same way before.
     pub(super) fn refuse_repeated(&mut self, Link { key, .. }: Link<'_>, updated: &[Gone]) -> Result<(), Error> {
         if self.rounds > ROUNDS_TRUSTED && !updated.iter().all(|gone| self.seen.insert((key.id, gone.clone()))) {
-            let message = format!("the update cascades in a circle through foreign key \"{}\"", key.name);
+            let message = format!("the update cascades in a cycle through foreign key \"{}\"", key.name);
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-                .with_hint("Move the keys to unused values first, and then to the wanted ones."));
+                .with_hint("Update the keys to unused temporary values first, and then to their final values."));
         }
         admit_kept(self.seen.len())
     }

@@ -212,7 +212,10 @@ impl TableReader {
         pushed: Option<&Pushed>,
     ) -> Result<TableReader, Error> {
         if access.lock.is_some() && access.past.is_some() {
-            return Err(Error::unsupported("FOR UPDATE with AS OF SYSTEM TIME", "Rows of the past cannot change."));
+            return Err(Error::unsupported(
+                "FOR UPDATE with AS OF SYSTEM TIME",
+                "Historical rows are read-only and cannot be locked.",
+            ));
         }
         let lookup =
             access.lookup.as_ref().filter(|(slot, _)| matches!(run.slots[*slot], Slot::Value(Value::Array(_))));
@@ -410,7 +413,7 @@ fn keys(access: &Access, columns: &[KeyValues], run: &Run) -> Result<Vec<(Placem
         encoded.sort_unstable();
         encoded.dedup();
         if made.len().saturating_mul(encoded.len()) > KEYS_MAX {
-            let message = format!("a statement may name at most {KEYS_MAX} rows by their keys");
+            let message = format!("a statement can look up at most {KEYS_MAX} rows by key");
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
         made = made

@@ -122,7 +122,7 @@ pub(super) async fn take_block(
         (counter.last, counter.called) = (block.number(size - 1), true);
         match counter.commit(sequence, transaction).await {
             Err(error) if error.code == SqlState::STATEMENT_COMPLETION_UNKNOWN => {
-                Err(Error::retry(format!("could not take numbers of sequence \"{}\"", sequence.name)))
+                Err(Error::retry(format!("could not allocate values from sequence \"{}\"", sequence.name)))
             }
             committed => committed.map(|()| Ok(block)),
         }
@@ -144,9 +144,9 @@ async fn refusal_to_cycle(sequence: &Sequence, transaction: &mut dyn Transaction
         if committed.version >= sequence.version {
             return Error::retry(format!("sequence \"{}\" was changed by a concurrent transaction", sequence.name));
         }
-        let message = format!("sequence \"{}\" cannot cycle before its change is committed", sequence.name);
+        let message = format!("sequence \"{}\" cannot cycle until its ALTER SEQUENCE is committed", sequence.name);
         Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_hint("Commit first, or add RESTART to the change.")
+            .with_hint("Commit first, or add RESTART to the ALTER SEQUENCE.")
     }))
 }
 

@@ -22,7 +22,8 @@ use crate::value::{Row, Value};
 const CURSORS_MAX: usize = 1000;
 
 /// What to do where a cursor would be too large to outlive the DECLARE.
-const ALONE: &str = "A cursor that is held is kept in memory from the end of its transaction on: declare it in a block and fetch it there, or select less.";
+const ALONE: &str = "A WITH HOLD cursor is buffered in memory when its transaction ends. Declare and fetch it \
+    inside one transaction block, or select fewer rows.";
 const BEFORE_CHANGE: &str = "before the transaction changes anything";
 const BEFORE_COMMIT: &str = "before its transaction is committed";
 
@@ -93,7 +94,7 @@ impl Session {
     pub(super) async fn fetch(&mut self, fetch: &Fetch) -> Result<Execution, Error> {
         let Some(count) = fetch.count else {
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
-                .with_hint("Rows are fetched with NEXT, FORWARD, a count or ALL."));
+                .with_hint("Use FETCH with NEXT, FORWARD, a positive count or ALL."));
         };
         let deadline = self.deadline();
         let cursor = self.cursors.get_mut(&fetch.cursor).ok_or_else(|| missing(&fetch.cursor))?;
@@ -103,7 +104,7 @@ impl Session {
         if cursor.failed {
             let message = format!("portal \"{}\" cannot be run", fetch.cursor);
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_hint("An error has ended the cursor's query. Close it, and declare it again."));
+                .with_hint("The cursor's query failed earlier. Close the cursor and declare it again."));
         }
         cursor.rows.let_take(deadline);
         let mut rows = RowStream::of_cursor(cursor.rows.columns().into(), fetch.cursor.clone(), count);
@@ -238,7 +239,10 @@ fn read(columns: &[Column], rows: Vec<Row>) -> RowStream {
 }
 
 fn kept(name: &str, when: &str) -> String {
-    format!("What is left of cursor \"{name}\" is kept in memory {when}: fetch it, or close the cursor.")
+    format!(
+        "The remaining rows of cursor \"{name}\" must be buffered in memory {when}. Fetch them first, or close \
+         the cursor."
+    )
 }
 
 #[cold]

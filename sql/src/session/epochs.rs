@@ -71,13 +71,17 @@ impl Session {
             pin!(async { if own { database.create_epoch().await.map(drop) } else { database.await_epoch().await } });
         let waited = interruptible(&self.cancel, None, None, waiting).await.map_err(interrupted);
         let Err(error) = waited.and_then(|waited| waited) else { return Ok(()) };
-        let message = format!("the transaction is committed, but no epoch is known to have it: {}", error.message);
+        let message = format!(
+            "the transaction is committed, but its inclusion in an epoch could not be confirmed: {}",
+            error.message
+        );
         if database.durability() == Durability::Synced {
             self.notices.push(Notice { severity: "WARNING", code: "01000", message: message.into(), hint: None });
             return Ok(());
         }
-        Err(Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message)
-            .with_detail("At durability 0 it is lost if the database has to go back to its last epoch."))
+        Err(Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message).with_detail(
+            "At durability 0, the transaction may be lost if the database has to recover to its last epoch.",
+        ))
     }
 
     /// Has the block that has just begun read the past that BEGIN or SET TRANSACTION names.
@@ -93,13 +97,13 @@ impl Session {
             return refuse(SqlState::ACTIVE_SQL_TRANSACTION, "must be set before any query");
         }
         if modes.read_only == Some(false) {
-            return refuse(SqlState::READ_ONLY_SQL_TRANSACTION, "makes a transaction READ ONLY");
+            return refuse(SqlState::READ_ONLY_SQL_TRANSACTION, "cannot be used in a READ WRITE transaction");
         }
         let (surroundings, began) = (self.surroundings(), self.block_began.unwrap_or_else(|| self.now()));
         let (mut deadline, finding) = (self.deadline(), pin!(pasts(compiled, parameters, &surroundings, began)));
         let found = interruptible(&self.cancel, deadline.as_mut(), None, finding).await.map_err(interrupted)??;
         let Some(past) = found.into_iter().next() else {
-            return refuse(SqlState::UNDEFINED_PARAMETER, "lacks the value of a parameter");
+            return refuse(SqlState::UNDEFINED_PARAMETER, "refers to a parameter that has no value");
         };
         self.settings.set_modes(TransactionModes { read_only: Some(true), ..TransactionModes::default() });
         let catalog = Some(past.catalog());

@@ -97,11 +97,17 @@ impl Session {
             Ok(true) => Ok(()),
             Ok(false) => filled.and(Err(Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "what was being built is not there any more",
+                "the index build or column type change was aborted",
             )
-            .with_detail("Another session has dropped or changed it, or another instance went on and took it back.")
-            .with_hint("Look at the table, and run the statement again if need be."))),
-            Err(error) => Err(error.with_hint("The build goes on by itself; pg_stat_progress_create_index shows it.")),
+            .with_detail(
+                "Another session dropped or altered the object, or another instance took over the operation and \
+                 rolled it back.",
+            )
+            .with_hint("Check the table's definition, and run the statement again if necessary."))),
+            Err(error) => {
+                Err(error
+                    .with_hint("The build continues in the background. Monitor it in pg_stat_progress_create_index."))
+            }
         }
     }
 

@@ -118,7 +118,7 @@ pub(super) async fn set_default(
     }
     // It would choose the role of all, or keep them out.
     if role.is_none() && statement.name.as_deref() == Some("role") && !rights.is_superuser {
-        return Err(denied("must be superuser to set the role of all sessions"));
+        return Err(denied("must be superuser to set a default for parameter \"role\" that applies to all roles"));
     }
     let (name, settings) = (statement.name.as_deref(), &context.settings);
     name.into_iter().try_for_each(|name| check_privilege(name, rights.is_superuser))?;

@@ -107,7 +107,8 @@ impl Session {
         if self.savepoints.len() >= SAVEPOINTS_MAX {
             let message = format!("a transaction can have at most {SAVEPOINTS_MAX} savepoints");
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint(
-                "Release savepoints that are not needed any more (a driver's autosave: cleanupSavepoints).",
+                "Release savepoints that are no longer needed. With the JDBC driver's autosave, set \
+                 cleanupSavepoints=true.",
             ));
         }
         self.open()?;
@@ -178,9 +179,10 @@ fn too_much(error: Error, name: &str) -> Error {
     if error.code != SqlState::PROGRAM_LIMIT_EXCEEDED {
         return error;
     }
-    let message = format!("cannot roll back to savepoint \"{name}\": too much was written since");
+    let message = format!("cannot roll back to savepoint \"{name}\": too much data was written after it");
     let detail = error.message.clone();
     Error::new(error.code, message).with_detail(detail).with_hint(
-        "ROLLBACK the whole transaction, or go back to a later savepoint. Write less behind a savepoint, or raise transaction_memory.",
+        "Roll back the whole transaction, or to a later savepoint. To avoid this, write less after a savepoint \
+         or raise transaction_memory.",
     )
 }

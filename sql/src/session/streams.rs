@@ -201,7 +201,8 @@ impl RowStream {
         while let Some(batch) = self.own_next(session, usize::MAX).await? {
             *held += memory(&batch);
             rows.extend(batch);
-            let hint = "What is left of a result that is given in parts is kept in memory before the transaction changes anything: fetch it first.";
+            let hint = "The remaining rows of a partly fetched result must be buffered in memory before the \
+                transaction changes anything. Fetch them first.";
             if let Err(error) = session.check_held(*held, hint) {
                 session.fail(&error).await;
                 return Err(error);
@@ -428,7 +429,10 @@ impl Session {
         work: impl AsyncFnOnce(&mut Open) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let Some(mut open) = self.open.take_if(|open| open.serial == live.serial) else {
-            return Err(Error::new(SqlState::INVALID_CURSOR_NAME, "the transaction of this result has ended"));
+            return Err(Error::new(
+                SqlState::INVALID_CURSOR_NAME,
+                "cannot fetch more rows: the query's transaction has ended",
+            ));
         };
         open.transaction.allow_partial(live.partial);
         if let Some(view) = &mut live.view {

@@ -170,7 +170,10 @@ impl Session {
             let typed = binder.within(Clause::Execute, |binder| binder.expression(argument))?;
             let expr = binder.coerce(typed, ty, CastContext::Assignment)?;
             if !binder.prerequisites.is_empty() || !binder.parameters.is_empty() {
-                return Err(Error::unsupported("a subquery or parameter in EXECUTE", "Give constants."));
+                return Err(Error::unsupported(
+                    "a subquery or parameter in EXECUTE",
+                    "Use constants as the arguments of EXECUTE.",
+                ));
             }
             if !binder.sequences.is_empty() {
                 return Err(Error::unsupported("nextval() in EXECUTE", "Put it into the prepared statement."));

@@ -394,7 +394,7 @@ impl From<quorate_budget::Exhausted> for Error {
     fn from(exhausted: quorate_budget::Exhausted) -> Error {
         Error::new(SqlState::OUT_OF_MEMORY, "out of memory")
             .with_detail(exhausted.to_string())
-            .with_hint("Ask for less at once, close prepared statements and cursors, or raise memory_limit.")
+            .with_hint("Process less data per statement, close prepared statements and cursors, or raise memory_limit.")
     }
 }
 

@@ -57,7 +57,7 @@ pub fn admit_length(bytes: usize, what: std::fmt::Arguments<'_>) -> Result<(), E
     }
     let message = format!("{what} takes {bytes} bytes, more than the {KEY_BYTES_MAX} allowed");
     Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-        .with_hint("Use a hash of long values in keys, such as md5()."))
+        .with_hint("Use a hash of the value as the key instead, such as md5()."))
 }
 
 /// The start of every key of a table.

@@ -192,7 +192,7 @@ async fn a_survivor_that_lags_spoils_no_other_and_what_it_has_missed_is_named() 
     .await;
     assert_eq!(said.matches("also lacks").count(), 1, "{said}");
     assert!(
-        said.contains("all its rows of table \"wide\"") && said.contains("NOT NULL of column \"v\" is broken"),
+        said.contains("all its rows of table \"wide\"") && said.contains("NOT NULL of column \"v\" is violated"),
         "{said}"
     );
     assert_eq!(grid.session(second[0]).number("SELECT count(*) FROM kind").await.unwrap(), 10);

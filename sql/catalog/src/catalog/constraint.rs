@@ -181,7 +181,9 @@ impl Catalog {
             let parent = self.table_by_id(key.parent)?;
             Some(Link { child, key, parent, index: parent.index(key.index)? })
         };
-        find().ok_or_else(|| Error::corrupted(format!("foreign key {foreign_key} of table {child} is not whole")))
+        find().ok_or_else(|| {
+            Error::corrupted(format!("the catalog entry of foreign key {foreign_key} of table {child} is incomplete"))
+        })
     }
 
     /// The foreign keys that refer to a table.

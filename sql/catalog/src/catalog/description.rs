@@ -98,7 +98,7 @@ fn take_acl(mut rest: &[u8]) -> Result<Acl, Error> {
 
 fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, Error> {
     let (value, rest) = postcard::take_from_bytes(bytes)
-        .map_err(|error| Error::corrupted(format!("decode a row of the catalog: {error}")))?;
+        .map_err(|error| Error::corrupted(format!("could not decode a catalog row: {error}")))?;
     *bytes = rest;
     Ok(value)
 }
@@ -183,7 +183,7 @@ impl Description {
             ACL => return take(&mut bytes).map(Description::Acl),
             STATISTICS => return take(&mut bytes).map(Description::Statistics),
             TABLE | CONSTRAINED_TABLE | TABLE_WITH_SEMANTICS => take(&mut bytes)?,
-            _ => return Err(Error::corrupted("a row of the catalog has an unknown format")),
+            _ => return Err(Error::corrupted("a catalog row has an unknown format")),
         };
         if form != TABLE {
             (table.indexes, table.checks, table.foreign_keys, table.references, table.successor) = take(&mut bytes)?;

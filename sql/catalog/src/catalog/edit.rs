@@ -99,7 +99,10 @@ impl Table {
                     SqlState::INVALID_TABLE_DEFINITION,
                     format!("distribution column \"{name}\" is not part of the primary key"),
                 )
-                .with_hint("Make it part of the primary key: uniqueness is kept within one replica set.");
+                .with_hint(
+                    "Add the column to the primary key, because each replica set enforces the key for its own \
+                     rows only.",
+                );
                 return Err(error.located(*position));
             }
             if columns.contains(&column) {

@@ -232,7 +232,7 @@ pub fn entry_value(row_key: &[u8], included: &[u8]) -> Bytes {
 pub fn split_entry_value(value: &Bytes) -> Result<(Bytes, &[u8]), Error> {
     let split =
         value.split_first_chunk().and_then(|(length, rest)| rest.split_at_checked(u16::from_be_bytes(*length).into()));
-    let (row_key, included) = split.ok_or_else(|| Error::corrupted("an entry of an index is cut short"))?;
+    let (row_key, included) = split.ok_or_else(|| Error::corrupted("an index entry is truncated"))?;
     Ok((value.slice_ref(row_key), included))
 }
 

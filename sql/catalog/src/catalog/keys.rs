@@ -25,7 +25,7 @@ impl Catalog {
         match self.table_of_key(key) {
             Some(table) => table.duplicate_key(key),
             None => Error::new(SqlState::UNIQUE_VIOLATION, "duplicate key value violates unique constraint")
-                .with_detail("The row was inserted into a table that the transaction has emptied or dropped since."),
+                .with_detail("The row was inserted into a table that the transaction later truncated or dropped."),
         }
     }
 }

@@ -119,7 +119,8 @@ impl Rights {
         if roles.seed.is_none() && proved.is_none() {
             own.is_superuser = true;
         } else if proved.is_none() || roles.all.get(user).map(|role| role.oid) != proved {
-            let message = format!("this session has not proved to be the role \"{user}\" that there is now");
+            let message =
+                format!("this session is not authenticated as role \"{user}\", or the role has since been dropped");
             return Err(Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).with_hint("Connect again."));
         }
         match role {

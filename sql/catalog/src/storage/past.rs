@@ -34,8 +34,8 @@ impl Durability {
             SqlState::READ_ONLY_SQL_TRANSACTION,
             format!("cannot execute {what} while the database is read-only"),
         )
-        .with_detail("Its durability is 0, and no epoch can be made without all replica sets.")
-        .with_hint("Roll back. quorate-admin dbStatus says what an operator can do.")
+        .with_detail("The database has durability 0, and cannot create an epoch while a replica set is down.")
+        .with_hint("Roll back the transaction. Run quorate-admin dbStatus for the recovery options.")
     }
 }
 
@@ -54,10 +54,10 @@ impl Moment {
     pub fn is_not_kept(self) -> Error {
         let message = match self {
             Moment::Epoch(number) => format!("epoch {number} does not exist, or is no longer kept"),
-            Moment::Time(_) => "no epoch at or before that time is kept".to_owned(),
+            Moment::Time(_) => "no retained epoch exists at or before that time".to_owned(),
         };
         Error::new(SqlState::SNAPSHOT_TOO_OLD, message)
-            .with_hint("quorate_epochs lists those that can be read. An earlier state has to come from a backup.")
+            .with_hint("Query quorate_epochs for the readable epochs. To read older data, restore a backup.")
     }
 }
 

@@ -94,5 +94,5 @@ pub fn encode(value: &impl Serialize) -> Bytes {
 }
 
 pub fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, Error> {
-    postcard::from_bytes(value).map_err(|error| Error::corrupted(format!("decode a row of the system: {error}")))
+    postcard::from_bytes(value).map_err(|error| Error::corrupted(format!("could not decode a system row: {error}")))
 }

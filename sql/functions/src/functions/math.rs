@@ -156,7 +156,7 @@ pub(super) fn lcm(_: Context<'_>, arguments: &[Value]) -> Result {
 pub(super) fn factorial(_: Context<'_>, arguments: &[Value]) -> Result {
     let n = arguments[0].as_i64().unwrap_or(0);
     if n < 0 {
-        return Err(Error::out_of_range("factorial of a negative number is undefined; value"));
+        return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "factorial of a negative number is undefined"));
     }
     let mut product = Numeric::ONE;
     for factor in 2..=n {

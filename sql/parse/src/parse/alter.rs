@@ -38,7 +38,11 @@ impl Reader<'_> {
 
     fn refuse_action<T>(&mut self, command: &str) -> Result<T, Stop> {
         if self.sees("OWNER") {
-            return Err(Error::unsupported("OWNER TO among other actions", "Give it a statement of its own.").into());
+            return Err(Error::unsupported(
+                "OWNER TO combined with other actions",
+                "Run OWNER TO as a separate statement.",
+            )
+            .into());
         }
         let Some(first) = REFUSED.iter().find(|word| self.word(word)) else { return self.unexpected() };
         let feature = match &self.parser.peek_token_ref().token {

@@ -54,7 +54,8 @@ pub(super) fn take(tokens: &mut Vec<TokenWithSpan>, positions: &Positions) -> Re
         };
         let Some(scope) = scope else {
             return refuse(Error::syntax("AS OF SYSTEM TIME is not allowed here").with_hint(
-                "It follows the whole FROM clause of a SELECT, or BEGIN. For one table alone: (SELECT * FROM t AS OF SYSTEM TIME …) AS old.",
+                "Put it after the whole FROM clause of a SELECT, or after BEGIN. To apply it to one table, use a \
+                 subquery: (SELECT * FROM t AS OF SYSTEM TIME ...) AS old.",
             ));
         };
         if clauses.iter().any(|other| other.scope == scope) {

@@ -165,8 +165,8 @@ pub(super) fn refuse_repeated_reading(tokens: &[TokenWithSpan]) -> Result<(), Er
         let Some(group) = groups.pop() else { return Ok(()) };
         if group.most() > allowed {
             return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "the statement is nested too deeply")
-                .with_detail("Too many joins in parentheses begin with a subquery, one in the other.")
-                .with_hint("Put the subqueries into WITH."));
+                .with_detail("Too many nested parenthesized joins begin with a subquery.")
+                .with_hint("Move the subqueries into a WITH clause."));
         }
         if let Some(around) = groups.last_mut() {
             around.take(&group);

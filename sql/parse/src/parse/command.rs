@@ -268,7 +268,8 @@ impl Reader<'_> {
         match seconds {
             Some(seconds) => Ok(TimeZone::fixed(seconds).name().to_owned()),
             None => {
-                let message = "invalid value for parameter \"TimeZone\": an interval of hours and minutes is needed";
+                let message =
+                    "invalid value for parameter \"TimeZone\": the interval must consist of hours and minutes";
                 Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message).into())
             }
         }

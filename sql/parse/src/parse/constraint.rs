@@ -73,7 +73,7 @@ impl Reader<'_> {
         match name.to_lowercase().trim_start_matches("pg_catalog.") {
             "\"c\"" | "\"posix\"" | "\"default\"" => Ok(true),
             _ => {
-                let hint = "Text is ordered by its bytes (\"C\").";
+                let hint = "Text is always sorted in byte order (collation \"C\").";
                 Err(Error::unsupported(format_args!("collation {name}"), hint).located(position).into())
             }
         }
@@ -84,7 +84,7 @@ impl Reader<'_> {
         let name = self.constraint_name()?;
         if self.word("EXCLUDE") {
             if self.sees("USING") || self.sees_parenthesis() {
-                let hint = "Look for rows that overlap in the same transaction; transactions are serializable.";
+                let hint = "Check for conflicting rows with a query in the same SERIALIZABLE transaction.";
                 return Err(Error::unsupported("EXCLUDE", hint).into());
             }
             self.parser.prev_token();
@@ -106,7 +106,7 @@ impl Reader<'_> {
         let columns = |reader: &mut Self| column.map_or_else(|| reader.names_in_parentheses(), Ok);
         Ok(Some(if self.words(&["PRIMARY", "KEY"]) {
             if self.sees("USING") {
-                let hint = "Name the columns: rows are stored by their primary key.";
+                let hint = "Use PRIMARY KEY (columns). Rows are stored by primary key, so it needs no separate index.";
                 return Err(Error::unsupported("PRIMARY KEY USING INDEX", hint).into());
             }
             let columns =
@@ -114,7 +114,7 @@ impl Reader<'_> {
             if self.sees("INCLUDE") {
                 return Err(Error::unsupported(
                     "INCLUDE for a primary key",
-                    "Leave it out: rows are stored by their key.",
+                    "Omit INCLUDE. Rows are stored by primary key, so it already covers every column.",
                 )
                 .into());
             }
@@ -193,9 +193,9 @@ impl Reader<'_> {
         let (feature, hint) = match (&rule, timing != Timing::NotDeferrable, valid) {
             (Rule::PrimaryKey(_), true, _) => ("a DEFERRABLE primary key", "Use NOT NULL and UNIQUE ... DEFERRABLE."),
             (Rule::UniqueUsingIndex(_), true, _) => ("DEFERRABLE with USING INDEX", "Name the columns."),
-            (Rule::Check(_), true, _) => ("a DEFERRABLE check", "Leave DEFERRABLE out."),
+            (Rule::Check(_), true, _) => ("a DEFERRABLE check constraint", "Leave DEFERRABLE out."),
             (Rule::PrimaryKey(_) | Rule::Unique(_) | Rule::UniqueUsingIndex(_), _, false) => {
-                ("NOT VALID for a key", "Leave it out.")
+                ("NOT VALID on a primary key or unique constraint", "Leave it out.")
             }
             _ => return Ok(ConstraintDefinition { name, rule, timing, valid }),
         };

@@ -73,8 +73,9 @@ impl Reader<'_> {
             return self.unexpected();
         }
         if !self.word("STDIN") && !self.word("STDOUT") {
-            let hint = "Use COPY ... FROM STDIN or TO STDOUT: psql's \\copy does so with files of the client, and so does quorate sql -c \"COPY ... FROM STDIN\" < FILE.";
-            return Err(Error::unsupported("COPY from or to a file of the server", hint).into());
+            let hint = "Use COPY ... FROM STDIN or TO STDOUT. For a file on the client, use psql's \\copy or \
+                quorate sql -c \"COPY ... FROM STDIN\" < FILE.";
+            return Err(Error::unsupported("COPY from or to a server-side file", hint).into());
         }
         let mut written = Written::default();
         self.word("WITH");

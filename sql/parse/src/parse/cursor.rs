@@ -21,10 +21,10 @@ impl Reader<'_> {
                 continue;
             }
             if self.word("SCROLL") {
-                return Err(Error::unsupported("a SCROLL cursor", "Cursors go forward; leave the word out.").into());
+                return Err(Error::unsupported("a SCROLL cursor", "Cursors can only scan forward. Omit SCROLL.").into());
             }
             if self.word("BINARY") {
-                let hint = "Ask for binary values in the protocol (the driver's setting).";
+                let hint = "Omit BINARY, and have the driver request binary results instead.";
                 return Err(Error::unsupported("a BINARY cursor", hint).into());
             }
             return self.unexpected();

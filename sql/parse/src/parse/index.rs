@@ -21,7 +21,7 @@ impl Reader<'_> {
         if self.word("USING") {
             let method = self.identifier()?;
             if !matches!(method.as_str(), "btree" | "hash") {
-                let hint = "Indexes are ordered, like those of btree. Leave USING out, or the index.";
+                let hint = "Omit the USING clause to create a btree index, or do without the index.";
                 return Err(Error::unsupported(format_args!("index method {method}"), hint).into());
             }
         }

@@ -216,7 +216,8 @@ impl Reader<'_> {
         let no_option = || {
             Error::unsupported(
                 "GRANT OPTION",
-                "Only owners and superusers grant: make a role the owner, and grant that.",
+                "Only owners and superusers can grant privileges. To delegate this, make a role the owner and \
+                 grant membership in that role.",
             )
         };
         if self.words(&["GRANT", "OPTION", "FOR"]) {
@@ -269,7 +270,7 @@ impl Reader<'_> {
         } else if let Some(other) = OTHERS.iter().find(|word| is_kind && self.sees(word)) {
             Err(Error::unsupported(
                 format_args!("a privilege on a {}", other.to_lowercase()),
-                "Everybody may use the built-in ones.",
+                "Only built-in objects of this kind exist, and every role may use them.",
             )
             .into())
         } else {

@@ -6,11 +6,11 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 use crate::error::Error;
 
 const NO_HINT: &str = "";
-const ONE_TABLE: &str = "Create the table with the columns and the primary key that it needs.";
+const ONE_TABLE: &str = "Create a regular table, and drop it when you are done.";
 
 /// First words, the feature's name, and the hint. The first match counts.
 const REFUSED: &[(&[&str], &str, &str)] = &[
-    (&["CLUSTER"], "CLUSTER", "Rows of a replica set are kept in the order of the primary key."),
+    (&["CLUSTER"], "CLUSTER", "Each replica set already stores its rows in primary key order."),
     (&["CREATE", "VIEW"], "CREATE VIEW", "Put the query into the application."),
     (&["CREATE", "OR", "REPLACE", "VIEW"], "CREATE VIEW", "Put the query into the application."),
     (&["CREATE", "MATERIALIZED"], "CREATE MATERIALIZED VIEW", "Fill a table with INSERT ... SELECT."),
@@ -28,7 +28,7 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
     (
         &["ALTER", "SCHEMA"],
         "ALTER SCHEMA",
-        "The one schema belongs to the owner of the database: ALTER DATABASE … OWNER TO.",
+        "Schema \"public\" belongs to the database owner. To change the owner, use ALTER DATABASE ... OWNER TO.",
     ),
     (&["ALTER", "GROUP"], "ALTER GROUP", "Use GRANT and REVOKE."),
     (&["CREATE", "DATABASE"], "CREATE DATABASE", "Use quorate-admin dbCreate."),
@@ -51,7 +51,7 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
     (&["CREATE", "COLLATION"], "CREATE COLLATION", NO_HINT),
     (&["CREATE", "TABLESPACE"], "CREATE TABLESPACE", NO_HINT),
     (&["CREATE", "SERVER"], "CREATE SERVER", NO_HINT),
-    (&["PREPARE", "TRANSACTION"], "PREPARE TRANSACTION", "Every transaction is committed on all replica sets at once."),
+    (&["PREPARE", "TRANSACTION"], "PREPARE TRANSACTION", "Use COMMIT, which is already atomic across replica sets."),
     (&["COMMIT", "PREPARED"], "COMMIT PREPARED", NO_HINT),
     (&["ROLLBACK", "PREPARED"], "ROLLBACK PREPARED", NO_HINT),
     (&["MERGE"], "MERGE", "Use UPDATE and INSERT in one transaction."),

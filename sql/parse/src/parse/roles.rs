@@ -138,7 +138,11 @@ impl Reader<'_> {
     /// What follows the name in ALTER ROLE.
     pub(super) fn alter_role(&mut self, name: RoleName) -> Result<Statement, Stop> {
         if self.sees("RENAME") {
-            return Err(Error::unsupported("renaming a role", "Create another, and use REASSIGN OWNED.").into());
+            return Err(Error::unsupported(
+                "renaming a role",
+                "Create a new role, and transfer the objects with REASSIGN OWNED.",
+            )
+            .into());
         }
         Ok(statement("ALTER ROLE", RoleChange::Alter(name, self.role_options(false)?)))
     }
@@ -196,14 +200,18 @@ impl Reader<'_> {
                 options.members.extend(self.list(Self::role_name)?.into_iter().map(|member| (member, admin)));
             } else if self.words(&["CONNECTION", "LIMIT"]) {
                 if self.setting_value()? != "-1" {
-                    return Err(Error::unsupported("CONNECTION LIMIT", "An instance has max_connections.").into());
+                    return Err(Error::unsupported(
+                        "CONNECTION LIMIT",
+                        "Limit connections with max_connections in the instance's configuration.",
+                    )
+                    .into());
                 }
                 options.has_connection_limit = true;
             } else if self.sees("REPLICATION") || self.sees("BYPASSRLS") {
                 return Err(Error::unsupported("a role with REPLICATION or BYPASSRLS", "Leave it out.").into());
             } else if text_of(&self.parser.peek_token_ref().token).is_some() {
                 // The usual error would quote it.
-                return Err(Error::syntax("PASSWORD or VALID UNTIL has to stand before a text").into());
+                return Err(Error::syntax("a string in role options must follow PASSWORD or VALID UNTIL").into());
             } else if self.word("NOREPLICATION") || self.word("NOBYPASSRLS") {
                 options.has_superuser_option = true;
             } else {
@@ -217,13 +225,15 @@ impl Reader<'_> {
     fn password(&mut self) -> Result<Option<Verifier>, Stop> {
         let token: Token = self.parser.next_token().token;
         // The usual error would quote it.
-        let text = text_of(&token).ok_or_else(|| Error::syntax("a password stands in single quotes"))?;
+        let text = text_of(&token).ok_or_else(|| Error::syntax("the password must be a string in single quotes"))?;
         if text.len() == 35
             && text.strip_prefix("md5").is_some_and(|hash| hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
         {
-            return Err(
-                Error::unsupported("an MD5 hash of a password", "Give the password, or a SCRAM verifier.").into()
-            );
+            return Err(Error::unsupported(
+                "an MD5 password hash",
+                "Specify the plain-text password or a SCRAM-SHA-256 verifier.",
+            )
+            .into());
         }
         Ok((!text.is_empty()).then(|| Verifier::read(text).unwrap_or_else(|| Verifier::of(text))))
     }

@@ -448,7 +448,7 @@ mod tests {
             ("explain (format xml) select 1", "EXPLAIN (FORMAT XML)"),
             ("explain (analyze 'on') select 1", "EXPLAIN ANALYZE"),
             ("copy t from stdin with (format 'binary')", "COPY in binary format"),
-            ("copy t from 'file'", "COPY from or to a file of the server"),
+            ("copy t from 'file'", "COPY from or to a server-side file"),
             ("create database d encoding 'UTF8' lc_collate = 'C'", "CREATE DATABASE"),
             ("create function f() returns int language 'sql' as 'select 1'", "CREATE FUNCTION"),
             ("comment on table t is 'x'", "COMMENT"),

@@ -23,8 +23,8 @@ const ACCEPTED_OPTIONS: &[&str] = &[
 /// Clauses of CREATE TABLE by their first word, with the feature's name and a hint.
 const REFUSED: &[(&str, &str, &str)] = &[
     ("AS", "CREATE TABLE AS", "Create the table, then fill it with INSERT ... SELECT."),
-    ("INHERITS", "INHERITS", "Write the columns out."),
-    ("PARTITION", "PARTITION BY", "Rows are spread by DISTRIBUTE BY HASH."),
+    ("INHERITS", "INHERITS", "List the columns explicitly."),
+    ("PARTITION", "PARTITION BY", "Use DISTRIBUTE BY HASH to partition rows across replica sets."),
     ("ON", "ON COMMIT", ""),
     ("TABLESPACE", "TABLESPACE", "Leave it out."),
 ];
@@ -76,7 +76,7 @@ impl Reader<'_> {
                 match reader.constraint()? {
                     Some(constraint) => constraints.push(constraint),
                     None if reader.sees("LIKE") => {
-                        return Err(Error::unsupported("CREATE TABLE LIKE", "Write the columns out.").into());
+                        return Err(Error::unsupported("CREATE TABLE LIKE", "List the columns explicitly.").into());
                     }
                     None => columns.push(reader.column(&mut constraints)?),
                 }
@@ -164,7 +164,7 @@ impl TableName {
     /// 0A000 for a name in another database, 42601 for what is no name.
     pub fn new(name: &ast::ObjectName, positions: &Positions) -> Result<TableName, Error> {
         let parts: Option<Vec<&ast::Ident>> = name.0.iter().map(|part| part.as_ident()).collect();
-        let parts = parts.ok_or_else(|| Error::syntax(format!("{name} is not the name of a table")))?;
+        let parts = parts.ok_or_else(|| Error::syntax(format!("{name} is not a valid table name")))?;
         let position = parts.first().and_then(|first| positions.at(first.span.start));
         if let Some(word) =
             parts.first().filter(|part| part.quote_style.is_none() && !keywords::can_name_a_table(&part.value))

@@ -28,7 +28,7 @@ impl Binder<'_> {
         };
         if is_volatile(&assigned) || self.prerequisites[before..].iter().any(differs) {
             return Err(Error::unsupported(
-                "a row assigned from a subquery that may give another one each time",
+                "a multiple-column assignment from a volatile subquery",
                 "Assign the columns one by one.",
             ));
         }
@@ -78,7 +78,7 @@ fn column_of(query: &ast::Query, place: usize, width: usize) -> Result<ast::Expr
     match width_of(&query.body) {
         Some(given) if given != width => return Err(wrong_width()),
         Some(_) => {}
-        None => return Err(Error::unsupported("a row assigned from SELECT *", "Name the columns.")),
+        None => return Err(Error::unsupported("a multiple-column assignment from SELECT *", "Name the columns.")),
     }
     let names: Vec<String> = (0..width).map(|n| format!("c{n}")).collect();
     let text = format!("(SELECT {} FROM (SELECT 1) AS source ({}))", names[place], names.join(", "));

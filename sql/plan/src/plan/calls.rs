@@ -74,7 +74,9 @@ impl Binder<'_> {
             ast::Expr::In { expr, target: ast::InTarget::Subquery(subquery), negated, global: false } => {
                 self.in_subquery(expr, subquery, *negated)
             }
-            ast::Expr::Tuple(_) => Err(Error::unsupported("a row value here", "Name the columns one by one.")),
+            ast::Expr::Tuple(_) => {
+                Err(Error::unsupported("a row constructor in this context", "Name the columns one by one."))
+            }
             ast::Expr::CompoundFieldAccess { root, access_chain } => {
                 if let Some((name, array)) = expanded(root, access_chain) {
                     let mut arguments = vec![self.expression(array)?];
@@ -183,7 +185,7 @@ impl Binder<'_> {
             return Err(Error::unsupported("WITHIN GROUP", ""));
         }
         if function.null_treatment.is_some() || !matches!(function.parameters, FunctionArguments::None) {
-            return Err(Error::syntax(format!("the form of the call of {name} is not known")));
+            return Err(Error::syntax(format!("invalid syntax in call of function {name}")));
         }
         if let ("array", FunctionArguments::Subquery(query)) = (name.as_str(), &function.args) {
             let (list, element) = self.list_subquery(query)?;
@@ -202,7 +204,10 @@ impl Binder<'_> {
         let arguments = match &function.args {
             FunctionArguments::None => Vec::new(),
             FunctionArguments::Subquery(_) => {
-                return Err(Error::unsupported("a subquery as the only argument", "Put it into parentheses."));
+                return Err(Error::unsupported(
+                    "a subquery as the only argument",
+                    "Enclose the subquery in its own parentheses.",
+                ));
             }
             FunctionArguments::List(list) => {
                 if list.duplicate_treatment.is_some() {
@@ -243,9 +248,10 @@ impl Binder<'_> {
             ("localtime", 0) => self.now_as(&Type::Time(None)),
             ("current_role" | "user", 0) => self.call("current_user", Vec::new()),
             ("current_catalog", 0) => self.call("current_database", Vec::new()),
-            ("current_timestamp" | "localtimestamp", 1) => {
-                Err(Error::unsupported("a precision of CURRENT_TIMESTAMP", "Cast it to timestamptz(n)."))
-            }
+            ("current_timestamp" | "localtimestamp", 1) => Err(Error::unsupported(
+                "CURRENT_TIMESTAMP or LOCALTIMESTAMP with a precision",
+                "Cast it to timestamptz(n).",
+            )),
             ("txid_current" | "pg_current_xact_id", 0) => {
                 Ok(Typed::new(self.slot(Prerequisite::TxidCurrent), Type::Int64))
             }
@@ -253,7 +259,10 @@ impl Binder<'_> {
                 let id = arguments.into_iter().next().expect("counted above");
                 let id = self.coerce(id, &Type::Int64, CastContext::Implicit)?;
                 if id.uses_columns() {
-                    return Err(Error::unsupported("txid_status() of a column", "Ask for one id at a time."));
+                    return Err(Error::unsupported(
+                        "txid_status() with a column as its argument",
+                        "Pass the transaction ID as a constant or parameter.",
+                    ));
                 }
                 Ok(Typed::new(self.slot(Prerequisite::TxidStatus(id)), Type::Text))
             }
@@ -297,7 +306,10 @@ impl Binder<'_> {
             argument.expr.walk(&mut |part| nested |= matches!(part, Expr::Element(_)));
         }
         if nested {
-            return Err(Error::unsupported("a set-returning function of another one", "Put one into a FROM subquery."));
+            return Err(Error::unsupported(
+                "nesting set-returning functions",
+                "Move the inner call into a subquery in FROM.",
+            ));
         }
         let (array, element) = self.set_of(name, arguments)?;
         self.level.sets.push((array, element.clone()));
@@ -340,8 +352,8 @@ impl Binder<'_> {
         let of_outer = |expr: &Expr| expr.refers_out() && expr.columns().is_empty();
         if !call.arguments.is_empty() && call.arguments.iter().all(of_outer) {
             return Err(Error::unsupported(
-                "an aggregate of the query around this one",
-                "Work it out in a FROM subquery.",
+                "an aggregate over columns of an outer query only",
+                "Compute the aggregate in a subquery in FROM.",
             ));
         }
         let ty = call.function.result.clone();
@@ -367,7 +379,7 @@ impl Binder<'_> {
         });
         let Some(column) = column else {
             let error = Error::unsupported(
-                format_args!("count({}.*) of what has no column that is NOT NULL", wanted.name),
+                format_args!("count({}.*) on a relation without a NOT NULL column", wanted.name),
                 "Count a column that is never NULL, or all rows with count(*).",
             );
             return Err(self.locate_at(error, wanted.position));
@@ -388,7 +400,7 @@ impl Binder<'_> {
         if let ("count", [FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(relation))]) = (name, &list.args[..])
         {
             if distinct {
-                return Err(Error::unsupported("DISTINCT rows in count", "Count the distinct values of a column."));
+                return Err(Error::unsupported("count(DISTINCT table.*)", "Count the distinct values of a column."));
             }
             bound.push(self.always_there(relation)?);
         } else if !star {
@@ -542,9 +554,9 @@ impl Binder<'_> {
 pub(super) fn plain_argument(argument: &FunctionArg) -> Result<&ast::Expr, Error> {
     match argument {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr),
-        FunctionArg::Unnamed(_) => Err(Error::syntax("* is an argument of count only")),
+        FunctionArg::Unnamed(_) => Err(Error::syntax("* is only allowed as the argument of count()")),
         FunctionArg::Named { .. } | FunctionArg::ExprNamed { .. } => {
-            Err(Error::unsupported("a named argument", "Give the arguments in their order."))
+            Err(Error::unsupported("a named argument", "Use positional arguments."))
         }
     }
 }

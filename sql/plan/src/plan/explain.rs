@@ -36,11 +36,11 @@ pub fn lines(plan: &Plan, verbose: bool, replicas: Semantics) -> Vec<String> {
             | Prerequisite::Lookups(select, _)
             | Prerequisite::Exists(select)
             | Prerequisite::Rows(select) => {
-                out.line(&format!("First, slot {n}:"));
+                out.line(&format!("InitPlan {n}:"));
                 out.nested(|out| out.select(select));
             }
-            Prerequisite::TxidCurrent => out.line(&format!("First, slot {n}: the transaction's id")),
-            Prerequisite::TxidStatus(_) => out.line(&format!("First, slot {n}: a transaction's status")),
+            Prerequisite::TxidCurrent => out.line(&format!("InitPlan {n}: current transaction ID")),
+            Prerequisite::TxidStatus(_) => out.line(&format!("InitPlan {n}: transaction status")),
         }
     }
     out.lines
@@ -50,8 +50,8 @@ pub fn lines(plan: &Plan, verbose: bool, replicas: Semantics) -> Vec<String> {
 fn manner(lock: RowLock) -> String {
     let if_locked = match lock.if_locked {
         IfLocked::Wait => "",
-        IfLocked::Skip => "; skips locked ones",
-        IfLocked::Fail => "; does not wait",
+        IfLocked::Skip => "; SKIP LOCKED",
+        IfLocked::Fail => "; NOWAIT",
     };
     format!("{}{if_locked}", if lock.shared { "; shared" } else { "" })
 }
@@ -175,8 +175,8 @@ impl Lines {
                 show(&series.stop, &[]),
                 show(&series.step, &[])
             )),
-            Source::Unnest(array) => self.line(&format!("Elements of {}", show(array, &[]))),
-            Source::Kept(slot) => self.line(&format!("Rows of slot {slot}")),
+            Source::Unnest(array) => self.line(&format!("Unnest {}", show(array, &[]))),
+            Source::Kept(slot) => self.line(&format!("Rows of InitPlan {slot}")),
             Source::Virtual(table, _) => self.line(&format!("System table in {}", table.schema())),
             Source::Subquery(plan, _) => {
                 self.line("Subquery");
@@ -225,7 +225,7 @@ impl Lines {
                 self.line(&format!("{word}{on}"));
             }
             Node::Expand { arrays, .. } => {
-                self.line(&format!("Elements of {}", all(&mut arrays.iter().map(|(array, _)| array))));
+                self.line(&format!("Unnest {}", all(&mut arrays.iter().map(|(array, _)| array))));
             }
             Node::Group { keys, sets, .. } => {
                 let keys = all(&mut keys.iter().map(|(expr, _)| expr));
@@ -255,7 +255,7 @@ impl Lines {
                 self.line(&format!("{kind:?}{}", if *all { " all" } else { "" }));
             }
             Node::Recursive { .. } => self.line("Recursive union"),
-            Node::Work { .. } => self.line("Rows of the last round"),
+            Node::Work { .. } => self.line("Work table (rows of the previous iteration)"),
         }
         self.nested(|out| node.inputs().into_iter().for_each(|input| out.node(input)));
     }
@@ -323,14 +323,14 @@ impl Lines {
                     }
                     out.line(&place(access, range.slot.as_ref().map(|slot| slot.iter().collect())));
                     if access.limited {
-                        out.line("Reads no more rows than LIMIT wants");
+                        out.line("Stops reading at the LIMIT");
                     }
                 });
             }
         }
         if let Some((slot, path)) = &access.lookup {
             self.nested(|out| {
-                out.line(&format!("Instead, if slot {slot} has at most {LOOKUPS_MAX} values:"));
+                out.line(&format!("Alternative if InitPlan {slot} returns at most {LOOKUPS_MAX} values:"));
                 out.nested(|out| out.access(&Access { path: path.clone(), lookup: None, ..access.clone() }, names));
             });
         }
@@ -338,7 +338,7 @@ impl Lines {
             let how = if matches!(access.path, Path::Keys(_)) {
                 "Locks: the keys"
             } else {
-                "Locks: the keys found, then checks them again"
+                "Locks: the matching rows, rechecked after locking"
             };
             self.nested(|out| out.line(&format!("{how}{}", manner(lock))));
         }
@@ -353,7 +353,7 @@ impl Lines {
         };
         let order = match (access.ordered, access.reverse) {
             (true, true) => " backwards",
-            (true, false) => " in its order",
+            (true, false) => " in index order",
             _ => "",
         };
         self.line(&format!("{kind} on {} using {}{order}", table.name, index.name));
@@ -394,7 +394,7 @@ impl Lines {
                         columns.iter().map(|column| plan.target.table.columns[*column].name.as_str()).collect();
                     format!("Placement: by hash of {}", names.join(", "))
                 }
-                Distribution::RowId => "Placement: with the rows that the transaction writes already".to_owned(),
+                Distribution::RowId => "Placement: with the transaction's other writes".to_owned(),
                 Distribution::Duplicate => "Placement: all replica sets".to_owned(),
             });
             if let Some(upsert) = &plan.upsert {
@@ -446,7 +446,7 @@ fn place(access: &Access, hash: Option<Vec<&Expr>>) -> String {
                 values.iter().map(|value| if let Expr::Constant(value) = value { Some(value) } else { None }).collect();
             match constants.map(slot) {
                 Some(Ok(slot)) => format!("Placement: slot {slot} of {SLOTS}"),
-                _ => "Placement: one slot, by the values".to_owned(),
+                _ => "Placement: one slot, determined at execution".to_owned(),
             }
         }
         _ => "Placement: all replica sets".to_owned(),
@@ -481,7 +481,7 @@ fn show(expr: &Expr, names: &[String]) -> String {
         },
         Expr::Parameter(n) => format!("${}", n + 1),
         Expr::Column(n) => names.get(*n).cloned().unwrap_or_else(|| format!("#{}", n + 1)),
-        Expr::Slot(n) => format!("(slot {n})"),
+        Expr::Slot(n) => format!("(InitPlan {n})"),
         Expr::Aggregate(n) => format!("(aggregate {n})"),
         Expr::Window(n) => format!("(window function {n})"),
         Expr::Element(n) => format!("(element {n})"),
@@ -489,7 +489,7 @@ fn show(expr: &Expr, names: &[String]) -> String {
         Expr::Series(series) => {
             format!("generate_series({}, {})", show(&series.start, names), show(&series.stop, names))
         }
-        Expr::Outer { levels, place } => format!("(column {} of {levels} out)", place + 1),
+        Expr::Outer { levels, place } => format!("(outer column {}, level {levels})", place + 1),
         Expr::Subquery(subquery) => match &subquery.kind {
             SubqueryKind::Exists => "EXISTS (subquery)".to_owned(),
             SubqueryKind::In(members) => {

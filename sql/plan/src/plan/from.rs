@@ -131,7 +131,7 @@ impl Binder<'_> {
             .iter()
             .map(|argument| match argument {
                 FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr),
-                _ => Err(Error::unsupported("a named argument", "Give the arguments in their order.")),
+                _ => Err(Error::unsupported("a named argument", "Use positional arguments.")),
             })
             .collect::<Result<Vec<_>, _>>()?;
         self.set_source(&name, &arguments, alias, ordinality)
@@ -191,7 +191,7 @@ impl Binder<'_> {
     pub(super) fn set_of(&mut self, name: &str, arguments: Vec<Typed>) -> Result<(Expr, Type), Error> {
         if !is_set_returning(name) && name != KEYWORDS {
             if name == "grouping" {
-                return Err(Error::syntax("GROUPING is no function that can stand in FROM"));
+                return Err(Error::syntax("GROUPING is not allowed in FROM"));
             }
             if is_aggregate(name) {
                 let message = "aggregate functions are not allowed in functions in FROM";
@@ -201,7 +201,10 @@ impl Binder<'_> {
             let typed = self.named_call(name, arguments)?;
             let Typed { expr, ty, .. } = self.settle(typed)?;
             if matches!(ty, Type::Array(_)) {
-                return Err(Error::unsupported("a function in FROM whose value is an array", "Use unnest, or SELECT."));
+                return Err(Error::unsupported(
+                    "an array-returning function in FROM",
+                    "Wrap the call in unnest(), or move it to the select list.",
+                ));
             }
             return Ok((Expr::Array(ty.clone(), vec![expr]), ty));
         }

@@ -348,8 +348,8 @@ impl Binder<'_> {
             FromTree::Join { left, right, kind, mut on } => {
                 let nested = || {
                     Error::unsupported(
-                        "a LATERAL reference from inside a nested join to what is outside it",
-                        "Write the joins one after the other.",
+                        "a LATERAL reference from inside a nested join to a table outside it",
+                        "Write the joins in sequence, without nesting.",
                     )
                 };
                 if let FromTree::Relation(left) = &*left
@@ -439,7 +439,7 @@ fn join_kind(operator: &JoinOperator) -> Result<(JoinKind, &JoinConstraint), Err
         | JoinOperator::RightOuter(JoinConstraint::None)
         | JoinOperator::FullOuter(JoinConstraint::None) => {
             return Err(
-                Error::syntax("a JOIN needs ON, USING or NATURAL").with_hint("Pairs of all rows are CROSS JOIN.")
+                Error::syntax("a JOIN needs ON, USING or NATURAL").with_hint("Use CROSS JOIN for a Cartesian product.")
             );
         }
         JoinOperator::Join(constraint) | JoinOperator::Inner(constraint) | JoinOperator::CrossJoin(constraint) => {
@@ -448,7 +448,7 @@ fn join_kind(operator: &JoinOperator) -> Result<(JoinKind, &JoinConstraint), Err
         JoinOperator::Left(constraint) | JoinOperator::LeftOuter(constraint) => (JoinKind::Left, constraint),
         JoinOperator::Right(constraint) | JoinOperator::RightOuter(constraint) => (JoinKind::Right, constraint),
         JoinOperator::FullOuter(constraint) => (JoinKind::Full, constraint),
-        _ => return Err(Error::syntax("this form of JOIN is not PostgreSQL's")),
+        _ => return Err(Error::syntax("this form of JOIN is not valid PostgreSQL syntax")),
     })
 }
 

@@ -48,7 +48,7 @@ impl Binder<'_> {
         };
         let fields = interval_fields(first, interval.last_field.as_ref()).ok_or_else(|| {
             let last = interval.last_field.iter().map(|last| format!(" TO {last}"));
-            Error::syntax(format!("there are no intervals of {first}{}", last.collect::<String>()))
+            Error::syntax(format!("invalid interval fields: {first}{}", last.collect::<String>()))
         })?;
         let mut value = parse_interval_fields(text, fields).map_err(|error| self.locate(error, &interval.value))?;
         if let Some(digits) = precision {

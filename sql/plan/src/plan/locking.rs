@@ -120,11 +120,17 @@ impl Binder<'_> {
         for (relation, lock) in locks {
             let Source::Table(read) = &sources[*relation] else { return Err(Error::internal("no table is locked")) };
             if read.past.is_some() {
-                return Err(Error::unsupported("FOR UPDATE with AS OF SYSTEM TIME", "Rows of the past cannot change."));
+                return Err(Error::unsupported(
+                    "FOR UPDATE with AS OF SYSTEM TIME",
+                    "Historical rows are read-only and cannot be locked.",
+                ));
             }
             if read.table.primary_key.is_none() {
                 let hint = "Give the table a primary key, or lock its rows by a condition on its own columns.";
-                return Err(Error::unsupported("locking rows without a primary key by the help of other rows", hint));
+                return Err(Error::unsupported(
+                    "locking rows of a table without a primary key in a query with a join or correlated subquery",
+                    hint,
+                ));
             }
             tables.push(LockedTable {
                 access: Access::whole_rows(read.table.clone()),
@@ -144,8 +150,8 @@ impl SelectPlan {
     /// The first `columns` of a tree's rows, once `tables` are locked.
     pub(super) fn locked(node: Node, tables: Vec<LockedTable>, columns: Vec<Column>) -> Result<SelectPlan, Error> {
         if node.refers_outside() {
-            let hint = "Lock in the outer query, with OF.";
-            return Err(Error::unsupported("FOR UPDATE in a subquery that refers to the query around it", hint));
+            let hint = "Lock the rows in the outer query, with FOR UPDATE OF.";
+            return Err(Error::unsupported("FOR UPDATE in a correlated subquery", hint));
         }
         let all: Arc<[Column]> = node.types().into_iter().map(|ty| Column::plain("?column?", ty)).collect();
         let source = Source::Locked(Box::new(LockedRows { rows: SelectPlan::of_node(node, all), tables }));

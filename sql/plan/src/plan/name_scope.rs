@@ -111,9 +111,10 @@ impl Clause {
             Clause::Aggregate => SqlState::GROUPING_ERROR,
             _ => SqlState::WINDOWING_ERROR,
         };
-        Err(self
-            .refusal(code, "window")
-            .with_hint("They stand in the select list and in ORDER BY; put them into a FROM subquery."))
+        Err(self.refusal(code, "window").with_hint(
+            "Window functions are allowed only in the select list and ORDER BY. Compute them in a subquery in \
+             FROM.",
+        ))
     }
 
     /// 0A000 unless a set-returning function may be called here.

@@ -125,9 +125,10 @@ impl Binder<'_> {
                 "pg_catalog.default" | "pg_catalog.\"default\"" | "pg_catalog.\"c\"" | "pg_catalog.\"posix\"" => {
                     self.expression(expr)
                 }
-                other => {
-                    Err(Error::unsupported(format_args!("collation {other}"), "Text is ordered by its bytes (\"C\")."))
-                }
+                other => Err(Error::unsupported(
+                    format_args!("collation {other}"),
+                    "Text is always sorted in byte order (collation \"C\").",
+                )),
             },
             _ => self.call_form(expr),
         }
@@ -383,7 +384,10 @@ impl Binder<'_> {
         let Some(escape) = escape else { return self.binary(op, text, pattern) };
         let literal = if let ast::Expr::Value(escape) = escape { text_of(&escape.value) } else { None };
         let Some(escape) = literal else {
-            return Err(Error::unsupported("an ESCAPE that is no string literal", "Write the escape character out."));
+            return Err(Error::unsupported(
+                "ESCAPE with anything but a string literal",
+                "Specify the escape character as a string literal.",
+            ));
         };
         let mut characters = escape.chars();
         let escape = match (characters.next(), characters.next()) {

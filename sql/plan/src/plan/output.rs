@@ -139,7 +139,10 @@ impl Binder<'_> {
             self.within(Clause::Returning, |binder| binder.select_item(item, &mut output))?;
         }
         if output.exprs.iter().any(Expr::is_relational) {
-            return Err(Error::unsupported("a subquery in RETURNING that refers to the row", "Read it with a SELECT."));
+            return Err(Error::unsupported(
+                "a correlated subquery in RETURNING",
+                "Read the value with a separate SELECT.",
+            ));
         }
         Ok((output.exprs, output.columns.into()))
     }
@@ -217,5 +220,9 @@ fn refuse_wildcard_options(options: &ast::WildcardAdditionalOptions) -> Result<(
         || options.opt_replace.is_some()
         || options.opt_rename.is_some()
         || options.opt_alias.is_some();
-    if extended { Err(Error::unsupported("an option of *", "Name the columns.")) } else { Ok(()) }
+    if extended {
+        Err(Error::unsupported("a modifier after * in the select list", "Name the columns."))
+    } else {
+        Ok(())
+    }
 }

@@ -38,12 +38,19 @@ impl Binder<'_> {
             Type::Interval => Type::Interval,
             ty if *ty == Type::Unknown || ty.category() == Category::String => Type::Text,
             other => {
-                let message = format!("AS OF SYSTEM TIME takes an epoch's number, a time or an interval, not {other}");
+                let message =
+                    format!("AS OF SYSTEM TIME requires an epoch number, a timestamp or an interval, not type {other}");
                 return Err(self.locate(Error::new(SqlState::DATATYPE_MISMATCH, message), moment));
             }
         };
         if typed.expr.is_relational() || self.prerequisites.len() + self.sequences.len() > needed {
-            return Err(self.locate(Error::unsupported("a subquery in AS OF SYSTEM TIME", "Give its result."), moment));
+            return Err(self.locate(
+                Error::unsupported(
+                    "a subquery in AS OF SYSTEM TIME",
+                    "Run the subquery first, and pass its result as a constant or parameter.",
+                ),
+                moment,
+            ));
         }
         self.coerce(typed, &ty, CastContext::Implicit)
     }
@@ -57,11 +64,12 @@ impl Binder<'_> {
         let Some(past) = self.past_at(name.position).cloned() else { return Ok(None) };
         let catalog = past.catalog();
         if VirtualTable::find(name.schema.as_deref(), &name.name).is_some() || catalog.sequence(&name.name).is_some() {
-            let hint = "BEGIN AS OF SYSTEM TIME shows the catalog as it was.";
+            let hint = "Use BEGIN AS OF SYSTEM TIME to query the historical catalog.";
             let refusal = Error::unsupported("AS OF SYSTEM TIME for a system table or a sequence", hint);
             return Err(self.locate_at(refusal, name.position));
         }
-        let table = find_table(&catalog, name).map_err(|error| error.with_detail("Not at the epoch that is read."))?;
+        let table = find_table(&catalog, name)
+            .map_err(|error| error.with_detail("The name was looked up at the epoch selected by AS OF SYSTEM TIME."))?;
         let mut relation = self.reading(table, alias.cloned(), super::needs::On::Columns);
         // What is concluded from its id is looked up in the present.
         let now = self.catalog.table_by_id(table.id);
@@ -77,8 +85,8 @@ impl Binder<'_> {
         if self.past_at(made).map(std::ptr::from_ref) == self.past_at(used).map(std::ptr::from_ref) {
             return Ok(());
         }
-        let what = "a name of WITH under another AS OF SYSTEM TIME than it was made under";
-        Err(self.locate_at(Error::unsupported(what, "Put the clause into the query of WITH."), used))
+        let what = "referencing a WITH query under a different AS OF SYSTEM TIME than its definition";
+        Err(self.locate_at(Error::unsupported(what, "Move AS OF SYSTEM TIME into the WITH query."), used))
     }
 
     /// Of the innermost clause that holds at a position.
@@ -95,8 +103,9 @@ impl Binder<'_> {
 /// 22004 for NULL, 22007 for a text that is no moment, 22023 for one that has not come yet.
 pub fn meaning(moment: &Expr, scope: &Scope<'_>, now: i64, format: &FormatSettings) -> Result<Moment, Error> {
     let future = || {
-        Error::new(SqlState::INVALID_PARAMETER_VALUE, "AS OF SYSTEM TIME lies in the future")
-            .with_hint("An interval has to be negative, and a time without a zone is in that of the session.")
+        Error::new(SqlState::INVALID_PARAMETER_VALUE, "AS OF SYSTEM TIME is in the future").with_hint(
+            "An interval must be negative. A timestamp without a time zone is read in the session's time zone.",
+        )
     };
     let time = |time: i64| if time > now + AHEAD_MAX { Err(future()) } else { Ok(Moment::Time(time)) };
     let ago = |interval: &Interval| match interval.span() {
@@ -104,7 +113,7 @@ pub fn meaning(moment: &Expr, scope: &Scope<'_>, now: i64, format: &FormatSettin
         _ => interval.add_to_timestamptz(now, &format.time_zone).map(Moment::Time),
     };
     let epoch = |number: i64| {
-        let negative = || Error::new(SqlState::INVALID_PARAMETER_VALUE, "the number of an epoch is not negative");
+        let negative = || Error::new(SqlState::INVALID_PARAMETER_VALUE, "epoch number must not be negative");
         u64::try_from(number).map(Moment::Epoch).map_err(|_| negative().with_hint("For an interval write '-10 s'."))
     };
     match moment.eval(scope, &[])? {
@@ -119,7 +128,7 @@ pub fn meaning(moment: &Expr, scope: &Scope<'_>, now: i64, format: &FormatSettin
             } else if let Ok(interval) = parse_interval(&text, format.interval_style) {
                 ago(&interval)
             } else {
-                let message = format!("\"{text}\" is no number of an epoch, no time and no interval");
+                let message = format!("\"{text}\" is not a valid epoch number, timestamp or interval");
                 Err(Error::new(SqlState::INVALID_DATETIME_FORMAT, message))
             }
         }

@@ -261,7 +261,7 @@ impl Binder<'_> {
             return Ok(SelectPlan::without_rows(columns.into()));
         }
         if lock.is_some() {
-            refuse_acting(&filter, "in the WHERE of a query with FOR UPDATE")?;
+            refuse_acting(&filter, "in the WHERE clause of a query with FOR UPDATE")?;
         }
         if relational {
             if limit.is_some() || lock.is_some() {
@@ -408,7 +408,7 @@ impl Binder<'_> {
     /// Adds the outer ORDER BY and LIMIT to a plan whose output has none of its own in use.
     fn over_subquery(&mut self, query: &ast::Query, inner: SelectPlan) -> Result<SelectPlan, Error> {
         if !query.locks.is_empty() {
-            return Err(Error::unsupported("FOR UPDATE here", "Put it into the inner SELECT."));
+            return Err(Error::unsupported("FOR UPDATE at this query level", "Put it into the inner SELECT."));
         }
         let columns = inner.columns.clone();
         let mut keys = Vec::new();

@@ -91,7 +91,7 @@ impl BoundIndex {
     ) -> Result<Option<Record>, Error> {
         let Some(values) = self.values(scope, row)? else { return Ok(None) };
         let (mut key, exclusive) = (self.index.prefix(&values)?, self.index.is_exclusive(&values));
-        crate::key::admit_length(key.len(), format_args!("the key of an entry of index \"{}\"", self.index.name))?;
+        crate::key::admit_length(key.len(), format_args!("a key in index \"{}\"", self.index.name))?;
         if !exclusive {
             key.extend_from_slice(&row_key[STORAGE_ID_LENGTH..]);
         }

@@ -80,8 +80,8 @@ impl Binder<'_> {
         let new_row = self.new_row(table, &update.assignments)?;
         let filter = update.selection.as_ref().map(|filter| self.bind_condition(filter, Clause::Where)).transpose()?;
         if new_row.iter().chain(&filter).any(Expr::is_relational) {
-            let hint = "Work the value out in the inserted rows, and take it from \"excluded\".";
-            return Err(Error::unsupported("a subquery in DO UPDATE that refers to the row", hint));
+            let hint = "Compute the value in the rows to be inserted, and reference it through \"excluded\".";
+            return Err(Error::unsupported("a correlated subquery in ON CONFLICT DO UPDATE", hint));
         }
         Ok(Upsert { arbiters, new_row: Some(new_row), filter })
     }

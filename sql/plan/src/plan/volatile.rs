@@ -111,8 +111,9 @@ impl Binder<'_> {
             && (node.refers_outside() || node.reads_work())
         {
             return Err(Error::unsupported(
-                "a relation that is read twice, calls a volatile function and depends on rows around it",
-                "Call the function, random() for example, further out, or store its results in a table first.",
+                "a volatile function in a correlated or recursive subquery that is read more than once",
+                "Call the volatile function, such as random(), in an outer query, or store its results in a \
+                 table first.",
             ));
         }
         let columns = plan.columns.clone();

@@ -65,7 +65,7 @@ impl Binder<'_> {
         spec: &ast::WindowSpec,
     ) -> Result<WindowCall, Error> {
         let FunctionArguments::List(list) = &function.args else {
-            return Err(Error::syntax(format!("the form of the call of {name} is not known")));
+            return Err(Error::syntax(format!("invalid syntax in call of function {name}")));
         };
         let (function, arguments, filter, ty) = if is_aggregate(name) {
             let call = self.aggregate_call(name, list, function.filter.as_deref())?;

@@ -396,7 +396,10 @@ impl Binder<'_> {
             for (name, value) in assigned_pairs(assignment)? {
                 let ident = name.0.first().and_then(|part| part.as_ident()).filter(|_| name.0.len() == 1);
                 let Some(ident) = ident else {
-                    return Err(Error::unsupported("a qualified name before = in UPDATE", "Leave the qualifier out."));
+                    return Err(Error::unsupported(
+                        "a qualified column name as the target of SET",
+                        "Leave the qualifier out.",
+                    ));
                 };
                 let (column_name, position) = (fold(ident), self.place_of(ident));
                 let column = table.find_column(&column_name).map_err(|error| error.located(position))?;
@@ -465,7 +468,7 @@ impl Binder<'_> {
     ) -> Result<ChangePlan, Error> {
         if table.primary_key.is_none() {
             return Err(Error::unsupported(
-                "a change of rows without a primary key by the help of other rows",
+                "UPDATE or DELETE with a join or correlated subquery on a table without a primary key",
                 "Give the table a primary key, or use a condition on its own columns.",
             ));
         }

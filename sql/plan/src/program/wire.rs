@@ -7,7 +7,7 @@ use crate::error::{Error, ErrorFields, SqlState};
 /// Bytes that are not what they should be.
 #[cold]
 pub(super) fn damaged<E>(_: E) -> Error {
-    Error::internal("what another instance sent about a scan cannot be read")
+    Error::internal("could not decode a scan message from another instance")
 }
 
 /// Appends something to bytes.

@@ -16,7 +16,7 @@ impl Editor<'_> {
     pub(super) async fn analyze(&mut self, names: &[TableName]) -> Result<(), Error> {
         let named = names.iter().map(|name| self.find_table(name)).collect::<Result<Vec<_>, _>>()?;
         if self.context.read_only {
-            self.notice("00000", "ANALYZE keeps no statistics in a read-only transaction".to_owned());
+            self.notice("00000", "ANALYZE does not store statistics in a read-only transaction".to_owned());
             return Ok(());
         }
         let mut snapshot = self.snapshot()?;
@@ -25,7 +25,7 @@ impl Editor<'_> {
                 if named.contains(&old.id) {
                     self.notice(
                         "00000",
-                        format!("skipping \"{}\": only its owner or the database's can analyze it", old.name),
+                        format!("skipping \"{}\": only the table or database owner can analyze it", old.name),
                     );
                 }
                 continue;

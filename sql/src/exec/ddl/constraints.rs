@@ -105,8 +105,10 @@ impl Editor<'_> {
         let Some(index) =
             table.indexes.iter_mut().find(|index| index.name == name && index.role == Role::Plain && !index.building)
         else {
-            let message =
-                format!("table \"{}\" has no index \"{name}\" that is valid and free of a constraint", table.name);
+            let message = format!(
+                "table \"{}\" has no valid index \"{name}\" that is not already used by a constraint",
+                table.name
+            );
             return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
         };
         if !index.unique
@@ -115,7 +117,7 @@ impl Editor<'_> {
         {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
-                format!("\"{name}\" is not a unique index of plain columns and all rows"),
+                format!("\"{name}\" must be a unique, non-partial index on plain columns with the default sort order"),
             ));
         }
         index.role = Role::Unique;

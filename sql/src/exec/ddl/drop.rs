@@ -208,7 +208,7 @@ impl Editor<'_> {
         if table.declared_key().contains(&position) {
             self.drop_primary_key(id, &dropped, cascade).await?;
         } else if table.key_columns().contains(&position) {
-            let feature = format!("dropping column \"{name}\", by which rows are distributed,");
+            let feature = format!("dropping distribution column \"{name}\"");
             return Err(Error::unsupported(feature, "Drop the primary key first, and add it again."));
         }
         self.edit(id, |table| {

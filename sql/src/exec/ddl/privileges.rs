@@ -97,9 +97,10 @@ impl Editor<'_> {
                 self.save_sequence(sequence);
                 Ok(())
             }
-            RelationKind::Index => {
-                Err(Error::new(SqlState::WRONG_OBJECT_TYPE, "an index has the owner and the privileges of its table"))
-            }
+            RelationKind::Index => Err(Error::new(
+                SqlState::WRONG_OBJECT_TYPE,
+                "an index has no owner or privileges of its own; change those of its table",
+            )),
         }
     }
 
@@ -139,7 +140,7 @@ impl Editor<'_> {
                     let only_tables = || {
                         Error::new(
                             SqlState::INVALID_GRANT_OPERATION,
-                            "only the columns of a table that is named have privileges",
+                            "column privileges are only valid for explicitly named tables",
                         )
                     };
                     let table = table.ok_or_else(only_tables)?;

@@ -84,9 +84,9 @@ impl Editor<'_> {
             Some(table.position(key.columns[key.referenced.iter().position(|id| *id == parent.columns[*hashed].id)?]))
         };
         let hash: Option<Vec<usize>> = parent.hash_columns().iter().map(own).collect();
-        let hash = hash
-            .filter(|hash| !hash.is_empty())
-            .ok_or_else(|| refusal("a foreign key to all columns by whose hash the parent is distributed"))?;
+        let hash = hash.filter(|hash| !hash.is_empty()).ok_or_else(|| {
+            refusal("a foreign key that references all hash distribution columns of the parent table")
+        })?;
         if hash.iter().any(|column| !table.columns[*column].not_null) {
             return Err(refusal("a foreign key whose columns are NOT NULL"));
         }

@@ -91,7 +91,7 @@ pub fn decode_binary(bytes: &[u8], ty: &Type) -> Result<Value, Error> {
         Type::Oid | Type::Regclass | Type::Regtype => Value::Oid(u32::from_be_bytes(exactly(bytes, ty)?)),
         Type::Array(element) => decode_array(bytes, element)?,
         Type::Void => Value::Null,
-        Type::Record => return Err(Error::unsupported("input of rows", "")),
+        Type::Record => return Err(Error::unsupported("input of type record", "")),
     };
     crate::value::fit(value, ty)
 }

@@ -103,7 +103,7 @@ pub fn parse_value(text: &str, ty: &Type, settings: &FormatSettings) -> Result<V
         Type::Regclass => Value::Oid(parse_oid(text).map_err(|_| undefined_relation(text))?),
         Type::Array(element) => parse_array(text, element, settings)?,
         Type::Void => Value::Null,
-        Type::Record => return Err(Error::unsupported("input of rows", "")),
+        Type::Record => return Err(Error::unsupported("input of type record", "")),
     })
 }
 
