@@ -36,6 +36,7 @@ def configure(context: Context) -> None:
             "lib/*/ruby/vendor_ruby/3.*", "lib/ruby/vendor_ruby", "lib/ruby/3.*", "lib/*-linux-gnu*/ruby/3.*"
         ),
         "GEM_PATH": paths("lib/ruby/gems/*", "share/rubygems-integration/*", "lib/*/rubygems-integration/*"),
+        "GEM_HOME": str(context.folder / "gems"),
         "RAILS_ENV": "production",
         "REDMINE_LANG": "en",
         "SCHEMA": os.devnull,
