@@ -3,8 +3,8 @@
 //! [`CopyReader`] is fed with pieces of the stream as they come and gives back whole records; the fields of a record are its text,
 //! unescaped, `None` for NULL. [`write_record`] is the other direction. Types and counts of columns are the caller's business.
 //!
-//! Lines end with LF, CRLF or CR. As in PostgreSQL, the first line decides which, and any other line end that is not
-//! quoted or escaped is an error: it may be data that its writer failed to escape.
+//! Lines end with LF or CRLF, in any mixture, or all end with CR; the first line decides. Any other line end that is
+//! not quoted or escaped is an error: it may be data that its writer failed to escape.
 
 use std::ops::Range;
 
@@ -79,8 +79,8 @@ impl CopyOptions {
 /// How the lines of a stream end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LineEnd {
+    /// With or without a carriage return before it.
     Lf,
-    CrLf,
     Cr,
 }
 
@@ -209,18 +209,18 @@ impl CopyReader {
 
     /// Checks the line end at `at` and returns where the next line starts; `None` if that depends on input to come.
     fn skip_line_end(&mut self, at: usize, is_last_input: bool) -> Result<Option<usize>, Error> {
-        let found = match (self.input[at], self.line_end, self.input.get(at + 1)) {
-            (b'\n', ..) => LineEnd::Lf,
-            (_, Some(LineEnd::Lf | LineEnd::Cr), _) => LineEnd::Cr,
-            (_, _, Some(b'\n')) => LineEnd::CrLf,
+        let (found, length) = match (self.input[at], self.line_end, self.input.get(at + 1)) {
+            (b'\n', ..) => (LineEnd::Lf, 1),
+            (_, Some(LineEnd::Cr), _) => (LineEnd::Cr, 1),
+            (_, _, Some(b'\n')) => (LineEnd::Lf, 2),
             (_, _, None) if !is_last_input => return Ok(None),
-            _ => LineEnd::Cr,
+            _ => (LineEnd::Cr, 1),
         };
         if *self.line_end.get_or_insert(found) != found {
             self.line += 1;
             return Err(mixed_line_ends(found, self.options.csv));
         }
-        Ok(Some(at + if found == LineEnd::CrLf { 2 } else { 1 }))
+        Ok(Some(at + length))
     }
 
     /// The offset of the line feed or carriage return that ends the record.
@@ -326,7 +326,7 @@ fn mixed_line_ends(found: LineEnd, csv: bool) -> Error {
     let (kind, remedy) =
         if csv { ("unquoted", "quoted CSV field".to_owned()) } else { ("literal", format!("\"{escape}\"")) };
     bad_format(&format!("{kind} {name} found in data"))
-        .with_detail("All lines must end like the first one: with LF, with CRLF or with CR.")
+        .with_detail("Lines must all end with LF or CRLF, or all end with CR.")
         .with_hint(format!("Use {remedy} to represent {name}."))
 }
 
@@ -586,22 +586,29 @@ mod tests {
         assert_eq!(both(&backslash, "h1,h2\n\"a\\\"b\\\\\n\",x\n"), vec![row(&[Some("a\"b\\\n"), Some("x")])]);
     }
 
-    /// The results are those of PostgreSQL 15.
+    /// The results are those of PostgreSQL 15, except that it also refuses a mixture of LF and CRLF.
     #[test]
     fn the_first_line_decides_how_lines_end() {
         let column = |values: &[&str]| values.iter().map(|value| row(&[Some(value)])).collect::<Vec<_>>();
         for options in [CopyOptions::text(), CopyOptions::csv()] {
-            for data in ["1\r2\r", "1\r2", "1\r\n2\r\n", "1\r\n2", "1\r2\r\\.\r3\r", "1\r\n2\r\n\\.\r\n3"] {
+            for data in [
+                "1\r2\r",
+                "1\r2",
+                "1\r\n2\r\n",
+                "1\n2\r\n",
+                "1\r\n2\n",
+                "1\r\n2",
+                "1\r2\r\\.\r3\r",
+                "1\r\n2\r\n\\.\r\n3",
+            ] {
                 assert_eq!(both(&options, data), column(&["1", "2"]), "{data:?}");
             }
             assert_eq!(both(&options, "1\r"), column(&["1"]));
             assert_eq!(both(&CopyOptions { header: true, ..options.clone() }, "a\r1\r2\r"), column(&["1", "2"]));
             for (data, found) in [
-                ("1\n2\r\n", "carriage return"),
                 ("1\n2\r", "carriage return"),
                 ("1\r\n2\r3\r\n", "carriage return"),
                 ("1\r\n2\r", "carriage return"),
-                ("1\r\n2\n", "newline"),
                 ("1\r2\r\n", "newline"),
             ] {
                 let message = format!("{} {found} found in data", if options.csv { "unquoted" } else { "literal" });
@@ -645,8 +652,9 @@ mod tests {
             for data in [&uniform[..], unterminated] {
                 assert_eq!(read(options, data, size).as_ref(), Ok(&records), "seed {seed}");
             }
-            let (odd_line, shift) = (rng.random_range(0..count), rng.random_range(1..3));
-            let mixed = stream(&|line| if line == odd_line { style + shift } else { style });
+            let odd_line = rng.random_range(0..count);
+            let odd_style = if style == 2 { rng.random_range(0..2) } else { 2 };
+            let mixed = stream(&|line| if line == odd_line { odd_style } else { style });
             let code = read(options, &mixed, size).map_err(|error| error.code);
             assert_eq!(code, Err(SqlState::BAD_COPY_FILE_FORMAT), "seed {seed}");
         }
