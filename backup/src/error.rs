@@ -30,6 +30,17 @@ pub enum Error {
     /// An object, and why the key does not fit it.
     #[error("backup file {0} {1}")]
     Key(String, &'static str),
+    /// The backup needs a higher feature level than the grid has.
+    #[error(
+        "the backup needs feature level {needed}, and this grid works at level {level}: \
+         finalize its upgrade with quorate-admin gridUpgrade -finalize, then restore again"
+    )]
+    FeatureLevel {
+        /// The level at which the backup's tables were defined.
+        needed: u32,
+        /// The grid's level.
+        level: u32,
+    },
     /// An object is of a later format.
     #[error("backup file {0} was written by a newer version of Quorate")]
     Newer(String),

@@ -24,6 +24,11 @@ pub trait Destination: Send + Sync {
     /// It has all records with lower numbers than this.
     async fn position(&self) -> Result<u64, Error>;
 
+    /// Refuses a catalog that the destination could not use, before any row is written.
+    fn check_catalog(&self, _catalog: &[Record]) -> Result<(), Error> {
+        Ok(())
+    }
+
     /// Writes numbered records in their order, and moves the position to `end`.
     async fn write(&self, records: Vec<(u64, Record)>, end: u64) -> Result<(), Error>;
 
@@ -92,6 +97,7 @@ impl Chain {
     pub async fn restore(&self, destination: &dyn Destination, overseer: &dyn Overseer) -> Result<(), Error> {
         let (newest, position) = (self.newest(), destination.position().await?);
         let catalog = self.repository.chunk(&newest.catalog).await?;
+        destination.check_catalog(&catalog)?;
         let mut chunks =
             Vec::from_iter(self.manifests.iter().flat_map(|manifest| &manifest.chunks)).into_iter().peekable();
         let mut number = 0;

@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use quorate_backup::{self as backup, Destination, Error, Manifest, Origin, Record, Source, View};
+use quorate_sql::catalog::Description;
 use quorate_sql::error::SqlState;
 use quorate_sql::storage::Placement;
 use quorate_txn::clock::Timestamp;
@@ -244,6 +245,16 @@ impl Destination for Restored<'_> {
         let of_set = async |set| Self::position_of(set, &mut self.inner.coordinator.begin(Options::default())).await;
         let positions = try_join_all(self.inner.first_map.complete().map(of_set)).await;
         Ok(positions.map_err(|error| self.inner.backup_error(error))?.into_iter().min().unwrap_or(0))
+    }
+
+    /// Instances of the previous release may still run here, and one row that they cannot decode fails the catalog.
+    fn check_catalog(&self, catalog: &[Record]) -> Result<(), Error> {
+        let descriptors = catalog.iter().filter(|record| record.key != VersionRow::key());
+        let needed = descriptors.filter_map(|record| record.value.as_deref()).map(Description::feature_level_of).max();
+        match (needed, self.inner.feature_level()) {
+            (Some(needed), level) if needed > level => Err(Error::FeatureLevel { needed, level }),
+            _ => Ok(()),
+        }
     }
 
     async fn write(&self, records: Vec<(u64, Record)>, end: u64) -> Result<(), Error> {

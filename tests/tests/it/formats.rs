@@ -21,7 +21,7 @@ use tempfile::TempDir;
 pub(super) const NEWEST_LEVEL: u32 = 3;
 
 fn fixture(release: &str, file: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("formats").join(release).join(file)
+    Path::new("formats").join(release).join(file)
 }
 
 fn unpack(release: &str, archive: &str) -> TempDir {
@@ -167,6 +167,16 @@ async fn a_data_directory_of_format_2_opens() {
     write_format_1(&mut reopened.session).await;
     write_format_2(&mut reopened.session).await;
     assert_eq!(reopened.level("gridUpgrade").await, 2);
+
+    // The previous release could not read the tables of a backup of format 3, and this grid may still go back to it.
+    let newer = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+    newer.session(1).batch("CREATE TABLE checked (a int CHECK (a > 0))").await.unwrap();
+    let location = newer.folder().join("backup").display().to_string();
+    newer.admin().must(&format!("dbBackup demo -to {location}")).await;
+    let refused = reopened.admin.run(&["dbRestore", "demo", "-from", &location, "-as", "newer"]).await;
+    assert!(refused.code == 1 && refused.err.contains("needs feature level 3"), "{refused:?}");
+    newer.finish().await;
+
     reopened.finalize().await;
 }
 

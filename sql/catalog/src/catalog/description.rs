@@ -139,6 +139,15 @@ impl Description {
         features.into_iter().find_map(|(there, name)| there.then_some(name))
     }
 
+    /// The lowest feature level at which every binary can decode a stored row.
+    pub fn feature_level_of(row: &[u8]) -> u32 {
+        match row.first() {
+            Some(&TABLE) => 1,
+            Some(&(CONSTRAINED_TABLE | SEQUENCE | STATISTICS | ACL)) => 2,
+            _ => 3,
+        }
+    }
+
     /// The stored form.
     pub fn encode(&self) -> Vec<u8> {
         match self {
