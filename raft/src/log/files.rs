@@ -1,8 +1,8 @@
 //! Detects that files of the open log were removed or replaced.
 //!
 //! Writes and fsyncs to an unlinked file succeed, so RocksDB notices nothing, and acknowledged entries would vanish
-//! with the process. The writer therefore checks the write-ahead log (WAL) after each write and before it acknowledges
-//! ([`WalWatch`]), at the cost of one `stat`. The other files are checked periodically ([`missing_file`]).
+//! with the process. The writer therefore checks the write-ahead log (WAL) before and after each write, and only then
+//! acknowledges it ([`WalWatch`]). A check is one `stat`. The other files are checked periodically ([`missing_file`]).
 //!
 //! Only "no such file" counts as removed. Any other error, such as a lack of file descriptors, proves nothing.
 
@@ -97,7 +97,7 @@ impl WalWatch {
             return Ok(Some(LostFiles::Directory(self.directory.clone())));
         }
         // RocksDB trims and deletes a WAL file only after it has begun the next one. Their names are growing numbers.
-        let number = |path: &Path| path.file_stem()?.to_str()?.parse::<u64>().ok();
+        let number = tail::number;
         let Some(newer) = tail::files(&self.directory)?.pop().filter(|newest| number(newest) > number(&self.wal))
         else {
             return Ok(Some(LostFiles::File(self.wal.clone())));
@@ -149,6 +149,7 @@ mod tests {
     fn new_wal_files_and_compactions_are_no_loss() {
         let mut log = open();
         let first = log.watch.wal.clone();
+        fs::write(log.path.join("left-here-by-an-operator.log"), "").unwrap();
         for round in 0..6 {
             log.db.put("key", [round]).unwrap();
             log.db.flush().unwrap();

@@ -87,13 +87,17 @@ pub(super) fn files(directory: &Path) -> Result<Vec<PathBuf>, io::Error> {
     };
     for entry in entries {
         let path = entry.map_err(|error| about(directory, &error))?.path();
-        if path.extension().is_some_and(|extension| extension == "log") {
+        if path.extension().is_some_and(|extension| extension == "log") && number(&path).is_some() {
             files.push(path);
         }
     }
-    // Their names are numbers, which grow beyond their six digits.
-    files.sort_unstable_by(|a, b| (a.as_os_str().len(), a).cmp(&(b.as_os_str().len(), b)));
+    files.sort_unstable_by_key(|path| number(path));
     Ok(files)
+}
+
+/// The number that RocksDB names a file after.
+pub(super) fn number(path: &Path) -> Option<u64> {
+    path.file_stem()?.to_str()?.parse().ok()
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, io::Error> {

@@ -178,6 +178,10 @@ fn run(
         if let Some(hook) = before_sync {
             hook();
         }
+        // Also before the write, which could extend a truncated file past its old length and so hide the gap.
+        if let Some(lost) = wal.as_mut().and_then(WalWatch::check) {
+            lost.end_process(db);
+        }
         room.make_for(batch.size_in_bytes(), syncs, db.path());
         if let Err(error) = db.write_opt(batch, if syncs { options } else { &unsynced }) {
             crate::fatal(&format!("could not write the log: {error}"));
