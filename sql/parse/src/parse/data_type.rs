@@ -1,6 +1,6 @@
 //! Type names as written → [`Type`].
 
-use sqlparser::ast::DataType;
+use sqlparser::ast::{ArrayElemTypeDef, DataType};
 
 use crate::error::Error;
 use crate::types::Type;
@@ -29,7 +29,10 @@ const MISSING: &[(&str, &str)] = &[
 /// # Errors
 /// 42704 for an unknown name, 22023 for a modifier out of bounds, 0A000 for types of PostgreSQL that do not exist here.
 pub fn data_type(written: &DataType) -> Result<Type, Error> {
-    let text = written.to_string();
+    let text = match written {
+        DataType::Array(ArrayElemTypeDef::Qualified(element, _)) => format!("{element}[]"),
+        _ => written.to_string(),
+    };
     if text.contains('.') {
         super::qualified::check_parts(&super::stored::name_parts(&text), 2)?;
     }

@@ -12,8 +12,36 @@ use crate::types::Type;
 
 /// The text that is kept of an expression.
 pub fn text(mut expr: ast::Expr) -> String {
+    let _ = ast::visit_expressions_mut(&mut expr, |part| {
+        respell(part);
+        ControlFlow::<()>::Continue(())
+    });
     let _ = expr.visit(&mut PlainConstants);
     expr.to_string()
+}
+
+/// Respells the forms that release 83fbcf3 would reject or read differently. Its instances evaluate stored expressions
+/// too while a grid is being upgraded.
+fn respell(expr: &mut ast::Expr) {
+    match expr {
+        // It ignores LEADING and TRAILING in `TRIM(LEADING a, 'x')`.
+        ast::Expr::Trim { trim_where: Some(_), trim_what: what @ None, trim_characters, .. } => {
+            *what = trim_characters.take_if(|list| list.len() == 1).and_then(|mut list| list.pop()).map(Box::new);
+        }
+        // It ignores the word ARRAY in `CAST(a AS int ARRAY)`.
+        ast::Expr::Cast { data_type: ast::DataType::Array(form), .. } => {
+            if let ast::ArrayElemTypeDef::Qualified(element, _) = form {
+                *form = ast::ArrayElemTypeDef::SquareBracket(element.clone(), None);
+            }
+        }
+        ast::Expr::TypedString(ast::TypedString {
+            data_type: data_type @ ast::DataType::Custom(..), value, ..
+        }) => {
+            let (data_type, literal) = (data_type.clone(), Box::new(ast::Expr::Value(value.clone())));
+            *expr = ast::Expr::Cast { kind: ast::CastKind::DoubleColon, expr: literal, data_type, format: None };
+        }
+        _ => {}
+    }
 }
 
 /// Writes constants without an E. Of plain ones the library takes two quotes in a row for one that is escaped already, so such get one, and so do
@@ -198,6 +226,18 @@ mod tests {
     use rand::{Rng as _, SeedableRng as _};
 
     use super::*;
+
+    #[test]
+    fn stored_text_avoids_forms_that_the_previous_release_reads_differently() {
+        for (written, stored) in [
+            ("trim(leading from a, 'x')", "TRIM(LEADING 'x' FROM a)"),
+            ("trim(trailing from a)", "TRIM(TRAILING a)"),
+            ("cast(a as int array)", "CAST(a AS INT[])"),
+            ("name 'x'", "'x'::name"),
+        ] {
+            assert_eq!(text(parse_expression(written).expect("parses")), stored);
+        }
+    }
 
     #[test]
     fn any_name_survives_being_renamed_to() {
