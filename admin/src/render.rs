@@ -218,7 +218,7 @@ pub fn upgrade(reply: &pb::GridUpgradeReply) -> String {
         .collect();
     let next: String = reply.next_steps.iter().map(|step| format!("  Next: {step}\n")).collect();
     format!(
-        "Grid {} works at feature level {}. The newest that each instance's program knows:\n\n{}\n{}\n{next}",
+        "Grid {} works at feature level {}. The newest level that each instance supports:\n\n{}\n{}\n{next}",
         reply.name,
         reply.level,
         table::render(&columns, &rows),

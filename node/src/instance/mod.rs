@@ -548,7 +548,7 @@ impl Instance {
         let configured = self.config.management_peers.iter().map(ToString::to_string).collect();
         let looking = futures::future::join(seat.clone().look_out(), seat.clone().look_around(configured));
         let looking = self.stop.now.clone().run_until_cancelled_owned(looking);
-        self.managing.spawn(quorate_raft::vital("the search for newer orders panicked", looking));
+        self.managing.spawn(quorate_raft::vital("the task that fetches the desired state panicked", looking));
         Ok(seat)
     }
 
