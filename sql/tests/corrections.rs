@@ -1,5 +1,7 @@
 //! Schema objects that predate a correction of their results: before, during and after the upgrade to feature level 3.
 
+#![allow(clippy::unwrap_used, reason = "in a test a panic is the report")]
+
 use std::sync::Arc;
 use std::time::Duration;
 

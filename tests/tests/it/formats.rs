@@ -171,7 +171,8 @@ async fn a_data_directory_of_format_2_opens() {
     // The previous release could not read the tables of a backup of format 3, and this grid may still go back to it.
     let newer = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
     newer.session(1).batch("CREATE TABLE checked (a int CHECK (a > 0))").await.unwrap();
-    let location = newer.folder().join("backup").display().to_string();
+    let folder = tempfile::tempdir().unwrap();
+    let location = folder.path().display().to_string();
     newer.admin().must(&format!("dbBackup demo -to {location}")).await;
     let refused = reopened.admin.run(&["dbRestore", "demo", "-from", &location, "-as", "newer"]).await;
     assert!(refused.code == 1 && refused.err.contains("needs feature level 3"), "{refused:?}");
