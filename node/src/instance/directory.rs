@@ -35,7 +35,7 @@ const LOG_CURRENT: &str = "CURRENT";
 /// The audit log.
 const AUDIT: &str = "audit.log";
 
-/// What a running instance may create again after its directory was removed.
+/// The entries that a running instance may create again after its directory was removed.
 const RECREATED: [&str; 7] =
     ["elements", "management", "scratch", "orders", "orders.new", "failovers", "failovers.new"];
 

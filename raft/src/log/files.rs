@@ -79,7 +79,7 @@ impl WalWatch {
         })
     }
 
-    /// What was lost, unless the last write is in a file that the next start will find.
+    /// Returns the lost files, or `None` if the last write is in a file that the next start will find.
     pub(super) fn check(&mut self) -> Option<LostFiles> {
         self.try_check().unwrap_or_else(|error| {
             tracing::debug!(%error, "could not check the files of the log");

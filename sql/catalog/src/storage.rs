@@ -124,7 +124,7 @@ pub struct Scan {
     pub reverse: bool,
     /// A hint how many rows are wanted in all.
     pub limit: Option<u64>,
-    /// Done with the rows where they are read (`quorate_sql_plan::program`), if the implementation can: each page says whether it was.
+    /// The pushdown plan (`quorate_sql_plan::program`). Each page says whether the implementation applied it.
     pub program: Option<Bytes>,
     /// A program whose filter a row has to pass to matter to the statement. Changes of other rows need not be conflicts.
     pub condition: Option<Bytes>,

@@ -3,7 +3,8 @@
 //! Each has a program in `tests/drivers/`, which ends with an error at the first thing that is not as it should be. The programs pass on PostgreSQL
 //! too: `PGHOST=… PGPORT=… PGUSER=… PGDATABASE=… PROGRAM` runs one by hand. Here they run on the gateways of one grid in turn, one after another:
 //! most create tables in transaction blocks, and of two such blocks that overlap one is told to begin again.
-//! The examples of `docs/getting-started/` run too. `scripts/install-prerequisites test` has put the drivers where this looks for them.
+//! The examples of `docs/getting-started/` run too.
+//! `scripts/install-prerequisites test` installs the drivers.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,8 @@
 //! Statements that nobody would write, over all functions of `pg_proc`, all operators and the edges of all types: each gets an answer or a proper error,
 //! and none computes for long without looking whether it was cancelled.
 //!
-//! `QUORATE_STATEMENTS=N` or `FIRST..END` says which seeds are run. What one has found goes into `query/testscripts/queries/edges`.
+//! `QUORATE_STATEMENTS=N` or `FIRST..END` says which seeds are run.
+//! Add the statements that a run finds to `query/testscripts/queries/edges`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -239,7 +239,7 @@ pub(super) fn ordinal(number: &str) -> &'static str {
     }
 }
 
-/// What `EEEE` writes for NaN and the infinities.
+/// The output of `EEEE` for NaN and the infinities.
 fn scientific_overflow(pattern: &Pattern) -> String {
     format!(" {}.{}", "#".repeat(pattern.whole_digits), "#".repeat(pattern.fraction_digits + 4))
 }

@@ -53,7 +53,7 @@ pub fn replicas_agree(expr: &Expr, access: &Access, replicas: Semantics, fixed: 
     Analysis { old: replicas, columns }.correction(&expr).is_none()
 }
 
-/// What of a query is done at replicas that implement the semantics `replicas`; `None` if nothing is.
+/// The part of a query that is pushed down to replicas with the semantics `replicas`; `None` if there is none.
 pub fn pushdown(plan: &SelectPlan, replicas: Semantics, fixed: Fixed<'_>) -> Option<Pushdown> {
     let Source::Table(access) = &plan.source else { return None };
     if access.lock.is_some() || !matches!(access.path, Path::Range(_)) {

@@ -2,7 +2,8 @@
 //! refer to the query around them.
 //!
 //! The leaves are plans of one relation ([`Node::Rows`]), which this crate runs itself; everything above them is run by the engine that implements
-//! `quorate_sql::exec::relational::Engine`. Rows of a node are its input's columns by position; a join's are the left side's, then the right side's.
+//! `quorate_sql::exec::relational::Engine`. A node's rows have its input's columns by position; a join's have the left
+//! side's, then the right side's.
 //!
 //! A subquery inside an expression sees the row that the expression is evaluated for as its outer row: [`Expr::Outer`] with `levels` 1 names a column
 //! of it. So whatever renumbers an expression's columns has to renumber those in its subqueries too, which [`Expr::map_columns`] does.
