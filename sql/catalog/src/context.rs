@@ -130,6 +130,11 @@ pub trait EvalContext: Send + Sync {
     fn outdated_objects(&self) -> Vec<OutdatedObject> {
         Vec::new()
     }
+    /// As [`crate::storage::Database::table_statistics`].
+    fn table_statistics(&self, table: &Table) -> Option<std::sync::Arc<crate::table_statistics::TableStatistics>> {
+        let _ = table;
+        None
+    }
     /// The tables; `None` where there are none to tell of.
     fn catalog(&self) -> Option<&Catalog> {
         None

@@ -9,6 +9,7 @@ mod gateways;
 mod isolation;
 mod pages;
 mod past;
+mod ranges;
 pub mod system_rows;
 
 use std::any::Any;
@@ -27,11 +28,13 @@ pub use gateways::Gateways;
 pub use isolation::{DetachedView, IfLocked, ReadMode, RowLock, StatementOptions};
 pub use pages::Pages;
 pub use past::{Durability, Epoch, Moment, Past};
+pub use ranges::{RangeRows, RangeScan, ReadCounters};
 
 use crate::catalog::{Catalog, Distribution, Index, Roles, RolesChange, Sequence, Table};
 use crate::error::Error;
 use crate::key;
 pub use crate::settings::Isolation;
+use crate::table_statistics::TableStatistics;
 use crate::value::Value;
 
 /// Where rows live.
@@ -202,6 +205,12 @@ pub trait Database: Send + Sync {
     fn roles(&self) -> Arc<Roles>;
     /// Changes them, and waits a moment for all gateways to hear of it. 40001 if they are others by now.
     async fn change_roles(&self, change: RolesChange) -> Result<(), Error>;
+    /// This gateway's estimates for a table, if it has any. Never waits: missing or stale ones are refreshed in the
+    /// background.
+    fn table_statistics(&self, table: &Table) -> Option<Arc<TableStatistics>> {
+        let _ = table;
+        None
+    }
     /// The numbers of sequences that this gateway holds.
     fn sequence_blocks(&self) -> &SequenceBlocks;
     /// Holds the calling thread until `work` is done, while other sessions go on. Where too many threads are held already, `work` is dropped.
@@ -329,6 +338,15 @@ pub trait Transaction: Send {
     /// Reads a piece of a range, own writes included; the span read is remembered for validation, with its condition. A program is not
     /// run over a range in which the transaction has written. An error of a program is that of the statement.
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error>;
+    /// Reads the beginning of each range, own writes included, with one result per range. The spans read are
+    /// remembered for validation, empty ones too.
+    async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
+        scan.one_by_one(self).await
+    }
+    /// For EXPLAIN ANALYZE: the reads since the last call.
+    fn take_read_counters(&mut self) -> ReadCounters {
+        ReadCounters::default()
+    }
     /// Buffers a write; `value` `None` deletes. With `insert` an existing row is an error: 23505, by [`Catalog::duplicate_key`] of its own catalog, at once if the
     /// transaction itself wrote it, else on commit or by a later `put`, which then reports another row than its own. Above
     /// `transaction_memory` what is buffered goes to the replica sets ahead of the commit, and this waits for it.

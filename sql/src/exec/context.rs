@@ -222,6 +222,10 @@ impl EvalContext for StatementContext {
         self.binder().deparse(table, text, ty, pretty).unwrap_or_else(|| text.to_owned())
     }
 
+    fn table_statistics(&self, table: &Table) -> Option<Arc<crate::table_statistics::TableStatistics>> {
+        self.database.table_statistics(table)
+    }
+
     fn grid_semantics(&self) -> Semantics {
         Semantics::of_level(self.database.feature_level())
     }
