@@ -32,6 +32,8 @@ pub struct Shared {
     pub parameters: Vec<Value>,
     /// What was worked out first.
     pub slots: Vec<Slot>,
+    /// The values of outer rows, if the query is correlated.
+    pub arguments: Vec<Slot>,
     /// Nobody wants the result any more. A join may be in the middle of millions of pairs, and notices when it comes to a compiled condition; conditions
     /// that the engine evaluates itself take a fraction of the time.
     pub ended: AtomicBool,
@@ -42,7 +44,7 @@ pub struct Shared {
 impl Shared {
     /// For evaluation.
     pub fn scope(&self) -> Scope<'_> {
-        Scope { context: &self.context, parameters: &self.parameters, slots: &self.slots }
+        Scope { context: &self.context, parameters: &self.parameters, slots: &self.slots, arguments: &self.arguments }
     }
 }
 

@@ -34,7 +34,7 @@ use datafusion::physical_optimizer::ensure_requirements::EnsureRequirements;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::prelude::SessionConfig;
 use quorate_sql::error::Error;
-use quorate_sql::exec::Run;
+use quorate_sql::exec::Frame;
 use quorate_sql::exec::relational::{self, RowSource};
 use quorate_sql::plan::relational::Node;
 use tokio::sync::mpsc;
@@ -141,11 +141,12 @@ impl Engine {
 }
 
 impl relational::Engine for Engine {
-    fn start(&self, node: &Node, run: &Run) -> Result<Box<dyn RowSource>, Error> {
+    fn start(&self, node: &Node, run: &Frame<'_>) -> Result<Box<dyn RowSource>, Error> {
         let shared = Arc::new(Shared {
             context: run.context.clone(),
             parameters: run.parameters.clone(),
             slots: run.slots.clone(),
+            arguments: run.arguments.to_vec(),
             ended: AtomicBool::new(false),
             width: width::Width::new(node.is_volatile()),
         });

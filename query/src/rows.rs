@@ -22,9 +22,8 @@ use parking_lot::Mutex;
 use quorate_budget::Charge;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::exec::relational::RowSource;
-use quorate_sql::exec::{Run, SelectStream};
+use quorate_sql::exec::{Frame, Reader, SelectStream};
 use quorate_sql::plan::select::SelectPlan;
-use quorate_sql::storage::Transaction;
 use quorate_sql::types::Type;
 use quorate_sql::value::Row;
 use tokio::sync::{mpsc, oneshot};
@@ -249,9 +248,9 @@ impl Rows {
         true
     }
 
-    async fn serve(&mut self, request: Request, run: &Run, transaction: &mut dyn Transaction) {
+    async fn serve(&mut self, request: Request, run: &Frame<'_>, reader: &mut Reader<'_>) {
         let mut answer = Answer { batches: Vec::with_capacity(request.batches), end: None };
-        if let Err(error) = self.read(&request, &mut answer, run, transaction).await {
+        if let Err(error) = self.read(&request, &mut answer, run, reader).await {
             answer.end = Some(Err(error));
         }
         // Nobody waits any more if a LIMIT above is satisfied.
@@ -262,16 +261,16 @@ impl Rows {
         &mut self,
         request: &Request,
         answer: &mut Answer,
-        run: &Run,
-        transaction: &mut dyn Transaction,
+        run: &Frame<'_>,
+        reader: &mut Reader<'_>,
     ) -> Result<(), Error> {
         let leaf = &self.leaves[request.leaf];
         let mut stream = match self.scans.remove(&request.scan) {
             Some(stream) => stream,
-            None => SelectStream::new(leaf, run)?,
+            None => SelectStream::start(leaf, run, None)?,
         };
         while answer.batches.len() < request.batches {
-            let Some(rows) = stream.next(leaf, run, transaction).await? else {
+            let Some(rows) = stream.pull(leaf, run, reader, usize::MAX).await? else {
                 answer.end = Some(Ok(()));
                 return Ok(());
             };
@@ -308,7 +307,7 @@ impl Drop for Rows {
 
 #[async_trait]
 impl RowSource for Rows {
-    async fn next(&mut self, run: &Run, transaction: &mut dyn Transaction) -> Result<Option<Vec<Row>>, Error> {
+    async fn next(&mut self, run: &Frame<'_>, reader: &mut Reader<'_>) -> Result<Option<Vec<Row>>, Error> {
         match &mut self.begun {
             None => self.begin().await?,
             Some(begun) => {
@@ -330,7 +329,7 @@ impl RowSource for Rows {
         };
         match step {
             Step::Wanted(request) => {
-                self.serve(request, run, transaction).await;
+                self.serve(request, run, reader).await;
                 Ok(Some(Vec::new()))
             }
             Step::Rows(Some(Ok(batch))) => {

@@ -183,7 +183,7 @@ impl Translator {
                 let sorts = self.sorts(&input, keys);
                 Ok(Relation { plan: build(start(input.plan).sort(sorts))?, ..input })
             }
-            Node::Limit { input: below, limit, offset } => {
+            Node::Limit { input: below, limit, offset, .. } => {
                 let (input, order) = self.input_of_limit(below)?;
                 let limit = self.count(limit.as_ref(), "LIMIT", SqlState::INVALID_ROW_COUNT_IN_LIMIT)?;
                 let offset = self.count(offset.as_ref(), "OFFSET", SqlState::INVALID_ROW_COUNT_IN_OFFSET)?;

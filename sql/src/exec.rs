@@ -10,14 +10,17 @@ pub mod context;
 pub mod copy;
 pub(crate) mod ddl;
 pub(crate) mod deferred;
+mod frame;
 mod index_build;
 mod index_reader;
 mod integrity;
 pub(crate) mod locking;
 pub(crate) mod mend;
 mod old_rows;
+mod operator;
 pub(crate) mod orphans;
 mod pushdown;
+mod reader;
 mod referential_actions;
 pub mod relational;
 mod row_writer;
@@ -31,8 +34,11 @@ use std::sync::Arc;
 
 pub use crate::cancel::check_interrupt;
 pub use context::StatementContext;
+pub use frame::Frame;
 pub use index_build::Build;
+pub use operator::Materialized;
 pub use orphans::OrphanReport;
+pub use reader::{Batcher, Reader};
 pub use row_writer::ROW_BYTES_MAX;
 pub use select::{SelectStream, compare_values as order_of};
 pub use verify::IndexReport;
@@ -42,7 +48,6 @@ use crate::error::{Error, SqlState};
 use crate::plan::Plan;
 use crate::plan::binder::Prerequisite;
 use crate::plan::expression::{Scope, Slot};
-use crate::plan::lookup::LOOKUPS_MAX;
 use crate::storage::{Database, Transaction};
 use crate::value::{Array, Row, Value, row_memory};
 
@@ -65,12 +70,14 @@ pub struct Run {
     pub commits: bool,
     /// Runs what the stages of a compiled plan cannot.
     pub engine: Arc<dyn relational::Engine>,
+    /// The inputs that correlated plans have read once and kept.
+    pub materialized: Materialized,
 }
 
 impl Run {
     /// What expressions are evaluated with.
     pub fn scope(&self) -> Scope<'_> {
-        Scope { context: &self.context, parameters: &self.parameters, slots: &self.slots }
+        Scope { context: &self.context, parameters: &self.parameters, slots: &self.slots, arguments: &[] }
     }
 
     /// Fails once more is held than a stage may hold.
@@ -124,12 +131,9 @@ impl Run {
                 }
                 rows.pop().and_then(|mut row| row.pop()).unwrap_or(Value::Null)
             }
-            Prerequisite::List(select, element) | Prerequisite::Lookups(select, element) => {
-                let too_many = if let Prerequisite::Lookups(..) = prerequisite { LOOKUPS_MAX + 1 } else { usize::MAX };
-                let rows = self.collect(select, transaction, too_many).await?;
-                if rows.len() == too_many {
-                    return Ok(Slot::Value(Value::Null));
-                }
+            Prerequisite::Unused => Value::Null,
+            Prerequisite::List(select, element) => {
+                let rows = self.collect(select, transaction, usize::MAX).await?;
                 let values = rows.into_iter().filter_map(|mut row| row.pop()).collect();
                 Value::Array(Arc::new(Array::new(element.clone(), values)))
             }
@@ -152,11 +156,12 @@ impl Run {
         transaction: &mut dyn Transaction,
         most: usize,
     ) -> Result<Vec<Row>, Error> {
-        let mut stream = SelectStream::new(select, self)?;
+        let (frame, mut reader) = (Frame::new(self), Reader::Direct(transaction));
+        let mut stream = SelectStream::start(select, &frame, (most < usize::MAX).then_some(most as u64))?;
         let mut rows = Vec::new();
         let mut held = 0;
         while rows.len() < most {
-            let Some(batch) = stream.next(select, self, transaction).await? else { break };
+            let Some(batch) = stream.pull(select, &frame, &mut reader, most - rows.len()).await? else { break };
             held += memory(&batch);
             self.check_memory(held)?;
             rows.extend(batch);

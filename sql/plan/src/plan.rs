@@ -6,15 +6,16 @@
 
 pub mod access;
 pub mod binder;
+pub mod estimate;
 pub mod explain;
 pub mod expression;
 pub mod from;
 pub mod index_path;
 pub mod level;
 pub mod locking;
-pub mod lookup;
 pub mod name_scope;
 pub mod needs;
+pub mod operator;
 pub mod past;
 pub mod portable;
 pub mod pushdown;
@@ -37,6 +38,7 @@ mod implication;
 mod joins;
 mod literals;
 mod operators;
+mod optimizer;
 mod outer;
 mod output;
 mod row_order;
@@ -52,6 +54,8 @@ mod with;
 use std::sync::Arc;
 
 use binder::{Binder, Prerequisite};
+use choice::UsedStatistics;
+use optimizer::{Executor, Optimizer};
 use select::SelectPlan;
 use write::{ChangePlan, CopyInPlan, InsertPlan};
 
@@ -91,6 +95,9 @@ pub struct Plan {
     pub signals: bool,
     /// The privileges that it takes.
     pub needs: Vec<needs::Need>,
+    /// The statistics and the setting that the optimizer chose it with.
+    statistics: Vec<UsedStatistics>,
+    executor: Option<Executor>,
 }
 
 /// What a plan does.
@@ -135,7 +142,8 @@ impl Plan {
             binder.bind_with(with, None)?;
             statement = change;
         }
-        let body = match statement {
+        let mut explained_executor = None;
+        let mut body = match statement {
             Statement::Query(query) => match recorded::without_expanded_keys(query) {
                 Some(query) => Body::Select(binder.query(&query)?),
                 None => Body::Select(binder.answer(query)?),
@@ -150,6 +158,8 @@ impl Plan {
                 binder.parameters = plan.parameters.iter().cloned().map(Some).collect();
                 binder.tables.clone_from(&plan.tables);
                 binder.needs.clone_from(&plan.needs);
+                binder.used_statistics.clone_from(&plan.statistics);
+                explained_executor = plan.executor;
                 Body::Explain(explain::lines(&plan, explain.verbose, context.grid_semantics()))
             }
             Statement::SetConstraints { names, .. } => {
@@ -171,6 +181,9 @@ impl Plan {
             }
             _ => Body::Utility(parsed.statement.clone()),
         };
+        let mut optimizer = Optimizer::new(&mut binder);
+        optimizer.statement(&mut body)?;
+        let executor = optimizer.executor.or(explained_executor);
         let columns = match &body {
             Body::Select(select) => Some(select.columns.clone()),
             Body::Insert(insert) => insert.returning.as_ref().map(|returning| returning.columns.clone()),
@@ -192,6 +205,8 @@ impl Plan {
             may_wait: binder.may_wait,
             signals: binder.signals,
             needs: std::mem::take(&mut binder.needs),
+            statistics: std::mem::take(&mut binder.used_statistics),
+            executor,
         })
     }
 
@@ -201,6 +216,14 @@ impl Plan {
             || (!self.uses_catalog()
                 && self.sequences.iter().all(|used| catalog.sequence_by_id(used.id) == Some(used))
                 && self.tables.iter().all(|used| catalog.table_by_id(used.id).is_some_and(|table| **table == **used)))
+    }
+
+    /// Whether the optimizer would still choose it: its statistics have not changed materially, nor has the executor.
+    pub fn is_current(&self, context: &dyn EvalContext) -> bool {
+        self.executor.is_none_or(|executor| executor == Executor::of(context))
+            && self.statistics.iter().all(|UsedStatistics { table, statistics }| {
+                context.table_statistics(table).map(|now| now.generation) == statistics.as_ref().map(|it| it.generation)
+            })
     }
 
     /// Whether the plan depends on the catalog as a whole.

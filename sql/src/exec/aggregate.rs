@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::Run;
+use super::Frame;
 use super::select::compare_values;
 use crate::error::Error;
 use crate::functions::Accumulator;
@@ -40,7 +40,7 @@ impl<'a> Groups<'a> {
     }
 
     /// Takes rows in, and says whether what that holds may be held.
-    pub(super) fn take(&mut self, rows: Vec<Row>, run: &Run) -> Result<bool, Error> {
+    pub(super) fn take(&mut self, rows: Vec<Row>, run: &Frame<'_>) -> Result<bool, Error> {
         let scope = run.scope();
         for row in &rows {
             let states = match &mut self.whole {
@@ -66,7 +66,7 @@ impl<'a> Groups<'a> {
     }
 
     /// Takes in groups that were begun where their rows are, and says whether what that holds may be held.
-    pub(super) fn merge(&mut self, output: &[u8], run: &Run) -> Result<bool, Error> {
+    pub(super) fn merge(&mut self, output: &[u8], run: &Frame<'_>) -> Result<bool, Error> {
         for Partial { key, states: saved } in
             program::groups(output, self.grouping.keys.len(), &self.grouping.aggregates)?
         {
@@ -98,7 +98,7 @@ impl<'a> Groups<'a> {
     }
 
     /// One row a group: keys, then results; those for which HAVING holds.
-    pub(super) fn finish(mut self, run: &Run) -> Result<Vec<Row>, Error> {
+    pub(super) fn finish(mut self, run: &Frame<'_>) -> Result<Vec<Row>, Error> {
         let scope = run.scope();
         let mut rows = Vec::new();
         let groups: Vec<(Row, Vec<State>)> = match self.whole.take() {

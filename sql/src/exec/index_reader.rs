@@ -1,24 +1,29 @@
 //! Reading through an index: its entries, and the rows that they name or stand for.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::source::{Found, KEYS_AT_ONCE, fetch};
+use super::reader::{KEYS_AT_ONCE, RangeReader, Reader};
+use super::source::{Found, read_rows};
 use crate::catalog::{Index, Table, split_entry_value};
 use crate::error::Error;
-use crate::plan::access::Access;
+use crate::key;
+use crate::plan::access::{Access, Path};
 use crate::plan::expression::Scope;
 use crate::plan::index_path::{IndexPath, Span};
-use crate::storage::{Pages, Placement, ReadMode, Scan, StoredRow, Transaction};
+use crate::storage::{Placement, ReadMode, Scan, StoredRow};
 
-/// What is stored in some spans, one after the other.
+/// The entries of some spans, one span after the other. The beginnings of many spans are read with one request.
 pub(super) struct Entries {
     spans: VecDeque<Span>,
     /// How each is scanned.
     scan: Scan,
-    pages: Option<Pages>,
+    /// The spans that have been begun: their entries that were not returned yet, and the reader of the rest.
+    begun: VecDeque<(Vec<StoredRow>, RangeReader)>,
+    /// The number of spans to begin next. Under a LIMIT it starts small.
+    step: usize,
 }
 
 impl Entries {
@@ -26,32 +31,58 @@ impl Entries {
         if scan.reverse {
             spans.reverse();
         }
-        Entries { spans: spans.into(), scan, pages: None }
+        let step = if scan.limit.is_some() { 1 } else { KEYS_AT_ONCE };
+        Entries { spans: spans.into(), scan, begun: VecDeque::new(), step }
+    }
+
+    fn is_done(&self) -> bool {
+        self.spans.is_empty() && self.begun.is_empty()
     }
 
     /// The next ones, perhaps none; `None` at the end.
-    pub(super) async fn next(&mut self, transaction: &mut dyn Transaction) -> Result<Option<Vec<StoredRow>>, Error> {
-        let singles = self.spans.iter().take(KEYS_AT_ONCE).take_while(|span| span.single).count();
-        if self.pages.is_none() && singles > 0 {
-            let keys: Vec<_> = self.spans.drain(..singles).map(|span| (span.placement, span.range.start)).collect();
-            let mode = if self.scan.client { ReadMode::Client } else { ReadMode::Snapshot };
-            let values = transaction.get(&keys, mode).await?;
-            return Ok(Some(
-                keys.into_iter()
-                    .zip(values)
-                    .filter_map(|((_, key), value)| Some(StoredRow { key, value: value? }))
-                    .collect(),
-            ));
+    pub(super) async fn next(&mut self, storage: &mut Reader<'_>) -> Result<Option<Vec<StoredRow>>, Error> {
+        if self.begun.is_empty() {
+            let singles = self.spans.iter().take(KEYS_AT_ONCE).take_while(|span| span.single).count();
+            if singles > 0 {
+                let keys: Vec<_> = self.spans.drain(..singles).map(|span| (span.placement, span.range.start)).collect();
+                let mode = if self.scan.client { ReadMode::Client } else { ReadMode::Snapshot };
+                let values = storage.get(&keys, mode).await?;
+                let entries =
+                    keys.into_iter().zip(values).filter_map(|((_, key), value)| Some(StoredRow { key, value: value? }));
+                return Ok(Some(entries.collect()));
+            }
+            self.begin(storage).await?;
         }
-        let begin = || {
-            self.spans
-                .pop_front()
-                .map(|Span { placement, range, .. }| Scan { placement, range, ..self.scan.clone() }.pages())
+        let Some((entries, rest)) = self.begun.front_mut() else { return Ok(None) };
+        let mut entries = match std::mem::take(entries) {
+            none if none.is_empty() => rest.next(storage).await?.map(|page| page.rows).unwrap_or_default(),
+            entries => entries,
         };
-        let Some(mut pages) = self.pages.take().or_else(begin) else { return Ok(None) };
-        let entries = pages.next(transaction).await?;
-        self.pages = (!pages.is_done()).then_some(pages);
-        Ok(Some(entries.unwrap_or_default()))
+        while self.begun.front().is_some_and(|(_, rest)| rest.is_done()) {
+            self.begun.pop_front();
+            if let Some((more, _)) = self.begun.front_mut() {
+                entries.append(more);
+            }
+        }
+        Ok(Some(entries))
+    }
+
+    async fn begin(&mut self, storage: &mut Reader<'_>) -> Result<(), Error> {
+        let most = if self.scan.client { self.step } else { 1 };
+        let count = self.spans.iter().take(most).take_while(|span| !span.single).count();
+        self.step = (self.step * 4).min(KEYS_AT_ONCE);
+        for Span { placement, range, .. } in self.spans.drain(..count) {
+            self.begun.push_back((Vec::new(), RangeReader::new(Scan { placement, range, ..self.scan.clone() }, true)));
+        }
+        if count > 1 {
+            let ranges = self.begun.iter().map(|(_, rest)| (rest.scan.placement, rest.scan.range.clone())).collect();
+            let results = Box::pin(storage.scan_ranges(RangeReader::batch(&self.scan, ranges))).await?;
+            for ((entries, rest), first) in self.begun.iter_mut().zip(results) {
+                rest.skip(&first);
+                *entries = first.rows;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -68,11 +99,25 @@ pub(super) fn rows_named(
     entries.iter().map(named).collect()
 }
 
+/// Where the row is that an entry of any of the table's indexes names, or that it is itself.
+fn row_named(table: &Table, entry: &StoredRow) -> Result<(Placement, Bytes), Error> {
+    let key = if is_row(table, entry) { entry.key.clone() } else { split_entry_value(&entry.value)?.0 };
+    Ok((Placement::of_key(table, &key)?, key))
+}
+
+fn is_row(table: &Table, entry: &StoredRow) -> bool {
+    key::storage_id(&entry.key) == Some(table.storage_id)
+}
+
+/// Reads by [`Path::Index`] or [`Path::Union`].
 pub(super) struct IndexReader {
-    path: Arc<IndexPath>,
+    /// The index, if its entries hold all columns that are wanted.
+    covering: Option<Arc<IndexPath>>,
     entries: Entries,
     /// Entries whose rows were not asked for yet.
     waiting: std::vec::IntoIter<StoredRow>,
+    /// For a union: the keys of the rows so far.
+    seen: Option<HashSet<Bytes>>,
     /// So many rows are fetched next.
     step: usize,
     /// How rows are fetched. Under a LIMIT they are not locked here, since most may not be wanted.
@@ -83,54 +128,82 @@ impl IndexReader {
     /// `repeatable`: the statement can be run again unseen if what it reads changes meanwhile.
     pub(super) fn new(
         access: &Access,
-        path: &Arc<IndexPath>,
         scope: &Scope<'_>,
         limit: Option<u64>,
         repeatable: bool,
     ) -> Result<IndexReader, Error> {
-        let spans = path.spans(&access.table, scope)?;
+        let (spans, covering, short) = match &access.path {
+            Path::Index(path) => (path.spans(&access.table, scope)?, path.covering.then(|| path.clone()), path.short),
+            Path::Union(paths) => {
+                let mut spans = Vec::new();
+                for path in paths.iter() {
+                    spans.extend(path.spans(&access.table, scope)?);
+                }
+                spans.sort_by_key(|span| !span.single);
+                (spans, None, paths.iter().all(|path| path.short))
+            }
+            Path::Keys(_) | Path::Range(_) => return Err(Error::internal("an access path has no index")),
+        };
         let lock = access.lock.filter(|_| limit.is_none() || matches!(spans[..], [Span { single: true, .. }]));
         let (ordered, reverse, limit) = (access.ordered, access.reverse, limit.filter(|_| access.limited));
         let step = limit.and_then(|limit| usize::try_from(limit).ok());
-        let short = path.short && repeatable && step.is_none_or(|step| step <= KEYS_AT_ONCE);
+        let short = short && repeatable && step.is_none_or(|step| step <= KEYS_AT_ONCE);
+        let placement = Placement::AllSlots;
         let scan = Scan {
+            placement,
+            range: Default::default(),
             ordered,
             reverse,
             limit,
+            program: None,
+            condition: None,
             short,
             client: true,
-            ..Scan::of_all(&access.table, path.bound.index.storage_id)
         };
         Ok(IndexReader {
-            path: path.clone(),
+            covering,
             entries: Entries::new(spans, scan),
             waiting: Vec::new().into_iter(),
+            seen: matches!(access.path, Path::Union(_)).then(HashSet::new),
             step: step.unwrap_or(KEYS_AT_ONCE).clamp(1, KEYS_AT_ONCE),
             mode: lock.map_or(ReadMode::Client, ReadMode::Lock),
         })
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.waiting.len() == 0 && self.entries.pages.is_none() && self.entries.spans.is_empty()
+        self.waiting.len() == 0 && self.entries.is_done()
     }
 
     /// The next rows, perhaps none; `None` at the end.
     pub(super) async fn next(
         &mut self,
         access: &Access,
-        transaction: &mut dyn Transaction,
+        storage: &mut Reader<'_>,
     ) -> Result<Option<Vec<Found>>, Error> {
         if self.waiting.len() == 0 {
-            let Some(entries) = self.entries.next(transaction).await? else { return Ok(None) };
+            let Some(entries) = self.entries.next(storage).await? else { return Ok(None) };
             self.waiting = entries.into_iter();
         }
-        let entries: Vec<StoredRow> = self.waiting.by_ref().take(self.step).collect();
+        let entries = self.waiting.by_ref().take(self.step);
         self.step = (self.step * 2).min(KEYS_AT_ONCE);
-        if self.path.covering {
-            return entries.into_iter().map(|entry| self.row_in(entry, access)).collect::<Result<_, _>>().map(Some);
+        if let Some(path) = &self.covering {
+            return entries.map(|entry| row_in(path, entry, access)).collect::<Result<_, _>>().map(Some);
         }
-        let keys = rows_named(&access.table, &self.path.bound.index, &entries)?;
-        fetch(access, &keys, self.mode, transaction).await.map(Some)
+        let (mut found, mut keys) = (Vec::new(), Vec::new());
+        for entry in entries {
+            let (placement, key) = row_named(&access.table, &entry)?;
+            // Copied, since a slice would keep its whole page.
+            match self.seen.as_mut().map(|seen| seen.insert(Bytes::copy_from_slice(&key))) {
+                Some(false) => {}
+                Some(_) if self.mode == ReadMode::Client && is_row(&access.table, &entry) => {
+                    found.push(Found::new(access, entry)?)
+                }
+                _ => keys.push((placement, key)),
+            }
+        }
+        let mut fetched = read_rows(access, &keys, self.mode, storage).await?;
+        fetched.append(&mut found);
+        Ok(Some(fetched))
     }
 
     /// Where all its rows are, in the order of their keys; `None` if there are more than `most`.
@@ -138,47 +211,42 @@ impl IndexReader {
         &mut self,
         table: &Table,
         most: usize,
-        transaction: &mut dyn Transaction,
+        storage: &mut Reader<'_>,
     ) -> Result<Option<Vec<(Placement, Bytes)>>, Error> {
         let mut keys = Vec::new();
-        while let Some(entries) = self.entries.next(transaction).await? {
-            // Copied, since a slice would keep its whole page.
-            let named = rows_named(table, &self.path.bound.index, &entries)?;
-            keys.extend(named.into_iter().map(|(placement, key)| (placement, Bytes::copy_from_slice(&key))));
+        while let Some(entries) = self.entries.next(storage).await? {
+            for entry in entries {
+                let (placement, key) = row_named(table, &entry)?;
+                // Copied, since a slice would keep its whole page.
+                keys.push((placement, Bytes::copy_from_slice(&key)));
+            }
             if keys.len() > most {
                 return Ok(None);
             }
         }
         keys.sort_unstable_by(|a, b| a.1.cmp(&b.1));
+        keys.dedup();
         Ok(Some(keys))
     }
+}
 
-    /// The wanted columns from an entry alone.
-    fn row_in(&self, entry: StoredRow, access: &Access) -> Result<Found, Error> {
-        let (table, bound) = (&access.table, &self.path.bound);
-        if bound.index.is_of_rows() {
-            return Found::new(access, entry);
-        }
-        let (key, included) = split_entry_value(&entry.value)?;
-        let parts = bound.index.values(&entry.key)?;
-        let value = |position: &usize| {
-            let id = table.columns[*position].id;
-            let in_include = bound.included.as_ref().zip(bound.index.include.iter().position(|column| *column == id));
-            match (
-                in_include,
-                bound.index.part_of(id),
-                table.key_columns().iter().position(|column| column == position),
-            ) {
-                (Some((codec, at)), ..) => codec.decode_column(included, at),
-                (_, Some(at), _) => Ok(parts[at].clone()),
-                (.., Some(at)) => Ok(table.key_values(&key)?.swap_remove(at)),
-                _ => Err(Error::internal("an index was taken to have a column")),
-            }
-        };
-        Ok(Found {
-            placement: Placement::AllSlots,
-            row: access.columns.iter().map(value).collect::<Result<_, _>>()?,
-            key,
-        })
+/// The wanted columns from an entry alone.
+fn row_in(path: &IndexPath, entry: StoredRow, access: &Access) -> Result<Found, Error> {
+    let (table, bound) = (&access.table, &path.bound);
+    if bound.index.is_of_rows() {
+        return Found::new(access, entry);
     }
+    let (key, included) = split_entry_value(&entry.value)?;
+    let parts = bound.index.values(&entry.key)?;
+    let value = |position: &usize| {
+        let id = table.columns[*position].id;
+        let in_include = bound.included.as_ref().zip(bound.index.include.iter().position(|column| *column == id));
+        match (in_include, bound.index.part_of(id), table.key_columns().iter().position(|column| column == position)) {
+            (Some((codec, at)), ..) => codec.decode_column(included, at),
+            (_, Some(at), _) => Ok(parts[at].clone()),
+            (.., Some(at)) => Ok(table.key_values(&key)?.swap_remove(at)),
+            _ => Err(Error::internal("an index was taken to have a column")),
+        }
+    };
+    Ok(Found { placement: Placement::AllSlots, row: access.columns.iter().map(value).collect::<Result<_, _>>()?, key })
 }

@@ -318,7 +318,7 @@ pub(super) async fn children(
     let locks = enough.is_none() && context.settings.isolation() != Isolation::Serializable;
     let mode = if locks { ReadMode::EXCLUSIVE } else { ReadMode::Snapshot };
     while enough.is_none_or(|enough| found.len() < enough)
-        && let Some(page) = entries.next(transaction).await?
+        && let Some(page) = entries.next(&mut super::Reader::Direct(transaction)).await?
     {
         let rows = match index.filter(|index| !index.is_of_rows()) {
             Some(index) => fetch(&access, &rows_named(table, index, &page)?, mode, transaction).await?,

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 
-use super::source::{Found, fetch};
-use super::{Run, SelectStream};
+use super::source::{Found, read_rows};
+use super::{Frame, Reader, Run, SelectStream};
 use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 use crate::key;
@@ -17,6 +17,15 @@ use crate::storage::system_rows::SystemRow;
 use crate::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock, Transaction};
 use crate::value::{Row, Value};
 
+/// The key of a whole `row`. If the table has no primary key, the query has returned it as `row_key`.
+pub(super) fn key_of_seen(table: &Table, row: &[Value], row_key: Option<&Value>) -> Result<Bytes, Error> {
+    match (&table.primary_key, row_key) {
+        (Some(_), _) => table.key_of(row),
+        (None, Some(Value::Bytes(key))) => Ok(Bytes::copy_from_slice(key)),
+        (None, _) => Err(Error::internal("a row without a primary key came without its key")),
+    }
+}
+
 /// Locks whole rows that a query has seen, and says of each whether it is still there.
 ///
 /// What a query has made of a row cannot be made again of a newer one, so then it is 40001, and the statement is repeated with the locks that it
@@ -24,17 +33,17 @@ use crate::value::{Row, Value};
 pub(super) async fn lock_seen(
     access: &Access,
     lock: RowLock,
+    keys: &[Bytes],
     seen: &[&[Value]],
     run: &Run,
-    transaction: &mut dyn Transaction,
+    storage: &mut Reader<'_>,
 ) -> Result<Vec<bool>, Error> {
     let table = &access.table;
-    let keys = seen.iter().map(|row| table.key_of(row)).collect::<Result<Vec<_>, _>>()?;
     let mut wanted =
         keys.iter().map(|key| Ok((Placement::of_key(table, key)?, key.clone()))).collect::<Result<Vec<_>, Error>>()?;
     wanted.sort_unstable_by(|a, b| a.1.cmp(&b.1));
     wanted.dedup();
-    let locked = fetch(access, &wanted, ReadMode::Lock(lock), transaction).await?;
+    let locked = read_rows(access, &wanted, ReadMode::Lock(lock), storage).await?;
     let newest: HashMap<Bytes, Row> = locked.into_iter().map(|Found { key, row, .. }| (key, row)).collect();
     // At the other levels the transaction has seen to it that they are the same.
     let may_differ = run.context.settings.isolation() == Isolation::ReadCommitted;
@@ -58,8 +67,8 @@ pub(super) struct RowLocker {
 }
 
 impl RowLocker {
-    pub(super) fn new(plan: &LockedRows, run: &Run) -> Result<RowLocker, Error> {
-        Ok(RowLocker { stream: SelectStream::new(&plan.rows, run)?, waiting: Vec::new().into_iter() })
+    pub(super) fn new(plan: &LockedRows, run: &Frame<'_>, hint: Option<u64>) -> Result<RowLocker, Error> {
+        Ok(RowLocker { stream: SelectStream::start(&plan.rows, run, hint)?, waiting: Vec::new().into_iter() })
     }
 
     /// The next rows, no more than are `wanted` and perhaps none; `None` at the end.
@@ -67,18 +76,22 @@ impl RowLocker {
         &mut self,
         wanted: usize,
         plan: &LockedRows,
-        run: &Run,
-        transaction: &mut dyn Transaction,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
     ) -> Result<Option<Vec<Row>>, Error> {
         if self.waiting.len() == 0 {
-            let Some(rows) = Box::pin(self.stream.next(&plan.rows, run, transaction)).await? else { return Ok(None) };
+            let Some(rows) = Box::pin(self.stream.pull(&plan.rows, run, storage, wanted)).await? else {
+                return Ok(None);
+            };
             self.waiting = rows.into_iter();
         }
         let mut rows: Vec<Row> = self.waiting.by_ref().take(wanted).collect();
         for table in &plan.tables {
-            let seen: Vec<&[Value]> =
-                rows.iter().map(|row| &row[table.place..][..table.access.columns.len()]).collect();
-            let mut is_there = lock_seen(&table.access, table.lock, &seen, run, transaction).await?.into_iter();
+            let (access, end) = (&table.access, table.place + table.access.columns.len());
+            let seen: Vec<&[Value]> = rows.iter().map(|row| &row[table.place..end]).collect();
+            let key = |row: &Row| key_of_seen(&access.table, &row[table.place..end], row.get(end));
+            let keys = rows.iter().map(key).collect::<Result<Vec<_>, _>>()?;
+            let mut is_there = lock_seen(access, table.lock, &keys, &seen, run, storage).await?.into_iter();
             rows.retain(|_| is_there.next() == Some(true));
         }
         Ok(Some(rows))

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::Run;
+use super::Frame;
 use crate::context::EvalContext as _;
 use crate::error::Error;
 use crate::plan::access::Access;
@@ -24,7 +24,7 @@ pub(super) struct Pushed {
 
 impl Pushed {
     /// For a query with this LIMIT and OFFSET together; `None` if all of it is done here.
-    pub(super) fn new(plan: &SelectPlan, run: &Run, limit: Option<u64>) -> Option<Pushed> {
+    pub(super) fn new(plan: &SelectPlan, run: &Frame<'_>, limit: Option<u64>) -> Option<Pushed> {
         let Source::Table(access) = &plan.source else { return None };
         let scope = run.scope();
         let what = pushdown(plan, run.context.grid_semantics(), &mut |expr| expr.eval(&scope, &[]).ok())?;
@@ -54,7 +54,7 @@ impl Pushed {
 }
 
 /// The [condition](crate::storage::Scan::condition) of a scan whose rows are filtered here: as much of the filter as can travel.
-pub(super) fn condition(access: &Access, filter: &Option<Expr>, run: &Run) -> Option<Bytes> {
+pub(super) fn condition(access: &Access, filter: &Option<Expr>, run: &Frame<'_>) -> Option<Bytes> {
     let all = conditions(filter);
     let (scope, replicas) = (run.scope(), run.context.grid_semantics());
     let mut fixed = |expr: &Expr| expr.eval(&scope, &[]).ok();
@@ -75,7 +75,7 @@ fn is_keyed(access: &Access) -> bool {
     access.ordered || access.reverse
 }
 
-fn encode(plan: &SelectPlan, access: &Access, what: &Pushdown, run: &Run, limit: Option<u64>) -> Option<Bytes> {
+fn encode(plan: &SelectPlan, access: &Access, what: &Pushdown, run: &Frame<'_>, limit: Option<u64>) -> Option<Bytes> {
     let all = conditions(&plan.filter);
     let output = match &plan.grouping {
         Some(grouping) if what.groups => Wanted::Groups { keys: &grouping.keys, calls: &grouping.aggregates },

@@ -5,10 +5,9 @@
 
 use async_trait::async_trait;
 
-use super::Run;
+use super::{Frame, Reader};
 use crate::error::Error;
 use crate::plan::relational::Node;
-use crate::storage::Transaction;
 use crate::value::Row;
 
 /// Runs trees of relational operators.
@@ -17,7 +16,7 @@ pub trait Engine: Send + Sync {
     ///
     /// # Errors
     /// 0A000 for what the engine cannot do; what evaluating constants reports.
-    fn start(&self, node: &Node, run: &Run) -> Result<Box<dyn RowSource>, Error>;
+    fn start(&self, node: &Node, run: &Frame<'_>) -> Result<Box<dyn RowSource>, Error>;
 }
 
 /// The rows of a query.
@@ -27,7 +26,7 @@ pub trait RowSource: Send + Sync {
     ///
     /// # Errors
     /// What evaluation and reading report; 53200.
-    async fn next(&mut self, run: &Run, transaction: &mut dyn Transaction) -> Result<Option<Vec<Row>>, Error>;
+    async fn next(&mut self, run: &Frame<'_>, reader: &mut Reader<'_>) -> Result<Option<Vec<Row>>, Error>;
 }
 
 /// For hosts without an engine: refuses everything.
@@ -35,7 +34,7 @@ pub trait RowSource: Send + Sync {
 pub struct NoEngine;
 
 impl Engine for NoEngine {
-    fn start(&self, _: &Node, _: &Run) -> Result<Box<dyn RowSource>, Error> {
+    fn start(&self, _: &Node, _: &Frame<'_>) -> Result<Box<dyn RowSource>, Error> {
         Err(Error::unsupported("a query over several relations", "This host runs queries over one table at a time."))
     }
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::aggregate::Groups;
 use super::pushdown::Pushed;
 use super::source::{Found, Pulled, SourceState, TableReader, lock};
-use super::{BATCH_ROWS, Run};
+use super::{BATCH_ROWS, Frame, Reader, Run};
 use crate::error::{Error, SqlState};
 use crate::plan::access::Access;
 use crate::plan::expression::Expr;
@@ -30,7 +30,7 @@ const TOP_LEAST: usize = 4096;
 const SPARE_LEAST: usize = 8;
 
 /// Whether a sorted result that is held should be cut to its first rows now.
-fn is_surplus(rows: usize, wanted: usize, held: usize, run: &Run) -> bool {
+fn is_surplus(rows: usize, wanted: usize, held: usize, run: &Frame<'_>) -> bool {
     rows >= wanted.saturating_mul(TOP_SLACK).max(TOP_LEAST) || (rows > wanted && held > run.work_memory)
 }
 
@@ -53,8 +53,12 @@ pub struct SelectStream {
     moved: bool,
     /// Rows for which WHERE holds, whose output did not fit into the last batch.
     unprojected: std::vec::IntoIter<Row>,
+    /// Rows that have passed WHERE and are to be locked, but were not needed yet.
+    unlocked: std::vec::IntoIter<Found>,
     skip: u64,
     left: Option<u64>,
+    /// Without a LIMIT of its own: the number of rows that its consumer expects to need.
+    hint: Option<u64>,
     done: bool,
 }
 
@@ -64,27 +68,31 @@ impl SelectStream {
     /// # Errors
     /// 2201W and 2201X for negative limits; what evaluating key values reports.
     pub fn new(plan: &SelectPlan, run: &Run) -> Result<SelectStream, Error> {
-        let count = |expr: &Option<Expr>, code: SqlState, clause: &str| -> Result<Option<u64>, Error> {
-            let Some(expr) = expr else { return Ok(None) };
-            match expr.eval(&run.scope(), &[])?.as_i64() {
-                None => Ok(None),
-                Some(count) => u64::try_from(count)
-                    .map(Some)
-                    .map_err(|_| Error::new(code, format!("{clause} must not be negative"))),
-            }
-        };
-        let left = count(&plan.limit, SqlState::INVALID_ROW_COUNT_IN_LIMIT, "LIMIT")?;
-        let skip = count(&plan.offset, SqlState::INVALID_ROW_COUNT_IN_OFFSET, "OFFSET")?.unwrap_or(0);
-        let limit = left.map(|left| left.saturating_add(skip));
+        SelectStream::start(plan, &Frame::new(run), None)
+    }
+
+    /// A query of which `hint` rows are expected to be read, if not all. That sizes the first requests to storage.
+    ///
+    /// # Errors
+    /// As [`SelectStream::new`].
+    pub fn start(plan: &SelectPlan, run: &Frame<'_>, hint: Option<u64>) -> Result<SelectStream, Error> {
+        let left = row_count(plan.limit.as_ref(), SqlState::INVALID_ROW_COUNT_IN_LIMIT, "LIMIT", run)?;
+        let skip = row_count(plan.offset.as_ref(), SqlState::INVALID_ROW_COUNT_IN_OFFSET, "OFFSET", run)?.unwrap_or(0);
+        let hint = hint.filter(|_| left.is_none());
+        let limit = left.or(hint).map(|rows| rows.saturating_add(skip));
         let pushed = Pushed::new(plan, run, limit);
+        // A table needs the limit to decide when to lock its rows.
+        let limit = limit.filter(|_| plan.streams() || matches!(plan.source, Source::Table(_)));
         Ok(SelectStream {
             source: SourceState::new(&plan.source, run, limit, pushed.as_ref())?,
             pushed,
             ready: None,
             moved: false,
             unprojected: Vec::new().into_iter(),
+            unlocked: Vec::new().into_iter(),
             skip,
             left,
+            hint,
             done: left == Some(0),
         })
     }
@@ -99,25 +107,44 @@ impl SelectStream {
         run: &Run,
         transaction: &mut dyn Transaction,
     ) -> Result<Option<Vec<Row>>, Error> {
+        self.pull(plan, &Frame::new(run), &mut Reader::Direct(transaction), usize::MAX).await
+    }
+
+    /// As [`SelectStream::next`]. It locks rows and evaluates its output for no more than `demand` rows at a time.
+    ///
+    /// # Errors
+    /// As [`SelectStream::next`].
+    pub async fn pull(
+        &mut self,
+        plan: &SelectPlan,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
+        demand: usize,
+    ) -> Result<Option<Vec<Row>>, Error> {
         while !self.done {
+            let demand = demand.max(1).saturating_add(self.skip as usize).min(self.wanted());
             let mut batch = if self.moved {
-                match self.source.next(&plan.source, run, transaction).await? {
+                match self.source.next(&plan.source, run, storage, usize::MAX).await? {
                     Some(rows) => rows,
                     None => break,
                 }
-            } else if plan.streams() {
+            } else if plan.streams() || self.sorts_before_locking(plan) {
                 if self.unprojected.len() == 0 {
-                    let Some(mut rows) = self.filtered(plan, run, transaction).await? else { break };
+                    let Some(mut rows) = self.filtered(plan, run, storage, demand).await? else { break };
                     // Functions may lock or notify: none is called for a row that LIMIT leaves out.
                     rows.truncate(self.wanted());
                     self.unprojected = rows.into_iter();
-                } else {
+                } else if demand == usize::MAX {
                     crate::cancel::yield_now().await;
                 }
-                project_some(plan, run, &mut self.unprojected)?
+                let mut rows = project_some(plan, run, &mut self.unprojected, demand)?;
+                if !plan.hidden.is_empty() {
+                    rows.iter_mut().for_each(|row| row.truncate(plan.columns.len()));
+                }
+                rows
             } else {
                 if self.ready.is_none() {
-                    let Some(rows) = self.collect(plan, run, transaction).await? else {
+                    let Some(rows) = self.collect(plan, run, storage).await? else {
                         self.move_over(plan, run)?;
                         continue;
                     };
@@ -140,8 +167,14 @@ impl SelectStream {
 
     /// Whether it is certain that no more rows come.
     pub fn is_done(&self) -> bool {
-        let is_read = || self.source.is_done() && self.unprojected.len() == 0;
+        let is_read = || self.source.is_done() && self.unprojected.len() == 0 && self.unlocked.len() == 0;
         self.done || self.ready.as_ref().map_or_else(is_read, |ready| ready.len() == 0)
+    }
+
+    /// Whether it sorts rows that it locks one by one as its consumer, which has a LIMIT, asks for them.
+    fn sorts_before_locking(&self, plan: &SelectPlan) -> bool {
+        matches!((&self.source, &plan.source), (SourceState::Table(reader), Source::Table(access))
+            if self.hint.is_some() && reader.needs_locking(access))
     }
 
     /// How many rows LIMIT still lets through, with those that OFFSET will take off.
@@ -167,20 +200,28 @@ impl SelectStream {
     async fn filtered(
         &mut self,
         plan: &SelectPlan,
-        run: &Run,
-        transaction: &mut dyn Transaction,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
+        demand: usize,
     ) -> Result<Option<Vec<Row>>, Error> {
-        let wanted = if plan.streams() { self.wanted() } else { usize::MAX };
         if let (SourceState::Table(reader), Source::Table(access)) = (&mut self.source, &plan.source)
             && reader.needs_locking(access)
         {
-            let Some(found) = found(reader, plan, access, run, transaction).await? else { return Ok(None) };
-            return first_locked(found, wanted, plan, access, run, transaction).await.map(Some);
+            if self.unlocked.len() == 0 {
+                let found = match self.hint {
+                    Some(_) if !plan.order_by.is_empty() => {
+                        let all =
+                            Box::pin(first_sorted(reader, usize::MAX, &HashSet::new(), plan, access, run, storage));
+                        Some(all.await?).filter(|all| !all.is_empty())
+                    }
+                    _ => found(reader, plan, access, run, storage).await?,
+                };
+                let Some(found) = found else { return Ok(None) };
+                self.unlocked = found.into_iter();
+            }
+            return first_locked(&mut self.unlocked, demand, plan, access, run, storage).await.map(Some);
         }
-        if let (SourceState::Locked(locker), Source::Locked(locked)) = (&mut self.source, &plan.source) {
-            return Box::pin(locker.next(wanted, locked, run, transaction)).await;
-        }
-        match self.pulled(plan, run, transaction).await? {
+        match self.pulled(plan, run, storage, demand).await? {
             None => Ok(None),
             Some(Batch::Rows(rows)) => Ok(Some(rows)),
             Some(Batch::Groups(_)) => Err(Error::internal("groups came where rows were wanted")),
@@ -191,20 +232,27 @@ impl SelectStream {
     async fn pulled(
         &mut self,
         plan: &SelectPlan,
-        run: &Run,
-        transaction: &mut dyn Transaction,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
+        demand: usize,
     ) -> Result<Option<Batch>, Error> {
         let whole = conditions(&plan.filter);
         let (mut rows, left) = match (&mut self.source, &plan.source, &self.pushed) {
             (SourceState::Table(reader), Source::Table(access), Some(pushed)) => {
-                match reader.next_page(access, run, transaction).await? {
+                let page = reader.next_page(access, run, storage).await?;
+                if let Some(hint) = self.hint.as_mut().filter(|_| !reader.is_done()) {
+                    // The hint was too low, and the replicas must not stop at it again.
+                    *hint = hint.saturating_mul(4);
+                    reader.set_program(Pushed::new(plan, run, Some(*hint)).map(|pushed| pushed.program));
+                }
+                match page {
                     None => return Ok(None),
                     Some(Pulled::Output(output)) if pushed.groups() => return Ok(Some(Batch::Groups(output))),
                     Some(Pulled::Output(output)) => (pushed.rows(&output)?, pushed.rest(plan)),
                     Some(Pulled::Stored(rows)) => (rows, whole),
                 }
             }
-            (source, plan, _) => match source.next(plan, run, transaction).await? {
+            (source, plan, _) => match source.next(plan, run, storage, demand).await? {
                 Some(rows) => (rows, whole),
                 None => return Ok(None),
             },
@@ -229,7 +277,7 @@ impl SelectStream {
     }
 
     /// Begins anew with the engine, which can put on disk what it holds. Nothing has been given out yet, and the transaction's snapshot is the same.
-    fn move_over(&mut self, plan: &SelectPlan, run: &Run) -> Result<(), Error> {
+    fn move_over(&mut self, plan: &SelectPlan, run: &Frame<'_>) -> Result<(), Error> {
         let rows = run.engine.start(&plan.as_tree(), run).map_err(|error| {
             // A host without an engine has no place for more.
             if error.code == SqlState::FEATURE_NOT_SUPPORTED { run.too_much() } else { error }
@@ -244,35 +292,41 @@ impl SelectStream {
     async fn collect(
         &mut self,
         plan: &SelectPlan,
-        run: &Run,
-        transaction: &mut dyn Transaction,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
     ) -> Result<Option<Vec<Row>>, Error> {
         let wanted = self.left.map(|_| self.wanted());
         if let Some(wanted) = wanted
             && let (SourceState::Table(reader), Source::Table(access)) = (&self.source, &plan.source)
             && reader.needs_locking(access)
         {
-            return Box::pin(sorted_and_locked(wanted, plan, access, run, transaction)).await.map(Some);
+            return Box::pin(sorted_and_locked(wanted, plan, access, run, storage)).await.map(Some);
         }
         let mut output = Collected::new(plan, wanted);
         match &plan.grouping {
             None => {
-                while let Some(rows) = self.filtered(plan, run, transaction).await? {
+                while let Some(rows) = self.filtered(plan, run, storage, usize::MAX).await? {
                     if !output.take_all(rows, run)? {
                         return Ok(None);
+                    }
+                    if self.source.is_done() && self.unlocked.len() == 0 {
+                        break;
                     }
                     crate::cancel::yield_now().await;
                 }
             }
             Some(grouping) => {
                 let mut groups = Groups::new(grouping);
-                while let Some(batch) = self.pulled(plan, run, transaction).await? {
+                while let Some(batch) = self.pulled(plan, run, storage, usize::MAX).await? {
                     let fits = match batch {
                         Batch::Rows(rows) => groups.take(rows, run)?,
                         Batch::Groups(output) => groups.merge(&output, run)?,
                     };
                     if !fits {
                         return Ok(None);
+                    }
+                    if self.source.is_done() && self.unlocked.len() == 0 {
+                        break;
                     }
                     crate::cancel::yield_now().await;
                 }
@@ -287,15 +341,27 @@ impl SelectStream {
     }
 }
 
+/// The value of LIMIT or OFFSET; `None` for NULL.
+pub(super) fn row_count(
+    expr: Option<&Expr>,
+    code: SqlState,
+    clause: &str,
+    run: &Frame<'_>,
+) -> Result<Option<u64>, Error> {
+    let Some(expr) = expr else { return Ok(None) };
+    let count = expr.eval(&run.scope(), &[])?.as_i64().map(u64::try_from).transpose();
+    count.map_err(|_| Error::new(code, format!("{clause} must not be negative")))
+}
+
 /// The next rows of a scan for which WHERE holds, not locked yet.
 async fn found(
     reader: &mut TableReader,
     plan: &SelectPlan,
     access: &Access,
-    run: &Run,
-    transaction: &mut dyn Transaction,
+    run: &Frame<'_>,
+    storage: &mut Reader<'_>,
 ) -> Result<Option<Vec<Found>>, Error> {
-    let Some(found) = reader.next(access, run, transaction).await? else { return Ok(None) };
+    let Some(found) = reader.next(access, run, storage).await? else { return Ok(None) };
     match &plan.filter {
         Some(filter) => keep(found, filter, run).map(Some),
         None => Ok(Some(found)),
@@ -304,18 +370,17 @@ async fn found(
 
 /// Locks rows in their order until as many as are `wanted` still fulfil WHERE. The others are left to whoever wants them.
 async fn first_locked(
-    found: Vec<Found>,
+    left: &mut std::vec::IntoIter<Found>,
     wanted: usize,
     plan: &SelectPlan,
     access: &Access,
-    run: &Run,
-    transaction: &mut dyn Transaction,
+    run: &Frame<'_>,
+    storage: &mut Reader<'_>,
 ) -> Result<Vec<Row>, Error> {
     let mut rows = Vec::new();
-    let mut left = found.into_iter();
     while rows.len() < wanted && left.len() > 0 {
         let next = left.by_ref().take(wanted - rows.len()).collect();
-        let mut locked = lock(access, next, transaction).await?;
+        let mut locked = lock(access, next, storage).await?;
         if let Some(filter) = &plan.filter {
             locked = keep(locked, filter, run)?;
         }
@@ -330,17 +395,18 @@ async fn sorted_and_locked(
     wanted: usize,
     plan: &SelectPlan,
     access: &Access,
-    run: &Run,
-    transaction: &mut dyn Transaction,
+    run: &Frame<'_>,
+    storage: &mut Reader<'_>,
 ) -> Result<Vec<Row>, Error> {
     let (mut locked, mut tried) = (Vec::new(), HashSet::new());
     while locked.len() < wanted {
         let missing = wanted - locked.len();
         let most = missing.saturating_add(SPARE_LEAST.max(4 * tried.len()));
-        let first = first_sorted(most, &tried, plan, access, run, transaction).await?;
+        let mut reader = TableReader::new(access, run, Some(most as u64), None)?;
+        let first = first_sorted(&mut reader, most, &tried, plan, access, run, storage).await?;
         let is_last = first.len() < most;
         tried.extend(first.iter().map(|found| Bytes::copy_from_slice(&found.key)));
-        locked.extend(first_locked(first, missing, plan, access, run, transaction).await?);
+        locked.extend(first_locked(&mut first.into_iter(), missing, plan, access, run, storage).await?);
         if is_last {
             break;
         }
@@ -352,14 +418,14 @@ async fn sorted_and_locked(
 
 /// The first rows by ORDER BY that were not `tried`.
 async fn first_sorted(
+    reader: &mut TableReader,
     wanted: usize,
     tried: &HashSet<Bytes>,
     plan: &SelectPlan,
     access: &Access,
-    run: &Run,
-    transaction: &mut dyn Transaction,
+    run: &Frame<'_>,
+    storage: &mut Reader<'_>,
 ) -> Result<Vec<Found>, Error> {
-    let mut reader = TableReader::new(access, run, Some(wanted as u64), None)?;
     // With what is worked out of each, for its sort keys.
     let mut first: Vec<(Row, Found)> = Vec::new();
     let memory = |first: &[(Row, Found)]| -> usize {
@@ -370,7 +436,7 @@ async fn first_sorted(
         first.sort_by(|(a, _), (b, _)| compare(a, b, &plan.order_by));
         first.truncate(wanted);
     };
-    while let Some(mut found) = found(&mut reader, plan, access, run, transaction).await? {
+    while let Some(mut found) = found(reader, plan, access, run, storage).await? {
         found.retain(|found| !tried.contains(&found.key));
         let keys = project(plan, run, found.iter().map(|found| found.row.clone()).collect())?;
         let known = first.len();
@@ -380,9 +446,10 @@ async fn first_sorted(
             sort(&mut first);
             held = memory(&first);
         }
-        if held > run.work_memory {
+        if held > run.work_memory && wanted < usize::MAX {
             return Err(run.too_much());
         }
+        quorate_budget::check()?;
         crate::cancel::yield_now().await;
     }
     sort(&mut first);
@@ -390,7 +457,7 @@ async fn first_sorted(
 }
 
 /// Those rows for which a condition holds.
-pub(super) fn keep(found: Vec<Found>, filter: &Expr, run: &Run) -> Result<Vec<Found>, Error> {
+pub(super) fn keep(found: Vec<Found>, filter: &Expr, run: &Frame<'_>) -> Result<Vec<Found>, Error> {
     let scope = run.scope();
     let mut kept = Vec::with_capacity(found.len());
     for found in found {
@@ -402,23 +469,30 @@ pub(super) fn keep(found: Vec<Found>, filter: &Expr, run: &Run) -> Result<Vec<Fo
 }
 
 /// The output of rows: the visible columns, then hidden sort keys.
-fn project(plan: &SelectPlan, run: &Run, rows: Vec<Row>) -> Result<Vec<Row>, Error> {
+fn project(plan: &SelectPlan, run: &Frame<'_>, rows: Vec<Row>) -> Result<Vec<Row>, Error> {
     let (mut rows, mut output) = (rows.into_iter(), Vec::new());
     while rows.len() > 0 {
-        output.extend(project_some(plan, run, &mut rows)?);
+        output.extend(project_some(plan, run, &mut rows, usize::MAX)?);
     }
     Ok(output)
 }
 
-/// The same for as many of them as make a batch.
-fn project_some(plan: &SelectPlan, run: &Run, rows: &mut std::vec::IntoIter<Row>) -> Result<Vec<Row>, Error> {
+/// The same for as many of them as make a batch. It evaluates no more than `demand`.
+fn project_some(
+    plan: &SelectPlan,
+    run: &Frame<'_>,
+    rows: &mut std::vec::IntoIter<Row>,
+    demand: usize,
+) -> Result<Vec<Row>, Error> {
     let as_they_are =
         plan.output.iter().enumerate().all(|(n, expr)| matches!(expr, Expr::Column(place) if *place == n));
     if as_they_are && rows.as_slice().first().is_none_or(|row| row.len() == plan.output.len()) {
         return Ok(std::mem::take(rows).collect());
     }
-    let (scope, mut output, mut bytes) = (run.scope(), Vec::with_capacity(rows.len()), 0);
+    let most = if demand < rows.len() && plan.output.iter().any(Expr::is_volatile) { demand } else { rows.len() };
+    let (scope, mut output, mut bytes) = (run.scope(), Vec::with_capacity(most), 0);
     while bytes < BATCH_BYTES
+        && output.len() < most
         && let Some(row) = rows.next()
     {
         let projected: Row = plan.output.iter().map(|expr| expr.eval(&scope, &row)).collect::<Result<_, _>>()?;
@@ -443,17 +517,17 @@ impl<'a> Collected<'a> {
     }
 
     /// Adds the output of rows, and says whether it may be held.
-    fn take_all(&mut self, rows: Vec<Row>, run: &Run) -> Result<bool, Error> {
+    fn take_all(&mut self, rows: Vec<Row>, run: &Frame<'_>) -> Result<bool, Error> {
         let mut rows = rows.into_iter();
         while rows.len() > 0 {
-            if !self.take(project_some(self.plan, run, &mut rows)?, run) {
+            if !self.take(project_some(self.plan, run, &mut rows, usize::MAX)?, run) {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    fn take(&mut self, rows: Vec<Row>, run: &Run) -> bool {
+    fn take(&mut self, rows: Vec<Row>, run: &Frame<'_>) -> bool {
         for row in rows {
             if self.plan.distinct {
                 if self.seen.contains(&row) {

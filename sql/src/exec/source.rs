@@ -6,23 +6,22 @@ use bytes::Bytes;
 
 use super::index_reader::IndexReader;
 use super::locking::RowLocker;
+use super::operator::OperatorState;
 use super::pushdown::Pushed;
+use super::reader::{KEYS_AT_ONCE, RangeReader};
 use super::relational::RowSource;
-use super::{BATCH_ROWS, Run, SelectStream};
+use super::{BATCH_ROWS, Frame, Reader, SelectStream};
 use crate::catalog::Distribution;
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::plan::Body;
 use crate::plan::access::{Access, KeyValues, Path, RangePath};
-use crate::plan::expression::Slot;
 use crate::plan::select::Source;
 use crate::plan::series::Series;
 use crate::statistics::TableUse;
-use crate::storage::{Pages, Placement, ReadMode, Scan, ScanCursor, StoredRow, Transaction};
+use crate::storage::{Pages, Placement, ReadMode, Scan, StoredRow, Transaction};
 use crate::value::{Row, Value};
 
-/// Keys read in one call.
-pub(super) const KEYS_AT_ONCE: usize = 1000;
 /// Most keys that IN lists may multiply to.
 pub(super) const KEYS_MAX: usize = 100_000;
 
@@ -40,6 +39,14 @@ impl Found {
             row: decode(access, &stored.value)?,
             key: stored.key,
         })
+    }
+
+    /// The row as a query sees it.
+    fn into_row(mut self, access: &Access) -> Row {
+        if access.with_key {
+            self.row.push(Value::Bytes(self.key[..].into()));
+        }
+        self.row
     }
 }
 
@@ -69,15 +76,16 @@ pub(super) enum SourceState {
     /// Kept rows, and how many have been given.
     Kept(Arc<Vec<Row>>, usize),
     Table(TableReader),
-    Subquery(Box<SelectStream>, Vec<usize>),
+    Subquery(Box<SelectStream>),
     Locked(Box<RowLocker>),
     Relational(Box<dyn RowSource>),
+    Operator(Box<OperatorState>),
 }
 
 impl SourceState {
     pub(super) fn new(
         source: &Source,
-        run: &Run,
+        run: &Frame<'_>,
         limit: Option<u64>,
         pushed: Option<&Pushed>,
     ) -> Result<SourceState, Error> {
@@ -85,7 +93,7 @@ impl SourceState {
             Source::OneRow => SourceState::OneRow(true),
             Source::Values(_) => SourceState::Values(0),
             Source::Series(plan) => SourceState::Series(plan.start(&run.scope(), &[])?),
-            Source::Unnest(array) => {
+            Source::Unnest(array, _) => {
                 let rows = match array.eval(&run.scope(), &[])? {
                     Value::Array(array) => array.values().iter().map(|value| vec![value.clone()]).collect(),
                     _ => Vec::new(),
@@ -99,10 +107,9 @@ impl SourceState {
                 SourceState::Rows(rows.into_iter())
             }
             Source::Kept(slot) => SourceState::Kept(run.slots[*slot].rows()?, 0),
-            Source::Subquery(plan, wanted) => {
-                SourceState::Subquery(Box::new(SelectStream::new(plan, run)?), wanted.clone())
-            }
-            Source::Locked(plan) => SourceState::Locked(Box::new(RowLocker::new(plan, run)?)),
+            Source::Subquery(plan, _) => SourceState::Subquery(Box::new(SelectStream::start(plan, run, limit)?)),
+            Source::Locked(plan) => SourceState::Locked(Box::new(RowLocker::new(plan, run, limit)?)),
+            Source::Operator(operator) => SourceState::Operator(Box::new(OperatorState::new(operator, run, limit)?)),
             Source::Relational(node) => SourceState::Relational(run.engine.start(node, run)?),
         })
     }
@@ -111,16 +118,14 @@ impl SourceState {
     pub(super) fn is_done(&self) -> bool {
         match self {
             SourceState::OneRow(left) => !left,
-            SourceState::Table(TableReader::Keys(keys, _)) => keys.len() == 0,
-            SourceState::Table(TableReader::Scan { done, .. }) => *done,
-            SourceState::Table(TableReader::Index(reader)) => reader.is_done(),
+            SourceState::Table(reader) => reader.is_done(),
+            SourceState::Subquery(stream) => stream.is_done(),
             SourceState::Series(series) => series.is_none(),
             SourceState::Rows(rows) => rows.len() == 0,
             SourceState::Kept(rows, given) => rows.len() == *given,
-            SourceState::Values(_)
-            | SourceState::Subquery(..)
-            | SourceState::Locked(_)
-            | SourceState::Relational(_) => false,
+            SourceState::Values(_) | SourceState::Operator(_) | SourceState::Locked(_) | SourceState::Relational(_) => {
+                false
+            }
         }
     }
 
@@ -128,8 +133,9 @@ impl SourceState {
     pub(super) async fn next(
         &mut self,
         source: &Source,
-        run: &Run,
-        transaction: &mut dyn Transaction,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
+        demand: usize,
     ) -> Result<Option<Vec<Row>>, Error> {
         match (self, source) {
             (SourceState::OneRow(left), _) => Ok(std::mem::take(left).then(|| vec![Vec::new()])),
@@ -171,19 +177,24 @@ impl SourceState {
                 Ok((!batch.is_empty()).then_some(batch))
             }
             (SourceState::Table(reader), Source::Table(access)) => {
-                let found = reader.next(access, run, transaction).await?;
-                Ok(found.map(|found| found.into_iter().map(|found| found.row).collect()))
+                let found = reader.next(access, run, storage).await?;
+                Ok(found.map(|found| found.into_iter().map(|found| found.into_row(access)).collect()))
             }
-            (SourceState::Subquery(stream, wanted), Source::Subquery(plan, _)) => {
-                let Some(batch) = Box::pin(stream.next(plan, run, transaction)).await? else { return Ok(None) };
-                Ok(Some(
-                    batch.into_iter().map(|row| wanted.iter().map(|column| row[*column].clone()).collect()).collect(),
-                ))
+            (SourceState::Subquery(stream), Source::Subquery(plan, wanted)) => {
+                let batch = Box::pin(stream.pull(plan, run, storage, demand)).await?;
+                if wanted.iter().copied().eq(0..plan.columns.len()) {
+                    return Ok(batch);
+                }
+                let pick = |row: Row| wanted.iter().map(|column| row[*column].clone()).collect();
+                Ok(batch.map(|rows| rows.into_iter().map(pick).collect()))
             }
             (SourceState::Locked(locker), Source::Locked(plan)) => {
-                Box::pin(locker.next(usize::MAX, plan, run, transaction)).await
+                Box::pin(locker.next(demand, plan, run, storage)).await
             }
-            (SourceState::Relational(rows), _) => rows.next(run, transaction).await,
+            (SourceState::Operator(state), Source::Operator(operator)) => {
+                state.next(operator, run, storage, demand).await
+            }
+            (SourceState::Relational(rows), _) => rows.next(run, storage).await,
             _ => Err(Error::internal("a source and its state differ")),
         }
     }
@@ -200,14 +211,14 @@ pub(super) enum Pulled {
 /// Reads a table by the way that the plan chose.
 pub(super) enum TableReader {
     Keys(std::vec::IntoIter<(Placement, Bytes)>, ReadMode),
-    Scan { scan: Scan, from: Option<ScanCursor>, done: bool },
+    Scan(RangeReader),
     Index(Box<IndexReader>),
 }
 
 impl TableReader {
     pub(super) fn new(
         access: &Access,
-        run: &Run,
+        run: &Frame<'_>,
         limit: Option<u64>,
         pushed: Option<&Pushed>,
     ) -> Result<TableReader, Error> {
@@ -217,16 +228,13 @@ impl TableReader {
                 "Historical rows are read-only and cannot be locked.",
             ));
         }
-        let lookup =
-            access.lookup.as_ref().filter(|(slot, _)| matches!(run.slots[*slot], Slot::Value(Value::Array(_))));
-        let path = lookup.map_or(&access.path, |(_, path)| path);
-        let is_whole = matches!(path, Path::Range(range) if range.prefix.is_empty() && range.lower.is_none() && range.upper.is_none());
+        let is_whole = access.path.is_full_scan();
         let used = TableUse { scans: is_whole.into(), look_ups: (!is_whole).into(), ..TableUse::default() };
         run.context.count(&access.table, used);
-        match path {
-            Path::Index(path) => {
+        match &access.path {
+            Path::Index(_) | Path::Union(_) => {
                 let repeatable = !matches!(run.plan.body, Body::CopyOut(..));
-                Ok(TableReader::Index(Box::new(IndexReader::new(access, path, &run.scope(), limit, repeatable)?)))
+                Ok(TableReader::Index(Box::new(IndexReader::new(access, &run.scope(), limit, repeatable)?)))
             }
             Path::Keys(values) => {
                 let keys = keys(access, values, run)?;
@@ -249,7 +257,7 @@ impl TableReader {
                         short: false,
                         client: true,
                     };
-                    TableReader::Scan { scan, from: None, done: false }
+                    TableReader::Scan(RangeReader::new(scan, !is_whole || limit.is_some()))
                 }
                 // A comparison with NULL: no rows.
                 None => TableReader::Keys(Vec::new().into_iter(), ReadMode::Client),
@@ -257,32 +265,41 @@ impl TableReader {
         }
     }
 
+    pub(super) fn is_done(&self) -> bool {
+        match self {
+            TableReader::Keys(keys, _) => keys.len() == 0,
+            TableReader::Scan(range) => range.is_done(),
+            TableReader::Index(reader) => reader.is_done(),
+        }
+    }
+
+    /// Replaces the pushdown plan for the following pages of a scan.
+    pub(super) fn set_program(&mut self, program: Option<Bytes>) {
+        if let TableReader::Scan(range) = self {
+            range.scan.program = program;
+        }
+    }
+
     /// The next rows, not yet filtered; `None` at the end. Rows found by key are locked if the plan says so; those of a scan are not.
     pub(super) async fn next(
         &mut self,
         access: &Access,
-        run: &Run,
-        transaction: &mut dyn Transaction,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
     ) -> Result<Option<Vec<Found>>, Error> {
         let mut past = access.past.as_ref().map(|past| past.begin());
-        let transaction: &mut dyn Transaction = match &mut past {
-            Some(past) => &mut **past,
-            None => transaction,
-        };
+        let storage = &mut storage.or_past(&mut past);
         match self {
             TableReader::Keys(keys, mode) => {
                 let wanted: Vec<(Placement, Bytes)> = keys.take(KEYS_AT_ONCE).collect();
                 if wanted.is_empty() {
                     return Ok(None);
                 }
-                fetch(access, &wanted, *mode, transaction).await.map(Some)
+                read_rows(access, &wanted, *mode, storage).await.map(Some)
             }
-            TableReader::Index(reader) => Box::pin(reader.next(access, transaction)).await,
-            TableReader::Scan { done: true, .. } => Ok(None),
-            TableReader::Scan { scan, from, done } => {
-                let page = transaction.scan(scan, from.take()).await?;
-                *done = page.next.is_none();
-                *from = page.next;
+            TableReader::Index(reader) => Box::pin(reader.next(access, storage)).await,
+            TableReader::Scan(range) => {
+                let Some(page) = range.next(storage).await? else { return Ok(None) };
                 let mut found = Vec::with_capacity(page.rows.len());
                 for stored in page.rows {
                     let placement = if access.lock.is_some() {
@@ -305,24 +322,15 @@ impl TableReader {
     pub(super) async fn next_page(
         &mut self,
         access: &Access,
-        run: &Run,
-        transaction: &mut dyn Transaction,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
     ) -> Result<Option<Pulled>, Error> {
-        let TableReader::Scan { scan, from, done } = self else {
-            let found = self.next(access, run, transaction).await?;
+        let TableReader::Scan(range) = self else {
+            let found = self.next(access, run, storage).await?;
             return Ok(found.map(|found| Pulled::Stored(found.into_iter().map(|found| found.row).collect())));
         };
-        if *done {
-            return Ok(None);
-        }
-        let page = match &access.past {
-            Some(past) => past.begin().scan(scan, from.take()).await?,
-            None => transaction.scan(scan, from.take()).await?,
-        };
-        *done = page.next.is_none();
-        *from = page.next;
-        // A page may have cost much and say nothing: let interrupts be seen.
-        crate::cancel::yield_now().await;
+        let mut past = access.past.as_ref().map(|past| past.begin());
+        let Some(page) = range.next(&mut storage.or_past(&mut past)).await? else { return Ok(None) };
         if let Some(output) = page.output {
             return Ok(Some(Pulled::Output(output)));
         }
@@ -338,32 +346,38 @@ impl TableReader {
         access.lock.is_some()
             && match self {
                 TableReader::Keys(_, mode) => *mode == ReadMode::Client,
-                TableReader::Scan { .. } => true,
+                TableReader::Scan(_) => true,
                 TableReader::Index(reader) => reader.mode == ReadMode::Client,
             }
     }
 }
 
 /// Locks rows that a scan found, and reads their newest versions. Rows that are gone are left out.
-pub(super) async fn lock(
-    access: &Access,
-    found: Vec<Found>,
-    transaction: &mut dyn Transaction,
-) -> Result<Vec<Found>, Error> {
+pub(super) async fn lock(access: &Access, found: Vec<Found>, storage: &mut Reader<'_>) -> Result<Vec<Found>, Error> {
     let wanted: Vec<(Placement, Bytes)> = found.into_iter().map(|found| (found.placement, found.key)).collect();
-    fetch(access, &wanted, access.lock.map_or(ReadMode::EXCLUSIVE, ReadMode::Lock), transaction).await
+    read_rows(access, &wanted, access.lock.map_or(ReadMode::EXCLUSIVE, ReadMode::Lock), storage).await
 }
 
-/// Reads rows by their keys. Those that are not there are left out.
+/// [`read_rows`] in a transaction.
 pub(super) async fn fetch(
     access: &Access,
     keys: &[(Placement, Bytes)],
     mode: ReadMode,
     transaction: &mut dyn Transaction,
 ) -> Result<Vec<Found>, Error> {
+    read_rows(access, keys, mode, &mut Reader::Direct(transaction)).await
+}
+
+/// Reads rows by their keys, and leaves out the missing ones.
+pub(super) async fn read_rows(
+    access: &Access,
+    keys: &[(Placement, Bytes)],
+    mode: ReadMode,
+    storage: &mut Reader<'_>,
+) -> Result<Vec<Found>, Error> {
     let mut found = Vec::with_capacity(keys.len());
     for chunk in keys.chunks(KEYS_AT_ONCE) {
-        let values = transaction.get(chunk, mode).await?;
+        let values = storage.get(chunk, mode).await?;
         for ((placement, key), value) in chunk.iter().zip(values) {
             if let Some(value) = value {
                 found.push(Found { placement: *placement, key: key.clone(), row: decode(access, &value)? });
@@ -380,7 +394,7 @@ fn decode(access: &Access, value: &[u8]) -> Result<Row, Error> {
 }
 
 /// All keys that the values of the key columns make, without repetition, in order.
-fn keys(access: &Access, columns: &[KeyValues], run: &Run) -> Result<Vec<(Placement, Bytes)>, Error> {
+fn keys(access: &Access, columns: &[KeyValues], run: &Frame<'_>) -> Result<Vec<(Placement, Bytes)>, Error> {
     let scope = run.scope();
     let table = &access.table;
     // The common case: one key.
@@ -428,7 +442,7 @@ fn keys(access: &Access, columns: &[KeyValues], run: &Run) -> Result<Vec<(Placem
 fn key_range(
     access: &Access,
     range: &RangePath,
-    run: &Run,
+    run: &Frame<'_>,
 ) -> Result<Option<(Placement, std::ops::Range<Bytes>)>, Error> {
     let scope = run.scope();
     let table = &access.table;

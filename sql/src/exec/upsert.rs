@@ -9,13 +9,15 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::index_reader::rows_named;
+use super::operator::evaluate_for_row;
 use super::row_writer::complete;
 use super::source::{Found, fetch};
 use super::write::{Changes, evaluate};
+use super::{Frame, Reader, Run};
 use crate::catalog::Index;
 use crate::error::{Error, SqlState};
 use crate::plan::access::Access;
-use crate::plan::expression::Scope;
+use crate::plan::expression::{Expr, Scope};
 use crate::plan::target::Target;
 use crate::plan::upsert::Upsert;
 use crate::storage::{Isolation, Placement, ReadMode, StoredRow, Transaction};
@@ -81,13 +83,10 @@ impl<'a> Upserter<'a> {
                 (Some(new_row), false, Some((index, entry))) => {
                     let old = self.locked_row(index, entry, transaction).await?;
                     let both: Row = old.row.iter().cloned().chain(row).collect();
-                    if !self.plan.filter.as_ref().map_or(Ok(true), |filter| filter.holds(&scope, &both))? {
-                        continue;
-                    }
+                    let Some(mut new) = self.updated(new_row, &both, changes.run, transaction).await? else { continue };
                     if rows.len() > 0 {
                         outdated.extend(self.arbiters(&scope, &old.row)?.into_iter().map(|(.., key)| key));
                     }
-                    let mut new = evaluate(new_row, changes.run, &both)?;
                     complete(self.target, &scope, &mut new)?;
                     (Some(old), new)
                 }
@@ -96,6 +95,26 @@ impl<'a> Upserter<'a> {
             changes.make(old, Some(new), Row::new(), transaction).await?;
         }
         Ok(())
+    }
+
+    /// The row after DO UPDATE, from the old row followed by `excluded`; `None` if its condition does not hold.
+    async fn updated(
+        &self,
+        new_row: &[Expr],
+        both: &Row,
+        run: &Run,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Option<Row>, Error> {
+        if self.plan.computed.is_empty() {
+            let holds = self.plan.filter.as_ref().map_or(Ok(true), |filter| filter.holds(&run.scope(), both))?;
+            return holds.then(|| evaluate(new_row, run, both)).transpose();
+        }
+        let ((filter, new_row), frame, storage) =
+            (self.plan.computed.split_at(1), &Frame::new(run), &mut Reader::Direct(transaction));
+        if evaluate_for_row(filter, both, frame, storage).await? != [Value::Bool(true)] {
+            return Ok(None);
+        }
+        evaluate_for_row(new_row, both, frame, storage).await.map(Some)
     }
 
     /// Leaves out the rows for which nothing is to be done, or locks those that are in the way as an UPDATE or a DELETE of them would.

@@ -6,13 +6,14 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::collected::Collected;
-use super::locking::lock_seen;
+use super::locking::{key_of_seen, lock_seen};
 use super::pushdown::condition;
+use super::reader::RangeReader;
 use super::row_writer::{KeyCheck, RowWriter};
 use super::select::keep;
 use super::source::{Found, KEYS_MAX, TableReader, lock};
 use super::upsert::Upserter;
-use super::{BATCH_ROWS, Run, SelectStream};
+use super::{BATCH_ROWS, Frame, Reader, Run, SelectStream};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::error::Error;
 use crate::plan::expression::Expr;
@@ -140,7 +141,7 @@ fn goes_on_reading(query: &SelectPlan, table: u32) -> bool {
         Source::Table(access) => access.table.id == table,
         Source::Subquery(inner, _) => goes_on_reading(inner, table),
         // Which of its leaves are still read then, only the engine knows.
-        Source::Relational(_) | Source::Locked(_) => true,
+        Source::Relational(_) | Source::Operator(_) | Source::Locked(_) => true,
         _ => false,
     }
 }
@@ -164,7 +165,7 @@ async fn change_locked(
     changes: &mut Changes<'_>,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
-    let run = changes.run;
+    let run = &Frame::new(changes.run);
     let filtered = |found, filter: &Option<Expr>| match filter {
         Some(filter) => keep(found, filter, run),
         None => Ok(found),
@@ -173,24 +174,26 @@ async fn change_locked(
     // All entries are read first, since a changed row's may move to where the reading has not been yet.
     if let TableReader::Index(index) = &mut reader {
         let table = &plan.access.table;
-        reader = match Box::pin(index.all_keys(table, KEYS_MAX, transaction)).await? {
+        reader = match Box::pin(index.all_keys(table, KEYS_MAX, &mut Reader::Direct(transaction))).await? {
             Some(keys) => TableReader::Keys(
                 keys.into_iter(),
                 plan.access.lock.map_or(crate::storage::ReadMode::Client, crate::storage::ReadMode::Lock),
             ),
             None => {
                 let scan = Scan { client: true, ..Scan::of_all(table, table.storage_id) };
-                TableReader::Scan { scan, from: None, done: false }
+                TableReader::Scan(RangeReader::new(scan, false))
             }
         };
     }
-    if let TableReader::Scan { scan, .. } = &mut reader {
-        scan.condition = condition(&plan.access, &plan.filter, run);
+    if let TableReader::Scan(range) = &mut reader {
+        range.scan.condition = condition(&plan.access, &plan.filter, run);
     }
     let mut search = plan.search.as_ref().filter(|_| reader.needs_locking(&plan.access));
-    while let Some(mut found) = reader.next(search.map_or(&plan.access, |it| &it.access), run, transaction).await? {
+    while let Some(mut found) =
+        reader.next(search.map_or(&plan.access, |it| &it.access), run, &mut Reader::Direct(transaction)).await?
+    {
         if let Some(search) = search {
-            found = lock(&plan.access, filtered(found, &search.filter)?, transaction).await?;
+            found = lock(&plan.access, filtered(found, &search.filter)?, &mut Reader::Direct(transaction)).await?;
         }
         search.take_if(|_| changes.written.count + found.len() as u64 >= LOCKED_ROWS && transaction.may_skip_locks());
         for old in filtered(found, &plan.filter)? {
@@ -211,11 +214,12 @@ async fn change_found(
 ) -> Result<(), Error> {
     let (table, run) = (&plan.access.table, changes.run);
     let width = table.columns.len();
+    let key_of = |row: &Row| key_of_seen(table, row, row.last());
     let (mut found, mut seen) = (Collected::default(), HashSet::new());
     let mut stream = SelectStream::new(query, run)?;
     while let Some(rows) = stream.next(query, run, transaction).await? {
         for row in rows {
-            if seen.insert(table.key_of(&row)?) {
+            if seen.insert(key_of(&row)?) {
                 found.push(row, run)?;
             }
         }
@@ -227,12 +231,14 @@ async fn change_found(
     for part in &parts {
         let rows = part.rows()?;
         let seen: Vec<&[Value]> = rows.iter().map(|row| &row[..width]).collect();
-        are_there.push(lock_seen(&plan.access, RowLock::EXCLUSIVE, &seen, run, transaction).await?);
+        let keys = rows.iter().map(key_of).collect::<Result<Vec<_>, _>>()?;
+        let storage = &mut Reader::Direct(transaction);
+        are_there.push(lock_seen(&plan.access, RowLock::EXCLUSIVE, &keys, &seen, run, storage).await?);
     }
     for (part, is_there) in parts.into_iter().zip(are_there) {
         for (mut row, _) in part.rows()?.into_iter().zip(is_there).filter(|(_, is_there)| *is_there) {
             check_interrupt()?;
-            let key = table.key_of(&row)?;
+            let key = key_of(&row)?;
             let beside = row.split_off(if plan.is_update() { 2 * width } else { width });
             let new = plan.is_update().then(|| row.split_off(width));
             let old = Found { placement: Placement::of_key(table, &key)?, key, row };

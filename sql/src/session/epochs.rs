@@ -36,7 +36,7 @@ pub(super) async fn pasts(
         if binder.parameters.len() > parameters.len() {
             return Ok(Vec::new());
         }
-        let scope = Scope { context: &context, parameters, slots: &[] };
+        let scope = Scope { parameters, ..Scope::of(&context) };
         let meant = meaning(&moment, &scope, surroundings.statement_timestamp, &context.format);
         moments.push(meant.map_err(|error| binder.locate(error, &clause.moment))?);
     }

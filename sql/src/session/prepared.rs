@@ -90,7 +90,7 @@ impl Compiled {
         context: &dyn EvalContext,
         pasts: &[Arc<dyn Past>],
     ) -> Result<Arc<Plan>, Error> {
-        if let Some(plan) = self.fitting(catalog) {
+        if let Some(plan) = self.fitting(catalog).filter(|plan| plan.is_current(context)) {
             return Ok(plan);
         }
         let (plan, kept) = Kept::of(|| Plan::new(&self.parsed, catalog, context, &self.explicit, pasts).map(Arc::new));

@@ -487,6 +487,7 @@ pub(super) async fn plan(
                 slots: Vec::new(),
                 work_memory: surroundings.work_memory,
                 engine: surroundings.engine.clone(),
+                materialized: Default::default(),
                 commits: surroundings.commits && !repeated && (alone || isolation == Isolation::Serializable),
             }));
         }

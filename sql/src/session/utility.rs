@@ -178,7 +178,7 @@ impl Session {
             if !binder.sequences.is_empty() {
                 return Err(Error::unsupported("nextval() in EXECUTE", "Put it into the prepared statement."));
             }
-            values.push(expr.eval(&Scope { context: &context, parameters: &[], slots: &[] }, &[])?);
+            values.push(expr.eval(&Scope::of(&context), &[])?);
         }
         Ok((prepared, values))
     }

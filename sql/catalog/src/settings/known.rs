@@ -133,6 +133,12 @@ pub(super) static KNOWN: &[Known] = &[
         Kind::Word(&["scram-sha-256"]),
         "The algorithm used to hash passwords.",
     ),
+    known(
+        "quorate.executor",
+        "auto",
+        Kind::Word(&["auto", "rows", "batches"]),
+        "The executor for queries over several relations. auto chooses by estimated memory use.",
+    ),
     known("quote_all_identifiers", "off", Kind::Bool, ACCEPTED),
     known("role", "none", Kind::Text, "The role that the session acts as."),
     known("row_security", "on", Kind::Bool, ACCEPTED),

@@ -19,7 +19,6 @@ pub fn refuse_clauses(query: &Query) -> Result<(), Error> {
     let limit_by =
         matches!(&query.limit_clause, Some(LimitClause::LimitOffset { limit_by, .. }) if !limit_by.is_empty());
     first(&[
-        (query.fetch.as_ref().is_some_and(|fetch| fetch.with_ties), "FETCH ... WITH TIES", "Use LIMIT."),
         (query.fetch.as_ref().is_some_and(|fetch| fetch.percent), "FETCH ... PERCENT", "Use LIMIT."),
         (query.for_clause.is_some(), "FOR XML or JSON", ""),
         (

@@ -43,7 +43,7 @@ pub(super) fn fetch_as_limit(tokens: &mut Vec<TokenWithSpan>) {
             (Keyword::FETCH, Keyword::FIRST | Keyword::NEXT) => open.push((at - 1, depth)),
             (Keyword::ROW | Keyword::ROWS, end @ (Keyword::ONLY | Keyword::WITH)) => {
                 let Some((fetch, _)) = open.pop_if(|(_, opened_at)| *opened_at == depth) else { continue };
-                // WITH TIES and PERCENT stay as they are, to be refused by name.
+                // LIMIT has no WITH TIES, and PERCENT is refused by name.
                 if end == Keyword::WITH || keyword(&tokens[at - 2]) == Keyword::PERCENT {
                     continue;
                 }

@@ -29,8 +29,8 @@ pub struct Access {
     pub ordinals: Vec<usize>,
     /// The way.
     pub path: Path,
-    /// A narrower way to the rows that a join needs, to be taken if this slot holds the values to look up.
-    pub lookup: Option<(usize, Path)>,
+    /// The row's key follows the columns, as `bytea`. It identifies rows of a table without a primary key.
+    pub with_key: bool,
     /// Rows are wanted in the order of the way's keys.
     pub ordered: bool,
     /// Descending.
@@ -52,6 +52,38 @@ pub enum Path {
     Range(RangePath),
     /// Through an index, or through several ranges of the primary key.
     Index(Arc<IndexPath>),
+    /// Through one index path for each branch of an OR. Each row is returned once.
+    Union(Arc<[IndexPath]>),
+}
+
+impl Path {
+    /// Whether it reads every row of the table.
+    pub fn is_full_scan(&self) -> bool {
+        matches!(self, Path::Range(range) if range.prefix.is_empty() && range.lower.is_none() && range.upper.is_none())
+    }
+
+    /// The number of leading keys of `order`, which is over whole rows, that reading by primary key can deliver, and
+    /// whether it has to read backwards for that.
+    pub(super) fn key_order(&self, table: &Table, order: &[(Expr, SortKey)]) -> (usize, bool) {
+        let (Path::Range(range), false) = (self, table.key_columns().is_empty()) else { return (0, false) };
+        let (fixed, rest) = table.key_columns().split_at(range.prefix.len());
+        let (mut rest, mut reverse) = (rest.iter(), None);
+        let is_delivered = |(expr, key): &&(Expr, SortKey)| match expr {
+            // The key is unique, so later sort keys decide nothing.
+            _ if rest.len() == 0 => true,
+            Expr::Column(column) if fixed.contains(column) => true,
+            // Key columns have no NULLs, so their position does not matter.
+            Expr::Column(column) => {
+                rest.next() == Some(column) && *reverse.get_or_insert(key.descending) == key.descending
+            }
+            _ => false,
+        };
+        let ordered = order.iter().take_while(is_delivered).count();
+        match reverse {
+            None if ordered < order.len() => (0, false),
+            _ => (ordered, reverse == Some(true)),
+        }
+    }
 }
 
 /// Values for one column of the primary key.
@@ -107,7 +139,7 @@ impl Access {
             columns: Vec::new(),
             ordinals: Vec::new(),
             path: Path::Range(RangePath::default()),
-            lookup: None,
+            with_key: false,
             ordered: false,
             reverse: false,
             lock: None,
@@ -124,37 +156,16 @@ impl Access {
 
     /// For a query that ends at its LIMIT, with what is left of its `filter`. Pages of an index grow if that drops rows.
     pub(super) fn limit_reading(&mut self, filter: &[Expr]) {
-        self.limited = filter.is_empty() || matches!(self.path, Path::Index(_));
+        self.limited = filter.is_empty() || matches!(self.path, Path::Index(_) | Path::Union(_));
     }
 
-    /// The same with these columns in its rows.
-    pub fn wanting(mut self, columns: Vec<usize>) -> Access {
+    /// The same with these columns in its rows. The position after the table's last column, which must come last, stands
+    /// for the row's key.
+    pub fn wanting(mut self, mut columns: Vec<usize>) -> Access {
+        self.with_key = columns.pop_if(|column| *column == self.table.columns.len()).is_some();
         self.ordinals = columns.iter().map(|column| self.table.columns[*column].id).collect();
         self.columns = columns;
         self
-    }
-
-    /// Takes over the order of ORDER BY, if reading by key gives it.
-    pub fn give_order(&mut self, order_by: &[SortKey], output: &[Expr]) -> bool {
-        let Path::Range(range) = &self.path else { return false };
-        let Some(first) = order_by.first() else { return false };
-        let key = self.table.key_columns();
-        let fixed = &key[..range.prefix.len()];
-        let mut rest = key[range.prefix.len()..].iter();
-        for sort in order_by {
-            let Expr::Column(place) = &output[sort.place] else { return false };
-            let column = self.columns[*place];
-            if fixed.contains(&column) {
-                continue;
-            }
-            if sort.descending != first.descending || rest.next() != Some(&column) {
-                return false;
-            }
-        }
-        // NULLs need no place: key columns have none.
-        self.ordered = true;
-        self.reverse = first.descending;
-        true
     }
 }
 
@@ -262,7 +273,7 @@ fn keep_untaken(filter: &mut Vec<Expr>, taken: &[bool]) {
 }
 
 /// Whether a value of type `other` is encoded in a key as the column's values are.
-fn alike(column: &Type, other: &Type) -> bool {
+pub fn alike(column: &Type, other: &Type) -> bool {
     let text = |ty: &Type| matches!(ty, Type::Text | Type::Varchar(_) | Type::Name);
     column.same_base(other) || (column.is_integer() && other.is_integer()) || (text(column) && text(other))
 }

@@ -61,8 +61,8 @@ pub enum Prerequisite {
     Scalar(Box<SelectPlan>),
     /// A subquery with one column; the slot gets an array.
     List(Box<SelectPlan>, Type),
-    /// As `List`, for a join by look-up; the slot gets NULL if there are too many.
-    Lookups(Box<SelectPlan>, Type),
+    /// A `List` that has become a semi join.
+    Unused,
     /// Whether a subquery has any row.
     Exists(Box<SelectPlan>),
     /// All rows of a relation that is read several times and may be different each time.
@@ -99,6 +99,7 @@ pub struct Binder<'a> {
     /// Whether it signals other sessions.
     pub(super) signals: bool,
     pub(super) needs: Vec<super::needs::Need>,
+    pub(super) used_statistics: Vec<super::choice::UsedStatistics>,
     /// The level being bound.
     pub level: Level,
     /// The levels around it, the outermost first.
@@ -138,6 +139,7 @@ impl<'a> Binder<'a> {
             may_wait: false,
             signals: false,
             needs: Vec::new(),
+            used_statistics: Vec::new(),
             level: Level::new(None, Clause::From),
             outer: Vec::new(),
             with: Vec::new(),

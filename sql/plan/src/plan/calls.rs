@@ -517,6 +517,39 @@ impl Binder<'_> {
         Ok(Typed::new(if negated { Expr::Not(Box::new(exists)) } else { exists }, Type::Bool))
     }
 
+    /// Turns a condition `operand = ANY (query)` into an IN subquery, which the optimizer can plan as a semi join.
+    pub(super) fn as_join(&mut self, condition: &mut Expr) {
+        let Expr::Quantified(any) = condition else { return };
+        if any.op.op != BinaryOp::Equal || any.all || any.negated || any.operand.is_volatile() {
+            return;
+        }
+        let array = match &any.array {
+            // A cast to a type with a modifier, which the statement has written, may change the values.
+            Expr::Cast(cast) if cast.0.to.element() == Some(&any.op.right) => &cast.1,
+            array => array,
+        };
+        let (plan, element, slot) = match array {
+            Expr::Slot(slot) => match &self.prerequisites[*slot] {
+                Prerequisite::List(plan, element) if !plan.is_volatile() => {
+                    (plan.clone().into_node(), element, Some(*slot))
+                }
+                _ => return,
+            },
+            Expr::Subquery(subquery) => match &subquery.kind {
+                SubqueryKind::Array(element) => (subquery.plan.clone(), element, None),
+                _ => return,
+            },
+            _ => return,
+        };
+        let Ok(cast) = resolve_cast(element, &any.op.right, CastContext::Implicit) else { return };
+        let cast = (!cast.is_identity()).then_some(cast);
+        let member = Member { operand: any.operand.clone(), equal: any.op.clone(), cast };
+        *condition = Expr::Subquery(Box::new(Subquery { kind: SubqueryKind::In(vec![member]), plan, ty: Type::Bool }));
+        if let Some(slot) = slot {
+            self.prerequisites[slot] = Prerequisite::Unused;
+        }
+    }
+
     /// `operand IN (query)`. A short answer of a query on its own is worked out once, as an array; what may be long is left to a join.
     fn in_subquery(&mut self, operand: &ast::Expr, query: &ast::Query, negated: bool) -> Result<Typed, Error> {
         let operands = match unnested(operand) {

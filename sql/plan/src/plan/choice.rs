@@ -1,68 +1,120 @@
-//! Which way to a table's rows is the cheapest. Costs are shares of what a scan of the whole table takes.
+//! The access paths to a table's rows, with their costs.
+//!
+//! Costs are in rows of a table scan. A table counts as at least [`ROWS_MIN`] rows, so that a scan never looks cheaper
+//! than a selective index: the table may have grown, and a scan conflicts with every writer.
 
 use std::sync::Arc;
 
-use super::access::{Access, Path, choose_path};
+use super::access::{Access, Path, choose_path, conjuncts};
 use super::binder::Binder;
+use super::estimate::{Distribution, Estimate, Estimator, table_rows};
 use super::expression::Expr;
-use super::index_path::{EQUAL, IndexPath, share_within};
-use super::joins::rows;
-use super::select::{Grouping, SelectPlan, SortKey, Source};
-use crate::answer::Column;
-use crate::catalog::Role;
-use crate::value::Value;
+use super::index_path::IndexPath;
+use super::select::SortKey;
+use super::target::BoundIndex;
+use crate::catalog::{Role, Table};
+use crate::table_statistics::TableStatistics;
 
-/// What a row costs that is fetched by its key, where one of a scan costs 1.
+const ROWS_MIN: f64 = 1000.0;
+/// A row that is fetched by its key.
 const FETCH: f64 = 4.0;
-/// And one that is read from an entry or a range of keys, where replicas do not filter.
+/// A row that is read from an index entry or a key range, where replicas do not filter.
 const UNFILTERED: f64 = 1.1;
-/// The share of its rows that a query with LIMIT is guessed to need if they come in its order.
-const FIRST_ROWS: f64 = 0.01;
-/// Up to so many rows are few.
-const FEW: f64 = 1000.0;
+/// Finding the beginning of a range.
+const SEEK: f64 = 8.0;
+/// An index scan that is expected to find up to this many entries is [short](crate::storage::Scan::short).
+const SHORT_ROWS: f64 = 1000.0;
 
 /// The order in which rows are wanted.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Order<'a> {
     pub keys: &'a [SortKey],
+    /// The expressions that the keys refer to.
     pub output: &'a [Expr],
-    /// Only the first are wanted.
-    pub limited: bool,
+    /// Only this many rows are expected to be read.
+    pub goal: Option<f64>,
+}
+
+/// One way to read a table.
+pub(super) struct Candidate {
+    path: Path,
+    /// The conditions that remain to be checked; `None` for all.
+    remaining: Option<Vec<Expr>>,
+    /// The number of leading sort keys by which it can return the rows.
+    pub ordered: usize,
+    reverse: bool,
+    /// Its rows are those that pass the whole filter.
+    pub estimate: Estimate,
+}
+
+impl Candidate {
+    /// Makes `access` use this path, and removes from `filter` the conditions that the path enforces.
+    pub(super) fn apply(self, access: &mut Access, filter: &mut Vec<Expr>) {
+        access.path = self.path;
+        (access.ordered, access.reverse) = (self.ordered > 0, self.ordered > 0 && self.reverse);
+        if let Some(remaining) = self.remaining {
+            *filter = remaining;
+        }
+    }
+}
+
+/// The statistics that a plan was chosen with.
+#[derive(Clone, Debug)]
+pub struct UsedStatistics {
+    pub table: Arc<Table>,
+    pub statistics: Option<Arc<TableStatistics>>,
 }
 
 impl Binder<'_> {
-    /// Chooses the way for `access`, which has its columns, to the rows for which all of `filter` holds, and takes out of that what the way fulfils.
-    /// `access.ordered` says whether it gives the order.
-    pub(super) fn choose_access(&self, access: &mut Access, filter: &mut Vec<Expr>, order: Order<'_>) {
-        let table = access.table.clone();
-        let mut left = filter.clone();
-        access.path = choose_path(&table, &access.columns, &mut left);
-        access.give_order(order.keys, order.output);
-        let by_index = if let Path::Range(range) = &access.path {
-            let share =
-                EQUAL.powi(range.prefix.len() as i32) * share_within(range.lower.is_some(), range.upper.is_some());
-            let cost = share * if access.ordered && order.limited { FIRST_ROWS } else { 1.0 };
-            self.cheapest_index(access, filter, order).filter(|(other, ..)| *other < cost)
-        } else {
-            None
-        };
-        match by_index {
-            Some((_, path, backwards)) => {
-                access.path = Path::Index(Arc::new(path));
-                (access.ordered, access.reverse) = (backwards.is_some(), backwards == Some(true));
-            }
-            None => *filter = left,
+    /// The statistics of a table. The plan is made again when they change materially.
+    pub(super) fn statistics(&mut self, table: &Arc<Table>) -> Option<Arc<TableStatistics>> {
+        if let Some(used) = self.used_statistics.iter().find(|used| used.table.id == table.id) {
+            return used.statistics.clone();
         }
+        let statistics = self.context.table_statistics(table);
+        self.used_statistics.push(UsedStatistics { table: table.clone(), statistics: statistics.clone() });
+        statistics
     }
 
-    /// With its cost and [`IndexPath::direction`].
-    fn cheapest_index(
-        &self,
-        access: &Access,
-        filter: &[Expr],
-        order: Order<'_>,
-    ) -> Option<(f64, IndexPath, Option<bool>)> {
+    /// Gives `access` the cheapest path, counting a sort for those that lack the order. `access.ordered` says whether
+    /// the path has all of it.
+    pub(super) fn choose_access(&mut self, access: &mut Access, filter: &mut Vec<Expr>, order: Order<'_>) -> Estimate {
+        let cost = |candidate: &Candidate| {
+            let estimate = candidate.estimate;
+            if candidate.ordered == order.keys.len() {
+                estimate.cost_of(order.goal)
+            } else {
+                estimate.total + estimate.sort_cost(order.goal)
+            }
+        };
+        let candidates = self.access_paths(access, filter, order);
+        let best = candidates.into_iter().min_by(|a, b| cost(a).total_cmp(&cost(b)));
+        let mut best = best.expect("the primary key or a scan is always a candidate");
+        if best.ordered < order.keys.len() {
+            best.ordered = 0;
+        }
+        let estimate = best.estimate;
+        best.apply(access, filter);
+        estimate
+    }
+
+    /// The paths to the rows of `access`, which has its columns, that pass `filter`. The first uses the primary key or
+    /// scans the table.
+    pub(super) fn access_paths(&mut self, access: &Access, filter: &[Expr], order: Order<'_>) -> Vec<Candidate> {
         let table = &access.table;
+        let mut remaining = filter.to_vec();
+        let path = choose_path(table, &access.columns, &mut remaining);
+        if let Path::Keys(values) = &path {
+            // Nothing beats whole keys, so these plans do not depend on statistics.
+            let keys: f64 = values.iter().map(Estimator::count).product();
+            let estimator = Estimator { context: self.context, column: &|_| Distribution::default() };
+            let estimate = Estimate { rows: keys * estimator.all(&remaining), startup: 0.0, total: keys * FETCH };
+            return vec![Candidate { path, remaining: Some(remaining), ordered: 0, reverse: false, estimate }];
+        }
+        let statistics = self.statistics(table);
+        let column = |position: usize| Distribution::of_column(table, position, statistics.as_ref());
+        let estimator = Estimator { context: self.context, column: &column };
+        let (rows, charged) = (table_rows(statistics.as_ref()), table_rows(statistics.as_ref()).max(ROWS_MIN));
         let over_rows = |expr: &Expr| {
             let mut expr = expr.clone();
             expr.map_columns(&mut |place| access.columns[place]);
@@ -70,52 +122,91 @@ impl Binder<'_> {
         };
         let conditions: Vec<Expr> = filter.iter().map(over_rows).collect();
         let sorted: Vec<_> = order.keys.iter().map(|key| (over_rows(&order.output[key.place]), *key)).collect();
-        let of_rows = table.row_index();
-        let usable = table.indexes.iter().filter(|index| !index.building && index.role != Role::Anchor);
-        let paths = of_rows.iter().chain(usable).filter_map(|index| {
-            let bound = self.bound_index(table, index).ok().filter(|bound| bound.outdated_by(table).is_none())?;
-            let mut path = IndexPath::new(bound, &conditions)?;
-            if index.is_of_rows() && !path.has_list() && path.pattern.is_none() {
-                return None;
+        let indexes = self.usable_indexes(table);
+
+        let mut selectivity = estimator.all(&conditions);
+        let (ordered, reverse) = path.key_order(table, &sorted);
+        let cost = |total: f64| Estimate { rows: 0.0, startup: 0.0, total };
+        let mut candidates =
+            vec![Candidate { path, remaining: Some(remaining), ordered, reverse, estimate: cost(SEEK + charged) }];
+        for bound in &indexes {
+            let Some(mut path) = IndexPath::new(bound.clone(), &conditions) else { continue };
+            let (share, is_primary) = (path.share(table, rows, &estimator), bound.index.is_of_rows());
+            selectivity = selectivity.min(share);
+            if is_primary && !path.needs_spans() {
+                candidates[0].estimate = cost(SEEK + share * charged);
+                continue;
             }
-            path.covering = access.lock.is_none() && (index.is_of_rows() || path.covers(table, &access.columns));
-            let (share, backwards) = (path.share(table, self.context), path.direction(table, &sorted));
-            let stops = backwards.is_some() && order.limited;
-            let few = |entries: u64| share * entries as f64 <= FEW;
-            path.short = !index.is_of_rows()
-                && (stops || index.statistics.as_ref().map_or(!path.equal.is_empty(), |known| few(known.entries)));
-            let each = if path.covering { UNFILTERED } else { FETCH };
-            Some((share * each * if stops { FIRST_ROWS } else { 1.0 }, path, backwards))
-        });
-        paths.min_by(|a, b| a.0.total_cmp(&b.0))
+            path.covering = access.lock.is_none() && (is_primary || path.covers(table, &access.columns));
+            let (ordered, reverse) = path.order(table, &sorted);
+            let is_sampled = statistics.is_some() || bound.index.statistics.is_some();
+            let entries = bound.index.statistics.as_ref().map_or(rows, |known| known.entries as f64);
+            let is_few = if is_sampled { share * entries <= SHORT_ROWS } else { !path.equal.is_empty() };
+            path.short = !is_primary && (is_few || (ordered > 0 && order.goal.is_some()));
+            let estimate = cost(path.cost(share, rows, if path.covering { UNFILTERED } else { FETCH }));
+            candidates.push(Candidate {
+                path: Path::Index(Arc::new(path)),
+                remaining: None,
+                ordered,
+                reverse,
+                estimate,
+            });
+        }
+        for condition in &conditions {
+            let Expr::Or(branches) = condition else { continue };
+            let Some((paths, total)) = union(table, branches, &conditions, &indexes, rows, &estimator) else {
+                continue;
+            };
+            let path = Path::Union(paths.into());
+            candidates.push(Candidate { path, remaining: None, ordered: 0, reverse: false, estimate: cost(total) });
+        }
+        candidates.iter_mut().for_each(|candidate| candidate.estimate.rows = rows * selectivity);
+        candidates
     }
 
-    /// For a lone `min` or `max`: the one row that decides it, if some way to the rows begins with that.
-    pub(super) fn extreme_row(&self, access: &Access, filter: &[Expr], grouping: &Grouping) -> Option<Source> {
-        let ([], [call]) = (&grouping.keys[..], &grouping.aggregates[..]) else { return None };
-        let descending = call.function.name == "max";
-        if !(descending || call.function.name == "min") || call.filter.is_some() {
-            return None;
-        }
-        let (mut access, mut filter) = (access.clone(), filter.to_vec());
-        let argument = call.arguments.first()?;
-        if !matches!(argument, Expr::Column(place) if access.table.columns[access.columns[*place]].not_null) {
-            filter.push(Expr::IsNull { operand: Box::new(argument.clone()), negated: true });
-        }
-        let keys = &[SortKey { place: 0, descending, nulls_first: false }];
-        self.choose_access(&mut access, &mut filter, Order { keys, output: &call.arguments, limited: true });
-        access.limit_reading(&filter);
-        let shown = |column: &usize| {
-            let column = &access.table.columns[*column];
-            Column::plain(column.name.clone(), column.ty.clone())
-        };
-        let (columns, all) = (access.columns.iter().map(shown).collect(), (0..access.columns.len()).collect());
-        let limit = Some(Expr::Constant(Value::Int64(1)));
-        (access.ordered && access.limited).then(|| {
-            Source::Subquery(
-                Box::new(SelectPlan { limit, ..rows(Source::Table(Box::new(access)), filter, columns) }),
-                all,
-            )
-        })
+    fn usable_indexes(&self, table: &Table) -> Vec<BoundIndex> {
+        let primary = table.row_index();
+        let secondary = table.indexes.iter().filter(|index| !index.building && index.role != Role::Anchor);
+        let bound = primary.iter().chain(secondary).filter_map(|index| self.bound_index(table, index).ok());
+        bound.filter(|bound| bound.outdated_by(table).is_none()).collect()
     }
+}
+
+impl IndexPath {
+    /// The cost of reading `share` of a table's `rows` at `each` per row.
+    fn cost(&self, share: f64, rows: f64, each: f64) -> f64 {
+        let spans = self.span_count();
+        if self.is_unique() { spans * (FETCH + each) } else { spans * SEEK + share * rows.max(ROWS_MIN) * each }
+    }
+}
+
+/// The cheapest index path for each branch of an OR, and their cost; `None` if a branch has none.
+fn union(
+    table: &Table,
+    branches: &[Expr],
+    conditions: &[Expr],
+    indexes: &[BoundIndex],
+    rows: f64,
+    estimator: &Estimator<'_>,
+) -> Option<(Vec<IndexPath>, f64)> {
+    let others: Vec<Expr> = conditions.iter().filter(|other| !matches!(other, Expr::Or(_))).cloned().collect();
+    let (mut paths, mut total) = (Vec::with_capacity(branches.len()), 0.0);
+    let mut pending: Vec<&Expr> = branches.iter().rev().collect();
+    while let Some(branch) = pending.pop() {
+        if let Expr::Or(nested) = branch {
+            pending.extend(nested.iter().rev());
+            continue;
+        }
+        let mut all = conjuncts(Some(branch.clone()));
+        all.extend(others.iter().cloned());
+        let costed = indexes.iter().filter_map(|bound| {
+            let path = IndexPath::new(bound.clone(), &all).filter(IndexPath::is_bounded)?;
+            Some((path.cost(path.share(table, rows, estimator), rows, FETCH), path))
+        });
+        let (cost, mut path) = costed.min_by(|a, b| a.0.total_cmp(&b.0))?;
+        total += cost;
+        path.short = cost <= SHORT_ROWS * FETCH;
+        paths.push(path);
+    }
+    Some((paths, total))
 }

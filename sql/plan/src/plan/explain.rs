@@ -7,7 +7,6 @@ use super::access::{Access, KeyValues, Path};
 use super::binder::Prerequisite;
 use super::expression::{Expr, Special};
 use super::index_path::IndexPath;
-use super::lookup::LOOKUPS_MAX;
 use super::pushdown::{conditions, pushdown};
 use super::relational::{JoinKind, Node, SubqueryKind};
 use super::select::{SelectPlan, Source};
@@ -33,12 +32,12 @@ pub fn lines(plan: &Plan, verbose: bool, replicas: Semantics) -> Vec<String> {
         match prerequisite {
             Prerequisite::Scalar(select)
             | Prerequisite::List(select, _)
-            | Prerequisite::Lookups(select, _)
             | Prerequisite::Exists(select)
             | Prerequisite::Rows(select) => {
                 out.line(&format!("InitPlan {n}:"));
                 out.nested(|out| out.select(select));
             }
+            Prerequisite::Unused => {}
             Prerequisite::TxidCurrent => out.line(&format!("InitPlan {n}: current transaction ID")),
             Prerequisite::TxidStatus(_) => out.line(&format!("InitPlan {n}: transaction status")),
         }
@@ -158,7 +157,8 @@ impl Lines {
             Source::OneRow
             | Source::Values(_)
             | Source::Series(_)
-            | Source::Unnest(_)
+            | Source::Unnest(..)
+            | Source::Operator(_)
             | Source::Kept(_)
             | Source::Locked(_)
             | Source::Relational(_) => Vec::new(),
@@ -175,7 +175,7 @@ impl Lines {
                 show(&series.stop, &[]),
                 show(&series.step, &[])
             )),
-            Source::Unnest(array) => self.line(&format!("Unnest {}", show(array, &[]))),
+            Source::Unnest(array, _) => self.line(&format!("Unnest {}", show(array, &[]))),
             Source::Kept(slot) => self.line(&format!("Rows of InitPlan {slot}")),
             Source::Virtual(table, _) => self.line(&format!("System table in {}", table.schema())),
             Source::Subquery(plan, _) => {
@@ -190,6 +190,11 @@ impl Lines {
             }
             Source::Table(access) => self.access(access, names),
             Source::Relational(node) => self.node(node),
+            Source::Operator(operator) => {
+                let name = format!("{operator:?}");
+                self.line(name.split('(').next().unwrap_or_default());
+                self.nested(|out| operator.inputs().into_iter().for_each(|input| out.select(input)));
+            }
         }
     }
 
@@ -283,6 +288,10 @@ impl Lines {
                 });
             }
             Path::Index(path) => self.index(access, path),
+            Path::Union(paths) => {
+                self.line(&format!("Index union on {}", table.name));
+                self.nested(|out| paths.iter().for_each(|path| out.index(access, path)));
+            }
             Path::Range(range) => {
                 let mut conditions: Vec<String> = range
                     .prefix
@@ -327,12 +336,6 @@ impl Lines {
                     }
                 });
             }
-        }
-        if let Some((slot, path)) = &access.lookup {
-            self.nested(|out| {
-                out.line(&format!("Alternative if InitPlan {slot} returns at most {LOOKUPS_MAX} values:"));
-                out.nested(|out| out.access(&Access { path: path.clone(), lookup: None, ..access.clone() }, names));
-            });
         }
         if let Some(lock) = access.lock {
             let how = if matches!(access.path, Path::Keys(_)) {
@@ -416,6 +419,9 @@ impl Lines {
         self.line(&format!("{} on {}", if plan.is_update() { "Update" } else { "Delete" }, plan.access.table.name));
         let names = column_names(&plan.access);
         self.nested(|out| {
+            if let Some(query) = &plan.found_by {
+                return out.select(query);
+            }
             out.access(&plan.access, &names);
             if let Some(filter) = &plan.filter {
                 out.nested(|out| out.line(&format!("Filter: {}", show(filter, &names))));
@@ -482,6 +488,7 @@ fn show(expr: &Expr, names: &[String]) -> String {
         Expr::Parameter(n) => format!("${}", n + 1),
         Expr::Column(n) => names.get(*n).cloned().unwrap_or_else(|| format!("#{}", n + 1)),
         Expr::Slot(n) => format!("(InitPlan {n})"),
+        Expr::Argument(n) => format!("(argument {n})"),
         Expr::Aggregate(n) => format!("(aggregate {n})"),
         Expr::Window(n) => format!("(window function {n})"),
         Expr::Element(n) => format!("(element {n})"),

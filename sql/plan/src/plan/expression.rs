@@ -26,12 +26,14 @@ pub struct Scope<'a> {
     pub parameters: &'a [Value],
     /// What was worked out before the first row.
     pub slots: &'a [Slot],
+    /// The values that the operators around a correlated plan pass to it.
+    pub arguments: &'a [Slot],
 }
 
 impl<'a> Scope<'a> {
     /// For expressions without parameters and subqueries.
     pub fn of(context: &'a dyn EvalContext) -> Scope<'a> {
-        Scope { context, parameters: &[], slots: &[] }
+        Scope { context, parameters: &[], slots: &[], arguments: &[] }
     }
 }
 
@@ -88,6 +90,8 @@ pub enum Expr {
     Column(usize),
     /// Worked out before the first row.
     Slot(usize),
+    /// A value of an outer row, in a plan of the optimizer.
+    Argument(usize),
     /// The result of an aggregate; replaced by a column before the plan is complete.
     Aggregate(usize),
     /// The result of a window function; replaced by a column before the plan is complete.
@@ -262,6 +266,10 @@ impl Expr {
             Expr::Parameter(n) => return Ok(Cow::Borrowed(&scope.parameters[*n])),
             Expr::Column(n) => return Ok(Cow::Borrowed(&row[*n])),
             Expr::Slot(n) => return scope.slots[*n].value().map(Cow::Borrowed),
+            Expr::Argument(n) => {
+                let argument = scope.arguments.get(*n).ok_or_else(|| Error::internal("an argument is not bound"))?;
+                return argument.value().map(Cow::Borrowed);
+            }
             Expr::Aggregate(_) | Expr::Window(_) | Expr::Element(_) | Expr::Grouping(_) => {
                 return Err(Error::internal("an aggregate was left in an expression"));
             }
@@ -401,6 +409,7 @@ impl Expr {
             | Expr::Parameter(_)
             | Expr::Column(_)
             | Expr::Slot(_)
+            | Expr::Argument(_)
             | Expr::Aggregate(_)
             | Expr::Window(_)
             | Expr::Element(_)
@@ -474,6 +483,7 @@ impl Expr {
             | Expr::Parameter(_)
             | Expr::Column(_)
             | Expr::Slot(_)
+            | Expr::Argument(_)
             | Expr::Aggregate(_)
             | Expr::Window(_)
             | Expr::Element(_)
@@ -553,6 +563,13 @@ impl Expr {
                     | Expr::Subquery(_)
             );
         });
+        found
+    }
+
+    /// Whether it depends on values that exist only while the statement runs.
+    pub fn needs_execution(&self) -> bool {
+        let mut found = false;
+        self.walk(&mut |expr| found |= matches!(expr, Expr::Parameter(_) | Expr::Slot(_) | Expr::Argument(_)));
         found
     }
 

@@ -170,7 +170,7 @@ impl Binder<'_> {
         let source = match arrays.pop() {
             // Alone it comes row by row, without being held as a whole.
             Some((Expr::Series(series), _)) if alone => Source::Series(series),
-            Some((array, _)) if alone => Source::Unnest(Box::new(array)),
+            Some((array, element)) if alone => Source::Unnest(Box::new(array), element),
             last => {
                 arrays.extend(last);
                 let types: Vec<Type> = arrays.iter().map(|(_, element)| element.clone()).collect();
@@ -356,6 +356,7 @@ impl Binder<'_> {
             hidden: Vec::new(),
             limit: None,
             offset: None,
+            estimates: Default::default(),
         })
     }
 }

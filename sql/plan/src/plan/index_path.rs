@@ -6,7 +6,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::access::{KeyValues, bound, equal_to, is_fixed, one_of};
+use super::access::{KeyValues, bound, conjuncts, equal_to, is_fixed, one_of};
+use super::estimate::{Distribution, EQUAL, Estimator, default_range};
 use super::expression::{Expr, Scope, Special};
 use super::implication::implies;
 use super::select::{SortKey, same};
@@ -23,20 +24,10 @@ use crate::value::{Row, Value};
 /// Most ranges that lists of values may multiply to; beyond it the parts before them bound the entries alone.
 const SPANS_MAX: usize = 100_000;
 
-/// Shares of the rows that conditions are guessed to leave, without statistics.
-pub(super) const EQUAL: f64 = 0.005;
-const ONE_BOUND: f64 = 0.2;
+/// The fraction of the rows that a partial index is guessed to hold.
 const PARTIAL: f64 = 0.2;
-/// Elements that an array is guessed to have.
-const ELEMENTS: f64 = 3.0;
-
-pub(super) fn share_within(lower: bool, upper: bool) -> f64 {
-    match (lower, upper) {
-        (true, true) => 2.0 * EQUAL,
-        (false, false) => 1.0,
-        _ => ONE_BOUND,
-    }
-}
+/// Without statistics, a longer list of values is not expected to match more rows: the table is probably larger.
+const LIST_LENGTH_MAX: f64 = 3.0;
 
 /// A way through an index.
 #[derive(Clone, Debug)]
@@ -47,6 +38,9 @@ pub struct IndexPath {
     /// For the next part, each with whether it is inclusive.
     pub(super) lower: Option<(Expr, bool)>,
     pub(super) upper: Option<(Expr, bool)>,
+    /// From a row comparison: inclusive bounds for the parts after the next one, which extend `lower` and `upper`.
+    pub(super) lower_rest: Vec<Expr>,
+    pub(super) upper_rest: Vec<Expr>,
     /// For the next part: LIKE's pattern and escape.
     pub(super) pattern: Option<(Expr, Option<char>)>,
     /// The next part is not NULL.
@@ -102,6 +96,34 @@ fn pattern_in(condition: &Expr, key: &Expr) -> Option<(Expr, Option<char>)> {
     (same(text, key) && is_fixed(pattern) && !is_open).then(|| (pattern.clone(), escape))
 }
 
+/// The values that bound `parts` from below (`true`) or above, if `condition` is a row comparison over them:
+/// `a > x OR (a = x AND b > y)`.
+fn row_bound(condition: &Expr, keys: &[Expr], parts: &[IndexKey]) -> Option<(bool, Vec<Expr>)> {
+    let (key, part) = (keys.first()?, parts.first()?);
+    let direction = |op| match op {
+        BinaryOp::Greater | BinaryOp::GreaterEqual => Some(true),
+        BinaryOp::Less | BinaryOp::LessEqual => Some(false),
+        _ => None,
+    };
+    let Expr::Or(branches) = condition else {
+        let (op, value) = bound(condition, key, &part.ty)?;
+        return Some((direction(op)?, vec![value]));
+    };
+    let [first, second] = &branches[..] else { return None };
+    let (beyond, tie) = if let Expr::And(_) = first { (second, first) } else { (first, second) };
+    let (op, value) = bound(beyond, key, &part.ty)?;
+    let (is_lower, tie) = (direction(op)?, conjuncts(Some(tie.clone())));
+    tie.iter().find(|condition| equal_to(condition, key, &part.ty).is_some_and(|equal| same(&equal, &value)))?;
+    let mut values = vec![value];
+    if matches!(op, BinaryOp::Greater | BinaryOp::Less)
+        && parts.get(1).is_some_and(|next| next.descending == part.descending)
+    {
+        let mut rest = tie.iter().filter_map(|condition| row_bound(condition, &keys[1..], &parts[1..]));
+        values.extend(rest.find(|(direction, _)| *direction == is_lower).into_iter().flat_map(|(_, rest)| rest));
+    }
+    Some((is_lower, values))
+}
+
 /// With what all texts begin that match a pattern.
 fn fixed_beginning(pattern: &str, escape: Option<char>) -> String {
     let mut characters = pattern.chars();
@@ -120,6 +142,7 @@ impl IndexPath {
             return None;
         }
         let (mut equal, mut lower, mut upper, mut pattern, mut not_null) = (Vec::new(), None, None, None, false);
+        let (mut lower_rest, mut upper_rest) = (Vec::new(), Vec::new());
         for (key, IndexKey { ty, .. }) in bound_index.keys.iter().zip(&bound_index.index.keys) {
             let one = conditions.iter().find_map(|condition| value_in(condition, key, ty));
             if let Some(values) =
@@ -142,15 +165,49 @@ impl IndexPath {
                     _ => {}
                 }
             }
+            let (keys, parts) = (&bound_index.keys[equal.len()..], &bound_index.index.keys[equal.len()..]);
+            for condition in conditions.iter().filter(|condition| matches!(condition, Expr::Or(_))) {
+                let Some((is_lower, mut values)) = row_bound(condition, keys, parts) else { continue };
+                let (bound, rest) =
+                    if is_lower { (&mut lower, &mut lower_rest) } else { (&mut upper, &mut upper_rest) };
+                (*bound, *rest) = (Some((values.remove(0), true)), values);
+            }
             let is_there = Expr::IsNull { operand: Box::new(key.clone()), negated: true };
-            not_null = pattern.is_some() || implies(conditions, &Some(is_there));
+            not_null = lower.is_some() || upper.is_some() || pattern.is_some() || implies(conditions, &Some(is_there));
             break;
         }
-        Some(IndexPath { bound: bound_index, equal, lower, upper, pattern, not_null, covering: false, short: false })
+        Some(IndexPath {
+            bound: bound_index,
+            equal,
+            lower,
+            upper,
+            lower_rest,
+            upper_rest,
+            pattern,
+            not_null,
+            covering: false,
+            short: false,
+        })
     }
 
-    pub(super) fn has_list(&self) -> bool {
-        self.equal.iter().any(|values| matches!(values, Some(KeyValues::List(_) | KeyValues::Array(_))))
+    /// For the primary key: whether the conditions say more than one range of its keys can.
+    pub(super) fn needs_spans(&self) -> bool {
+        let has_list = self.equal.iter().any(|values| matches!(values, Some(KeyValues::List(_) | KeyValues::Array(_))));
+        has_list || self.pattern.is_some() || !self.lower_rest.is_empty() || !self.upper_rest.is_empty()
+    }
+
+    /// Whether it reads less than the whole index.
+    pub(super) fn is_bounded(&self) -> bool {
+        !self.equal.is_empty() || self.lower.is_some() || self.upper.is_some() || self.pattern.is_some()
+    }
+
+    /// Whether each of its spans holds at most one entry.
+    pub(super) fn is_unique(&self) -> bool {
+        self.bound.index.unique && self.equal.iter().flatten().count() == self.bound.index.keys.len()
+    }
+
+    pub(super) fn span_count(&self) -> f64 {
+        self.equal.iter().flatten().map(Estimator::count).product()
     }
 
     /// Whether the entries tell these columns, by their positions, exactly as the rows have them.
@@ -163,56 +220,64 @@ impl IndexPath {
         })
     }
 
-    /// Whether it has to be read backwards to give an order over whole rows; `None` if it cannot give it.
-    pub(super) fn direction(&self, table: &Table, order: &[(Expr, SortKey)]) -> Option<bool> {
+    /// The number of leading keys of `order`, which is over whole rows, that it can deliver, and whether it has to be read
+    /// backwards for that.
+    pub(super) fn order(&self, table: &Table, order: &[(Expr, SortKey)]) -> (usize, bool) {
         let keys = &self.bound.keys;
         let is_one = |part: &usize| matches!(self.equal.get(*part), Some(None | Some(KeyValues::One(_))));
         let mut parts = (0..keys.len()).filter(|part| !is_one(part));
         let mut backwards = None;
-        for (expr, sort) in order {
+        let is_delivered = |(expr, sort): &&(Expr, SortKey)| {
             if (0..keys.len()).any(|part| is_one(&part) && same(expr, &keys[part])) {
-                continue;
+                return true;
             }
-            let at = parts.next().filter(|part| same(expr, &keys[*part]))?;
+            let Some(at) = parts.next().filter(|part| same(expr, &keys[*part])) else { return false };
             let part = &self.bound.index.keys[at];
-            let turned = *backwards.get_or_insert(sort.descending != part.descending);
+            let is_turned = sort.descending != part.descending;
             let without_nulls = at < self.equal.len() + usize::from(self.not_null)
                 || part.column().is_some_and(|id| table.column_by_id(id).not_null);
-            if turned != (sort.descending != part.descending)
-                || !(without_nulls || turned == (sort.nulls_first != part.nulls_first))
-            {
-                return None;
-            }
-        }
-        backwards
+            (without_nulls || is_turned == (sort.nulls_first != part.nulls_first))
+                && *backwards.get_or_insert(is_turned) == is_turned
+        };
+        let ordered = order.iter().take_while(is_delivered).count();
+        backwards.map_or((0, false), |backwards| (ordered, backwards))
     }
 
-    /// The share of the table's rows that it is expected to find.
-    pub(super) fn share(&self, table: &Table, context: &dyn EvalContext) -> f64 {
+    /// The fraction of the table's `rows` that it is expected to find. The columns of `estimator` are the table's.
+    pub(super) fn share(&self, table: &Table, rows: f64, estimator: &Estimator<'_>) -> f64 {
         let index = &self.bound.index;
-        let count = |values: &Option<KeyValues>| match values {
-            Some(KeyValues::List(list)) => list.len() as f64,
-            Some(KeyValues::Array(_)) => ELEMENTS,
-            _ => 1.0,
+        if self.is_unique() {
+            return (self.span_count() / rows).min(1.0);
+        }
+        let partial = if index.predicate.is_some() { PARTIAL } else { 1.0 };
+        let is_range = self.lower.is_some() || self.upper.is_some() || self.pattern.is_some();
+        let column = |key: &Expr| match key {
+            Expr::Column(position) => Some((estimator.column)(*position)).filter(|it| it.statistics().is_some()),
+            _ => None,
         };
-        let combinations: f64 = self.equal.iter().map(count).product();
-        if index.unique && self.equal.iter().flatten().count() == index.keys.len() {
-            return 0.0;
+        let used = &self.bound.keys[..self.equal.len() + usize::from(is_range)];
+        let like = self.pattern.is_some();
+        let guessed_range = default_range(like || self.lower.is_some(), like || self.upper.is_some());
+        if let Some(columns) = used.iter().map(column).collect::<Option<Vec<Distribution>>>() {
+            let equal = self.equal.iter().zip(&columns).map(|(values, column)| {
+                values.as_ref().map_or(column.null_fraction(), |values| estimator.key(column, values).min(1.0))
+            });
+            let [lower, upper] = [&self.lower, &self.upper].map(|bound| bound.as_ref().map(|(value, _)| value));
+            let range = columns.get(self.equal.len()).filter(|_| !like).map(|next| estimator.range(next, lower, upper));
+            return equal.product::<f64>() * range.unwrap_or(guessed_range) * partial;
         }
         let distinct = index.statistics.as_ref().and_then(|known| known.distinct.get(self.equal.len().checked_sub(1)?));
         let equal = match distinct {
-            Some(distinct) => combinations / *distinct as f64,
-            // Who names many values does so because there are many more.
-            None => combinations.min(ELEMENTS) * EQUAL.powi(self.equal.len() as i32),
+            Some(distinct) => self.span_count() / *distinct as f64,
+            None => self.span_count().min(LIST_LENGTH_MAX) * EQUAL.powi(self.equal.len() as i32),
         };
-        let like = self.pattern.is_some();
-        let guessed = equal.min(1.0) * share_within(like || self.lower.is_some(), like || self.upper.is_some());
-        let share = match self.quantiles_within(table, context) {
-            Some((within @ 2.., all)) => within as f64 / all as f64,
-            Some((_, all)) => guessed.min(1.0 / all as f64),
-            None => guessed,
-        };
-        if index.predicate.is_some() { share * PARTIAL } else { share }
+        let guessed = equal.min(1.0) * guessed_range;
+        partial
+            * match self.quantiles_within(table, estimator.context) {
+                Some((within @ 2.., all)) => within as f64 / all as f64,
+                Some((_, all)) => guessed.min(1.0 / all as f64),
+                None => guessed,
+            }
     }
 
     /// How many of the statistics' quantiles it finds, of how many; `None` without any, or while its values are not known.
@@ -224,10 +289,8 @@ impl IndexPath {
             .chain(&self.upper)
             .map(|(value, _)| value)
             .chain(self.pattern.iter().map(|(value, _)| value));
-        let mut known = true;
-        for value in self.equal.iter().flatten().flat_map(KeyValues::expressions).chain(bounds) {
-            value.walk(&mut |part| known &= !matches!(part, Expr::Parameter(_) | Expr::Slot(_)));
-        }
+        let mut values = self.equal.iter().flatten().flat_map(KeyValues::expressions).chain(bounds);
+        let known = self.lower_rest.is_empty() && self.upper_rest.is_empty() && !values.any(Expr::needs_execution);
         let spans = known.then(|| self.spans(table, &Scope::of(context)))?.ok()?;
         let prefix: [u8; STORAGE_ID_LENGTH] = key::storage_prefix(self.bound.index.storage_id);
         let keys = quantiles.iter().map(|quantile| Bytes::from([&prefix, &quantile[..]].concat()));
@@ -251,7 +314,7 @@ impl IndexPath {
         for values in beginnings {
             let mut span = Span::of(table, index, &values)?;
             if self.not_null && values.len() == self.equal.len() {
-                span.range = self.bounded(&span.range.start, &index.keys[values.len()], scope)?;
+                span.range = self.bounded(&span.range.start, &index.keys[values.len()..], scope)?;
             }
             spans.extend((!span.range.is_empty()).then_some(span));
         }
@@ -259,21 +322,31 @@ impl IndexPath {
         Ok(spans)
     }
 
-    /// The keys with `prefix` whose next `part` is within the bounds.
-    fn bounded(&self, prefix: &[u8], part: &IndexKey, scope: &Scope<'_>) -> Result<Range<Bytes>, Error> {
+    /// The keys with `prefix` whose next `parts` are within the bounds.
+    fn bounded(&self, prefix: &[u8], parts: &[IndexKey], scope: &Scope<'_>) -> Result<Range<Bytes>, Error> {
+        let part = &parts[0];
         let with = |value: &Value| {
             let mut key = prefix.to_vec();
             part.encode(value, &mut key).map(|()| Bytes::from(key))
         };
         // All but NULL, at whichever end that is.
         let [mut start, mut end] = [0x01, 0xFF].map(|byte| Bytes::from([prefix, &[byte]].concat()));
-        for (bound, begins) in [(&self.lower, !part.descending), (&self.upper, part.descending)] {
+        let bounds =
+            [(&self.lower, &self.lower_rest, !part.descending), (&self.upper, &self.upper_rest, part.descending)];
+        for (bound, rest, begins) in bounds {
             let Some((value, inclusive)) = bound else { continue };
             let value = value.value(scope, &[])?;
             if value.is_null() {
                 return Ok(Range::default());
             }
-            let equal = key::prefix_range(with(&value)?);
+            let mut key = Vec::from(with(&value)?);
+            for (value, part) in rest.iter().zip(&parts[1..]) {
+                match &*value.value(scope, &[])? {
+                    Value::Null => break,
+                    value => part.encode(value, &mut key)?,
+                }
+            }
+            let equal = key::prefix_range(key.into());
             *(if begins { &mut start } else { &mut end }) = if *inclusive == begins { equal.start } else { equal.end };
         }
         if let Some((pattern, escape)) = &self.pattern {

@@ -6,7 +6,6 @@ use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
 
 use super::access::conjuncts;
 use super::binder::{Binder, Typed};
-use super::choice::Order;
 use super::expression::Expr;
 use super::level::{Merged, Star};
 use super::name_scope::Clause;
@@ -298,7 +297,7 @@ impl Binder<'_> {
     /// The tree of operators below a query's other stages, with the condition in it; and which of the level's columns its rows hold, in order.
     pub(super) fn join_tree(
         &mut self,
-        mut sources: Vec<Source>,
+        sources: Vec<Source>,
         tree: Option<FromTree>,
         filter: Vec<Expr>,
     ) -> Result<(Node, Vec<usize>), Error> {
@@ -326,7 +325,6 @@ impl Binder<'_> {
                 None => above.push(condition),
             }
         }
-        self.plan_lookups(&tree, &mut sources, &filters);
         let mut leaves: Vec<Option<(Source, Vec<Expr>)>> = sources.into_iter().zip(filters).map(Some).collect();
         let (node, layout) = self.tree_node(tree, &mut leaves)?;
         for condition in &mut above {
@@ -385,7 +383,7 @@ impl Binder<'_> {
     }
 
     /// One relation with the columns that are used of it.
-    pub(super) fn leaf(&self, relation: usize, source: Source, mut filter: Vec<Expr>) -> (Node, Vec<usize>) {
+    fn leaf(&self, relation: usize, source: Source, mut filter: Vec<Expr>) -> (Node, Vec<usize>) {
         let mut places: Vec<usize> =
             (0..self.level.used.len()).filter(|place| self.level.used[*place].relation == relation).collect();
         let wanted = self.level.used_of(relation);
@@ -410,12 +408,7 @@ impl Binder<'_> {
                 filtered(Node::Project { input: node, output }, filter)
             }
             Source::Table(access) => {
-                let mut access = access.wanting(wanted);
-                // What one of two ways fulfils is still to be looked at.
-                let whole = access.lookup.is_some().then(|| filter.clone());
-                self.choose_access(&mut access, &mut filter, Order::default());
-                let filter = whole.unwrap_or(filter);
-                Node::Rows(Box::new(rows(Source::Table(Box::new(access)), filter, columns)))
+                Node::Rows(Box::new(rows(Source::Table(Box::new(access.wanting(wanted))), filter, columns)))
             }
             Source::Virtual(table, _) => Node::Rows(Box::new(rows(Source::Virtual(table, wanted), filter, columns))),
             Source::Subquery(plan, _) => Node::Rows(Box::new(rows(Source::Subquery(plan, wanted), filter, columns))),
@@ -470,6 +463,7 @@ pub(super) fn rows(source: Source, filter: Vec<Expr>, mut columns: Vec<Column>) 
         hidden: Vec::new(),
         limit: None,
         offset: None,
+        estimates: Default::default(),
     }
 }
 

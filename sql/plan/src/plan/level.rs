@@ -228,6 +228,14 @@ impl Level {
         })
     }
 
+    /// The place of the key of a table's rows. No other column of the table may be used for the first time after this.
+    pub(super) fn key_place(&mut self, relation: usize) -> usize {
+        let columns = &mut self.relations[relation].columns;
+        columns.push(RelationColumn { name: String::new(), ty: Type::Bytea, number: 0 });
+        let column = columns.len() - 1;
+        self.hidden_place(relation, column, None)
+    }
+
     /// Makes the rows hold all columns of the first relation in their order, before any other use.
     pub fn use_all(&mut self) {
         let columns = self.relations.first().map_or(0, |relation| relation.columns.len());

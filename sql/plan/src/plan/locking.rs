@@ -19,6 +19,7 @@ use crate::error::{Error, SqlState};
 use crate::parse::fold;
 use crate::parse::privileges::Privileges;
 use crate::storage::{IfLocked, RowLock};
+use crate::types::Type;
 
 /// The rows of a query, once the stored rows that they were made of are locked.
 #[derive(Clone, Debug)]
@@ -36,7 +37,7 @@ pub struct LockedTable {
     pub access: Access,
     /// How they are locked.
     pub lock: RowLock,
-    /// The place of their first column.
+    /// The place of their first column. If the table has no primary key, the row's key follows the last one.
     pub place: usize,
 }
 
@@ -125,13 +126,6 @@ impl Binder<'_> {
                     "Historical rows are read-only and cannot be locked.",
                 ));
             }
-            if read.table.primary_key.is_none() {
-                let hint = "Give the table a primary key, or lock its rows by a condition on its own columns.";
-                return Err(Error::unsupported(
-                    "locking rows of a table without a primary key in a query with a join or correlated subquery",
-                    hint,
-                ));
-            }
             tables.push(LockedTable {
                 access: Access::whole_rows(read.table.clone()),
                 lock: *lock,
@@ -140,6 +134,10 @@ impl Binder<'_> {
             for (position, column) in read.table.columns.iter().enumerate() {
                 output.exprs.push(Expr::Column(self.level.hidden_place(*relation, position, None)));
                 output.types.push(column.ty.clone());
+            }
+            if read.table.primary_key.is_none() {
+                output.exprs.push(Expr::Column(self.level.key_place(*relation)));
+                output.types.push(Type::Bytea);
             }
         }
         Ok(tables)

@@ -10,49 +10,11 @@ impl Node {
     /// Calls `change` for every expression of the tree, those of compiled plans and of subqueries within expressions left out, with how far out the
     /// rows are that are `levels` further out for the tree itself.
     fn expressions(&mut self, levels: usize, change: &mut dyn FnMut(&mut Expr, usize)) {
-        match self {
-            Node::Rows(_) | Node::Work { .. } => {}
-            Node::Filter { input, conditions } => {
-                input.expressions(levels, change);
-                conditions.iter_mut().for_each(|expr| change(expr, levels));
-            }
-            Node::Project { input, output } | Node::Expand { input, arrays: output } => {
-                input.expressions(levels, change);
-                output.iter_mut().for_each(|(expr, _)| change(expr, levels));
-            }
-            Node::Join { left, right, on, .. } => {
-                left.expressions(levels, change);
-                right.expressions(levels, change);
-                on.iter_mut().for_each(|expr| change(expr, levels));
-            }
-            Node::Lateral { left, right, on, .. } => {
-                left.expressions(levels, change);
-                right.expressions(levels + 1, change);
-                on.iter_mut().for_each(|expr| change(expr, levels));
-            }
-            Node::Group { input, keys, aggregates, .. } => {
-                input.expressions(levels, change);
-                keys.iter_mut().for_each(|(expr, _)| change(expr, levels));
-                aggregates.iter_mut().for_each(|call| call.expressions(&mut |expr| change(expr, levels)));
-            }
-            Node::Window { input, calls } => {
-                input.expressions(levels, change);
-                calls.iter_mut().for_each(|call| call.expressions(&mut |expr| change(expr, levels)));
-            }
-            Node::Distinct { input, .. } | Node::Sort { input, .. } => input.expressions(levels, change),
-            Node::Limit { input, limit, offset } => {
-                input.expressions(levels, change);
-                limit.iter_mut().chain(offset).for_each(|expr| change(expr, levels));
-            }
-            Node::Set { left, right, .. } => {
-                left.expressions(levels, change);
-                right.expressions(levels, change);
-            }
-            Node::Recursive { first, step, .. } => {
-                first.expressions(levels, change);
-                step.expressions(levels, change);
-            }
+        let is_lateral = matches!(self, Node::Lateral { .. });
+        for (place, input) in self.inputs_mut().into_iter().enumerate() {
+            input.expressions(levels + usize::from(is_lateral && place == 1), change);
         }
+        self.own_expressions_mut(&mut |expr| change(expr, levels));
     }
 
     /// Renumbers references to the columns of the row `levels` further out.
@@ -84,6 +46,9 @@ impl Node {
     /// Takes out of a plain query the conditions that are about the row around it only, as conditions on that row: without them the engine
     /// can turn the query into a join.
     pub(super) fn take_guards(&mut self) -> Vec<Expr> {
+        if self.is_volatile() {
+            return Vec::new();
+        }
         let Node::Project { input, .. } = self else { return Vec::new() };
         let Node::Filter { conditions, .. } = &mut **input else { return Vec::new() };
         let is_guard = |condition: &Expr| {

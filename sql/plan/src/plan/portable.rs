@@ -221,6 +221,7 @@ impl Maker<'_, '_> {
             Expr::Constant(_)
             | Expr::Parameter(_)
             | Expr::Slot(_)
+            | Expr::Argument(_)
             | Expr::Aggregate(_)
             | Expr::Window(_)
             | Expr::Element(_)

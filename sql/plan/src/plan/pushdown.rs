@@ -56,7 +56,7 @@ pub fn replicas_agree(expr: &Expr, access: &Access, replicas: Semantics, fixed: 
 /// The part of a query that is pushed down to replicas with the semantics `replicas`; `None` if there is none.
 pub fn pushdown(plan: &SelectPlan, replicas: Semantics, fixed: Fixed<'_>) -> Option<Pushdown> {
     let Source::Table(access) = &plan.source else { return None };
-    if access.lock.is_some() || !matches!(access.path, Path::Range(_)) {
+    if access.lock.is_some() || access.with_key || !matches!(access.path, Path::Range(_)) {
         return None;
     }
     let all = conditions(&plan.filter);

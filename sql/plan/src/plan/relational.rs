@@ -110,6 +110,8 @@ pub enum Node {
         limit: Option<Expr>,
         /// OFFSET.
         offset: Option<Expr>,
+        /// WITH TIES: the columns by which the input is sorted. The batch executor does not support it.
+        ties: Vec<usize>,
     },
     /// UNION, INTERSECT, EXCEPT of inputs with the same types.
     Set {
@@ -343,6 +345,27 @@ impl Node {
         }
     }
 
+    /// Calls `change` for the expressions of the operator itself.
+    pub(super) fn own_expressions_mut(&mut self, change: &mut dyn FnMut(&mut Expr)) {
+        match self {
+            Node::Filter { conditions, .. }
+            | Node::Join { on: conditions, .. }
+            | Node::Lateral { on: conditions, .. } => {
+                conditions.iter_mut().for_each(change);
+            }
+            Node::Project { output, .. } | Node::Expand { arrays: output, .. } => {
+                output.iter_mut().for_each(|(expr, _)| change(expr));
+            }
+            Node::Group { keys, aggregates, .. } => {
+                keys.iter_mut().for_each(|(expr, _)| change(expr));
+                aggregates.iter_mut().for_each(|call| call.expressions(change));
+            }
+            Node::Window { calls, .. } => calls.iter_mut().for_each(|call| call.expressions(change)),
+            Node::Limit { limit, offset, .. } => limit.iter_mut().chain(offset).for_each(change),
+            _ => {}
+        }
+    }
+
     /// The expressions of the operator itself.
     pub(super) fn own_expressions(&self) -> Vec<&Expr> {
         match self {
@@ -447,6 +470,7 @@ impl SelectPlan {
             hidden: Vec::new(),
             limit: None,
             offset: None,
+            estimates: Default::default(),
         }
     }
 }

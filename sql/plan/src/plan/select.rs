@@ -9,11 +9,12 @@ use sqlparser::ast::{self, SetExpr};
 
 use super::access::{Access, conjuncts};
 use super::binder::Binder;
-use super::choice::Order;
+use super::estimate::Estimates;
 use super::expression::Expr;
 use super::level::{AggregateCall, Level};
 use super::locking::LockedRows;
 use super::name_scope::Clause;
+use super::operator::Operator;
 use super::output::{Output, order_expressions};
 use super::relational::{Node, SetKind};
 use super::series::SeriesPlan;
@@ -50,6 +51,8 @@ pub struct SelectPlan {
     pub limit: Option<Expr>,
     /// OFFSET.
     pub offset: Option<Expr>,
+    /// Set by the optimizer.
+    pub estimates: Estimates,
 }
 
 /// Where rows come from.
@@ -58,11 +61,11 @@ pub enum Source {
     /// One row without columns.
     OneRow,
     /// VALUES.
-    Values(Vec<Vec<Expr>>),
+    Values(Arc<Vec<Vec<Expr>>>),
     /// generate_series().
     Series(Box<SeriesPlan>),
-    /// unnest(array).
-    Unnest(Box<Expr>),
+    /// unnest(array), with the type of the elements.
+    Unnest(Box<Expr>, Type),
     /// A stored table.
     Table(Box<Access>),
     /// Rows that were worked out before the first row, from the slot with this number.
@@ -75,6 +78,8 @@ pub enum Source {
     Locked(Box<LockedRows>),
     /// Several relations, or what else is more than the stages can do. The other parts of the plan do nothing then.
     Relational(Box<Node>),
+    /// An operator of the row executor.
+    Operator(Box<Operator>),
 }
 
 /// GROUP BY and aggregates. The rows after it hold the keys, then the aggregates' results.
@@ -109,7 +114,7 @@ impl SelectPlan {
     /// A query that gives no rows, whatever its expressions are: they need not be worked out, nor be of a kind that can be.
     fn without_rows(columns: Arc<[Column]>) -> SelectPlan {
         SelectPlan {
-            source: Source::Values(Vec::new()),
+            source: Source::Values(Arc::default()),
             filter: None,
             grouping: None,
             output: columns.iter().map(|_| Expr::Constant(Value::Null)).collect(),
@@ -119,6 +124,7 @@ impl SelectPlan {
             hidden: Vec::new(),
             limit: None,
             offset: None,
+            estimates: Estimates::default(),
         }
     }
 
@@ -235,8 +241,15 @@ impl Binder<'_> {
         }
         let keys = self.group_keys(select, &output)?;
         let (limit, offset) = self.limit(query)?;
+        let ties = tie_keys(query, &order_by)?;
         let condensed = keys.is_some() || !self.level.aggregates.is_empty() || distinct || on.is_some();
         let locks = self.locks(query, &sources, tree.as_ref(), condensed)?;
+
+        if locks.is_empty() {
+            filter.iter_mut().for_each(|condition| self.as_join(condition));
+        } else if !ties.is_empty() {
+            return Err(Error::unsupported("WITH TIES in a query that locks rows", "Use LIMIT."));
+        }
 
         let mut windows = std::mem::take(&mut self.level.windows);
         let mut sets = std::mem::take(&mut self.level.sets);
@@ -251,11 +264,12 @@ impl Binder<'_> {
             || !windows.is_empty()
             || !sets.is_empty()
             || on.is_some()
+            || !ties.is_empty()
             || grouped_relationally
             || filter.iter().chain(&having).chain(&output.exprs).any(Expr::is_relational);
         let locked = if relational { self.rows_to_lock(&locks, &sources, &mut output)? } else { Vec::new() };
         let lock = locks.first().map(|(_, lock)| *lock);
-        let Output { exprs: mut output, mut types, columns, untyped } = output;
+        let Output { exprs: output, mut types, columns, untyped } = output;
         self.untyped = untyped;
         if self.level.void && grouping.is_none() && lock.is_none() {
             return Ok(SelectPlan::without_rows(columns.into()));
@@ -264,8 +278,8 @@ impl Binder<'_> {
             refuse_acting(&filter, "in the WHERE clause of a query with FOR UPDATE")?;
         }
         if relational {
-            if limit.is_some() || lock.is_some() {
-                refuse_acting(&output, "in a query over several relations with LIMIT or FOR UPDATE")?;
+            if lock.is_some() {
+                refuse_acting(&output, "in a query over several relations with FOR UPDATE")?;
             }
             let mut stages = Stages {
                 filter,
@@ -280,6 +294,7 @@ impl Binder<'_> {
                 order_by,
                 limit,
                 offset,
+                ties,
             };
             if !locked.is_empty() {
                 let (limit, offset, all) = (stages.limit.take(), stages.offset.take(), stages.output.len());
@@ -289,43 +304,16 @@ impl Binder<'_> {
             let node = self.stages(sources, tree, stages, visible)?;
             return Ok(SelectPlan::of_node(node, columns.into()));
         }
-        let mut hidden = types.split_off(visible);
+        let hidden = types.split_off(visible);
         let used = self.level.used_of(0);
         let mut source = sources.pop().unwrap_or(Source::OneRow);
-        let mut order_by = order_by;
         match &mut source {
-            Source::Table(access) => {
-                **access = Access { lock, ..access.clone().wanting(used) };
-                let plain = grouping.is_none() && !distinct;
-                let extreme = grouping.as_ref().and_then(|grouping| self.extreme_row(access, &filter, grouping));
-                let order =
-                    Order { keys: if plain { &order_by } else { &[] }, output: &output, limited: limit.is_some() };
-                self.choose_access(access, &mut filter, order);
-                if access.ordered {
-                    order_by.clear();
-                    // Keys that were there for sorting alone have no use any more.
-                    output.truncate(visible);
-                    hidden.clear();
-                }
-                if limit.is_some() && plain && order_by.is_empty() {
-                    access.limit_reading(&filter);
-                }
-                if let Some(extreme) = extreme {
-                    source = extreme;
-                    filter.clear();
-                }
-            }
+            Source::Table(access) => **access = Access { lock, ..access.clone().wanting(used) },
             Source::Virtual(_, wanted) | Source::Subquery(_, wanted) => *wanted = used,
-            Source::Values(_)
-            | Source::Series(_)
-            | Source::Unnest(_)
-            | Source::Kept(_)
-            | Source::Locked(_)
-            | Source::OneRow
-            | Source::Relational(_) => {}
+            _ => {}
         }
-        if limit.is_some() && (grouping.is_some() || distinct || !order_by.is_empty()) {
-            refuse_acting(&output, "in a query with LIMIT that sorts or groups")?;
+        if lock.is_some() && limit.is_some() && !order_by.is_empty() {
+            refuse_acting(&output, "in a query with FOR UPDATE, ORDER BY and LIMIT")?;
         }
         Ok(SelectPlan {
             source,
@@ -338,6 +326,7 @@ impl Binder<'_> {
             order_by,
             limit,
             offset,
+            estimates: Estimates::default(),
         })
     }
 
@@ -391,7 +380,7 @@ impl Binder<'_> {
             return self.over_subquery(query, SelectPlan::of_node(node, columns.into()));
         }
         let plan = SelectPlan {
-            source: Source::Values(rows),
+            source: Source::Values(rows.into()),
             filter: None,
             grouping: None,
             output: (0..columns.len()).map(Expr::Column).collect(),
@@ -401,6 +390,7 @@ impl Binder<'_> {
             hidden: Vec::new(),
             limit: None,
             offset: None,
+            estimates: Estimates::default(),
         };
         self.over_subquery(query, plan)
     }
@@ -425,14 +415,16 @@ impl Binder<'_> {
             keys.push(SortKey { place, descending, nulls_first });
         }
         let (limit, offset) = self.limit(query)?;
-        if let Source::Relational(mut node) = inner.source {
+        let ties = tie_keys(query, &keys)?;
+        if !ties.is_empty() || matches!(inner.source, Source::Relational(_)) {
+            let mut node = inner.into_node();
             if !keys.is_empty() {
-                *node = Node::Sort { input: node.clone(), keys };
+                node = Node::Sort { input: Box::new(node), keys };
             }
             if limit.is_some() || offset.is_some() {
-                *node = Node::Limit { input: node.clone(), limit, offset };
+                node = Node::Limit { input: Box::new(node), limit, offset, ties };
             }
-            return Ok(SelectPlan::of_node(*node, columns));
+            return Ok(SelectPlan::of_node(node, columns));
         }
         let mut plan = if inner.limit.is_none()
             && inner.offset.is_none()
@@ -453,6 +445,7 @@ impl Binder<'_> {
                 hidden: Vec::new(),
                 limit: None,
                 offset: None,
+                estimates: Estimates::default(),
             }
         };
         if !keys.is_empty() {
@@ -461,6 +454,17 @@ impl Binder<'_> {
         (plan.limit, plan.offset) = (limit, offset);
         Ok(plan)
     }
+}
+
+/// The places of the sort keys if the query has WITH TIES.
+fn tie_keys(query: &ast::Query, order_by: &[SortKey]) -> Result<Vec<usize>, Error> {
+    if !query.fetch.as_ref().is_some_and(|fetch| fetch.with_ties) {
+        return Ok(Vec::new());
+    }
+    if order_by.is_empty() {
+        return Err(Error::syntax("WITH TIES cannot be specified without ORDER BY clause"));
+    }
+    Ok(order_by.iter().map(|key| key.place).collect())
 }
 
 /// A query without ORDER BY, LIMIT and the like.

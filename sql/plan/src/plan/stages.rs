@@ -25,6 +25,7 @@ pub(super) struct Stages {
     pub(super) order_by: Vec<SortKey>,
     pub(super) limit: Option<Expr>,
     pub(super) offset: Option<Expr>,
+    pub(super) ties: Vec<usize>,
 }
 
 /// Gives aggregates that depend on an order, and have none of their own, that of a subquery in FROM: the engine keeps none below a grouping.
@@ -65,6 +66,7 @@ impl Binder<'_> {
             order_by,
             limit,
             offset,
+            ties,
         } = stages;
         let is_bare = sources.is_empty() && filter.is_empty() && grouping.is_none() && windows.is_empty();
         let (mut node, layout) = self.join_tree(sources, tree, filter)?;
@@ -148,13 +150,12 @@ impl Binder<'_> {
             node = Node::Sort { input: Box::new(node), keys: std::mem::take(&mut order_by) };
         }
         if limit.is_some() || offset.is_some() {
-            node = Node::Limit { input: Box::new(node), limit, offset };
+            node = Node::Limit { input: Box::new(node), limit, offset, ties };
         }
         if hidden {
             let output = shown.into_iter().enumerate().map(|(n, ty)| (Expr::Column(n), ty)).collect();
             node = Node::Project { input: Box::new(node), output };
         }
-        self.keep_what_is_read_again(&mut node)?;
         Ok(node)
     }
 }

@@ -32,7 +32,13 @@ impl SelectPlan {
                 }
                 let keys = grouping.types.iter().enumerate().map(|(n, ty)| (Expr::Column(n), ty.clone())).collect();
                 let input = Box::new(self.leaf(exprs, &given));
-                let mut node = Node::Group { input, keys, sets: None, aggregates, groupings: Vec::new() };
+                let mut node = Node::Group {
+                    input,
+                    keys,
+                    sets: grouping.sets.clone(),
+                    aggregates,
+                    groupings: grouping.groupings.clone(),
+                };
                 if let Some(having) = &grouping.having {
                     node = Node::Filter { input: Box::new(node), conditions: vec![having.clone()] };
                 }
@@ -66,6 +72,7 @@ impl SelectPlan {
             order_by: Vec::new(),
             limit: None,
             offset: None,
+            estimates: Default::default(),
         }))
     }
 }

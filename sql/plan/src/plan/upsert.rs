@@ -26,6 +26,8 @@ pub struct Upsert {
     pub new_row: Option<Vec<Expr>>,
     /// Its WHERE, over the same.
     pub filter: Option<Expr>,
+    /// If either has a correlated subquery: the plans of the condition and of each column of the new row.
+    pub computed: Vec<super::operator::Computed>,
 }
 
 impl Binder<'_> {
@@ -68,7 +70,7 @@ impl Binder<'_> {
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
         let ast::OnConflictAction::DoUpdate(update) = &conflict.action else {
-            return Ok(Upsert { arbiters, new_row: None, filter: None });
+            return Ok(Upsert { arbiters, new_row: None, filter: None, computed: Vec::new() });
         };
         self.level = Level::new(Some(self.reading(table, alias, On::OnlyColumns)), Clause::Set);
         self.level.use_all();
@@ -79,11 +81,7 @@ impl Binder<'_> {
         }
         let new_row = self.new_row(table, &update.assignments)?;
         let filter = update.selection.as_ref().map(|filter| self.bind_condition(filter, Clause::Where)).transpose()?;
-        if new_row.iter().chain(&filter).any(Expr::is_relational) {
-            let hint = "Compute the value in the rows to be inserted, and reference it through \"excluded\".";
-            return Err(Error::unsupported("a correlated subquery in ON CONFLICT DO UPDATE", hint));
-        }
-        Ok(Upsert { arbiters, new_row: Some(new_row), filter })
+        Ok(Upsert { arbiters, new_row: Some(new_row), filter, computed: Vec::new() })
     }
 
     /// Keeps the indexes that have these keys in any order, and a predicate that follows from the one given. Returns

@@ -1,15 +1,14 @@
 //! Relations whose rows may be different each time they are read, as those with `random()` in them.
 //!
-//! SQL has such a relation read once: all that names it sees the same rows. Here a query of WITH is put in wherever it is named, and the engine
-//! reads a relation a second time to find out for which of its rows a subquery has to be worked out. So where it would be read again, it is worked
-//! out before the first row of the statement and kept in memory.
+//! SQL reads such a relation once, and everything that names it sees the same rows. A CTE is inlined wherever it is named,
+//! so a volatile one that is named more than once is read before the first row of the statement and kept in memory.
 
 use super::binder::{Binder, Prerequisite};
 use super::expression::Expr;
 use super::joins::rows;
+use super::operator::{NestedLoop, Operator, Subplans};
 use super::relational::Node;
 use super::select::{SelectPlan, Source};
-use crate::answer::Column;
 use crate::error::Error;
 
 impl SelectPlan {
@@ -21,8 +20,9 @@ impl SelectPlan {
             Source::Locked(_) => true,
             Source::Values(rows) => rows.iter().flatten().any(Expr::is_volatile),
             Source::Series(series) => [&series.start, &series.stop, &series.step].iter().any(|expr| expr.is_volatile()),
-            Source::Unnest(array) => array.is_volatile(),
+            Source::Unnest(array, _) => array.is_volatile(),
             Source::Subquery(plan, _) => plan.is_volatile(),
+            Source::Operator(operator) => operator.is_volatile(),
             Source::Relational(node) => return node.is_volatile(),
         };
         let grouped = self.grouping.as_ref().is_some_and(|grouping| {
@@ -72,19 +72,6 @@ impl Node {
         }
         reads(self, &mut Vec::new())
     }
-
-    /// The inputs that the engine reads again for the subqueries in it.
-    fn inputs_read_again(&mut self) -> Vec<&mut Node> {
-        let again = match self {
-            Node::Lateral { right, .. } => right.references().iter().any(|(levels, _)| *levels == 1),
-            _ => self.own_expressions().into_iter().any(Expr::has_subquery),
-        };
-        match self {
-            _ if !again => Vec::new(),
-            Node::Lateral { left, .. } => vec![left],
-            _ => self.inputs_mut(),
-        }
-    }
 }
 
 /// Whether an expression, or a subquery in it, may be different each time.
@@ -125,42 +112,33 @@ impl Binder<'_> {
             ..rows(Source::Kept(slot), Vec::new(), Vec::new())
         })
     }
+}
 
-    /// Keeps what may be different each time and would be read twice.
-    ///
-    /// # Errors
-    /// As [`Self::kept`].
-    pub(super) fn keep_what_is_read_again(&mut self, node: &mut Node) -> Result<(), Error> {
-        for input in node.inputs_mut() {
-            self.keep_what_is_read_again(input)?;
+impl Operator {
+    fn is_volatile(&self) -> bool {
+        match self {
+            Operator::NestedLoop(NestedLoop { is_lazy, .. }) | Operator::Subplans(Subplans { is_lazy, .. }) => *is_lazy,
+            Operator::Expand(expand) if expand.arrays.iter().any(Expr::is_volatile) => true,
+            _ => self.inputs().into_iter().any(SelectPlan::is_volatile),
         }
-        for input in node.inputs_read_again() {
-            if !input.is_volatile() {
-                continue;
-            }
-            let columns: Vec<Column> = input.types().into_iter().map(|ty| Column::plain("?column?", ty)).collect();
-            let plan = match std::mem::replace(input, Node::Work { id: usize::MAX, types: Vec::new() }) {
-                Node::Rows(plan) => *plan,
-                node => SelectPlan::of_node(node, columns.into()),
-            };
-            *input = self.kept(plan)?.into_node();
-        }
-        Ok(())
     }
 }
 
-/// 0A000 if one of these expressions locks, notifies or signals: the caller would work it out for rows that are never given, or twice.
-pub(super) fn refuse_acting<'e>(exprs: impl IntoIterator<Item = &'e Expr>, place: &str) -> Result<(), Error> {
+/// The name of a function in `expr` that locks, notifies or signals.
+pub(super) fn acts(expr: &Expr) -> Option<String> {
     const ACTING: [&str; 5] = ["pg_advisory_", "pg_try_advisory_", "pg_notify", "pg_cancel_", "pg_terminate_"];
     let mut found = None;
-    for expr in exprs {
-        expr.walk(&mut |part| match part {
-            Expr::Function(function, _) if ACTING.iter().any(|start| function.name.starts_with(start)) => {
-                found = Some(function.name.clone());
-            }
-            _ => {}
-        });
-    }
+    expr.walk(&mut |part| match part {
+        Expr::Function(function, _) if ACTING.iter().any(|start| function.name.starts_with(start)) => {
+            found = Some(function.name.clone());
+        }
+        _ => {}
+    });
+    found
+}
+
+/// 0A000 if one of these expressions [`acts`]: the caller would evaluate it twice, or for rows that are never returned.
+pub(super) fn refuse_acting(exprs: &[Expr], place: &str) -> Result<(), Error> {
     let hint = "Call it in an outer query: SELECT f(id) FROM (SELECT id FROM … LIMIT n) chosen.";
-    found.map_or(Ok(()), |name| Err(Error::unsupported(format_args!("{name}() {place}"), hint)))
+    exprs.iter().find_map(acts).map_or(Ok(()), |name| Err(Error::unsupported(format_args!("{name}() {place}"), hint)))
 }

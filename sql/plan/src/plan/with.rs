@@ -49,14 +49,12 @@ impl Binder<'_> {
                     self.recursive(&name, table, *set_quantifier, (left, right), query)?
                 }
                 _ => {
-                    let locking = self.locking;
                     let mut plan = self.deeper(|binder| binder.query(&table.query))?;
                     // The step of a recursive query reads it again each time.
                     let later = with.cte_tables[n + 1..].iter();
                     let in_step =
                         with.recursive && later.map(|later| mentions(&later.query, &name)).any(|count| count > 0);
-                    let once = usize::from(self.locking == locking);
-                    if in_step || query.is_none_or(|query| mentions(query, &name) > once) {
+                    if in_step || query.is_none_or(|query| mentions(query, &name) > 1) {
                         plan = self.kept(plan)?;
                     }
                     let columns = self.with_columns(&name, &table.alias, &plan.columns)?;

@@ -9,6 +9,7 @@ use super::access::{Access, Path, conjuncts};
 use super::assignment::assigned_pairs;
 use super::binder::{Binder, Typed};
 use super::choice::Order;
+use super::estimate::Estimate;
 use super::expression::Expr;
 use super::joins::FromTree;
 use super::level::{Level, Relation};
@@ -77,10 +78,13 @@ pub struct ChangePlan {
     /// UPDATE: the whole new row over the old one. `None` for DELETE.
     pub new_row: Option<Vec<Expr>>,
     /// With FROM, USING, or subqueries that refer to the row: a query that finds the rows instead. Its columns are the whole old row, then for UPDATE
-    /// the whole new one. They are locked when all are found.
+    /// the whole new one, then the other columns of RETURNING, and last the row's key if the table has no primary key.
+    /// The rows are locked when all are found.
     pub found_by: Option<Box<SelectPlan>>,
     /// The scan that finds which rows to lock, where neither keys nor a query name them, or an index names too many.
     pub search: Option<Search>,
+    /// Of `access` and `filter`.
+    pub estimate: Estimate,
     /// RETURNING.
     pub returning: Option<Returning>,
 }
@@ -466,14 +470,11 @@ impl Binder<'_> {
         new_row: Option<Vec<Expr>>,
         returning: Option<Returning>,
     ) -> Result<ChangePlan, Error> {
-        if table.primary_key.is_none() {
-            return Err(Error::unsupported(
-                "UPDATE or DELETE with a join or correlated subquery on a table without a primary key",
-                "Give the table a primary key, or use a condition on its own columns.",
-            ));
-        }
         let old: Vec<usize> = (0..table.columns.len()).map(|column| self.level.hidden_place(0, column, None)).collect();
-        let (node, layout) = self.join_tree(others.sources, others.tree, conjuncts(filter))?;
+        let key = table.primary_key.is_none().then(|| self.level.key_place(0));
+        let mut filter = conjuncts(filter);
+        filter.iter_mut().for_each(|condition| self.as_join(condition));
+        let (node, layout) = self.join_tree(others.sources, others.tree, filter)?;
         let mut place = |column: usize| {
             layout.iter().position(|used| *used == column).expect("every column used comes out of FROM")
         };
@@ -501,6 +502,7 @@ impl Binder<'_> {
             returning
         });
         output.extend(others.iter().map(|place| (Expr::Column(*place), self.level.column_at(*place).1.ty.clone())));
+        output.extend(key.map(|place| (Expr::Column(place), Type::Bytea)));
         output.iter_mut().for_each(|(expr, _)| expr.map_columns(&mut place));
         let shown = |(_, ty): &(Expr, Type)| Column::plain("?column?", ty.clone());
         let columns = output.iter().map(shown).collect();
@@ -515,6 +517,7 @@ impl Binder<'_> {
             new_row: is_update.then_some(whole),
             found_by,
             search: None,
+            estimate: Estimate::default(),
             returning,
         })
     }
@@ -545,10 +548,19 @@ impl Binder<'_> {
 
         let mut filter = conjuncts(filter);
         let mut access = Access { lock: Some(RowLock::EXCLUSIVE), ..Access::whole_rows(table.clone()) };
-        self.choose_access(&mut access, &mut filter, Order::default());
+        let estimate = self.choose_access(&mut access, &mut filter, Order::default());
         let filter = conjunction(filter);
         let search = Search::of(&access, &filter);
-        Ok(ChangePlan { target: self.target(table)?, access, filter, new_row, found_by: None, search, returning })
+        Ok(ChangePlan {
+            target: self.target(table)?,
+            access,
+            filter,
+            new_row,
+            found_by: None,
+            search,
+            returning,
+            estimate,
+        })
     }
 
     /// Plans COPY FROM STDIN.

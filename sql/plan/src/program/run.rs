@@ -126,7 +126,7 @@ impl Runner {
     #[inline]
     pub fn passes(&mut self, value: &[u8]) -> Result<bool, Error> {
         self.codec.decode_into(value, &self.first, &mut self.row)?;
-        let scope = Scope { context: &self.session, parameters: &[], slots: &[] };
+        let scope = Scope::of(&self.session);
         self.filter.as_ref().map_or(Ok(true), |filter| filter.holds(&scope, &self.row))
     }
 
@@ -139,7 +139,7 @@ impl Runner {
             return Ok(false);
         }
         let Runner { codec, then, limit, work, row, session, passed, .. } = self;
-        let scope = Scope { context: session, parameters: &[], slots: &[] };
+        let scope = Scope::of(session);
         codec.decode_into(value, then, row)?;
         let full = match work {
             Work::Rows { places, keyed: true, out, scratch } => {

@@ -42,7 +42,7 @@ fn program(filter: &[Expr], output: Wanted<'_>, limit: Option<u64>) -> Bytes {
     let parts = Parts { codec: &codec(), ordinals: &[0, 1, 2, 3], filter, output, limit, time_zone: None };
     encode(&parts, &mut |expr| {
         let context = test_context();
-        expr.eval(&Scope { context: &context, parameters: &[], slots: &[] }, &[]).ok()
+        expr.eval(&Scope::of(&context), &[]).ok()
     })
     .expect("travels")
 }

@@ -1,0 +1,294 @@
+//! Row estimates: the fraction of rows that conditions leave, from column statistics where there are any.
+
+use std::sync::Arc;
+
+use super::access::{KeyValues, alike, is_fixed};
+use super::expression::{Expr, Scope};
+use crate::catalog::Table;
+use crate::context::EvalContext;
+use crate::functions::BinaryOp;
+use crate::table_statistics::{ColumnStatistics, TableStatistics};
+use crate::value::Value;
+
+/// The rows of a table that has not been sampled yet.
+const DEFAULT_ROWS: f64 = 10_000.0;
+/// Selectivities without statistics.
+pub(super) const EQUAL: f64 = 0.005;
+const ONE_BOUND: f64 = 0.2;
+const TWO_BOUNDS: f64 = 2.0 * EQUAL;
+const PATTERN: f64 = 0.05;
+const OTHER: f64 = 0.5;
+/// The elements of an array whose value is not known yet.
+const ELEMENTS: f64 = 3.0;
+
+/// The expected size and cost of a plan. One unit of cost is one row of a table scan.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Estimate {
+    pub rows: f64,
+    /// The cost until the first row.
+    pub startup: f64,
+    /// The cost of all rows.
+    pub total: f64,
+}
+
+/// The estimates of a `SelectPlan`, for EXPLAIN.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Estimates {
+    /// Identifies the plan within its statement; 0 if the optimizer has not seen it.
+    pub id: usize,
+    /// After the source and the filter.
+    pub source: Estimate,
+    /// After all stages.
+    pub result: Estimate,
+}
+
+impl Estimate {
+    /// The cost of the first `goal` rows, or of all.
+    pub(super) fn cost_of(&self, goal: Option<f64>) -> f64 {
+        let fraction = goal.map_or(1.0, |goal| (goal / self.rows.max(f64::MIN_POSITIVE)).min(1.0));
+        self.startup + (self.total - self.startup) * fraction
+    }
+
+    /// After an operator that reads all rows, at `cost`, before it returns any of its `rows`.
+    pub(super) fn blocking(&self, cost: f64, rows: f64) -> Estimate {
+        Estimate { rows, startup: self.total + cost, total: self.total + cost }
+    }
+
+    /// The cost of sorting its rows, of which only the first `goal` are kept.
+    pub(super) fn sort_cost(&self, goal: Option<f64>) -> f64 {
+        0.03 * self.rows * goal.unwrap_or(self.rows).min(self.rows).max(2.0).log2()
+    }
+}
+
+pub(super) fn table_rows(statistics: Option<&Arc<TableStatistics>>) -> f64 {
+    statistics.map_or(DEFAULT_ROWS, |statistics| statistics.rows.max(1.0))
+}
+
+/// The selectivity of a range without statistics.
+pub(super) fn default_range(lower: bool, upper: bool) -> f64 {
+    match (lower, upper) {
+        (true, true) => TWO_BOUNDS,
+        (false, false) => 1.0,
+        _ => ONE_BOUND,
+    }
+}
+
+/// The distribution of one column's values.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Distribution {
+    /// The statistics of its table, and its id there.
+    sampled: Option<(Arc<TableStatistics>, usize)>,
+    /// The number of distinct values, if that follows from the schema or the plan.
+    pub distinct: Option<f64>,
+}
+
+impl Distribution {
+    pub(super) fn of_column(table: &Table, position: usize, statistics: Option<&Arc<TableStatistics>>) -> Distribution {
+        let id = table.columns[position].id;
+        let is_unique = table.key_columns() == [position]
+            || table.indexes.iter().any(|index| {
+                index.unique
+                    && index.predicate.is_none()
+                    && matches!(&index.keys[..], [key] if key.column() == Some(id))
+            });
+        let sampled = statistics.filter(|statistics| statistics.columns.contains_key(&id));
+        Distribution {
+            sampled: sampled.map(|statistics| (statistics.clone(), id)),
+            distinct: is_unique.then(|| table_rows(statistics)),
+        }
+    }
+
+    pub(super) fn with_distinct(distinct: f64) -> Distribution {
+        Distribution { sampled: None, distinct: Some(distinct) }
+    }
+
+    pub(super) fn statistics(&self) -> Option<&ColumnStatistics> {
+        self.sampled.as_ref().and_then(|(table, id)| table.columns.get(id))
+    }
+
+    pub(super) fn distinct_values(&self) -> f64 {
+        self.distinct.or(self.statistics().map(|column| column.distinct)).unwrap_or(1.0 / EQUAL).max(1.0)
+    }
+
+    pub(super) fn null_fraction(&self) -> f64 {
+        self.statistics().map_or(EQUAL, |column| column.null_fraction)
+    }
+
+    /// The selectivity of `column = value`.
+    fn equal(&self, value: Option<&Value>) -> f64 {
+        let distinct = self.distinct_values();
+        let Some(column) = self.statistics() else { return 1.0 / distinct };
+        let Some(value) = value else { return (1.0 - column.null_fraction) / distinct };
+        if let Some((_, fraction)) = column.most_common.iter().find(|(common, _)| common == value) {
+            return *fraction;
+        }
+        // A value that the sample has missed still matches some rows.
+        let rest = uncommon_fraction(column).max(0.001);
+        rest / (distinct - column.most_common.len() as f64).max(1.0)
+    }
+
+    /// The fraction of rows below `value`.
+    fn below(&self, value: &Value) -> Option<f64> {
+        let column = self.statistics()?;
+        let common: f64 = column.most_common.iter().filter(|(common, _)| common < value).map(|(_, part)| part).sum();
+        let bounds = &column.histogram;
+        let position = match bounds.partition_point(|bound| bound < value) {
+            _ if bounds.len() < 2 => 0.5,
+            0 => 0.0,
+            at if at == bounds.len() => 1.0,
+            at => {
+                let within = match (number(&bounds[at - 1]), number(value), number(&bounds[at])) {
+                    (Some(low), Some(value), Some(high)) if high > low => (value - low) / (high - low),
+                    _ => 0.5,
+                };
+                ((at - 1) as f64 + if within.is_finite() { within } else { 0.5 }) / (bounds.len() - 1) as f64
+            }
+        };
+        Some(common + position * uncommon_fraction(column))
+    }
+}
+
+fn uncommon_fraction(column: &ColumnStatistics) -> f64 {
+    (1.0 - column.null_fraction - column.most_common.iter().map(|(_, fraction)| fraction).sum::<f64>()).max(0.0)
+}
+
+fn number(value: &Value) -> Option<f64> {
+    match value {
+        Value::Float4(value) => Some(f64::from(*value)),
+        Value::Float8(value) => Some(*value),
+        Value::Date(days) => Some(f64::from(*days)),
+        Value::Time(micros) | Value::Timestamp(micros) | Value::TimestampTz(micros) => Some(*micros as f64),
+        other => other.as_i64().map(|value| value as f64),
+    }
+}
+
+/// Estimates conditions over rows whose columns have the distributions that `column` returns.
+pub(super) struct Estimator<'a> {
+    pub context: &'a dyn EvalContext,
+    pub column: &'a dyn Fn(usize) -> Distribution,
+}
+
+impl Estimator<'_> {
+    /// The selectivity of the AND of `conditions`. They count as independent, except for two bounds on one column.
+    pub(super) fn all(&self, conditions: &[Expr]) -> f64 {
+        let mut ranges: Vec<(usize, [Option<&Expr>; 2])> = Vec::new();
+        let mut selectivity = 1.0;
+        for condition in conditions {
+            match comparison(condition) {
+                Some((Expr::Column(column), op, value)) if !matches!(op, BinaryOp::Equal | BinaryOp::NotEqual) => {
+                    let at = ranges.iter().position(|(known, _)| known == column).unwrap_or_else(|| {
+                        ranges.push((*column, [None, None]));
+                        ranges.len() - 1
+                    });
+                    ranges[at].1[usize::from(matches!(op, BinaryOp::Less | BinaryOp::LessEqual))] = Some(value);
+                }
+                _ => selectivity *= self.one(condition),
+            }
+        }
+        let range = |(column, [lower, upper]): (usize, _)| self.range(&(self.column)(column), lower, upper);
+        selectivity * ranges.into_iter().map(range).product::<f64>()
+    }
+
+    fn one(&self, condition: &Expr) -> f64 {
+        let negate = |selectivity: f64, negated: bool| if negated { 1.0 - selectivity } else { selectivity };
+        let selectivity = match condition {
+            Expr::Constant(value) => f64::from(*value == Value::Bool(true)),
+            _ if !condition.uses_columns() => 1.0,
+            Expr::And(parts) => self.all(parts),
+            Expr::Or(parts) => {
+                1.0 - parts.iter().map(|part| 1.0 - self.all(std::slice::from_ref(part))).product::<f64>()
+            }
+            Expr::Not(operand) => 1.0 - self.one(operand),
+            Expr::IsTruth { operand, truth, negated } => negate(self.one(operand), *truth == *negated),
+            Expr::Column(_) => {
+                let column = self.of(condition);
+                if column.statistics().is_some() { column.equal(Some(&Value::Bool(true))) } else { OTHER }
+            }
+            Expr::IsNull { operand, negated } => negate(self.of(operand).null_fraction(), *negated),
+            Expr::In { operand, list, negated } => {
+                let column = self.of(operand);
+                let each = list.iter().map(|item| column.equal(self.known(&item.value).as_ref()));
+                negate(each.sum::<f64>().min(1.0), *negated)
+            }
+            Expr::Quantified(any) if any.op.op == BinaryOp::Equal && !any.all => {
+                negate(self.any(&self.of(&any.operand), &any.array), any.negated)
+            }
+            Expr::Binary(binary) => match (comparison(condition), binary.0.op) {
+                (Some((operand, op @ (BinaryOp::Equal | BinaryOp::NotEqual), value)), _) => {
+                    negate(self.of(operand).equal(self.known(value).as_ref()), op == BinaryOp::NotEqual)
+                }
+                (_, BinaryOp::Equal) => {
+                    1.0 / self.of(&binary.1).distinct_values().max(self.of(&binary.2).distinct_values())
+                }
+                (_, BinaryOp::NotEqual | BinaryOp::NotLike | BinaryOp::NotILike) => 1.0 - PATTERN,
+                (_, BinaryOp::Like | BinaryOp::ILike | BinaryOp::Match | BinaryOp::MatchInsensitive) => PATTERN,
+                _ => OTHER,
+            },
+            _ => OTHER,
+        };
+        selectivity.clamp(1e-9, 1.0)
+    }
+
+    /// The selectivity of `column = values`.
+    pub(super) fn key(&self, column: &Distribution, values: &KeyValues) -> f64 {
+        match values {
+            KeyValues::Array(array) => self.any(column, array),
+            _ => values.expressions().iter().map(|value| column.equal(self.known(value).as_ref())).sum(),
+        }
+    }
+
+    /// The number of values in a list or array.
+    pub(super) fn count(values: &KeyValues) -> f64 {
+        match values {
+            KeyValues::Array(array) => elements(array),
+            _ => values.expressions().len() as f64,
+        }
+    }
+
+    fn any(&self, column: &Distribution, array: &Expr) -> f64 {
+        (elements(array) * column.equal(None)).min(1.0)
+    }
+
+    pub(super) fn range(&self, column: &Distribution, lower: Option<&Expr>, upper: Option<&Expr>) -> f64 {
+        let below = |bound: Option<&Expr>, open: f64| match bound {
+            Some(bound) => column.statistics().and_then(|_| column.below(&self.known(bound)?)),
+            None => Some(open),
+        };
+        match (below(lower, 0.0), below(upper, 1.0 - column.null_fraction())) {
+            // The newest rows lie beyond the sample, so no range counts as empty.
+            (Some(low), Some(high)) => (high - low).max(column.equal(None)).max(1e-4),
+            _ => default_range(lower.is_some(), upper.is_some()),
+        }
+    }
+
+    fn of(&self, expr: &Expr) -> Distribution {
+        if let Expr::Column(column) = expr { (self.column)(*column) } else { Distribution::default() }
+    }
+
+    /// The value of an expression, if it is known before execution.
+    fn known(&self, expr: &Expr) -> Option<Value> {
+        (is_fixed(expr) && !expr.needs_execution()).then(|| expr.eval(&Scope::of(self.context), &[]).ok())?
+    }
+}
+
+pub(super) fn elements(array: &Expr) -> f64 {
+    match array {
+        Expr::Constant(Value::Array(array)) => array.values().len() as f64,
+        Expr::Array(_, elements) => elements.len() as f64,
+        Expr::Cast(cast) => elements(&cast.1),
+        _ => ELEMENTS,
+    }
+}
+
+/// A condition as `operand op value`, where the value is the same for all rows.
+fn comparison(condition: &Expr) -> Option<(&Expr, BinaryOp, &Expr)> {
+    let Expr::Binary(binary) = condition else { return None };
+    let (function, left, right) = &**binary;
+    if !function.op.is_comparison() || !alike(&function.left, &function.right) {
+        return None;
+    }
+    if is_fixed(right) {
+        return Some((left, function.op, right));
+    }
+    is_fixed(left).then_some((right, function.op.commuted()?, left))
+}

@@ -1,0 +1,233 @@
+//! The operators of the row executor that combine or reshape the rows of whole plans: joins, subplans, set operations.
+//!
+//! An operator is the [source](super::select::Source::Operator) of a [`SelectPlan`], whose stages filter, group, sort
+//! and limit its rows. Only the optimizer creates operators. A correlated plan reads the values of the outer row as
+//! [`Expr::Argument`]; argument numbers are unique within a statement.
+
+use super::expression::Expr;
+use super::level::WindowCall;
+use super::relational::Node;
+use super::select::SelectPlan;
+use crate::functions::BinaryFn;
+
+/// An operator with its inputs.
+#[derive(Clone, Debug)]
+pub enum Operator {
+    NestedLoop(NestedLoop),
+    HashJoin(HashJoin),
+    Subplans(Subplans),
+    Materialize(Materialize),
+    /// The rows of each plan in turn.
+    Append(Vec<SelectPlan>),
+    SetOperation(SetOperation),
+    Recursive(Recursive),
+    /// The rows that a [`Recursive`] or [`Segments`] around it has put into this argument.
+    WorkTable(usize),
+    Expand(Expand),
+    Window(Window),
+    Unique(Unique),
+    Segments(Segments),
+    LimitWithTies(LimitWithTies),
+    Fallback(Fallback),
+}
+
+/// The rows that a join returns. Semi and anti joins return only the columns of the outer side.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JoinType {
+    Inner,
+    /// Also the outer rows without a match.
+    Left,
+    /// Also the inner rows without a match.
+    Right,
+    Full,
+    /// Each outer row that has a match, once.
+    Semi,
+    /// Each outer row that has no match.
+    Anti,
+}
+
+/// A plan that runs once per outer row. The runs for a batch of outer rows share their requests to storage.
+#[derive(Clone, Debug)]
+pub struct Correlated {
+    pub plan: SelectPlan,
+    /// Each argument with the column of the outer row that supplies it.
+    pub arguments: Vec<(usize, usize)>,
+    /// Outer rows with equal arguments may share one result.
+    pub is_repeatable: bool,
+}
+
+/// A lookup join or LATERAL. The join condition is part of the inner plan. It keeps the order of the outer rows.
+#[derive(Clone, Debug)]
+pub struct NestedLoop {
+    pub outer: SelectPlan,
+    pub inner: Correlated,
+    /// Never right or full.
+    pub join_type: JoinType,
+    /// One side has side effects, so no outer row is read before it is needed.
+    pub is_lazy: bool,
+}
+
+/// A join that holds its inner side in memory. Its rows are the outer columns, then the inner ones, in the order of the
+/// outer rows.
+#[derive(Clone, Debug)]
+pub struct HashJoin {
+    pub outer: SelectPlan,
+    pub inner: SelectPlan,
+    pub outer_keys: Vec<Expr>,
+    pub inner_keys: Vec<Expr>,
+    /// The rest of the join condition, over the columns of both sides.
+    pub condition: Option<Expr>,
+    pub join_type: JoinType,
+}
+
+/// Appends the values of expressions that contain subqueries to each row.
+#[derive(Clone, Debug)]
+pub struct Subplans {
+    pub input: SelectPlan,
+    pub values: Vec<Computed>,
+    /// As [`NestedLoop::is_lazy`].
+    pub is_lazy: bool,
+}
+
+/// An expression that may read storage. The conditional forms run a subplan only for the rows that reach it.
+#[derive(Clone, Debug)]
+pub enum Computed {
+    Plain(Expr),
+    Subplan(Box<Subplan>),
+    /// An expression over the row followed by the values of `inputs`.
+    Over {
+        inputs: Vec<Computed>,
+        expr: Expr,
+    },
+    And(Vec<Computed>),
+    Or(Vec<Computed>),
+    Coalesce(Vec<Computed>),
+    Case {
+        branches: Vec<(Computed, Computed)>,
+        otherwise: Box<Computed>,
+    },
+}
+
+/// A subquery in an expression.
+#[derive(Clone, Debug)]
+pub struct Subplan {
+    /// Unique within the statement.
+    pub id: usize,
+    pub kind: SubplanKind,
+    pub query: Correlated,
+}
+
+/// How the rows of a subquery become one value.
+#[derive(Clone, Debug)]
+pub enum SubplanKind {
+    /// NULL without a row, 21000 with several.
+    Scalar,
+    Exists,
+    /// An array with this element type.
+    Array(crate::types::Type),
+    /// Three-valued IN: an operand and its equality operator for each column.
+    In(Vec<(Computed, BinaryFn)>),
+}
+
+/// Reads an uncorrelated input once per statement, for a correlated plan that would otherwise read it once per row.
+#[derive(Clone, Debug)]
+pub struct Materialize {
+    /// Unique within the statement.
+    pub id: usize,
+    pub input: SelectPlan,
+    /// Only rows whose `keys` equal `values` are returned.
+    pub keys: Vec<Expr>,
+    pub values: Vec<Expr>,
+    /// The same rows read from storage, for the first run and for an input that does not fit in memory. `None` if the
+    /// input is volatile.
+    pub direct: Option<SelectPlan>,
+}
+
+/// INTERSECT or EXCEPT.
+#[derive(Clone, Debug)]
+pub struct SetOperation {
+    pub left: SelectPlan,
+    pub right: SelectPlan,
+    pub intersect: bool,
+    pub all: bool,
+}
+
+/// WITH RECURSIVE.
+#[derive(Clone, Debug)]
+pub struct Recursive {
+    pub first: SelectPlan,
+    pub step: SelectPlan,
+    /// The argument in which the step finds the rows of the previous iteration.
+    pub work_table: usize,
+    pub all: bool,
+}
+
+/// Set-returning functions, as [`Node::Expand`].
+#[derive(Clone, Debug)]
+pub struct Expand {
+    pub input: SelectPlan,
+    pub arrays: Vec<Expr>,
+}
+
+/// Appends the results of window functions to each row.
+#[derive(Clone, Debug)]
+pub struct Window {
+    pub input: SelectPlan,
+    pub calls: Vec<WindowCall>,
+}
+
+/// DISTINCT ON over sorted rows: the first of each run of rows that are equal in `keys`.
+#[derive(Clone, Debug)]
+pub struct Unique {
+    pub input: SelectPlan,
+    pub keys: Vec<usize>,
+}
+
+/// Incremental sorting or grouping. The input is sorted by `keys`, and `body` runs over one chunk after another. Rows
+/// that are equal in `keys` are never split between chunks, so a LIMIT above stops the input early.
+#[derive(Clone, Debug)]
+pub struct Segments {
+    pub input: SelectPlan,
+    pub keys: Vec<usize>,
+    /// The argument in which `body` finds the chunk.
+    pub work_table: usize,
+    pub body: SelectPlan,
+}
+
+/// FETCH FIRST … WITH TIES over rows that are sorted by `keys`.
+#[derive(Clone, Debug)]
+pub struct LimitWithTies {
+    pub input: SelectPlan,
+    pub keys: Vec<usize>,
+    pub limit: Expr,
+    pub offset: Option<Expr>,
+}
+
+/// Runs `rows`, and starts again with `batches`, which can spill, if memory runs out before the first row is returned.
+#[derive(Clone, Debug)]
+pub struct Fallback {
+    pub rows: SelectPlan,
+    pub batches: Node,
+}
+
+impl Operator {
+    /// Its input plans, without those of subqueries in expressions.
+    pub fn inputs(&self) -> Vec<&SelectPlan> {
+        match self {
+            Operator::NestedLoop(join) => vec![&join.outer, &join.inner.plan],
+            Operator::HashJoin(join) => vec![&join.outer, &join.inner],
+            Operator::Append(plans) => plans.iter().collect(),
+            Operator::SetOperation(operation) => vec![&operation.left, &operation.right],
+            Operator::Recursive(recursive) => vec![&recursive.first, &recursive.step],
+            Operator::Segments(segments) => vec![&segments.input, &segments.body],
+            Operator::WorkTable(_) => Vec::new(),
+            Operator::Subplans(Subplans { input, .. })
+            | Operator::Materialize(Materialize { input, .. })
+            | Operator::Expand(Expand { input, .. })
+            | Operator::Window(Window { input, .. })
+            | Operator::Unique(Unique { input, .. })
+            | Operator::LimitWithTies(LimitWithTies { input, .. })
+            | Operator::Fallback(Fallback { rows: input, .. }) => vec![input],
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! The optimizer: from bound queries to physical plans.
+//!
+//! ```text
+//! bound query → logical plan (lower) → rules (rewrite) → cheapest physical plan (search, join_order, subplans)
+//! ```
+//!
+//! A query over one table usually needs only an access path and skips the logical plan. Every other query gets a plan
+//! for the row executor. If that plan would hold too much in memory, the bound tree runs on the batch executor instead.
+//! Statistics influence only the choice between plans that return the same rows.
+
+mod batches;
+mod join_graph;
+mod join_order;
+mod logical;
+mod lower;
+mod physical;
+mod rewrite;
+mod search;
+mod subplans;
+
+use logical::{ColumnInfo, LogicalSubquery};
+use search::Need;
+
+use super::Body;
+use super::access::conjuncts;
+use super::binder::{Binder, Prerequisite};
+use super::choice::Order;
+use super::estimate::{Estimate, Estimates};
+use super::expression::Expr;
+use super::operator::{Fallback, Operator};
+use super::select::{SelectPlan, Source, conjunction};
+use super::write::InsertSource;
+use crate::context::EvalContext;
+use crate::error::Error;
+
+/// A plan that is expected to hold more bytes in hash tables goes to the batch executor, which can spill.
+const HELD_BYTES_MAX: f64 = 8e6;
+/// The values assumed for a LIMIT and an OFFSET that are parameters.
+const UNKNOWN_LIMIT: f64 = 50.0;
+
+/// The setting `quorate.executor`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Executor {
+    Auto,
+    Rows,
+    Batches,
+}
+
+impl Executor {
+    pub(super) fn of(context: &dyn EvalContext) -> Executor {
+        match context.setting("quorate.executor").as_deref() {
+            Some("rows") => Executor::Rows,
+            Some("batches") => Executor::Batches,
+            _ => Executor::Auto,
+        }
+    }
+}
+
+/// Plans the queries of one statement.
+pub(super) struct Optimizer<'b, 'a> {
+    binder: &'b mut Binder<'a>,
+    /// By column id.
+    columns: Vec<ColumnInfo>,
+    subqueries: Vec<LogicalSubquery>,
+    /// The column behind each argument.
+    arguments: Vec<usize>,
+    /// The last number given to a plan, a subplan or a materialization.
+    last_id: usize,
+    /// The alternatives costed so far.
+    effort: usize,
+    /// The setting, once a query has depended on it.
+    pub(super) executor: Option<Executor>,
+}
+
+impl<'b, 'a> Optimizer<'b, 'a> {
+    pub(super) fn new(binder: &'b mut Binder<'a>) -> Optimizer<'b, 'a> {
+        let (columns, subqueries, arguments) = (Vec::new(), Vec::new(), Vec::new());
+        Optimizer { binder, columns, subqueries, arguments, last_id: 0, effort: 0, executor: None }
+    }
+
+    /// Replaces every bound query of a statement with its physical plan.
+    pub(super) fn statement(&mut self, body: &mut Body) -> Result<(), Error> {
+        let mut prerequisites = std::mem::take(&mut self.binder.prerequisites);
+        for prerequisite in &mut prerequisites {
+            match prerequisite {
+                Prerequisite::Exists(plan) => self.query(plan, Some(1.0))?,
+                Prerequisite::Scalar(plan) | Prerequisite::List(plan, _) | Prerequisite::Rows(plan) => {
+                    self.query(plan, None)?;
+                }
+                Prerequisite::Unused | Prerequisite::TxidCurrent | Prerequisite::TxidStatus(_) => {}
+            }
+        }
+        self.binder.prerequisites = prerequisites;
+        match body {
+            Body::Select(plan) => self.query(plan, None),
+            Body::CopyOut(plan, _) => self.query(plan, None),
+            Body::Insert(insert) => {
+                if let Some(upsert) = &mut insert.upsert {
+                    let is_one_row = matches!(&insert.source, InsertSource::Rows(rows) if rows.count() == 1);
+                    self.upsert(upsert, &insert.target.table, is_one_row)?;
+                }
+                match &mut insert.source {
+                    InsertSource::Query(plan, _) => self.query(plan, None),
+                    InsertSource::Rows(_) => Ok(()),
+                }
+            }
+            Body::Change(change) => change.found_by.as_mut().map_or(Ok(()), |plan| self.query(plan, None)),
+            Body::CopyIn(_) | Body::Explain(_) | Body::Utility(_) => Ok(()),
+        }
+    }
+
+    /// Optimizes an uncorrelated query of which `goal` rows are expected to be read.
+    fn query(&mut self, plan: &mut SelectPlan, goal: Option<f64>) -> Result<(), Error> {
+        if is_simple(plan) {
+            return self.simple_query(plan, goal);
+        }
+        let executor = *self.executor.get_or_insert_with(|| Executor::of(self.binder.context));
+        let tree = if let Source::Relational(node) = &plan.source { Some(&**node) } else { None };
+        let support = tree.filter(|_| executor != Executor::Rows).map_or(batches::Support::None, batches::support);
+        if support == batches::Support::Full && (executor == Executor::Batches || tree.is_some_and(batches::is_deep)) {
+            return self.for_batches(plan);
+        }
+        let (rel, output) = self.lower_query(plan, &mut lower::Scopes::default())?;
+        let need = Need { columns: output.iter().copied().collect(), order: &[], goal, loops: None };
+        let rows = self.plan_unordered(&rel, &need)?;
+        let (held, estimate) = (rows.held, rows.estimate());
+        if support == batches::Support::Full && held > HELD_BYTES_MAX {
+            plan.estimates = Estimates { id: self.next_id(), source: estimate, result: estimate };
+            return self.for_batches(plan);
+        }
+        let mut rows = self.arrange(rows, &output).plan;
+        rows.columns = plan.columns.clone();
+        if held > 0.0 && support != batches::Support::None {
+            self.for_batches(plan)?;
+            if let Source::Relational(batches) = std::mem::replace(&mut plan.source, Source::OneRow) {
+                plan.estimates = Estimates { id: self.next_id(), source: estimate, result: estimate };
+                plan.source = Source::Operator(Box::new(Operator::Fallback(Fallback { rows, batches: *batches })));
+            }
+        } else {
+            *plan = rows;
+        }
+        Ok(())
+    }
+
+    /// Chooses the access path of a query whose stages stay as they are.
+    fn simple_query(&mut self, plan: &mut SelectPlan, goal: Option<f64>) -> Result<(), Error> {
+        let goal = limit_goal(plan.limit.as_ref(), plan.offset.as_ref(), goal);
+        let is_plain = plan.grouping.is_none() && !plan.distinct;
+        let source = match &mut plan.source {
+            Source::Table(access) => {
+                let mut filter = conjuncts(plan.filter.take());
+                let keys = if is_plain { &plan.order_by[..] } else { &[] };
+                let order = Order { keys, output: &plan.output, goal: goal.filter(|_| is_plain) };
+                let estimate = self.binder.choose_access(access, &mut filter, order);
+                if access.ordered {
+                    plan.order_by.clear();
+                    plan.output.truncate(plan.columns.len());
+                    plan.hidden.clear();
+                }
+                if goal.is_some() && is_plain && plan.order_by.is_empty() {
+                    access.limit_reading(&filter);
+                }
+                plan.filter = conjunction(filter);
+                estimate
+            }
+            Source::Locked(locked) => {
+                self.query(&mut locked.rows, goal)?;
+                locked.rows.estimates.result
+            }
+            other => physical::source_estimate(other),
+        };
+        let mut result = match &plan.grouping {
+            Some(grouping) if grouping.keys.is_empty() => source.blocking(source.rows * physical::ROW, 1.0),
+            Some(_) => source.blocking(source.rows * physical::HASH_BUILD, source.rows.min(200.0)),
+            None if plan.streams() => source,
+            None => source.blocking(source.sort_cost(goal), source.rows),
+        };
+        if plan.limit.is_some() {
+            result = Estimate { rows: result.rows.min(goal.unwrap_or(0.0)), total: result.cost_of(goal), ..result };
+        }
+        plan.estimates = Estimates { id: self.next_id(), source, result };
+        Ok(())
+    }
+
+    fn next_id(&mut self) -> usize {
+        self.last_id += 1;
+        self.last_id
+    }
+}
+
+/// Whether a query has no better plan than its own stages over the best access path.
+fn is_simple(plan: &SelectPlan) -> bool {
+    let postpones_output = || !plan.streams() && !plan.distinct && plan.output.iter().any(Expr::is_volatile);
+    match &plan.source {
+        Source::Subquery(..) | Source::Relational(_) => false,
+        Source::Locked(_) | Source::Operator(_) => true,
+        Source::Table(access) if access.lock.is_some() => true,
+        Source::Table(_) => {
+            let may_stop_early = plan.limit.is_some() && !plan.streams();
+            let is_extreme = plan.grouping.as_ref().is_some_and(|grouping| {
+                grouping.keys.is_empty() && grouping.aggregates.iter().any(rewrite::is_extreme)
+            });
+            !(may_stop_early || is_extreme || postpones_output())
+        }
+        _ => !postpones_output(),
+    }
+}
+
+/// The number of rows that a LIMIT and OFFSET read from their input, if `goal` of their own rows are read.
+fn limit_goal(limit: Option<&Expr>, offset: Option<&Expr>, goal: Option<f64>) -> Option<f64> {
+    let count = |expr: &Expr| match expr {
+        Expr::Constant(value) => value.as_i64().map(|count| count.max(0) as f64),
+        _ => Some(UNKNOWN_LIMIT),
+    };
+    let rows = limit.and_then(count).into_iter().chain(goal).reduce(f64::min)?;
+    Some(rows + offset.and_then(count).unwrap_or(0.0))
+}
+
+/// Runs a recursive step with enough stack: plans are as deep as their queries.
+fn deeper<T>(step: impl FnOnce() -> T) -> T {
+    stacker::maybe_grow(256 << 10, 2 << 20, step)
+}

@@ -1,0 +1,262 @@
+//! Planning the parts of a query that run repeatedly: subqueries in expressions, and the uncorrelated inputs of
+//! correlated plans, which are read once and kept.
+
+use super::Optimizer;
+use super::logical::{Columns, Id, Rel};
+use super::lower::Scopes;
+use super::physical::{HASH_BUILD, HASH_PROBE, Physical, ROW};
+use super::rewrite::with_conditions;
+use super::search::Need;
+use crate::catalog::Table;
+use crate::error::Error;
+use crate::functions::BinaryOp;
+use crate::key;
+use crate::plan::access::alike;
+use crate::plan::estimate::Estimate;
+use crate::plan::expression::Expr;
+use crate::plan::operator::{Computed, Correlated, Materialize, Operator, Subplan, SubplanKind, Subplans};
+use crate::plan::relational::SubqueryKind;
+use crate::plan::upsert::Upsert;
+use crate::types::Type;
+
+/// Starting a correlated plan for one outer row.
+pub(super) const RUN: f64 = 2.0;
+/// A correlated plan is chosen for at least this many runs: repeating a scan is far worse than keeping it in vain.
+const LOOPS_MIN: f64 = 10.0;
+/// A correlated scan that costs no more than this per run is not worth replacing.
+const CHEAP_RUN: f64 = 200.0;
+
+/// The rows over which expressions with subqueries are planned, and the totals of their subplans.
+struct Outer<'l> {
+    layout: &'l [Id],
+    loops: Option<f64>,
+    cost_per_row: f64,
+    held: f64,
+}
+
+impl Optimizer<'_, '_> {
+    /// Filters by conditions that may contain subqueries.
+    pub(super) fn add_conditions(
+        &mut self,
+        input: Physical,
+        conditions: &[Expr],
+        need: &Need<'_>,
+    ) -> Result<Physical, Error> {
+        let (early, late) = self.split_by_cost(conditions);
+        let input = self.add_filter(input, &early);
+        if late.is_empty() {
+            return Ok(input);
+        }
+        let passes = self.new_column("(SubPlan condition)", &Type::Bool);
+        let input = self.add_subplans(input, &[(passes, Expr::And(late))], need)?;
+        Ok(self.add_filter(input, &[Expr::Column(passes)]))
+    }
+
+    /// Adds columns whose expressions contain subqueries.
+    pub(super) fn add_subplans(
+        &mut self,
+        input: Physical,
+        values: &[(Id, Expr)],
+        need: &Need<'_>,
+    ) -> Result<Physical, Error> {
+        if values.is_empty() {
+            return Ok(input);
+        }
+        let estimate = input.estimate();
+        let loops = need.loops_for(need.goal.map_or(estimate.rows, |goal| goal.min(estimate.rows)));
+        let mut outer = Outer { layout: &input.layout, loops, cost_per_row: 0.0, held: 0.0 };
+        let computed = values.iter().map(|(_, value)| self.computed(value, &mut outer)).collect::<Result<_, _>>()?;
+        let estimate = Estimate { total: estimate.total + estimate.rows * outer.cost_per_row, ..estimate };
+        let held = input.held + outer.held;
+        let is_lazy = input.plan.is_volatile() || values.iter().any(|(_, value)| self.is_volatile(value));
+        let subplans = |input| Operator::Subplans(Subplans { input, values: computed, is_lazy });
+        Ok(Physical { held, ..self.over(input, values.iter().map(|(id, _)| *id).collect(), estimate, subplans) })
+    }
+
+    /// Plans the correlated subqueries of ON CONFLICT DO UPDATE.
+    pub(super) fn upsert(&mut self, upsert: &mut Upsert, table: &Table, is_one_row: bool) -> Result<(), Error> {
+        let Some(new_row) = &upsert.new_row else { return Ok(()) };
+        if !new_row.iter().chain(&upsert.filter).any(Expr::has_subquery) {
+            return Ok(());
+        }
+        let both = table.columns.iter().chain(&table.columns);
+        let layout: Vec<Id> = both.map(|column| self.new_column(&column.name, &column.ty)).collect();
+        let mut outer = Outer { layout: &layout, loops: Some(1.0), cost_per_row: 0.0, held: 0.0 };
+        let (always, earlier) = (Expr::boolean(true), self.subqueries.len());
+        for expr in [upsert.filter.as_ref().unwrap_or(&always)].into_iter().chain(new_row) {
+            let lowered = self.lower_expression(expr, &layout, &mut Scopes::default())?;
+            upsert.computed.push(self.computed(&lowered, &mut outer)?);
+        }
+        // It would see the rows that the statement has already written.
+        if !is_one_row && self.subqueries[earlier..].iter().any(|subquery| subquery.query.rel.reads(table)) {
+            let feature = "a correlated subquery on the target table in ON CONFLICT DO UPDATE of several rows";
+            return Err(Error::unsupported(feature, "Compute the value in the rows to insert, and use \"excluded\"."));
+        }
+        Ok(())
+    }
+
+    fn computed(&mut self, expr: &Expr, outer: &mut Outer<'_>) -> Result<Computed, Error> {
+        if !self.has_subquery(expr) {
+            return Ok(Computed::Plain(self.bind(expr, outer.layout)));
+        }
+        let mut all = |this: &mut Self, parts: &[Expr]| -> Result<Vec<Computed>, Error> {
+            parts.iter().map(|part| super::deeper(|| this.computed(part, outer))).collect()
+        };
+        Ok(match expr {
+            Expr::Column(_) => Computed::Subplan(Box::new(self.subplan(expr, outer)?)),
+            Expr::And(parts) => Computed::And(all(self, parts)?),
+            Expr::Or(parts) => Computed::Or(all(self, parts)?),
+            Expr::Coalesce(parts) => Computed::Coalesce(all(self, parts)?),
+            Expr::Case { branches, otherwise } => {
+                let mut planned = Vec::with_capacity(branches.len());
+                for (when, then) in branches {
+                    planned.push((self.computed(when, outer)?, self.computed(then, outer)?));
+                }
+                Computed::Case { branches: planned, otherwise: Box::new(self.computed(otherwise, outer)?) }
+            }
+            Expr::CaseOf { operand, branches, otherwise }
+                if !self.is_volatile(operand) && !self.has_subquery(operand) =>
+            {
+                let branches = branches.iter().map(|(comparison, then)| {
+                    let operand = match &comparison.cast {
+                        Some(cast) => Expr::Cast(Box::new((cast.clone(), (**operand).clone()))),
+                        None => (**operand).clone(),
+                    };
+                    (Expr::Binary(Box::new((comparison.op.clone(), operand, comparison.value.clone()))), then.clone())
+                });
+                self.computed(&Expr::Case { branches: branches.collect(), otherwise: otherwise.clone() }, outer)?
+            }
+            _ => {
+                // The subqueries and the conditional forms around them become inputs, with columns of their own.
+                let (mut expr, mut inputs, mut layout, mut is_root) =
+                    (expr.clone(), Vec::new(), outer.layout.to_vec(), true);
+                expr.rewrite(&mut |part| {
+                    let is_input = matches!(
+                        part,
+                        Expr::Column(_)
+                            | Expr::And(_)
+                            | Expr::Or(_)
+                            | Expr::Coalesce(_)
+                            | Expr::Case { .. }
+                            | Expr::CaseOf { .. }
+                    );
+                    if std::mem::take(&mut is_root) || !is_input || !self.has_subquery(part) {
+                        return None;
+                    }
+                    inputs.push(part.clone());
+                    layout.push(self.new_column("", &Type::Unknown));
+                    layout.last().copied().map(Expr::Column)
+                });
+                Computed::Over { inputs: all(self, &inputs)?, expr: self.bind(&expr, &layout) }
+            }
+        })
+    }
+
+    fn subplan(&mut self, column: &Expr, outer: &mut Outer<'_>) -> Result<Subplan, Error> {
+        let subquery = self.subquery_in(column).ok_or_else(|| Error::internal("a column is no subquery"))?;
+        let (kind, query) = (subquery.kind.clone(), subquery.query.clone());
+        let free = self.free_columns(&query.rel);
+        let goal = matches!(kind, SubqueryKind::Exists).then_some(1.0);
+        let plan = self.plan_branch(&query, goal, outer.loops.filter(|_| !free.is_empty()))?;
+        let runs_per_row = if free.is_empty() { 1.0 / outer.loops.unwrap_or(1.0) } else { 1.0 };
+        outer.cost_per_row += (RUN + plan.estimate().cost_of(goal)) * runs_per_row;
+        outer.held += plan.held + if matches!(kind, SubqueryKind::In(_)) { plan.bytes() } else { 0.0 };
+        let kind = match kind {
+            SubqueryKind::Scalar => SubplanKind::Scalar,
+            SubqueryKind::Exists => SubplanKind::Exists,
+            SubqueryKind::Array(element) => SubplanKind::Array(element),
+            SubqueryKind::In(members) => {
+                let operands =
+                    members.into_iter().map(|member| Ok((self.computed(&member.operand, outer)?, member.equal)));
+                SubplanKind::In(operands.collect::<Result<_, Error>>()?)
+            }
+        };
+        Ok(Subplan { id: self.next_id(), kind, query: self.correlated(plan, &query.rel, outer.layout) })
+    }
+
+    /// The plan of `rel` with its arguments from outer rows that have the columns of `layout`.
+    pub(super) fn correlated(&mut self, plan: Physical, rel: &Rel, layout: &[Id]) -> Correlated {
+        let free = self.free_columns(rel);
+        let supplied: Vec<(usize, Id)> =
+            layout.iter().copied().enumerate().filter(|(_, id)| free.contains(id)).collect();
+        // Equal values of other types can be told apart, as 1.0 and 1.00 can.
+        let is_exact = |(_, id): &(usize, Id)| {
+            let ty = &self.columns[*id].ty;
+            key::is_exact(ty) && ty.element().is_none()
+        };
+        let is_repeatable = free.is_empty() || (supplied.iter().all(is_exact) && !self.rel_is_volatile(rel));
+        let arguments = supplied.into_iter().map(|(place, id)| (self.argument(id), place)).collect();
+        Correlated { plan: plan.plan, arguments, is_repeatable }
+    }
+
+    /// `condition` as an equality that a hash table can serve: the side over `inner` columns, then the other one.
+    pub(super) fn hash_key<'e>(&self, condition: &'e Expr, inner: &Columns) -> Option<(&'e Expr, &'e Expr)> {
+        let Expr::Binary(binary) = condition else { return None };
+        let (function, left, right) = &**binary;
+        let is_plain = !self.has_subquery(condition) && !condition.is_volatile();
+        if function.op != BinaryOp::Equal || !alike(&function.left, &function.right) || !is_plain {
+            return None;
+        }
+        [(left, right), (right, left)].into_iter().find(|(own, other)| {
+            let used = self.uses([*own]);
+            !used.is_empty() && used.is_subset(inner) && self.uses([*other]).is_disjoint(inner)
+        })
+    }
+
+    /// A plan that reads `rel` from memory in all runs but the first, if `rel` runs repeatedly, only its top conditions
+    /// are correlated, and no index serves them.
+    pub(super) fn materialized(&mut self, rel: &Rel, need: &Need<'_>) -> Result<Option<Physical>, Error> {
+        let Some(loops) = need.loops.filter(|_| need.order.is_empty()) else { return Ok(None) };
+        let (input, conditions) = match rel {
+            Rel::Filter { input, conditions } => (&**input, &conditions[..]),
+            other => (other, &[][..]),
+        };
+        if matches!(input, Rel::Leaf { plan, is_volatile: false, .. } if plan.estimates.result.total < RUN)
+            || !self.free_columns(input).is_empty()
+        {
+            return Ok(None);
+        }
+        let direct = if let Rel::Scan { .. } = input { self.plan_operator(rel, need)? } else { None };
+        if direct
+            .as_ref()
+            .is_some_and(|direct| direct.estimate().cost_of(need.goal) <= CHEAP_RUN && direct.is_indexed())
+        {
+            return Ok(direct);
+        }
+        let own = input.columns();
+        let (mut constant, mut equalities, mut rest) = (Vec::new(), Vec::new(), Vec::new());
+        for condition in conditions {
+            let list = match self.hash_key(condition, &own) {
+                _ if self.uses([condition]).is_subset(&own) && !self.is_volatile(condition) => &mut constant,
+                Some(_) => &mut equalities,
+                None => &mut rest,
+            };
+            list.push(condition.clone());
+        }
+        let columns = need.and(self.uses(equalities.iter().chain(&rest))).columns;
+        let input = with_conditions(input.clone(), constant);
+        let kept = self.plan_unordered(&input, &Need { columns, order: &[], goal: None, loops: None })?;
+        let matching = self.add_filter(kept.clone(), &equalities);
+        let (once, rows) = (kept.estimate().total + kept.estimate().rows * HASH_BUILD, matching.estimate().rows);
+        let each = HASH_PROBE + rows * ROW;
+        let is_cheaper = |direct: &Physical| {
+            let runs = loops.max(LOOPS_MIN);
+            let fits = kept.bytes() <= super::HELD_BYTES_MAX;
+            direct.is_indexed() && (!fits || runs * direct.estimate().cost_of(need.goal) <= once + runs * each)
+        };
+        if direct.as_ref().is_some_and(is_cheaper) {
+            return Ok(direct);
+        }
+        let (mut keys, mut values) = (Vec::new(), Vec::new());
+        for (key, value) in equalities.iter().filter_map(|condition| self.hash_key(condition, &own)).collect::<Vec<_>>()
+        {
+            keys.push(self.bind(key, &kept.layout));
+            values.push(self.bind(value, &[]));
+        }
+        let estimate = Estimate { rows, startup: once / loops, total: once / loops + each };
+        let (held, direct) = (kept.held + kept.bytes(), (!self.rel_is_volatile(&input)).then_some(matching.plan));
+        let materialize = Materialize { id: self.next_id(), input: kept.plan, keys, values, direct };
+        let output = self.of_operator(Operator::Materialize(materialize), kept.layout, estimate, held);
+        self.add_conditions(output, &rest, need).map(Some)
+    }
+}

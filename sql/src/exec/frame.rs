@@ -1,0 +1,62 @@
+//! The context in which one plan of a statement runs.
+
+use std::ops::Deref;
+
+use super::Run;
+use crate::error::Error;
+use crate::plan::expression::{Scope, Slot};
+
+/// A statement's execution, with the arguments that the operators around a plan have bound for it.
+#[derive(Clone, Copy)]
+pub struct Frame<'a> {
+    run: &'a Run,
+    /// By argument number.
+    pub arguments: &'a [Slot],
+    /// If memory runs out, the query starts again on the batch executor, which can spill.
+    pub(super) can_restart: bool,
+}
+
+impl Deref for Frame<'_> {
+    type Target = Run;
+
+    fn deref(&self) -> &Run {
+        self.run
+    }
+}
+
+impl<'a> Frame<'a> {
+    /// For a plan that is not correlated.
+    pub fn new(run: &'a Run) -> Frame<'a> {
+        Frame { run, arguments: &[], can_restart: false }
+    }
+
+    /// The scope of the plan's expressions.
+    pub fn scope(&self) -> Scope<'a> {
+        Scope { arguments: self.arguments, ..self.run.scope() }
+    }
+
+    pub(super) fn with<'b>(&self, arguments: &'b [Slot]) -> Frame<'b>
+    where
+        'a: 'b,
+    {
+        Frame { run: self.run, arguments, can_restart: self.can_restart }
+    }
+
+    /// Its arguments with further ones.
+    pub(super) fn bind(&self, more: impl IntoIterator<Item = (usize, Slot)>) -> Vec<Slot> {
+        let mut arguments = self.arguments.to_vec();
+        for (number, value) in more {
+            if arguments.len() <= number {
+                arguments.resize(number + 1, Slot::Value(crate::value::Value::Null));
+            }
+            arguments[number] = value;
+        }
+        arguments
+    }
+
+    /// For an operator that holds `bytes` and cannot spill. Where a restart is no longer possible, only the session's
+    /// memory limit applies.
+    pub(super) fn admit(&self, bytes: usize) -> Result<(), Error> {
+        if self.can_restart { self.check_memory(bytes) } else { Ok(quorate_budget::check()?) }
+    }
+}

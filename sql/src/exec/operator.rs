@@ -1,0 +1,233 @@
+//! The row executor's operators ([`crate::plan::operator`]).
+//!
+//! As with [`SelectStream`], an operator's state is kept apart from its plan, and both are pulled a batch at a time. A
+//! batch may be empty. `demand` is the number of rows that the consumer expects to need: an operator may return more, but
+//! reads no further ahead than that where reading has side effects.
+
+mod correlated;
+mod hash_join;
+mod materialize;
+mod nested_loop;
+mod row_table;
+mod sets;
+mod sorted;
+mod subplans;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+pub use materialize::Materialized;
+pub(super) use subplans::evaluate_for_row;
+
+use super::reader::Reader;
+use super::relational::RowSource;
+use super::{BATCH_ROWS, Frame, SelectStream, memory, window};
+use crate::error::{Error, SqlState};
+use crate::plan::operator::{Expand, Fallback, Operator, Window};
+use crate::plan::select::SelectPlan;
+use crate::value::{Row, Value, row_memory};
+
+/// The next rows of an operator; `None` at the end.
+type Pulled = Result<Option<Vec<Row>>, Error>;
+
+/// A batch ends with the row that makes it this large.
+const BATCH_BYTES: usize = 4 << 20;
+
+pub(super) enum OperatorState {
+    NestedLoop(nested_loop::State),
+    HashJoin(hash_join::State),
+    Subplans(subplans::State),
+    Materialize(materialize::State),
+    Append(sets::Append),
+    SetOperation(sets::SetOperation),
+    Recursive(sets::Recursive),
+    /// The number of rows returned so far.
+    WorkTable(usize),
+    Expand(Expansion),
+    /// `None` until the input has been read.
+    Window(Option<std::vec::IntoIter<Row>>),
+    Unique(sorted::Unique),
+    Segments(sorted::Segments),
+    LimitWithTies(sorted::LimitWithTies),
+    Fallback(Attempt),
+}
+
+impl OperatorState {
+    /// `hint` is the number of rows that are expected to be read, if not all.
+    pub(super) fn new(operator: &Operator, frame: &Frame<'_>, hint: Option<u64>) -> Result<OperatorState, Error> {
+        let start = |input: &SelectPlan| SelectStream::start(input, frame, hint);
+        Ok(match operator {
+            Operator::NestedLoop(join) => OperatorState::NestedLoop(nested_loop::State::new(start(&join.outer)?, hint)),
+            Operator::HashJoin(join) => OperatorState::HashJoin(hash_join::State::new(start(&join.outer)?)),
+            Operator::Subplans(plan) => OperatorState::Subplans(subplans::State::new(start(&plan.input)?, hint)),
+            Operator::Materialize(_) => OperatorState::Materialize(materialize::State::Unstarted(hint)),
+            Operator::Append(_) => OperatorState::Append(sets::Append::new(hint)),
+            Operator::SetOperation(plan) => OperatorState::SetOperation(sets::SetOperation::new(start(&plan.left)?)),
+            Operator::Recursive(plan) => OperatorState::Recursive(sets::Recursive::new(start(&plan.first)?)),
+            Operator::WorkTable(_) => OperatorState::WorkTable(0),
+            Operator::Expand(plan) => OperatorState::Expand(Expansion::new(start(&plan.input)?)),
+            Operator::Window(_) => OperatorState::Window(None),
+            Operator::Unique(plan) => OperatorState::Unique(sorted::Unique::new(start(&plan.input)?)),
+            Operator::Segments(plan) => OperatorState::Segments(sorted::Segments::new(plan, frame, hint)?),
+            Operator::LimitWithTies(plan) => OperatorState::LimitWithTies(sorted::LimitWithTies::new(plan, frame)?),
+            Operator::Fallback(plan) => {
+                OperatorState::Fallback(Attempt::Rows { stream: start(&plan.rows)?, can_restart: true })
+            }
+        })
+    }
+
+    pub(super) fn next<'a, 'r: 'a>(
+        &'a mut self,
+        operator: &'a Operator,
+        frame: &'a Frame<'a>,
+        reader: &'a mut Reader<'r>,
+        demand: usize,
+    ) -> BoxFuture<'a, Pulled> {
+        use {Operator as Plan, OperatorState as State};
+        match (self, operator) {
+            (State::NestedLoop(state), Plan::NestedLoop(plan)) => state.next(plan, frame, reader, demand).boxed(),
+            (State::HashJoin(state), Plan::HashJoin(plan)) => state.next(plan, frame, reader).boxed(),
+            (State::Subplans(state), Plan::Subplans(plan)) => state.next(plan, frame, reader, demand).boxed(),
+            (State::Materialize(state), Plan::Materialize(plan)) => state.next(plan, frame, reader).boxed(),
+            (State::Append(state), Plan::Append(plans)) => state.next(plans, frame, reader, demand).boxed(),
+            (State::SetOperation(state), Plan::SetOperation(plan)) => state.next(plan, frame, reader).boxed(),
+            (State::Recursive(state), Plan::Recursive(plan)) => state.next(plan, frame, reader).boxed(),
+            (State::WorkTable(given), Plan::WorkTable(table)) => {
+                std::future::ready(work_rows(given, *table, frame)).boxed()
+            }
+            (State::Expand(state), Plan::Expand(plan)) => state.next(plan, frame, reader).boxed(),
+            (State::Window(rows), Plan::Window(plan)) => window_rows(rows, plan, frame, reader).boxed(),
+            (State::Unique(state), Plan::Unique(plan)) => state.next(plan, frame, reader, demand).boxed(),
+            (State::Segments(state), Plan::Segments(plan)) => state.next(plan, frame, reader).boxed(),
+            (State::LimitWithTies(state), Plan::LimitWithTies(plan)) => state.next(plan, frame, reader).boxed(),
+            (State::Fallback(state), Plan::Fallback(plan)) => state.next(plan, frame, reader, demand).boxed(),
+            _ => std::future::ready(Err(Error::internal("an operator and its state differ"))).boxed(),
+        }
+    }
+}
+
+/// Rows on their way out of an operator.
+#[derive(Default)]
+struct Output {
+    rows: Vec<Row>,
+    bytes: usize,
+}
+
+impl Output {
+    fn push(&mut self, row: Row) {
+        self.bytes += row_memory(&row);
+        self.rows.push(row);
+    }
+
+    fn is_full(&self) -> bool {
+        self.rows.len() >= BATCH_ROWS || self.bytes >= BATCH_BYTES
+    }
+
+    /// Operators may produce any number of batches without waiting, so a full one lets interrupts be seen.
+    async fn finish(self) -> Pulled {
+        if self.is_full() {
+            crate::cancel::yield_now().await;
+        }
+        Ok(Some(self.rows))
+    }
+}
+
+/// Reads all rows of a plan into memory.
+async fn read_all(plan: &SelectPlan, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Result<Vec<Row>, Error> {
+    let (mut stream, mut rows, mut held) = (SelectStream::start(plan, frame, None)?, Vec::new(), 0);
+    while let Some(batch) = stream.pull(plan, frame, reader, usize::MAX).await? {
+        held += memory(&batch);
+        frame.admit(held)?;
+        rows.extend(batch);
+    }
+    Ok(rows)
+}
+
+fn work_rows(given: &mut usize, table: usize, frame: &Frame<'_>) -> Pulled {
+    let rows = frame.arguments.get(table).ok_or_else(|| Error::internal("a work table is not bound"))?.rows()?;
+    let batch: Vec<Row> = rows.iter().skip(*given).take(BATCH_ROWS).cloned().collect();
+    *given += batch.len();
+    Ok((!batch.is_empty()).then_some(batch))
+}
+
+async fn window_rows(
+    rows: &mut Option<std::vec::IntoIter<Row>>,
+    plan: &Window,
+    frame: &Frame<'_>,
+    reader: &mut Reader<'_>,
+) -> Pulled {
+    if rows.is_none() {
+        let input = read_all(&plan.input, frame, reader).await?;
+        *rows = Some(window::compute(&plan.calls, input, &frame.scope())?.into_iter());
+    }
+    let batch: Vec<Row> = rows.iter_mut().flatten().take(BATCH_ROWS).collect();
+    Ok((!batch.is_empty()).then_some(batch))
+}
+
+/// The state of [`Expand`].
+pub(super) struct Expansion {
+    input: SelectStream,
+    pending: std::vec::IntoIter<Row>,
+    /// The row being expanded, its arrays, and the position in them.
+    current: Option<(Row, Vec<Value>, usize)>,
+}
+
+impl Expansion {
+    fn new(input: SelectStream) -> Expansion {
+        Expansion { input, pending: Vec::new().into_iter(), current: None }
+    }
+
+    async fn next(&mut self, plan: &Expand, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Pulled {
+        if self.current.is_none() && self.pending.len() == 0 {
+            let Some(rows) = self.input.pull(&plan.input, frame, reader, usize::MAX).await? else { return Ok(None) };
+            self.pending = rows.into_iter();
+        }
+        let mut output = Output::default();
+        while !output.is_full() {
+            let Some((row, arrays, position)) = &mut self.current else {
+                let Some(row) = self.pending.next() else { break };
+                let arrays =
+                    plan.arrays.iter().map(|array| array.eval(&frame.scope(), &row)).collect::<Result<_, _>>()?;
+                self.current = Some((row, arrays, 0));
+                continue;
+            };
+            let element = |array: &Value| {
+                if let Value::Array(array) = array { array.values().get(*position).cloned() } else { None }
+            };
+            if arrays.iter().all(|array| element(array).is_none()) {
+                self.current = None;
+                continue;
+            }
+            output.push(
+                row.iter().cloned().chain(arrays.iter().map(|array| element(array).unwrap_or(Value::Null))).collect(),
+            );
+            *position += 1;
+        }
+        output.finish().await
+    }
+}
+
+/// The state of [`Fallback`].
+pub(super) enum Attempt {
+    Rows { stream: SelectStream, can_restart: bool },
+    Batches(Box<dyn RowSource>),
+}
+
+impl Attempt {
+    async fn next(&mut self, plan: &Fallback, frame: &Frame<'_>, reader: &mut Reader<'_>, demand: usize) -> Pulled {
+        let (stream, can_restart) = match self {
+            Attempt::Rows { stream, can_restart } => (stream, std::mem::take(can_restart)),
+            Attempt::Batches(batches) => return batches.next(frame, reader).await,
+        };
+        let mut own = *frame;
+        own.can_restart = can_restart;
+        match stream.pull(&plan.rows, &own, reader, demand).await {
+            Err(error) if can_restart && error.code == SqlState::OUT_OF_MEMORY => {
+                let refused = |other: Error| if other.code == SqlState::FEATURE_NOT_SUPPORTED { error } else { other };
+                *self = Attempt::Batches(frame.engine.start(&plan.batches, frame).map_err(refused)?);
+                Ok(Some(Vec::new()))
+            }
+            pulled => pulled,
+        }
+    }
+}

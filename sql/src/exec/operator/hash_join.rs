@@ -1,0 +1,128 @@
+//! The hash join. Without keys it compares every pair of rows.
+
+use super::row_table::{RowTable, evaluate_key};
+use super::{Output, Pulled, read_all};
+use crate::error::Error;
+use crate::exec::reader::Reader;
+use crate::exec::{Frame, SelectStream};
+use crate::plan::operator::{HashJoin, JoinType};
+use crate::value::{Row, Value};
+
+/// A call compares at most this many pairs, so that a join with few results still sees interrupts.
+const PAIRS_MAX: usize = 1 << 16;
+
+pub(in crate::exec) struct State {
+    outer: SelectStream,
+    /// Built when the first outer row needs it.
+    table: Option<RowTable>,
+    /// For right and full joins: whether each inner row has had a match.
+    matched: Vec<bool>,
+    pending: std::vec::IntoIter<Row>,
+    current: Option<Probe>,
+    /// The key of the current outer row.
+    key: Vec<Value>,
+    /// After the last outer row: the next inner row to return if it has had no match.
+    unmatched: Option<usize>,
+}
+
+/// An outer row whose matches are being returned.
+struct Probe {
+    row: Row,
+    candidate: Option<usize>,
+    has_matched: bool,
+}
+
+impl State {
+    pub(super) fn new(outer: SelectStream) -> State {
+        let (matched, pending, key) = (Vec::new(), Vec::new().into_iter(), Vec::new());
+        State { outer, table: None, matched, pending, current: None, key, unmatched: None }
+    }
+
+    pub(super) async fn next(&mut self, plan: &HashJoin, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Pulled {
+        let keeps_inner = matches!(plan.join_type, JoinType::Right | JoinType::Full);
+        if self.unmatched.is_none() && self.current.is_none() && self.pending.len() == 0 {
+            match self.outer.pull(&plan.outer, frame, reader, usize::MAX).await? {
+                Some(rows) => self.pending = rows.into_iter(),
+                None if keeps_inner => self.unmatched = Some(0),
+                None => return Ok(None),
+            }
+        }
+        let table = match self.table.take() {
+            Some(table) => table,
+            None => RowTable::new(read_all(&plan.inner, frame, reader).await?, &plan.inner_keys, &frame.scope())?,
+        };
+        self.matched.resize(if keeps_inner { table.rows.len() } else { 0 }, false);
+        let needs_match = matches!(plan.join_type, JoinType::Inner | JoinType::Semi | JoinType::Right);
+        let is_done = self.unmatched == Some(table.rows.len()) || (table.rows.is_empty() && needs_match);
+        let mut output = Output::default();
+        let is_interrupted = !is_done && self.fill(plan, &table, frame, &mut output)?;
+        self.table = Some(table);
+        if is_interrupted {
+            crate::cancel::yield_now().await;
+        }
+        Ok((!is_done).then_some(output.rows))
+    }
+
+    /// Joins the pending rows, and returns whether it stopped before their end.
+    fn fill(
+        &mut self,
+        plan: &HashJoin,
+        table: &RowTable,
+        frame: &Frame<'_>,
+        output: &mut Output,
+    ) -> Result<bool, Error> {
+        let (scope, outer_width) = (frame.scope(), plan.outer.columns.len());
+        for _ in 0..PAIRS_MAX {
+            if output.is_full() {
+                break;
+            }
+            if let Some(place) = &mut self.unmatched {
+                let Some(row) = table.rows.get(*place) else { return Ok(false) };
+                if !self.matched[*place] {
+                    output.push(std::iter::repeat_n(Value::Null, outer_width).chain(row.iter().cloned()).collect());
+                }
+                *place += 1;
+                continue;
+            }
+            let Some(probe) = &mut self.current else {
+                let Some(row) = self.pending.next() else { return Ok(false) };
+                evaluate_key(&plan.outer_keys, &scope, &row, &mut self.key)?;
+                self.current = Some(Probe { row, candidate: table.find(&self.key), has_matched: false });
+                continue;
+            };
+            let Some(place) = probe.candidate else {
+                let is_returned = match plan.join_type {
+                    JoinType::Semi => probe.has_matched,
+                    JoinType::Anti => !probe.has_matched,
+                    JoinType::Left | JoinType::Full => {
+                        probe.row.resize(outer_width + plan.inner.columns.len(), Value::Null);
+                        !probe.has_matched
+                    }
+                    JoinType::Inner | JoinType::Right => false,
+                };
+                if is_returned {
+                    output.push(std::mem::take(&mut probe.row));
+                }
+                self.current = None;
+                continue;
+            };
+            probe.candidate = table.find_after(place, &self.key);
+            probe.row.extend_from_slice(&table.rows[place]);
+            if plan.condition.as_ref().map_or(Ok(true), |condition| condition.holds(&scope, &probe.row))? {
+                probe.has_matched = true;
+                self.matched.get_mut(place).into_iter().for_each(|matched| *matched = true);
+                match (plan.join_type, probe.candidate) {
+                    (JoinType::Semi | JoinType::Anti, _) => probe.candidate = None,
+                    (_, Some(_)) => output.push(probe.row.clone()),
+                    (_, None) => {
+                        output.push(std::mem::take(&mut probe.row));
+                        self.current = None;
+                        continue;
+                    }
+                }
+            }
+            probe.row.truncate(outer_width);
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,309 @@
+//! Evaluating expressions that contain subqueries, for a batch of rows at a time.
+//!
+//! CASE, COALESCE, AND and OR narrow the selection of rows from one operand to the next, so a subquery runs only for the
+//! rows that reach it, and for all of those together.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use foldhash::fast::RandomState;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+use super::Pulled;
+use super::correlated::{BatchSize, Probe, Probes, arguments_of};
+use crate::error::{Error, SqlState};
+use crate::exec::reader::Reader;
+use crate::exec::{Frame, SelectStream, memory};
+use crate::functions::{BinaryFn, logic};
+use crate::plan::access::alike;
+use crate::plan::operator::{Computed, Subplan, SubplanKind, Subplans};
+use crate::value::{Array, Row, Value, row_memory};
+
+/// Results are remembered for later batches until they take this much.
+const CACHE_BYTES_MAX: usize = 1 << 20;
+/// IN searches up to this many rows one by one.
+const UNHASHED_MAX: usize = 8;
+
+pub(in crate::exec) struct State {
+    input: SelectStream,
+    size: BatchSize,
+    pending: std::vec::IntoIter<Row>,
+    cache: Cache,
+}
+
+/// The results of earlier runs, by subplan and arguments.
+#[derive(Default)]
+struct Cache {
+    results: HashMap<(usize, Row), Outcome, RandomState>,
+    bytes: usize,
+}
+
+/// The result of one run of a subplan.
+#[derive(Clone)]
+enum Outcome {
+    Value(Value),
+    Members(Arc<Members>),
+}
+
+/// The rows of an IN subquery.
+struct Members {
+    /// Rows without NULLs, if there are many and their types can be hashed.
+    hashed: HashSet<Row, RandomState>,
+    others: Vec<Row>,
+}
+
+impl Members {
+    fn new(mut rows: Vec<Row>, operands: &[(Computed, BinaryFn)]) -> Members {
+        let is_hashed = rows.len() > UNHASHED_MAX && operands.iter().all(|(_, equal)| alike(&equal.left, &equal.right));
+        let hashed = rows.extract_if(.., |row| is_hashed && !row.iter().any(Value::is_null)).collect();
+        Members { hashed, others: rows }
+    }
+
+    fn contains(&self, values: &Row, operands: &[(Computed, BinaryFn)], frame: &Frame<'_>) -> Result<Value, Error> {
+        if self.hashed.contains(values) {
+            return Ok(Value::Bool(true));
+        }
+        let has_null = values.iter().any(Value::is_null);
+        let mut result = Some(false);
+        for row in self.others.iter().chain(self.hashed.iter().take_while(|_| has_null)) {
+            let mut equal = Some(true);
+            for ((value, member), (_, operator)) in values.iter().zip(row).zip(operands) {
+                equal = logic::and(equal, operator.call(&frame.context, value, member)?.as_bool()?);
+            }
+            result = logic::or(result, equal);
+            // With a NULL operand no row can be equal, so the first unknown decides.
+            if result == Some(true) || (has_null && result.is_none()) {
+                break;
+            }
+        }
+        Ok(result.into())
+    }
+}
+
+impl State {
+    pub(super) fn new(input: SelectStream, hint: Option<u64>) -> State {
+        State { input, size: BatchSize::new(hint), pending: Vec::new().into_iter(), cache: Cache::default() }
+    }
+
+    pub(super) async fn next(
+        &mut self,
+        plan: &Subplans,
+        frame: &Frame<'_>,
+        reader: &mut Reader<'_>,
+        demand: usize,
+    ) -> Pulled {
+        let size = self.size.get(plan.is_lazy, demand);
+        if self.pending.len() == 0 {
+            let demand = if plan.is_lazy { size } else { usize::MAX };
+            let Some(rows) = self.input.pull(&plan.input, frame, reader, demand).await? else { return Ok(None) };
+            self.pending = rows.into_iter();
+        }
+        let mut rows: Vec<Row> = self.pending.by_ref().take(size).collect();
+        let all: Vec<usize> = (0..rows.len()).collect();
+        let mut evaluator = Evaluator { rows: &mut rows, cache: &mut self.cache, frame, bytes: 0 };
+        let mut columns = Vec::with_capacity(plan.values.len());
+        for value in &plan.values {
+            columns.push(evaluator.values(value, &all, reader).await?);
+        }
+        self.size.adjust(evaluator.bytes);
+        for column in columns {
+            rows.iter_mut().zip(column).for_each(|(row, value)| row.push(value));
+        }
+        crate::cancel::yield_now().await;
+        Ok(Some(rows))
+    }
+}
+
+/// Evaluates expressions for a single row.
+pub(in crate::exec) async fn evaluate_for_row(
+    values: &[Computed],
+    row: &Row,
+    frame: &Frame<'_>,
+    reader: &mut Reader<'_>,
+) -> Result<Row, Error> {
+    let (mut rows, mut cache, mut results) = ([row.clone()], Cache::default(), Vec::with_capacity(values.len()));
+    let mut evaluator = Evaluator { rows: &mut rows, cache: &mut cache, frame, bytes: 0 };
+    for value in values {
+        results.extend(evaluator.values(value, &[0], reader).await?);
+    }
+    Ok(results)
+}
+
+struct Evaluator<'e> {
+    rows: &'e mut [Row],
+    cache: &'e mut Cache,
+    frame: &'e Frame<'e>,
+    /// The size of what the subplans have returned.
+    bytes: usize,
+}
+
+impl Evaluator<'_> {
+    /// The value of `computed` for each of the `selected` rows.
+    fn values<'a, 'r: 'a>(
+        &'a mut self,
+        computed: &'a Computed,
+        selected: &'a [usize],
+        reader: &'a mut Reader<'r>,
+    ) -> BoxFuture<'a, Result<Vec<Value>, Error>> {
+        async move {
+            let scope = self.frame.scope();
+            match computed {
+                _ if selected.is_empty() => Ok(Vec::new()),
+                Computed::Plain(expr) => selected.iter().map(|row| expr.eval(&scope, &self.rows[*row])).collect(),
+                Computed::Subplan(subplan) => self.subplan(subplan, selected, reader).await,
+                Computed::Over { inputs, expr } => {
+                    let (inputs, mut values) =
+                        (self.tuples(inputs.iter().collect(), selected, reader).await?, Vec::new());
+                    for (row, inputs) in selected.iter().zip(inputs) {
+                        let row = &mut self.rows[*row];
+                        let width = row.len();
+                        row.extend(inputs);
+                        values.push(expr.eval(&scope, row)?);
+                        row.truncate(width);
+                    }
+                    Ok(values)
+                }
+                Computed::And(parts) => self.fold(parts, Some(true), selected, reader).await,
+                Computed::Or(parts) => self.fold(parts, Some(false), selected, reader).await,
+                Computed::Coalesce(parts) => self.fold(parts, None, selected, reader).await,
+                Computed::Case { branches, otherwise } => {
+                    let mut results = vec![Value::Null; selected.len()];
+                    let mut open: Vec<usize> = (0..selected.len()).collect();
+                    for (when, then) in branches {
+                        let holds = self.values(when, &pick(selected, &open), reader).await?;
+                        let mut holds = holds.into_iter();
+                        let chosen: Vec<usize> =
+                            open.extract_if(.., |_| holds.next() == Some(Value::Bool(true))).collect();
+                        let values = self.values(then, &pick(selected, &chosen), reader).await?;
+                        chosen.into_iter().zip(values).for_each(|(place, value)| results[place] = value);
+                    }
+                    let values = self.values(otherwise, &pick(selected, &open), reader).await?;
+                    open.into_iter().zip(values).for_each(|(place, value)| results[place] = value);
+                    Ok(results)
+                }
+            }
+        }
+        .boxed()
+    }
+
+    /// AND, OR or COALESCE, by their `neutral` operand: true, false or NULL. The first value that is neither that nor
+    /// NULL decides.
+    async fn fold(
+        &mut self,
+        parts: &[Computed],
+        neutral: Option<bool>,
+        selected: &[usize],
+        reader: &mut Reader<'_>,
+    ) -> Result<Vec<Value>, Error> {
+        let neutral = Value::from(neutral);
+        let mut results = vec![neutral.clone(); selected.len()];
+        let mut open: Vec<usize> = (0..selected.len()).collect();
+        for part in parts {
+            let mut values = self.values(part, &pick(selected, &open), reader).await?.into_iter();
+            open.retain(|place| {
+                let Some(value) = values.next().filter(|value| *value != neutral) else { return true };
+                results[*place] = value;
+                results[*place].is_null()
+            });
+        }
+        Ok(results)
+    }
+
+    /// The values of all `parts`, by selected row.
+    async fn tuples(
+        &mut self,
+        parts: Vec<&Computed>,
+        selected: &[usize],
+        reader: &mut Reader<'_>,
+    ) -> Result<Vec<Row>, Error> {
+        let mut tuples = vec![Row::new(); selected.len()];
+        for part in parts {
+            let values = self.values(part, selected, reader).await?;
+            tuples.iter_mut().zip(values).for_each(|(tuple, value)| tuple.push(value));
+        }
+        Ok(tuples)
+    }
+
+    async fn subplan(
+        &mut self,
+        subplan: &Subplan,
+        selected: &[usize],
+        reader: &mut Reader<'_>,
+    ) -> Result<Vec<Value>, Error> {
+        let (query, frame) = (&subplan.query, self.frame);
+        let (operands, wanted) = match &subplan.kind {
+            SubplanKind::In(operands) => (&operands[..], None),
+            SubplanKind::Exists => (&[][..], Some(1)),
+            SubplanKind::Scalar => (&[][..], Some(2)),
+            SubplanKind::Array(_) => (&[][..], None),
+        };
+        let tuples = self.tuples(operands.iter().map(|(operand, _)| operand).collect(), selected, reader).await?;
+        let answer = |outcome: &Outcome, place: usize| match outcome {
+            Outcome::Value(value) => Ok(value.clone()),
+            Outcome::Members(members) => members.contains(&tuples[place], operands, frame),
+        };
+        let (mut results, mut missing) = (vec![Value::Null; selected.len()], Vec::new());
+        for (place, row) in selected.iter().enumerate() {
+            let is_known = query.is_repeatable && !self.cache.results.is_empty();
+            match is_known
+                .then(|| self.cache.results.get(&(subplan.id, arguments_of(query, &self.rows[*row]))))
+                .flatten()
+            {
+                Some(outcome) => results[place] = answer(outcome, place)?,
+                None => missing.push(place),
+            }
+        }
+        let outer: Vec<&[Value]> = missing.iter().map(|place| &self.rows[selected[*place]][..]).collect();
+        let probes = Probes::start(query, &outer, wanted, frame, reader).await?;
+        self.bytes += probes.bytes();
+        let mut users = vec![Vec::new(); probes.probes.len()];
+        missing.into_iter().zip(probes.places).for_each(|(place, probe)| users[probe].push(place));
+        for (probe, users) in probes.probes.into_iter().zip(users) {
+            let (outcome, bytes) = outcome(probe, subplan, frame, reader).await?;
+            for place in &users {
+                results[*place] = answer(&outcome, *place)?;
+            }
+            if query.is_repeatable && (query.arguments.is_empty() || self.cache.bytes + bytes < CACHE_BYTES_MAX) {
+                let arguments = arguments_of(query, &self.rows[selected[users[0]]]);
+                self.cache.bytes += if arguments.is_empty() { 0 } else { bytes + row_memory(&arguments) };
+                self.cache.results.insert((subplan.id, arguments), outcome);
+            }
+        }
+        Ok(results)
+    }
+}
+
+/// Reads a run to its end, and returns its result and the size of that.
+async fn outcome(
+    mut probe: Probe,
+    subplan: &Subplan,
+    frame: &Frame<'_>,
+    reader: &mut Reader<'_>,
+) -> Result<(Outcome, usize), Error> {
+    let mut rows = std::mem::take(&mut probe.rows);
+    let mut bytes = memory(&rows);
+    while let Some(more) = probe.more(&subplan.query, frame, reader).await? {
+        bytes += memory(&more);
+        frame.admit(bytes)?;
+        rows.extend(more);
+    }
+    let value = match &subplan.kind {
+        SubplanKind::Exists => Value::Bool(!rows.is_empty()),
+        SubplanKind::Scalar if rows.len() > 1 => {
+            let message = "more than one row returned by a subquery used as an expression";
+            return Err(Error::new(SqlState::CARDINALITY_VIOLATION, message));
+        }
+        SubplanKind::Scalar => rows.pop().and_then(|mut row| row.pop()).unwrap_or(Value::Null),
+        SubplanKind::Array(element) => Value::Array(Arc::new(Array::new(
+            element.clone(),
+            rows.into_iter().filter_map(|mut row| row.pop()).collect(),
+        ))),
+        SubplanKind::In(operands) => return Ok((Outcome::Members(Arc::new(Members::new(rows, operands))), bytes)),
+    };
+    Ok((Outcome::Value(value), bytes))
+}
+
+fn pick(selected: &[usize], places: &[usize]) -> Vec<usize> {
+    places.iter().map(|place| selected[*place]).collect()
+}

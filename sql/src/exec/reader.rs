@@ -1,0 +1,241 @@
+//! Storage as a query reads it: the transaction itself, or a batcher in front of it.
+//!
+//! A correlated plan runs once per outer row. The runs for a batch of outer rows are polled together, each with a
+//! [`Reader::Batched`]. When all of them wait, their reads go to storage as one `get` and one `scan_ranges`, so a join
+//! takes a few round trips per batch, whatever the shape of its inner plan. Batchers nest.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
+
+use bytes::Bytes;
+use futures::channel::oneshot;
+
+use crate::error::Error;
+use crate::storage::{Placement, RangeRows, RangeScan, ReadMode, Scan, ScanCursor, ScanPage, Transaction};
+
+/// The keys or ranges of one request to storage, at most.
+pub(super) const KEYS_AT_ONCE: usize = 1000;
+/// The rows that a batched request asks of a range without a limit. A longer range goes on as a scan of its own.
+pub(super) const RANGE_ROWS: u32 = 128;
+/// Runs that keep yielding are polled this often before other tasks get their turn.
+const POLLS_MAX: usize = 8;
+
+type Keys = Vec<(Placement, Bytes)>;
+
+/// Where a query sends its reads.
+pub enum Reader<'a> {
+    /// To the transaction.
+    Direct(&'a mut dyn Transaction),
+    /// To a batcher, which sends them together with those of other runs.
+    Batched(&'a Batcher),
+}
+
+impl Reader<'_> {
+    /// The reader of a table: that of its `past`, if it is read AS OF SYSTEM TIME.
+    pub(super) fn or_past<'s>(&'s mut self, past: &'s mut Option<Box<dyn Transaction>>) -> Reader<'s> {
+        match (past, self) {
+            (Some(past), _) => Reader::Direct(&mut **past),
+            (None, Reader::Direct(transaction)) => Reader::Direct(&mut **transaction),
+            (None, Reader::Batched(batcher)) => Reader::Batched(batcher),
+        }
+    }
+
+    pub(super) async fn get(
+        &mut self,
+        keys: &[(Placement, Bytes)],
+        mode: ReadMode,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        match self {
+            Reader::Direct(transaction) => transaction.get(keys, mode).await,
+            Reader::Batched(batcher) => batcher.ask(|queue, reply| queue.gets.push((keys.to_vec(), mode, reply))).await,
+        }
+    }
+
+    async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
+        match self {
+            Reader::Direct(transaction) => transaction.scan(scan, from).await,
+            Reader::Batched(batcher) => batcher.ask(|queue, reply| queue.scans.push((scan.clone(), from, reply))).await,
+        }
+    }
+
+    pub(super) async fn scan_ranges(&mut self, scan: RangeScan) -> Result<Vec<RangeRows>, Error> {
+        match self {
+            Reader::Direct(transaction) => transaction.scan_ranges(&scan).await,
+            Reader::Batched(batcher) => batcher.ask(|queue, reply| queue.ranges.push((scan, reply))).await,
+        }
+    }
+}
+
+/// The reads that wait to be sent.
+#[derive(Default)]
+struct Queue {
+    gets: Vec<(Keys, ReadMode, oneshot::Sender<Vec<Option<Bytes>>>)>,
+    ranges: Vec<(RangeScan, oneshot::Sender<Vec<RangeRows>>)>,
+    scans: Vec<(Scan, Option<ScanCursor>, oneshot::Sender<ScanPage>)>,
+}
+
+/// Collects the reads of concurrent runs.
+#[derive(Default)]
+pub struct Batcher(Mutex<Queue>);
+
+/// Notes whether the runs asked to be polled again while they were being polled.
+struct Signal {
+    woken: AtomicBool,
+    task: Waker,
+}
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.woken.store(true, Ordering::Relaxed);
+        self.task.wake_by_ref();
+    }
+}
+
+impl Batcher {
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn ask<T>(&self, enqueue: impl FnOnce(&mut Queue, oneshot::Sender<T>)) -> Result<T, Error> {
+        let (reply, replied) = oneshot::channel();
+        enqueue(&mut self.queue(), reply);
+        replied.await.map_err(|_| Error::internal("a batched read was not answered"))
+    }
+
+    /// Polls `runs`, which read through this batcher, to their end.
+    pub(super) async fn drive<T>(
+        &self,
+        runs: impl Future<Output = Result<T, Error>>,
+        reader: &mut Reader<'_>,
+    ) -> Result<T, Error> {
+        let mut runs = pin!(runs);
+        loop {
+            let finished = poll_fn(|context| {
+                let signal = Arc::new(Signal { woken: AtomicBool::new(false), task: context.waker().clone() });
+                let waker = Waker::from(signal.clone());
+                for _ in 0..POLLS_MAX {
+                    if let Poll::Ready(result) = runs.as_mut().poll(&mut Context::from_waker(&waker)) {
+                        return Poll::Ready(Some(result));
+                    }
+                    if !signal.woken.swap(false, Ordering::Relaxed) {
+                        let queue = self.queue();
+                        let is_idle = queue.gets.is_empty() && queue.ranges.is_empty() && queue.scans.is_empty();
+                        return if is_idle { Poll::Pending } else { Poll::Ready(None) };
+                    }
+                }
+                Poll::Pending
+            });
+            match finished.await {
+                Some(result) => return result,
+                None => self.flush(reader).await?,
+            }
+        }
+    }
+
+    /// A run may have been dropped meanwhile, so a reply that nobody receives is no error.
+    async fn flush(&self, reader: &mut Reader<'_>) -> Result<(), Error> {
+        let (mut gets, mut ranges) = {
+            let mut queue = self.queue();
+            (std::mem::take(&mut queue.gets), std::mem::take(&mut queue.ranges))
+        };
+        if gets.is_empty() && ranges.is_empty() {
+            // Pages are large. The newest request goes first, so one long scan finishes before the next takes memory.
+            let Some((scan, from, reply)) = self.queue().scans.pop() else { return Ok(()) };
+            drop(reply.send(reader.scan(&scan, from).await?));
+        }
+        while let Some((first, _)) = ranges.first() {
+            let model = RangeScan { ranges: Vec::new(), ..*first };
+            let shape = |scan: &RangeScan| (scan.reverse, scan.rows_max, scan.short);
+            let alike: Vec<_> = ranges.extract_if(.., |(scan, _)| shape(scan) == shape(&model)).collect();
+            let all: Vec<_> = alike.iter().flat_map(|(scan, _)| scan.ranges.iter().cloned()).collect();
+            let mut results = Vec::with_capacity(all.len());
+            for chunk in all.chunks(KEYS_AT_ONCE) {
+                results.extend(reader.scan_ranges(RangeScan { ranges: chunk.to_vec(), ..model }).await?);
+            }
+            let mut results = results.into_iter();
+            for (scan, reply) in alike {
+                drop(reply.send(results.by_ref().take(scan.ranges.len()).collect()));
+            }
+        }
+        while let Some(&(_, mode, _)) = gets.first() {
+            let alike: Vec<_> = gets.extract_if(.., |(_, other, _)| *other == mode).collect();
+            let all: Keys = alike.iter().flat_map(|(keys, ..)| keys.iter().cloned()).collect();
+            let mut values = Vec::with_capacity(all.len());
+            for chunk in all.chunks(KEYS_AT_ONCE) {
+                values.extend(reader.get(chunk, mode).await?);
+            }
+            let mut values = values.into_iter();
+            for (keys, _, reply) in alike {
+                drop(reply.send(values.by_ref().take(keys.len()).collect()));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The position in one range of keys.
+pub(super) struct RangeReader {
+    pub(super) scan: Scan,
+    from: Option<ScanCursor>,
+    /// Its first page may be read together with those of other ranges.
+    may_batch: bool,
+    done: bool,
+}
+
+impl RangeReader {
+    pub(super) fn new(scan: Scan, may_batch: bool) -> RangeReader {
+        RangeReader { may_batch: may_batch && scan.client, scan, from: None, done: false }
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.done
+    }
+
+    /// The request for the beginnings of `ranges`, each read as `scan` says.
+    pub(super) fn batch(scan: &Scan, ranges: Vec<(Placement, std::ops::Range<Bytes>)>) -> RangeScan {
+        let rows_max = scan.limit.map_or(RANGE_ROWS, |limit| limit.clamp(1, RANGE_ROWS.into()) as u32);
+        RangeScan { ranges, reverse: scan.reverse, rows_max, short: scan.short }
+    }
+
+    /// Moves behind rows that were read from the beginning of its range.
+    pub(super) fn skip(&mut self, first: &RangeRows) {
+        (self.may_batch, self.done) = (false, first.complete);
+        self.widen();
+        match first.rows.last().filter(|_| !first.complete) {
+            Some(last) if self.scan.reverse => self.scan.range.end = last.key.clone(),
+            Some(last) => self.scan.range.start = [&last.key[..], &[0]].concat().into(),
+            None => {}
+        }
+        self.done |= self.scan.range.is_empty();
+    }
+
+    /// A further page is asked for only if the last one was not enough.
+    fn widen(&mut self) {
+        self.scan.limit = self.scan.limit.map(|limit| limit.saturating_mul(4));
+    }
+
+    /// The next page, which may be empty; `None` at the end.
+    pub(super) async fn next(&mut self, reader: &mut Reader<'_>) -> Result<Option<ScanPage>, Error> {
+        if self.done {
+            return Ok(None);
+        }
+        if self.may_batch && matches!(reader, Reader::Batched(_)) {
+            let batch = RangeReader::batch(&self.scan, vec![(self.scan.placement, self.scan.range.clone())]);
+            let first =
+                Box::pin(reader.scan_ranges(RangeScan { short: true, ..batch })).await?.pop().unwrap_or_default();
+            self.skip(&first);
+            return Ok(Some(ScanPage { rows: first.rows, output: None, next: None }));
+        }
+        if self.from.is_some() {
+            // Pages may come from memory without a wait, and interrupts must be seen.
+            crate::cancel::yield_now().await;
+        }
+        let mut page = reader.scan(&self.scan, self.from.take()).await?;
+        (self.may_batch, self.done, self.from) = (false, page.next.is_none(), page.next.take());
+        self.widen();
+        Ok(Some(page))
+    }
+}
