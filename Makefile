@@ -8,6 +8,7 @@
 #   make fix      writes what `make check` would ask for and a tool can do
 #   make programs real programs (Django, Redmine, …) on a grid; a regression fails          (ARGS="django --update …")
 #   make regress  PostgreSQL's regression files on both servers; a regression fails         (ARGS="join --update …")
+#   make queries  generated queries on both servers; a different answer fails               (ARGS="--seed 7 --case 12 …")
 #   make bench    pgbench and sysbench beside PostgreSQL and etcd; neighbours; TLS          (ARGS="--short …")
 #   make compare  pgbench and TPC-H against this program and another one, in turn           (ARGS="--baseline PROGRAM …")
 #   make bench-indexes  changes of the schema and the build of an index under pgbench       (ARGS="--scale 10 …")
@@ -16,7 +17,7 @@
 #   make bench-instructions  instructions of one statement on the hot paths, by callgrind   (ARGS="--baseline PROGRAM")
 #   make torture  every fault of quorate-torture for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
 #   make simulate  the simulations of transactions with many seeds: 10 to 20 minutes   (RUNS=40000 FIRST=1)
-#   make soak     greedy statements on a small disk, and a million generated ones
+#   make soak     greedy statements on a small disk, a million generated ones, and 20,000 queries beside PostgreSQL
 #   make package  a Debian package and a tar archive, for any x86-64 Linux since glibc 2.28, in dist/
 #   make build    the programs quorate, quorate-admin and quorate-torture
 
@@ -61,6 +62,7 @@ test test-long:
 	cargo build $(CARGO_SCOPE) --bins --tests --example manuals
 	$(NEXTEST) --profile $(if $(filter test-long,$@),long,default) $(ARGS)
 	$(if $(QUORATE_RELEASED),,@echo "Skipped the released:: tests, because QUORATE_RELEASED is not set.")
+	$(if $(ARGS)$(filter test-long,$@),,tests/queries/run --quorate "$(BIN)/quorate")
 
 .PHONY: test-quick
 test-quick:
@@ -93,6 +95,11 @@ simulate:
 soak: build
 	QUORATE_SPILL= cargo test $(CARGO_SCOPE) --test it greed::greedy
 	QUORATE_STATEMENTS=1000000 cargo test $(CARGO_SCOPE) --test it generated::
+	tests/queries/run --quorate "$(BIN)/quorate" --instances 3 --seed 100 --seeds 20 --cases 1000
+
+.PHONY: queries
+queries: build
+	@exec tests/queries/run --quorate "$(BIN)/quorate" $(ARGS)
 
 .PHONY: programs
 programs: build

@@ -1,0 +1,141 @@
+"""Runs a generated statement on one server, and compares two answers."""
+
+import re
+import select
+import time
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from psycopg import OperationalError, pq
+from psycopg.pq.abc import PGresult
+
+from programs.harness.process import HarnessError
+
+from .tree import Rendered
+
+Row = tuple[str | None, ...]
+
+CONNECTION_FAILURE = "08006"
+_NAME = b"generated"
+_NUMERIC_OID = 1700
+# The time that a server gets to report a statement timeout, before the client gives up the connection.
+_GRACE_SECONDS = 10
+
+
+class SqlError(Exception):
+    def __init__(self, state: str, message: str) -> None:
+        super().__init__(f"{state}: {message}")
+        self.state = state
+
+
+@dataclass(frozen=True)
+class Answer:
+    """`table` holds the rows of the changed table after an UPDATE or DELETE."""
+
+    tag: str
+    types: tuple[int, ...]
+    rows: Sequence[Row]
+    table: Sequence[Row] = ()
+
+
+def difference(expected: Answer, actual: Answer, *, ordered: bool) -> str | None:
+    """Names the way in which two answers differ, if they do."""
+    if Counter(expected.rows) != Counter(actual.rows):
+        return "different rows"
+    if ordered and expected.rows != actual.rows:
+        return "different order"
+    if Counter(expected.table) != Counter(actual.table):
+        return "different table after the change"
+    if expected.tag != actual.tag:
+        return "different command tag"
+    return "different column types" if expected.types != actual.types else None
+
+
+class Session:
+    """A connection with a statement timeout. It reconnects for the next statement if it breaks."""
+
+    def __init__(self, url: str, timeout_seconds: float, *settings: str) -> None:
+        self._url, self._timeout = url, timeout_seconds
+        self._settings = (f"SET statement_timeout = {round(timeout_seconds * 1000)}", *settings)
+        self._connect()
+
+    def _connect(self) -> None:
+        self._connection = pq.PGconn.connect(self._url.encode())
+        if self._connection.status != pq.ConnStatus.OK:
+            raise HarnessError(f"cannot connect: {self._connection.get_error_message()}")
+        for setting in ("SET client_encoding = 'UTF8'", "SET client_min_messages = error", *self._settings):
+            self.execute(setting)
+
+    def execute(self, statement: str) -> PGresult:
+        if self._connection.status != pq.ConnStatus.OK:
+            self._connect()
+        self._connection.send_query(statement.encode())
+        return self._result()
+
+    def cost(self, statement: Rendered) -> float:
+        """PostgreSQL's estimate for the statement, with its first parameter values."""
+        self._prepare(f"EXPLAIN {statement.text}", statement)
+        plan = _rows(self._execute_prepared(statement, 0))
+        return float(re.findall(r"\.\.([\d.]+) rows", plan[0][0] or "")[0])
+
+    def answers(self, statement: Rendered, target: str | None) -> list[Answer]:
+        """Prepares the statement once, and runs it with each set of parameter values. Changes are rolled back."""
+        self._prepare(statement.text, statement)
+        answers = []
+        for execution in range(2 if statement.parameters else 1):
+            if target:
+                self.execute("BEGIN")
+            try:
+                result = self._execute_prepared(statement, execution)
+                table = _rows(self.execute(f"SELECT * FROM {target}")) if target else []
+            finally:
+                if target:
+                    self.execute("ROLLBACK")
+            types = tuple(map(result.ftype, range(result.nfields)))
+            answers.append(Answer((result.command_status or b"").decode(), types, _rows(result), table))
+        return answers
+
+    def _prepare(self, text: str, statement: Rendered) -> None:
+        # The statement has a name so that BEGIN and ROLLBACK do not replace it.
+        self.execute("DEALLOCATE ALL")
+        self._connection.send_prepare(_NAME, text.encode(), [it.oid for it in statement.parameters])
+        self._result()
+
+    def _execute_prepared(self, statement: Rendered, execution: int) -> PGresult:
+        values = [it.values[execution] for it in statement.parameters]
+        self._connection.send_query_prepared(_NAME, [None if it is None else it.encode() for it in values])
+        return self._result()
+
+    def _result(self) -> PGresult:
+        connection, results = self._connection, []
+        deadline = time.monotonic() + self._timeout + _GRACE_SECONDS
+        try:
+            while True:
+                while connection.is_busy():
+                    if not select.select([connection.socket], [], [], max(0, deadline - time.monotonic()))[0]:
+                        raise OperationalError("no response, not even to the statement timeout")
+                    connection.consume_input()
+                if (result := connection.get_result()) is None:
+                    break
+                results.append(result)
+        except OperationalError as error:
+            connection.finish()
+            raise SqlError(CONNECTION_FAILURE, str(error).splitlines()[0]) from None
+        for result in results:
+            if result.status == pq.ExecStatus.FATAL_ERROR:
+                state = result.error_field(pq.DiagnosticField.SQLSTATE) or CONNECTION_FAILURE.encode()
+                message = result.error_field(pq.DiagnosticField.MESSAGE_PRIMARY) or result.error_message
+                raise SqlError(state.decode(), message.decode(errors="replace"))
+        return results[-1]
+
+
+def _rows(result: PGresult) -> list[Row]:
+    def cell(row: int, column: int) -> str | None:
+        if (value := result.get_value(row, column)) is None:
+            return None
+        text = value.decode(errors="replace")
+        # DISTINCT, min and the like may return either of 2 and 2.0.
+        return text.rstrip("0").rstrip(".") if "." in text and result.ftype(column) == _NUMERIC_OID else text
+
+    return [tuple(cell(row, column) for column in range(result.nfields)) for row in range(result.ntuples)]
