@@ -10,11 +10,12 @@ import socket
 import subprocess
 import sys
 import time
+from collections.abc import Sequence
 
 
-def free_ports(count):
+def free_ports(count, lowest=15000):
     """First of `count` consecutive ports that nobody listens on, below the range that the system hands out."""
-    for first in range(15000, 32000, count):
+    for first in range(lowest, 32768 - count, count):
         try:
             for port in range(first, first + count):
                 with socket.socket() as probe:
@@ -45,6 +46,7 @@ class Server:
     """What all have in common. `ports` are the gateways; `roots` the processes whose trees make up the server."""
 
     name, user, database, ports, roots = "", "", "", [], []
+    first_port = 15000
 
     def tree(self):
         """The processes of all roots and what descends from them, with their CPU seconds."""
@@ -112,9 +114,9 @@ class Quorate(Server):
         self.program, self.folder, self.instances, self.replica_sets = program, folder, instances, replica_sets
         self.process = None
 
-    def start(self, under=()):
+    def start(self, under: Sequence[str] = ()) -> None:
         """`under` is a command that runs the program."""
-        base = self.ports[0] if self.ports else free_ports(20)
+        base = self.ports[0] if self.ports else free_ports(20 + self.instances, self.first_port)
         self.ports = list(range(base, base + self.instances))
         command = [*under, self.program, "demo", "--no-shell", "--data", self.folder, "--base-port", str(base),
                    "--instances", str(self.instances), "--replica-sets", str(self.replica_sets), *self.options]
@@ -180,8 +182,8 @@ synchronous_commit = on
                 with open(path, encoding="utf-8") as written:
                     raise RuntimeError(f"{' '.join(command)}: {written.read()[-800:]}")
 
-    def start(self):
-        first = free_ports(3)
+    def start(self) -> None:
+        first = free_ports(3, self.first_port)
         os.makedirs(self.folder, exist_ok=True)
         if os.getuid() == 0:
             shutil.chown(self.folder, "postgres", "postgres")
@@ -243,7 +245,7 @@ class Etcd(Server):
         self.folder, self.loader, self.members = folder, loader, []
 
     def start(self):
-        first = free_ports(6)
+        first = free_ports(6, self.first_port)
         self.ports = list(range(first, first + 3))
         url = "http://127.0.0.1:{}".format
         cluster = ",".join(f"m{port}={url(port + 3)}" for port in self.ports)

@@ -1,0 +1,96 @@
+"""A grid and a PostgreSQL for the benchmarks that are their own clients: started here, or given by URL."""
+
+import argparse
+import contextlib
+import os
+import signal
+import sys
+import tempfile
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import NoReturn
+
+import psycopg
+from psycopg.rows import TupleRow
+
+import servers
+
+Connection = psycopg.Connection[TupleRow]
+
+
+class BenchmarkError(Exception):
+    """The benchmark has no valid result. The message is meant for the user."""
+
+
+@dataclass(frozen=True)
+class Peer:
+    """`urls` has one URL for each gateway."""
+
+    name: str
+    urls: list[str]
+
+    def connect(self, isolation: str = "read committed", gateway: int = 0) -> Connection:
+        connection = psycopg.connect(self.urls[gateway % len(self.urls)], autocommit=True)
+        connection.execute(f"SET default_transaction_isolation = '{isolation}'")
+        return connection
+
+
+def positive(text: str) -> int:
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError("must be at least 1")
+    return int(text)
+
+
+def argument_parser(name: str, description: str | None) -> argparse.ArgumentParser:
+    """A parser with the options that `started` needs."""
+    parser = argparse.ArgumentParser(
+        prog=f"bench/{name}", description=description, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    group = parser.add_argument_group("servers")
+    grid = group.add_mutually_exclusive_group(required=True)
+    grid.add_argument("--quorate", metavar="BINARY", help="start a grid with this binary")
+    grid.add_argument("--quorate-url", metavar="URL", action="append", help="use a running grid; once for each gateway")
+    group.add_argument("--postgres-url", metavar="URL", help="use a running PostgreSQL")
+    group.add_argument("--instances", type=positive, default=3, metavar="N", help="default: 3")
+    group.add_argument("--replica-sets", type=positive, default=3, metavar="N", help="default: 3")
+    group.add_argument("--base-port", type=int, default=15000, metavar="N", help="search for free ports from here")
+    group.add_argument("--data", metavar="DIR", help="where to create the servers' temporary directory")
+    return parser
+
+
+@contextlib.contextmanager
+def started(arguments: argparse.Namespace) -> Iterator[tuple[Peer, Peer]]:
+    """Yields PostgreSQL and Quorate. A PostgreSQL that is started here has two synchronous standbys."""
+    with contextlib.ExitStack() as cleanup:
+        folder = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="quorate-bench-", dir=arguments.data))
+        # Under root, PostgreSQL runs as another user.
+        os.chmod(folder, 0o755)
+
+        def start(server: servers.Postgres | servers.Quorate) -> list[str]:
+            server.first_port = arguments.base_port
+            cleanup.callback(server.stop)
+            server.start()
+            return [f"postgresql://{server.user}@127.0.0.1:{port}/{server.database}" for port in server.ports]
+
+        postgres = [arguments.postgres_url] if arguments.postgres_url else start(servers.Postgres(f"{folder}/postgres"))
+        quorate = arguments.quorate_url or start(
+            servers.Quorate(arguments.quorate, f"{folder}/quorate", arguments.instances, arguments.replica_sets)
+        )
+        yield Peer("PostgreSQL", postgres), Peer("Quorate", quorate)
+
+
+def run(benchmark: Callable[[], bool]) -> NoReturn:
+    """Exits with 0 if the benchmark meets its target, 1 if it misses it, and 2 if it has no result."""
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, lambda received, _frame: sys.exit(128 + received))
+    try:
+        sys.exit(0 if benchmark() else 1)
+    except (BenchmarkError, psycopg.Error, OSError, RuntimeError) as error:
+        print(f"error: {error}", file=sys.stderr)
+        sys.exit(2)
+    except KeyboardInterrupt:
+        sys.exit(130)
+
+
+def verdict(met: bool) -> str:
+    return "met" if met else "MISSED"
