@@ -1,0 +1,135 @@
+"""Runs a workload derived from TPC-C on PostgreSQL and Quorate in alternating rounds, and checks their consistency.
+
+The clients have no think time, so the figures are not comparable with published TPC-C results. Both servers get the
+same schema, and Quorate gets no ANALYZE. On running servers, the tables tpcc_* are replaced, and stay after the run.
+"""
+
+import argparse
+import contextlib
+import statistics
+import time
+from dataclasses import dataclass, field
+
+import peers
+import report
+import tpcc_data
+from peers import BenchmarkError, Peer
+from tpcc_clients import Clients, Totals
+from tpcc_data import Size
+from tpcc_transactions import MIX
+
+TARGET = 0.5
+
+
+@dataclass
+class Subject:
+    """One set of tables on one server."""
+
+    name: str
+    peer: Peer
+    prefix: str = "tpcc_"
+    distributed: bool = False
+    totals: Totals = field(default_factory=Totals)
+
+    @property
+    def throughput(self) -> float:
+        return self.totals.transactions / self.totals.seconds
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = peers.argument_parser("tpcc", __doc__)
+    parser.add_argument("--warehouses", type=peers.positive, default=2, metavar="N", help="default: 2")
+    parser.add_argument(
+        "--percent", type=peers.positive, default=100, metavar="N", help="of the standard items and customers"
+    )
+    parser.add_argument("--clients", type=peers.positive, default=8, metavar="N", help="default: 8")
+    parser.add_argument("--rounds", type=peers.positive, default=4, metavar="N", help="default: 4")
+    parser.add_argument("--seconds", type=peers.positive, default=12, metavar="S", help="of a round (default: 12)")
+    parser.add_argument("--warm-up", type=float, default=10, metavar="S", help="for each server (default: 10)")
+    parser.add_argument(
+        "--isolation",
+        choices=("read committed", "repeatable read", "serializable"),
+        default="read committed",
+        help="default: read committed",
+    )
+    parser.add_argument("--all-gateways", action="store_true", help="spread the clients over Quorate's instances")
+    parser.add_argument("--distribute", action="store_true", help="also run Quorate with tables hashed by warehouse")
+    parser.add_argument("--analyze", action="store_true", help="run ANALYZE on Quorate too")
+    return parser.parse_args()
+
+
+def load(subject: Subject, size: Size, maintenance: str | None) -> None:
+    start = time.monotonic()
+    with subject.peer.connect() as connection:
+        tpcc_data.load(connection, subject.prefix, size, distributed=subject.distributed)
+        for table in tpcc_data.table_names(subject.prefix) if maintenance else []:
+            connection.execute(f"{maintenance} {table}")
+    print(f"{subject.name}: loaded in {time.monotonic() - start:.0f} s", flush=True)
+
+
+def check(subject: Subject, size: Size, clients: Clients) -> None:
+    start, committed = time.monotonic(), clients.committed
+    with subject.peer.connect() as connection:
+        found = tpcc_data.inconsistencies(
+            connection, subject.prefix, size, orders=committed["new-order"], payments=committed["payment"]
+        )
+    if found:
+        raise BenchmarkError(f"{subject.name} is inconsistent: {'; '.join(found)}")
+    print(f"{subject.name}: consistent, checked in {time.monotonic() - start:.0f} s", flush=True)
+
+
+def print_results(subjects: list[Subject]) -> None:
+    lines = []
+    for name in MIX:
+        for subject in subjects:
+            if times := sorted(subject.totals.latencies[name]):
+                latencies = [f"{it * 1000:.1f}" for it in (statistics.median(times), times[len(times) * 99 // 100])]
+                lines.append([name, subject.name, str(len(times)), str(subject.totals.retries[name]), *latencies])
+    print(f"\n{report.markdown(['Transaction', 'Server', 'Count', 'Retries', 'p50 ms', 'p99 ms'], lines)}")
+    lines = [
+        [
+            it.name,
+            f"{it.throughput:.0f}",
+            f"{len(it.totals.latencies['new-order']) * 60 / it.totals.seconds:.0f}",
+            f"{it.throughput / subjects[0].throughput:.2f}",
+            f"{it.totals.client_cpu / it.totals.seconds:.2f}",
+        ]
+        for it in subjects
+    ]
+    print(f"\n{report.markdown(['Server', 'tps', 'New orders a minute', 'Ratio', 'Client cores'], lines)}\n")
+
+
+def main() -> bool:
+    arguments = parse_arguments()
+    size = Size(arguments.warehouses, items=1000 * arguments.percent, customers=30 * arguments.percent)
+    with peers.started(arguments) as (postgres, quorate), contextlib.ExitStack() as cleanup:
+        subjects = [Subject(postgres.name, postgres), Subject(quorate.name, quorate)]
+        if arguments.distribute:
+            subjects.append(Subject("Quorate, by warehouse", quorate, "tpcc_distributed_", distributed=True))
+        # Quorate is loaded first, so that its compactions have ended when the rounds begin.
+        for subject in subjects[1:]:
+            load(subject, size, "ANALYZE" if arguments.analyze else None)
+        load(subjects[0], size, "VACUUM ANALYZE")
+        runs = []
+        for subject in subjects:
+            gateways = range(arguments.clients) if arguments.all_gateways else [0] * arguments.clients
+            connections = [cleanup.enter_context(subject.peer.connect(arguments.isolation, it)) for it in gateways]
+            clients = Clients(connections, subject.prefix, size)
+            clients.run(arguments.warm_up, Totals())
+            runs.append((subject, clients))
+        for number in range(1, arguments.rounds + 1):
+            for subject, clients in runs:
+                before = subject.totals.transactions
+                clients.run(arguments.seconds, subject.totals)
+                rate = (subject.totals.transactions - before) / arguments.seconds
+                print(f"Round {number}, {subject.name}: {rate:.0f} tps", flush=True)
+        print_results(subjects)
+        for subject, clients in runs:
+            check(subject, size, clients)
+    ratio = subjects[1].throughput / subjects[0].throughput
+    print(f"Throughput with the unmodified schema: {ratio:.2f} (at least {TARGET}: {peers.verdict(ratio >= TARGET)})")
+    return ratio >= TARGET
+
+
+if __name__ == "__main__":
+    peers.run(main)
