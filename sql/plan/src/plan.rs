@@ -39,6 +39,7 @@ mod literals;
 mod operators;
 mod outer;
 mod output;
+mod recursion;
 mod row_order;
 mod sequences;
 mod similar;

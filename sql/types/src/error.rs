@@ -157,6 +157,7 @@ states! {
     INVALID_TABLE_DEFINITION = "42P16", "invalid table definition";
     INVALID_OBJECT_DEFINITION = "42P17", "invalid object definition";
     INDETERMINATE_DATATYPE = "42P18", "indeterminate datatype";
+    INVALID_RECURSION = "42P19", "invalid recursion";
     WINDOWING_ERROR = "42P20", "windowing error";
     INDETERMINATE_COLLATION = "42P22", "indeterminate collation";
     INSUFFICIENT_RESOURCES = "53000", "insufficient resources";

@@ -46,7 +46,7 @@ impl Node {
     }
 
     /// Whether it reads the work table of a recursive query that is not part of it.
-    fn reads_work(&self) -> bool {
+    pub(super) fn reads_work(&self) -> bool {
         fn reads(node: &Node, inside: &mut Vec<usize>) -> bool {
             match node {
                 Node::Work { id, .. } => !inside.contains(id),

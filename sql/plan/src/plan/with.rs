@@ -5,9 +5,10 @@
 
 use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
 
-use super::binder::Binder;
+use super::binder::{Binder, Prerequisite};
 use super::expression::Expr;
 use super::level::Relation;
+use super::recursion::RecursiveUnion;
 use super::relational::{Node, SetKind};
 use super::select::{SelectPlan, Source};
 use crate::answer::Column;
@@ -32,7 +33,8 @@ impl Binder<'_> {
     /// Plans the queries of `query`'s WITH, or of one before a row change; their names are visible until the caller drops them.
     pub(super) fn bind_with(&mut self, with: &ast::With, query: Option<&ast::Query>) -> Result<(), Error> {
         let begin = self.with.len();
-        for (n, table) in with.cte_tables.iter().enumerate() {
+        let order = self.cte_order(with)?;
+        for (n, table) in order.iter().map(|index| &with.cte_tables[*index]).enumerate() {
             let name = fold(&table.alias.name);
             if self.with[begin..].iter().any(|other| other.name == name) {
                 let message = format!("WITH query name \"{name}\" specified more than once");
@@ -42,17 +44,20 @@ impl Binder<'_> {
             if table.from.is_some() {
                 return Err(Error::syntax("syntax error at or near \"FROM\""));
             }
-            let query = match (&*table.query.body, with.recursive) {
-                (SetExpr::SetOperation { op: SetOperator::Union, set_quantifier, left, right }, true)
-                    if mentions(&table.query, &name) > 0 =>
-                {
-                    self.recursive(&name, table, *set_quantifier, (left, right), query)?
+            let union = if with.recursive { self.recursive_union(table)? } else { None };
+            let query = match union {
+                Some(union) => {
+                    let visible = self.with.len();
+                    union.with.map_or(Ok(()), |inner| self.bind_with(inner, None))?;
+                    let recursive = self.recursive(&name, table, &union, query)?;
+                    self.with.truncate(visible);
+                    recursive
                 }
-                _ => {
+                None => {
                     let locking = self.locking;
                     let mut plan = self.deeper(|binder| binder.query(&table.query))?;
                     // The step of a recursive query reads it again each time.
-                    let later = with.cte_tables[n + 1..].iter();
+                    let later = order[n + 1..].iter().map(|index| &with.cte_tables[*index]);
                     let in_step =
                         with.recursive && later.map(|later| mentions(&later.query, &name)).any(|count| count > 0);
                     let once = usize::from(self.locking == locking);
@@ -97,16 +102,11 @@ impl Binder<'_> {
         &mut self,
         name: &str,
         table: &ast::Cte,
-        quantifier: SetQuantifier,
-        (first, step): (&SetExpr, &SetExpr),
+        union: &RecursiveUnion<'_>,
         around: Option<&ast::Query>,
     ) -> Result<WithQuery, Error> {
-        let query = &table.query;
-        if query.order_by.is_some() || query.limit_clause.is_some() || query.fetch.is_some() {
-            return Err(Error::unsupported("ORDER BY or LIMIT in a recursive query", "Put it outside."));
-        }
-        let all = is_all(quantifier)?;
-        let first = self.arm(first)?;
+        let all = is_all(union.quantifier)?;
+        let first = self.arm(union.first)?;
         let columns = self.with_columns(name, &table.alias, &first.columns)?;
         let types: Vec<Type> = columns.iter().map(|(_, ty)| ty.clone()).collect();
         self.recursions += 1;
@@ -120,9 +120,14 @@ impl Binder<'_> {
             levels: self.outer.len(),
             position: self.place_of(&table.alias.name),
         });
-        let step = self.arm(step);
+        let earlier = self.prerequisites.len();
+        let step = self.arm(union.step);
         self.with.pop();
         let step = step?;
+        if self.prerequisites[earlier..].iter().any(reads_work_table) {
+            let feature = "a subquery that reads a recursive query's own rows through another WITH query";
+            return Err(Error::unsupported(feature, "Use a join instead of the subquery."));
+        }
         if step.columns.len() != types.len() {
             return Err(Error::syntax("each UNION query must have the same number of columns"));
         }
@@ -225,6 +230,14 @@ impl Binder<'_> {
         let node = plan.into_node();
         Ok(if changed { Node::Project { input: Box::new(node), output } } else { node })
     }
+}
+
+/// Whether a subquery that runs once, before the statement, needs the rows of an iteration.
+fn reads_work_table(prerequisite: &Prerequisite) -> bool {
+    let (Prerequisite::Scalar(plan) | Prerequisite::List(plan, _) | Prerequisite::Exists(plan)) = prerequisite else {
+        return false;
+    };
+    matches!(&plan.source, Source::Relational(node) if node.reads_work())
 }
 
 fn is_all(quantifier: SetQuantifier) -> Result<bool, Error> {
