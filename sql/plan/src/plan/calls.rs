@@ -349,8 +349,8 @@ impl Binder<'_> {
         };
         let call =
             self.within(Clause::Aggregate, |binder| binder.aggregate_call(name, list, function.filter.as_deref()))?;
-        let of_outer = |expr: &Expr| expr.refers_out() && expr.columns().is_empty();
-        if !call.arguments.is_empty() && call.arguments.iter().all(of_outer) {
+        // An aggregate belongs to the innermost query whose columns its arguments, ORDER BY or FILTER use.
+        if call.parts().any(Expr::refers_out) && call.parts().all(|part| part.columns().is_empty()) {
             return Err(Error::unsupported(
                 "an aggregate over columns of an outer query only",
                 "Compute the aggregate in a subquery in FROM.",
