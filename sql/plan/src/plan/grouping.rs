@@ -3,6 +3,7 @@
 use sqlparser::ast;
 
 use super::binder::{Binder, Typed};
+use super::calls::plain_argument;
 use super::expression::Expr;
 use super::level::{Level, WindowCall};
 use super::name_scope::Clause;
@@ -20,18 +21,27 @@ const SETS_MAX: usize = 4096;
 pub(super) struct Keys {
     exprs: Vec<Expr>,
     types: Vec<Type>,
+    /// With grouping sets, the output column that each key stands for. Two output columns with equal expressions are
+    /// different keys, since a set may hold one without the other.
+    outputs: Vec<Option<usize>>,
     /// GROUPING SETS: the places of each set's keys.
     sets: Option<Vec<Vec<usize>>>,
 }
 
 impl Keys {
-    fn place(&mut self, key: Typed) -> usize {
-        let known = self.exprs.iter().position(|known| same(known, &key.expr));
+    fn place(&mut self, key: Typed, output: Option<usize>) -> usize {
+        let known = (0..self.exprs.len()).find(|n| self.outputs[*n] == output && same(&self.exprs[*n], &key.expr));
         known.unwrap_or_else(|| {
+            self.outputs.push(output);
             self.exprs.push(key.expr);
             self.types.push(key.ty);
             self.exprs.len() - 1
         })
+    }
+
+    /// The key that an expression refers to: of equal keys, that of the first output column.
+    fn find(&self, expr: &Expr) -> Option<usize> {
+        (0..self.exprs.len()).filter(|n| same(&self.exprs[*n], expr)).min_by_key(|n| self.outputs[*n])
     }
 }
 
@@ -42,41 +52,15 @@ impl Binder<'_> {
         if expressions.is_empty() {
             return Ok(None);
         }
-        let mut keys = Keys::default();
+        let with_sets = expressions
+            .iter()
+            .any(|expr| matches!(expr, ast::Expr::GroupingSets(_) | ast::Expr::Rollup(_) | ast::Expr::Cube(_)));
+        let mut keys = Keys { sets: with_sets.then(Vec::new), ..Keys::default() };
         let mut sets: Vec<Vec<usize>> = vec![Vec::new()];
-        let mut with_sets = false;
         for expr in expressions {
-            let choices: Vec<Vec<usize>> = match expr {
-                ast::Expr::GroupingSets(list) => {
-                    list.iter().map(|set| self.key_set(set, output, &mut keys)).collect::<Result<_, _>>()?
-                }
-                ast::Expr::Rollup(list) => {
-                    let parts =
-                        list.iter().map(|set| self.key_set(set, output, &mut keys)).collect::<Result<Vec<_>, _>>()?;
-                    (0..=parts.len()).rev().map(|length| parts[..length].concat()).collect()
-                }
-                ast::Expr::Cube(list) => {
-                    let parts =
-                        list.iter().map(|set| self.key_set(set, output, &mut keys)).collect::<Result<Vec<_>, _>>()?;
-                    if parts.len() > 12 {
-                        return Err(Error::new(SqlState::TOO_MANY_COLUMNS, "CUBE is limited to 12 elements"));
-                    }
-                    let last = parts.len().saturating_sub(1);
-                    let chosen = |bits: usize| {
-                        let taken = parts.iter().enumerate().filter(move |(n, _)| (bits >> (last - n)) & 1 == 1);
-                        taken.flat_map(|(_, part)| part.iter().copied()).collect()
-                    };
-                    (0..1_usize << parts.len()).rev().map(chosen).collect()
-                }
-                ast::Expr::Tuple(parts) if parts.is_empty() => vec![Vec::new()],
-                plain => vec![vec![self.group_key(plain, output, &mut keys)?]],
-            };
-            with_sets |= matches!(expr, ast::Expr::GroupingSets(_) | ast::Expr::Rollup(_) | ast::Expr::Cube(_));
+            let choices = self.grouping_sets(expr, output, &mut keys)?;
+            check_set_count(sets.len() * choices.len())?;
             sets = sets.iter().flat_map(|set| choices.iter().map(move |more| [&set[..], more].concat())).collect();
-            if sets.len() > SETS_MAX {
-                let message = format!("too many grouping sets present (maximum {SETS_MAX})");
-                return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
-            }
         }
         if with_sets {
             for set in &mut sets {
@@ -88,8 +72,50 @@ impl Binder<'_> {
         Ok(Some(keys))
     }
 
+    /// The grouping sets that one item of GROUP BY stands for.
+    fn grouping_sets(&mut self, item: &ast::Expr, output: &Output, keys: &mut Keys) -> Result<Vec<Vec<usize>>, Error> {
+        Ok(match item {
+            ast::Expr::GroupingSets(list) => {
+                let mut sets = Vec::new();
+                for set in list {
+                    match nested_rollup_or_cube(set)? {
+                        Some(nested) => sets.extend(self.grouping_sets(&nested, output, keys)?),
+                        None => sets.push(self.key_set(set, output, keys)?),
+                    }
+                    check_set_count(sets.len())?;
+                }
+                sets
+            }
+            ast::Expr::Rollup(list) => {
+                let parts = list.iter().map(|set| self.key_set(set, output, keys)).collect::<Result<Vec<_>, _>>()?;
+                (0..=parts.len()).rev().map(|length| parts[..length].concat()).collect()
+            }
+            ast::Expr::Cube(list) => {
+                let parts = list.iter().map(|set| self.key_set(set, output, keys)).collect::<Result<Vec<_>, _>>()?;
+                if parts.len() > 12 {
+                    return Err(Error::new(SqlState::TOO_MANY_COLUMNS, "CUBE is limited to 12 elements"));
+                }
+                let last = parts.len().saturating_sub(1);
+                let chosen = |bits: usize| {
+                    let taken = parts.iter().enumerate().filter(move |(n, _)| (bits >> (last - n)) & 1 == 1);
+                    taken.flat_map(|(_, part)| part.iter().copied()).collect()
+                };
+                (0..1_usize << parts.len()).rev().map(chosen).collect()
+            }
+            plain => vec![self.key_set(std::slice::from_ref(plain), output, keys)?],
+        })
+    }
+
+    /// The keys of a list, in which parentheses around several keys have no meaning.
     fn key_set(&mut self, set: &[ast::Expr], output: &Output, keys: &mut Keys) -> Result<Vec<usize>, Error> {
-        set.iter().map(|expr| self.group_key(expr, output, keys)).collect()
+        let mut places = Vec::with_capacity(set.len());
+        for expr in set {
+            match expr {
+                ast::Expr::Tuple(parts) => places.extend(self.key_set(parts, output, keys)?),
+                _ => places.push(self.group_key(expr, output, keys)?),
+            }
+        }
+        Ok(places)
     }
 
     fn group_key(&mut self, expr: &ast::Expr, output: &Output, keys: &mut Keys) -> Result<usize, Error> {
@@ -128,7 +154,9 @@ impl Binder<'_> {
             let error = Error::new(SqlState::WINDOWING_ERROR, "window functions are not allowed in GROUP BY");
             return Err(self.locate(error, expr));
         }
-        Ok(keys.place(key))
+        let first_equal = || output.exprs.iter().position(|other| same(other, &key.expr));
+        let column = if keys.sets.is_some() { place.or_else(first_equal) } else { None };
+        Ok(keys.place(key, column))
     }
 
     /// The grouping, if there is any; output, HAVING and window functions are rewritten to refer to its rows.
@@ -156,13 +184,20 @@ impl Binder<'_> {
             groupings: Vec::new(),
             misplaced: false,
         };
-        let mut each = |change: &mut dyn FnMut(&mut Expr)| {
-            output.exprs.iter_mut().for_each(&mut *change);
-            having.iter_mut().for_each(&mut *change);
-            windows.iter_mut().for_each(|call| call.expressions(change));
-            elements.iter_mut().for_each(|(expr, _)| change(expr));
-        };
-        each(&mut |expr| above.rewrite(expr));
+        for (n, expr) in output.exprs.iter_mut().enumerate() {
+            match above.keys.outputs.iter().position(|column| *column == Some(n)) {
+                Some(key) => *expr = Expr::Column(key),
+                None => above.rewrite(expr),
+            }
+        }
+        having.iter_mut().for_each(|expr| above.rewrite(expr));
+        for call in &mut *windows {
+            // A frame offset is evaluated without a row, so it must not become a column even if it equals a key.
+            let frame = call.frame.clone();
+            call.expressions(&mut |expr| above.rewrite(expr));
+            call.frame = frame;
+        }
+        elements.iter_mut().for_each(|(expr, _)| above.rewrite(expr));
         let Above { keys, ungrouped, groupings, misplaced, .. } = above;
         if misplaced {
             let message = "arguments to GROUPING must be grouping expressions of the associated query level";
@@ -181,6 +216,12 @@ impl Binder<'_> {
         let count = keys.exprs.len();
         let with_sets = keys.sets.is_some();
         let behind = count + aggregates.len();
+        let mut each = |change: &mut dyn FnMut(&mut Expr)| {
+            output.exprs.iter_mut().for_each(&mut *change);
+            having.iter_mut().for_each(&mut *change);
+            windows.iter_mut().for_each(|call| call.expressions(change));
+            elements.iter_mut().for_each(|(expr, _)| change(expr));
+        };
         each(&mut |expr| {
             expr.rewrite(&mut |part| match part {
                 Expr::Aggregate(n) => Some(Expr::Column(count + n)),
@@ -194,7 +235,7 @@ impl Binder<'_> {
                 _ => None,
             });
         });
-        let Keys { exprs, types, sets } = keys;
+        let Keys { exprs, types, sets, .. } = keys;
         let groupings = if with_sets { groupings } else { Vec::new() };
         Ok(Some(Grouping { keys: exprs, types, sets, aggregates, groupings, having: None }))
     }
@@ -219,6 +260,28 @@ impl Binder<'_> {
     }
 }
 
+fn check_set_count(count: usize) -> Result<(), Error> {
+    if count > SETS_MAX {
+        let message = format!("too many grouping sets present (maximum {SETS_MAX})");
+        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+    Ok(())
+}
+
+/// ROLLUP or CUBE as an item of GROUPING SETS, which the parser reads as a function call.
+fn nested_rollup_or_cube(set: &[ast::Expr]) -> Result<Option<ast::Expr>, Error> {
+    let [ast::Expr::Function(ast::Function { name, args: ast::FunctionArguments::List(list), .. })] = set else {
+        return Ok(None);
+    };
+    let make = match name.to_string().to_ascii_lowercase().as_str() {
+        "rollup" => ast::Expr::Rollup,
+        "cube" => ast::Expr::Cube,
+        _ => return Ok(None),
+    };
+    let parts = list.args.iter().map(|argument| Ok(vec![plain_argument(argument)?.clone()]));
+    Ok(Some(make(parts.collect::<Result<_, Error>>()?)))
+}
+
 /// Rewrites what stands above a grouping.
 struct Above<'l> {
     level: &'l Level,
@@ -235,7 +298,7 @@ struct Above<'l> {
 impl Above<'_> {
     fn rewrite(&mut self, expr: &mut Expr) {
         expr.rewrite(&mut |part| {
-            if let Some(place) = self.keys.exprs.iter().position(|key| same(key, part)) {
+            if let Some(place) = self.keys.find(part) {
                 return Some(Expr::Column(place));
             }
             match part {
@@ -270,7 +333,7 @@ impl Above<'_> {
     /// The key that a column of the source is, or becomes if it is determined by others.
     fn key_of(&mut self, place: usize) -> usize {
         let column = Expr::Column(place);
-        if let Some(key) = self.keys.exprs.iter().position(|key| same(key, &column)) {
+        if let Some(key) = self.keys.find(&column) {
             return key;
         }
         if !self.determined.contains(&self.level.used[place].relation) {
@@ -278,6 +341,6 @@ impl Above<'_> {
             return place;
         }
         let (_, origin) = self.level.column_at(place);
-        self.keys.place(Typed::new(column, origin.ty.clone()))
+        self.keys.place(Typed::new(column, origin.ty.clone()), None)
     }
 }
