@@ -49,7 +49,7 @@ impl Translator {
                 filter: None,
                 partition_by: keys.iter().map(by).collect(),
                 order_by: Vec::new(),
-                frame: Frame { unit: FrameUnit::Rows, start: FrameBound::Start, end: FrameBound::Current },
+                frame: Frame::up_to_current(FrameUnit::Rows),
                 ty: Type::Int64,
             };
             let width = side.columns.len();

@@ -4,6 +4,12 @@ use super::*;
 
 impl Translator {
     pub(super) fn windowed(&mut self, input: Relation, width: usize, call: &WindowCall) -> Result<Relation, Error> {
+        if call.needs_row_executor() {
+            return Err(Error::unsupported(
+                "a window function with EXCLUDE, a RANGE offset or a non-constant count in this query",
+                "Use a ROWS or GROUPS frame and constant counts, or a join.",
+            ));
+        }
         let input = self.within_domain(input, call.parts())?;
         let frame = self.frame(&call.frame, !call.order_by.is_empty())?;
         if self.is_null(call)? || (frame.is_none() && is_of_frame(&call.function)) {

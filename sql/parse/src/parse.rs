@@ -24,6 +24,7 @@ mod dialect;
 mod index;
 mod insert;
 pub mod long_list;
+mod nested_clauses;
 pub mod privileges;
 pub mod qualified;
 mod refuse;
@@ -50,6 +51,7 @@ pub use copy::{Copy, CopyRelation};
 pub use data_type::data_type;
 pub use ddl::Ddl;
 pub use insert::Insert;
+pub use nested_clauses::FrameExclusion;
 pub use roles::{RoleStatement, Verifier};
 pub use source::Source;
 pub use statement::{Declare, Explain, Fetch, SetScope, SetValue, Statement, TableName, TransactionModes};
@@ -256,6 +258,7 @@ impl From<Error> for Stop {
 /// Makes tokens fit for the library: rewrites what it rejects, and refuses what would exhaust its stack or time.
 fn prepare(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
     compat::fetch_as_limit(tokens);
+    nested_clauses::rewrite(tokens);
     check::refuse_long_chains(tokens)?;
     check::refuse_repeated_reading(tokens)
 }

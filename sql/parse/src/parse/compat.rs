@@ -61,7 +61,7 @@ pub(super) fn fetch_as_limit(tokens: &mut Vec<TokenWithSpan>) {
     }
 }
 
-fn keyword(token: &TokenWithSpan) -> Keyword {
+pub(super) fn keyword(token: &TokenWithSpan) -> Keyword {
     match &token.token {
         Token::Word(word) => word.keyword,
         _ => Keyword::NoKeyword,

@@ -16,6 +16,7 @@ use super::select::{SelectPlan, SortKey, Source};
 use crate::answer::Column;
 use crate::cast::Cast;
 use crate::functions::{AggregateSig, BinaryFn};
+pub use crate::parse::FrameExclusion;
 use crate::types::Type;
 
 /// An operator with its inputs.
@@ -239,6 +240,8 @@ pub struct Frame {
     pub start: FrameBound,
     /// The last row.
     pub end: FrameBound,
+    /// The rows between the bounds that are left out.
+    pub exclusion: FrameExclusion,
 }
 
 /// What the bounds of a frame count.
@@ -257,11 +260,11 @@ pub enum FrameUnit {
 pub enum FrameBound {
     /// UNBOUNDED PRECEDING
     Start,
-    /// n PRECEDING; without references to columns.
+    /// n PRECEDING; may refer to outer rows, but not to columns.
     Preceding(Expr),
     /// CURRENT ROW
     Current,
-    /// n FOLLOWING; without references to columns.
+    /// n FOLLOWING; may refer to outer rows, but not to columns.
     Following(Expr),
     /// UNBOUNDED FOLLOWING
     End,
@@ -474,7 +477,7 @@ impl WindowCall {
     /// Its expressions.
     pub fn parts(&self) -> impl Iterator<Item = &Expr> {
         let by = self.partition_by.iter().map(|(expr, _)| expr).chain(self.order_by.iter().map(|(expr, ..)| expr));
-        self.arguments.iter().chain(&self.filter).chain(by)
+        self.arguments.iter().chain(&self.filter).chain(by).chain(self.frame.offsets())
     }
 
     /// Calls `change` for its expressions.
@@ -483,5 +486,6 @@ impl WindowCall {
         self.filter.iter_mut().for_each(&mut *change);
         self.partition_by.iter_mut().for_each(|(expr, _)| change(expr));
         self.order_by.iter_mut().for_each(|(expr, ..)| change(expr));
+        self.frame.offsets_mut().for_each(change);
     }
 }

@@ -6,7 +6,7 @@
 
 use super::expression::Expr;
 use super::level::WindowCall;
-use super::relational::{Frame, FrameBound, FrameUnit, Node, SetKind, WindowFunction};
+use super::relational::{Frame, FrameUnit, Node, SetKind, WindowFunction};
 use super::select::{SelectPlan, SortKey, Source};
 use crate::types::Type;
 use crate::value::Value;
@@ -75,7 +75,7 @@ fn number_rows(leaf: Node) -> (Node, Vec<SortKey>) {
         filter: None,
         partition_by: Vec::new(),
         order_by: Vec::new(),
-        frame: Frame { unit: FrameUnit::Rows, start: FrameBound::Start, end: FrameBound::Current },
+        frame: Frame::up_to_current(FrameUnit::Rows),
         ty: Type::Int64,
     };
     let keys = vec![ascending(leaf.types().len())];

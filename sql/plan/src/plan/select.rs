@@ -198,7 +198,7 @@ impl Binder<'_> {
         let mut filter = conjuncts(filter);
 
         // Output, then GROUP BY, HAVING and ORDER BY, which may refer to it.
-        self.level.named_windows = select.named_window.clone();
+        self.define_windows(&select.named_window)?;
         let mut output = Output::default();
         for item in &select.projection {
             self.within(Clause::Output, |binder| binder.select_item(item, &mut output))?;

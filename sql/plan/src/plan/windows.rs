@@ -1,5 +1,7 @@
 //! Window functions: calls with OVER, and the windows that WINDOW names.
 
+use std::collections::{BTreeMap, HashSet};
+
 use sqlparser::ast::{self, FunctionArgumentClause, FunctionArguments, NamedWindowExpr, WindowType};
 
 use super::binder::{Binder, Typed};
@@ -7,18 +9,98 @@ use super::calls::plain_argument;
 use super::expression::Expr;
 use super::level::WindowCall;
 use super::name_scope::Clause;
-use super::relational::{Frame, FrameBound, FrameUnit, WindowFunction};
-use crate::cast::{CastContext, common_type};
+use super::relational::{Frame, FrameBound, FrameExclusion, FrameUnit, WindowFunction};
+use super::select::same;
+use crate::cast::{CastContext, common_type, resolve_cast};
 use crate::error::{Error, SqlState};
 use crate::functions::is_aggregate;
 use crate::parse::{SortOrder, fold, sort_order};
 use crate::types::Type;
-use crate::value::Value;
 
 /// How deep named windows may refer to each other.
 const NAMES_MAX: usize = 32;
 
+impl WindowCall {
+    /// Whether only the row executor can evaluate the call. DataFusion lacks EXCLUDE and RANGE offsets, and takes frame
+    /// offsets and the counts of `ntile`, `lag`, `lead` and `nth_value` only as constants.
+    pub fn needs_row_executor(&self) -> bool {
+        let count = match self.function {
+            WindowFunction::Ntile => self.arguments.first(),
+            WindowFunction::Lag | WindowFunction::Lead | WindowFunction::NthValue => self.arguments.get(1),
+            _ => None,
+        };
+        self.frame.exclusion != FrameExclusion::NoOthers
+            || self.frame.offsets().any(|offset| self.frame.unit == FrameUnit::Range || offset.uses_columns())
+            || count.is_some_and(Expr::uses_columns)
+    }
+
+    /// Groups the indexes of calls that have the same PARTITION BY and ORDER BY. No group is empty.
+    ///
+    /// The groups are in the order in which PostgreSQL evaluates windows: keys written later come first, and a window
+    /// comes before those whose keys are a prefix of its own.
+    pub fn group_by_window(calls: &[WindowCall]) -> Vec<Vec<usize>> {
+        let mut known: Vec<&Expr> = Vec::new();
+        let mut number = |key| {
+            known.iter().position(|other| same(other, key)).unwrap_or_else(|| {
+                known.push(key);
+                known.len() - 1
+            })
+        };
+        let mut groups = BTreeMap::<_, Vec<usize>>::new();
+        for (n, call) in calls.iter().enumerate() {
+            let order_by = call.order_by.iter();
+            let order_by: Vec<_> =
+                order_by.map(|(key, _, descending, nulls)| (number(key), *descending, *nulls)).collect();
+            let keys: Vec<_> =
+                call.partition_by.iter().map(|(key, _)| (number(key), false, false)).chain(order_by).collect();
+            groups.entry((keys, call.partition_by.len())).or_default().push(n);
+        }
+        groups.into_values().rev().collect()
+    }
+}
+
+impl Frame {
+    /// The frame from the start of the partition to the current row.
+    pub fn up_to_current(unit: FrameUnit) -> Frame {
+        Frame { unit, start: FrameBound::Start, end: FrameBound::Current, exclusion: FrameExclusion::NoOthers }
+    }
+
+    pub(super) fn offsets(&self) -> impl Iterator<Item = &Expr> {
+        self.start.offset().into_iter().chain(self.end.offset())
+    }
+
+    pub(super) fn offsets_mut(&mut self) -> impl Iterator<Item = &mut Expr> {
+        [&mut self.start, &mut self.end].into_iter().filter_map(|bound| match bound {
+            FrameBound::Preceding(offset) | FrameBound::Following(offset) => Some(offset),
+            _ => None,
+        })
+    }
+}
+
+impl FrameBound {
+    /// The `n` of `n PRECEDING` or `n FOLLOWING`.
+    pub fn offset(&self) -> Option<&Expr> {
+        match self {
+            FrameBound::Preceding(offset) | FrameBound::Following(offset) => Some(offset),
+            _ => None,
+        }
+    }
+}
+
 impl Binder<'_> {
+    /// Makes the windows of a WINDOW clause available by name.
+    pub(super) fn define_windows(&mut self, definitions: &[ast::NamedWindowDefinition]) -> Result<(), Error> {
+        let mut names = HashSet::new();
+        if let Some(ast::NamedWindowDefinition(name, _)) =
+            definitions.iter().find(|window| !names.insert(fold(&window.0)))
+        {
+            let error = Error::new(SqlState::WINDOWING_ERROR, format!("window \"{}\" is already defined", fold(name)));
+            return Err(self.locate_at(error, self.place_of(name)));
+        }
+        self.level.named_windows = definitions.to_vec();
+        Ok(())
+    }
+
     /// Binds a call with OVER.
     pub(super) fn window(&mut self, name: &str, function: &ast::Function, over: &WindowType) -> Result<Typed, Error> {
         self.level.scope.clause.admit_window()?;
@@ -105,8 +187,9 @@ impl Binder<'_> {
             let (function, arguments, ty) = self.window_function(name, arguments)?;
             (function, arguments, None, ty)
         };
-        let mut partition_by = Vec::with_capacity(spec.partition_by.len());
-        for expr in &spec.partition_by {
+        let (exclusion, partition_keys) = FrameExclusion::split(&spec.partition_by);
+        let mut partition_by = Vec::with_capacity(partition_keys.len());
+        for expr in partition_keys {
             let typed = self.expression(expr)?;
             let typed = self.settle(typed)?;
             partition_by.push((typed.expr, typed.ty));
@@ -118,7 +201,7 @@ impl Binder<'_> {
             let typed = self.settle(typed)?;
             order_by.push((typed.expr, typed.ty, descending, nulls_first));
         }
-        let frame = self.frame(spec.window_frame.as_ref(), &order_by)?;
+        let frame = self.frame(spec.window_frame.as_ref(), exclusion, &order_by)?;
         Ok(WindowCall { function, arguments, filter, partition_by, order_by, frame, ty })
     }
 
@@ -191,11 +274,10 @@ impl Binder<'_> {
     fn frame(
         &mut self,
         frame: Option<&ast::WindowFrame>,
+        exclusion: FrameExclusion,
         order_by: &[(Expr, Type, bool, bool)],
     ) -> Result<Frame, Error> {
-        let Some(frame) = frame else {
-            return Ok(Frame { unit: FrameUnit::Range, start: FrameBound::Start, end: FrameBound::Current });
-        };
+        let Some(frame) = frame else { return Ok(Frame::up_to_current(FrameUnit::Range)) };
         let unit = match frame.units {
             ast::WindowFrameUnits::Rows => FrameUnit::Rows,
             ast::WindowFrameUnits::Range => FrameUnit::Range,
@@ -224,7 +306,7 @@ impl Binder<'_> {
         if unit == FrameUnit::Groups && order_by.is_empty() {
             return Err(wrong("GROUPS mode requires an ORDER BY clause"));
         }
-        Ok(Frame { unit, start, end })
+        Ok(Frame { unit, start, end, exclusion })
     }
 
     fn bound(
@@ -244,25 +326,70 @@ impl Binder<'_> {
             ast::WindowFrameBound::Preceding(Some(expr)) => (expr, FrameBound::Preceding),
             ast::WindowFrameBound::Following(Some(expr)) => (expr, FrameBound::Following),
         };
-        if unit == FrameUnit::Range {
-            let message = if order_by.len() == 1 {
-                return Err(Error::unsupported("RANGE with an offset", "Use ROWS or GROUPS, or a join."));
-            } else {
-                "RANGE with offset PRECEDING/FOLLOWING requires exactly one ORDER BY column"
-            };
-            return Err(Error::new(SqlState::WINDOWING_ERROR, message));
-        }
+        let clause = match unit {
+            FrameUnit::Rows => "ROWS",
+            FrameUnit::Range => "RANGE",
+            FrameUnit::Groups => "GROUPS",
+        };
         let typed = self.expression(expr)?;
-        let bound = self.coerce(typed, &Type::Int64, CastContext::Implicit)?;
-        if bound.uses_columns() {
-            let what = if unit == FrameUnit::Rows { "ROWS" } else { "GROUPS" };
-            let message = format!("argument of {what} must not contain variables");
-            return Err(self.locate(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message), expr));
+        let offset = self.frame_offset(typed, unit, clause, order_by).map_err(|error| self.locate(error, expr))?;
+        let mut refusal = None;
+        offset.walk(&mut |part| match part {
+            Expr::Aggregate(_) | Expr::Grouping(_) => {
+                let message = format!("aggregate functions are not allowed in window {clause}");
+                refusal = Some(Error::new(SqlState::GROUPING_ERROR, message));
+            }
+            Expr::Subquery(_) => {
+                refusal = Some(Error::unsupported(
+                    "a correlated subquery in a frame offset",
+                    "Compute it in the outer query.",
+                ));
+            }
+            _ => {}
+        });
+        if !offset.columns().is_empty() {
+            let message = format!("argument of {clause} must not contain variables");
+            refusal = Some(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
         }
-        if matches!(bound, Expr::Constant(Value::Null)) {
-            return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "frame offset must not be null"));
+        refusal.map_or_else(|| Ok(make(offset)), |error| Err(self.locate(error, expr)))
+    }
+
+    /// Converts an offset to `bigint`, or for RANGE to the type of the distance between two sort keys.
+    fn frame_offset(
+        &mut self,
+        offset: Typed,
+        unit: FrameUnit,
+        clause: &str,
+        order_by: &[(Expr, Type, bool, bool)],
+    ) -> Result<Expr, Error> {
+        let converts = |target: &Type, context| resolve_cast(&offset.ty, target, context).is_ok();
+        if unit != FrameUnit::Range {
+            if !converts(&Type::Int64, CastContext::Assignment) {
+                let message = format!("argument of {clause} must be type bigint, not type {}", offset.ty.plain_name());
+                return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+            }
+            return self.coerce(offset, &Type::Int64, CastContext::Assignment);
         }
-        Ok(make(bound))
+        let feature = "RANGE with offset PRECEDING/FOLLOWING";
+        let [(_, key, ..)] = order_by else {
+            let message = format!("{feature} requires exactly one ORDER BY column");
+            return Err(Error::new(SqlState::WINDOWING_ERROR, message));
+        };
+        let unsupported = format!("{feature} is not supported for column type {}", key.plain_name());
+        let target = match key {
+            Type::Int16 | Type::Int32 if offset.ty == Type::Unknown => key.clone(),
+            Type::Int16 | Type::Int32 | Type::Int64 => Type::Int64,
+            Type::Float4 | Type::Float8 => Type::Float8,
+            Type::Numeric(_) => Type::Numeric(None),
+            Type::Date | Type::Time(_) | Type::Timestamp(_) | Type::TimestampTz(_) | Type::Interval => Type::Interval,
+            _ => return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, unsupported)),
+        };
+        if !converts(&target, CastContext::Implicit) {
+            let message = format!("{unsupported} and offset type {}", offset.ty.plain_name());
+            let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, message);
+            return Err(error.with_hint("Cast the offset value to an appropriate type."));
+        }
+        self.coerce(offset, &target, CastContext::Implicit)
     }
 }
 
@@ -270,7 +397,7 @@ impl Binder<'_> {
 fn refined(base: ast::WindowSpec, spec: ast::WindowSpec, name: &ast::Ident) -> Result<ast::WindowSpec, Error> {
     let name = fold(name);
     let wrong = |what: &str| Error::new(SqlState::WINDOWING_ERROR, format!("cannot {what} of window \"{name}\""));
-    if !spec.partition_by.is_empty() {
+    if !FrameExclusion::split(&spec.partition_by).1.is_empty() {
         return Err(wrong("override PARTITION BY clause"));
     }
     if !spec.order_by.is_empty() && !base.order_by.is_empty() {
@@ -283,7 +410,8 @@ fn refined(base: ast::WindowSpec, spec: ast::WindowSpec, name: &ast::Ident) -> R
     let order_by = if spec.order_by.is_empty() { base.order_by } else { spec.order_by };
     Ok(ast::WindowSpec {
         window_name: None,
-        partition_by: base.partition_by,
+        // The list of `spec` holds at most the marker for EXCLUDE.
+        partition_by: [spec.partition_by, base.partition_by].concat(),
         order_by,
         window_frame: spec.window_frame,
     })
