@@ -25,6 +25,7 @@ mod select;
 mod source;
 mod upsert;
 pub(crate) mod verify;
+pub mod window;
 mod write;
 
 use std::sync::Arc;
