@@ -41,6 +41,7 @@ mod operators;
 mod optimizer;
 mod outer;
 mod output;
+mod recursion;
 mod row_order;
 mod sequences;
 mod similar;
