@@ -210,9 +210,8 @@ impl SelectStream {
             if self.unlocked.len() == 0 {
                 let found = match self.hint {
                     Some(_) if !plan.order_by.is_empty() => {
-                        let all =
-                            Box::pin(first_sorted(reader, usize::MAX, &HashSet::new(), plan, access, run, storage));
-                        Some(all.await?).filter(|all| !all.is_empty())
+                        let all = Box::pin(first_sorted(reader, usize::MAX, &HashSet::new(), plan, access, run, storage)).await?;
+                        (!all.is_empty()).then_some(all)
                     }
                     _ => found(reader, plan, access, run, storage).await?,
                 };

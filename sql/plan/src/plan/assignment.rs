@@ -21,10 +21,9 @@ impl Binder<'_> {
         let differs = |first: &Prerequisite| match first {
             Prerequisite::Scalar(plan)
             | Prerequisite::List(plan, _)
-            | Prerequisite::Lookups(plan, _)
             | Prerequisite::Exists(plan)
             | Prerequisite::Rows(plan) => plan.is_volatile(),
-            Prerequisite::TxidCurrent | Prerequisite::TxidStatus(_) => false,
+            Prerequisite::Unused | Prerequisite::TxidCurrent | Prerequisite::TxidStatus(_) => false,
         };
         if is_volatile(&assigned) || self.prerequisites[before..].iter().any(differs) {
             return Err(Error::unsupported(

@@ -11,7 +11,7 @@ use crate::plan::expression::{Expr, Scope};
 use crate::value::{Row, Value};
 
 /// A hash table that keeps its rows in their order. A key with a NULL matches nothing; an empty key matches every row.
-pub(super) struct RowTable {
+pub(in crate::exec) struct RowTable {
     pub rows: Vec<Row>,
     /// The keys of all rows, one after the other.
     keys: Vec<Value>,

@@ -99,6 +99,7 @@ impl Optimizer<'_, '_> {
         if !self.has_subquery(expr) {
             return Ok(Computed::Plain(self.bind(expr, outer.layout)));
         }
+        let row = outer.layout;
         let mut all = |this: &mut Self, parts: &[Expr]| -> Result<Vec<Computed>, Error> {
             parts.iter().map(|part| super::deeper(|| this.computed(part, outer))).collect()
         };
@@ -129,7 +130,7 @@ impl Optimizer<'_, '_> {
             _ => {
                 // The subqueries and the conditional forms around them become inputs, with columns of their own.
                 let (mut expr, mut inputs, mut layout, mut is_root) =
-                    (expr.clone(), Vec::new(), outer.layout.to_vec(), true);
+                    (expr.clone(), Vec::new(), row.to_vec(), true);
                 expr.rewrite(&mut |part| {
                     let is_input = matches!(
                         part,
