@@ -19,6 +19,7 @@ use quorate_sql_types::{answer, cancel};
 pub use quorate_sql_types::{corrections, error, format, key, keywords, row, types, value};
 
 mod coordination;
+pub mod sampling;
 mod sequences;
 
 pub mod exec;

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cancel::CancelHandle;
 use crate::statistics::{Activity, Shown, StatementUse, Statements, TableUse};
+use crate::table_statistics::StatisticsCache;
 
 /// An advisory lock in one of its two modes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -148,6 +149,8 @@ type Members = Mutex<HashMap<Token, Weak<Member>>>;
 /// See the module's text.
 #[derive(Default)]
 pub struct Board {
+    /// This gateway's table statistics.
+    pub estimates: StatisticsCache,
     members: Arc<Members>,
     defaults: Mutex<KnownDefaults>,
     /// The highest version of the catalog that was announced and not looked for yet.

@@ -135,6 +135,20 @@ pub trait EvalContext: Send + Sync {
         let _ = table;
         None
     }
+    /// The same for showing them in a system table, which does not count as a use of the table.
+    fn displayed_statistics(&self, table: &Table) -> Option<std::sync::Arc<crate::table_statistics::TableStatistics>> {
+        self.table_statistics(table)
+    }
+    /// The same, but a table without recent estimates is sampled during the call.
+    ///
+    /// # Errors
+    /// The errors of reading the table.
+    fn sampled_statistics(
+        &self,
+        table: &Table,
+    ) -> Result<std::sync::Arc<crate::table_statistics::TableStatistics>, Error> {
+        self.table_statistics(table).ok_or_else(|| Error::internal("sampling a table outside a session"))
+    }
     /// The tables; `None` where there are none to tell of.
     fn catalog(&self) -> Option<&Catalog> {
         None

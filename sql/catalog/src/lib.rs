@@ -9,11 +9,13 @@ use quorate_sql_parse::parse;
 use quorate_sql_types::{cancel, corrections, error, format, key, keywords, types, value};
 
 pub mod statistics;
+
+pub mod catalog;
+pub mod settings;
+
 pub mod table_statistics;
 
 pub mod board;
-pub mod catalog;
-pub mod settings;
 
 pub mod context;
 pub mod storage;

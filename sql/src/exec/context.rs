@@ -24,6 +24,7 @@ use crate::sequences::{Numbers, position};
 use crate::settings::{SERVER_VERSION, View, Wishes, check_privilege};
 use crate::statistics::{Shown, StatementUse, TableUse};
 use crate::storage::{Database, blocking, repeated};
+use crate::table_statistics::{Purpose, TableStatistics};
 use crate::types::Type;
 use crate::value::Value;
 use crate::virtual_tables::{self, Progress, VirtualTable};
@@ -222,8 +223,16 @@ impl EvalContext for StatementContext {
         self.binder().deparse(table, text, ty, pretty).unwrap_or_else(|| text.to_owned())
     }
 
-    fn table_statistics(&self, table: &Table) -> Option<Arc<crate::table_statistics::TableStatistics>> {
+    fn table_statistics(&self, table: &Table) -> Option<Arc<TableStatistics>> {
         self.database.table_statistics(table)
+    }
+
+    fn displayed_statistics(&self, table: &Table) -> Option<Arc<TableStatistics>> {
+        self.database.gateways().board().estimates.get(table.storage_id, Purpose::Display)
+    }
+
+    fn sampled_statistics(&self, table: &Table) -> Result<Arc<TableStatistics>, Error> {
+        crate::sampling::recent_statistics(&*self.database, table)
     }
 
     fn grid_semantics(&self) -> Semantics {

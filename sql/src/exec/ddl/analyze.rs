@@ -1,28 +1,32 @@
-//! ANALYZE: statistics of each index, from one pass over its entries. A table without indexes leaves the planner no choice, and stays as it is.
+//! ANALYZE: samples tables for this gateway's estimates, and their indexes for the statistics in the catalog.
 
 use std::sync::Arc;
 
 use super::Editor;
-use crate::catalog::{Description, Index, Role, Statistics, Table};
+use crate::catalog::{Description, Role};
 use crate::error::Error;
-use crate::key::STORAGE_ID_LENGTH;
 use crate::parse::TableName;
-use crate::storage::{Scan, Transaction};
-
-/// An index keeps at least half as many quantiles, if it has that many entries.
-const QUANTILES_MAX: usize = 32;
+use crate::sampling::{self, TransactionSource};
+use crate::storage::Transaction;
+use crate::table_statistics::Origin;
 
 impl Editor<'_> {
-    pub(super) async fn analyze(&mut self, names: &[TableName]) -> Result<(), Error> {
-        let named = names.iter().map(|name| self.find_table(name)).collect::<Result<Vec<_>, _>>()?;
+    /// Analyzes the named tables, or all. A column list is checked, but all columns are sampled.
+    pub(super) async fn analyze(&mut self, targets: &[(TableName, Vec<String>)]) -> Result<(), Error> {
+        let mut named = Vec::new();
+        for (name, columns) in targets {
+            let table = self.table(self.find_table(name)?);
+            columns.iter().try_for_each(|column| table.find_column(column).map(drop))?;
+            named.push(table.id);
+        }
         if self.context.read_only {
             self.notice("00000", "ANALYZE does not store statistics in a read-only transaction".to_owned());
-            return Ok(());
         }
         let mut snapshot = self.snapshot()?;
-        for old in self.catalog().tables() {
+        let origin = Origin::Manual { uncommitted: self.transaction.has_written() };
+        for old in self.catalog().tables().filter(|table| named.is_empty() || named.contains(&table.id)) {
             if !self.rights.owns(&old.acl) && !self.rights.owns(&self.context.catalog.acl().database) {
-                if named.contains(&old.id) {
+                if !named.is_empty() {
                     self.notice(
                         "00000",
                         format!("skipping \"{}\": only the table or database owner can analyze it", old.name),
@@ -30,15 +34,19 @@ impl Editor<'_> {
                 }
                 continue;
             }
+            let transaction: &mut dyn Transaction = match &mut snapshot {
+                Some(snapshot) => &mut **snapshot,
+                None => self.transaction,
+            };
+            let mut source = TransactionSource::new(transaction, old);
+            let estimates = sampling::table_statistics(old, &mut source).await?;
             let mut table = (**old).clone();
             for index in &mut table.indexes {
-                if (named.is_empty() || named.contains(&old.id)) && !index.building && index.role != Role::Anchor {
-                    index.statistics = match &mut snapshot {
-                        Some(snapshot) => statistics(old, index, &mut **snapshot).await?,
-                        None => statistics(old, index, self.transaction).await?,
-                    };
+                if !self.context.read_only && !index.building && index.role != Role::Anchor {
+                    index.statistics = sampling::index_statistics(index, &mut source).await?.map(Arc::new);
                 }
             }
+            sampling::store(&*self.context.database, old, estimates, origin);
             // Its version stays.
             if table != **old {
                 self.context.catalog = Arc::new(self.context.catalog.with(Description::Table(table)));
@@ -46,33 +54,4 @@ impl Editor<'_> {
         }
         Ok(())
     }
-}
-
-/// `None` for so few entries that they say nothing of those to come.
-async fn statistics(
-    table: &Table,
-    index: &Index,
-    transaction: &mut dyn Transaction,
-) -> Result<Option<Arc<Statistics>>, Error> {
-    let mut found = Statistics { entries: 0, distinct: vec![0; index.keys.len()], quantiles: Vec::new() };
-    let (mut before, mut distance) = (Vec::new(), 1);
-    let mut pages = Scan { ordered: true, ..Scan::of_all(table, index.storage_id) }.pages();
-    while let Some(page) = pages.next(transaction).await? {
-        for entry in page {
-            let values = index.values(&entry.key)?;
-            let same = values.iter().zip(&before).take_while(|(now, before)| now == before).count();
-            found.distinct[same..].iter_mut().for_each(|count| *count += 1);
-            before = values;
-            if found.entries.is_multiple_of(distance) {
-                found
-                    .quantiles
-                    .push(entry.key[STORAGE_ID_LENGTH..].iter().copied().take(Statistics::QUANTILE_BYTES).collect());
-            }
-            if found.quantiles.len() > QUANTILES_MAX {
-                (found.quantiles, distance) = (found.quantiles.into_iter().step_by(2).collect(), distance * 2);
-            }
-            found.entries += 1;
-        }
-    }
-    Ok((distance > 1).then(|| Arc::new(found)))
 }

@@ -1,0 +1,126 @@
+//! Table statistics from a sample of bounded size.
+//!
+//! `walk` draws a weighted sample from a key range with short range reads. `estimate` turns it into row counts,
+//! distinct counts, common values and histograms. `schedule` decides when a gateway samples a table in the background.
+//! Sampling is seeded by the storage id, so equal data read from the same source gives equal estimates.
+
+mod estimate;
+mod schedule;
+mod walk;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+
+pub use schedule::{Budget, SampleKind, Schedule};
+
+use crate::catalog::{Index, Statistics, Table};
+use crate::error::Error;
+use crate::storage::{
+    Database, Placement, RangeRows, RangeScan, ReadExtent, Transaction, TransactionOptions, blocking,
+};
+use crate::table_statistics::{Origin, Purpose, TableStatistics};
+use crate::value::timestamp_from_system;
+
+/// The age up to which [`recent_statistics`] accepts cached estimates.
+const RECENT: Duration = Duration::from_secs(600);
+
+/// A read of the rows at one end of a key range.
+#[derive(Clone, Debug)]
+pub struct Probe {
+    /// A position in [`Source::weights`].
+    pub partition: usize,
+    /// Whole keys, start inclusive, end exclusive.
+    pub range: Range<Bytes>,
+    /// Read from the end, in descending order.
+    pub reverse: bool,
+}
+
+/// Ordered storage to sample. Its reads need not share a snapshot.
+#[async_trait]
+pub trait Source: Send {
+    /// For each partition that can be read, the number of table rows that one of its rows stands for.
+    fn weights(&self) -> Vec<f64>;
+    /// Reads about `rows_max` rows for each probe, with one result per probe.
+    async fn read(&mut self, probes: &[Probe], rows_max: u32) -> Result<Vec<RangeRows>, Error>;
+}
+
+/// A table as a transaction sees it, as one partition.
+pub struct TransactionSource<'a> {
+    transaction: &'a mut dyn Transaction,
+    placement: Placement,
+}
+
+impl<'a> TransactionSource<'a> {
+    /// A source for the rows and index entries of `table`.
+    pub fn new(transaction: &'a mut dyn Transaction, table: &Table) -> Self {
+        TransactionSource { transaction, placement: Placement::of_all(table) }
+    }
+}
+
+#[async_trait]
+impl Source for TransactionSource<'_> {
+    fn weights(&self) -> Vec<f64> {
+        vec![1.0]
+    }
+
+    async fn read(&mut self, probes: &[Probe], rows_max: u32) -> Result<Vec<RangeRows>, Error> {
+        let mut results = vec![RangeRows::default(); probes.len()];
+        for reverse in [false, true] {
+            let positions: Vec<usize> = (0..probes.len()).filter(|at| probes[*at].reverse == reverse).collect();
+            if positions.is_empty() {
+                continue;
+            }
+            let ranges = positions.iter().map(|at| (self.placement, probes[*at].range.clone())).collect();
+            let found = self.transaction.scan_ranges(&RangeScan { ranges, reverse, rows_max, short: false }).await?;
+            positions.into_iter().zip(found).for_each(|(at, rows)| results[at] = rows);
+        }
+        Ok(results)
+    }
+}
+
+/// Samples a table. The result has no generation yet.
+///
+/// # Errors
+/// The source's errors, and XX001 for a row that does not match `table`.
+pub async fn table_statistics(table: &Table, source: &mut dyn Source) -> Result<TableStatistics, Error> {
+    estimate::of_table(table, &walk::sample(table.storage_id, source).await?).await
+}
+
+/// Estimates for a caller that cannot wait for the background sampler: the cached ones if they are recent, or else a
+/// new sample of the committed rows. That is cached only where a background sampler will keep it fresh.
+pub(crate) fn recent_statistics(database: &dyn Database, table: &Table) -> Result<Arc<TableStatistics>, Error> {
+    let cache = &database.gateways().board().estimates;
+    let oldest = timestamp_from_system(SystemTime::now() - RECENT);
+    let is_recent = |cached: &Arc<TableStatistics>| cached.manual.last.max(cached.automatic.last) >= Some(oldest);
+    if let Some(cached) = cache.get(table.storage_id, Purpose::Display).filter(is_recent) {
+        return Ok(cached);
+    }
+    let started = Instant::now();
+    let estimates = blocking(database, async {
+        let mut snapshot = database.begin(&TransactionOptions::default())?;
+        snapshot.only_reads(ReadExtent::Block);
+        table_statistics(table, &mut TransactionSource::new(&mut *snapshot, table)).await
+    })?;
+    if cache.is_automatic() {
+        store(database, table, estimates.clone(), Origin::Automatic { started });
+    }
+    Ok(Arc::new(estimates))
+}
+
+/// Caches a session's sample. Its values are left out unless the table's storage id and column ids are committed:
+/// after a rollback, other tables and columns can get the same ids.
+pub(crate) fn store(database: &dyn Database, table: &Table, estimates: TableStatistics, origin: Origin) {
+    let is_same = |other: &Arc<Table>| other.storage_id == table.storage_id && other.layout == table.layout;
+    let is_committed = database.cached_catalog().table_by_id(table.id).is_some_and(is_same);
+    let estimates = if is_committed { estimates } else { estimates.without_values() };
+    database.gateways().board().estimates.store(table.storage_id, estimates, origin);
+}
+
+/// Samples an index. `None` if it has too few entries to predict later ones.
+pub(crate) async fn index_statistics(index: &Index, source: &mut dyn Source) -> Result<Option<Statistics>, Error> {
+    estimate::of_index(index, &walk::sample(index.storage_id, source).await?)
+}
