@@ -29,6 +29,7 @@ mod registry;
 mod resolve;
 mod sequences;
 mod sessions;
+mod sizes;
 mod strings;
 mod system;
 mod time_format;

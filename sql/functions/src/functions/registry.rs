@@ -2,6 +2,7 @@
 
 use super::sequences;
 use super::sessions::{self, EXCLUSIVE, SESSION, SHARED, TRANSACTION};
+use super::sizes;
 use crate::cast::{CastContext, can_cast, resolve_cast};
 use crate::error::Error;
 use crate::functions::procedure::Procedure;
@@ -380,14 +381,14 @@ const TABLE: &[Entry] = functions! {
     volatile "pg_sequence_last_value"(Type::Regclass) -> INT8, sequences::position;
     volatile "pg_sequence_last_value"(Type::Regclass, BOOL) -> INT8, sequences::position;
     stable "pg_relation_is_publishable"(Type::Regclass) -> BOOL, catalog::is_publishable;
-    stable "pg_table_size"(Type::Regclass) -> INT8, catalog::nothing;
+    stable "pg_table_size"(Type::Regclass) -> INT8, sizes::relation;
     stable "pg_stat_get_numscans"(OID) -> INT8, catalog::nothing;
-    stable "pg_relation_size"(Type::Regclass) -> INT8, catalog::nothing;
-    stable "pg_relation_size"(Type::Regclass, TEXT) -> INT8, catalog::nothing;
-    stable "pg_total_relation_size"(Type::Regclass) -> INT8, catalog::nothing;
-    stable "pg_indexes_size"(Type::Regclass) -> INT8, catalog::nothing;
-    stable "pg_database_size"(NAME) -> INT8, catalog::nothing;
-    stable "pg_database_size"(OID) -> INT8, catalog::nothing;
+    stable "pg_relation_size"(Type::Regclass) -> INT8, sizes::relation;
+    stable "pg_relation_size"(Type::Regclass, TEXT) -> INT8, sizes::relation;
+    stable "pg_total_relation_size"(Type::Regclass) -> INT8, sizes::total;
+    stable "pg_indexes_size"(Type::Regclass) -> INT8, sizes::indexes;
+    stable "pg_database_size"(NAME) -> INT8, sizes::database;
+    stable "pg_database_size"(OID) -> INT8, sizes::database;
     stable "pg_tablespace_size"(NAME) -> INT8, catalog::nothing;
     stable "pg_tablespace_size"(OID) -> INT8, catalog::nothing;
     fixed "pg_size_pretty"(INT8) -> TEXT, catalog::size_pretty;

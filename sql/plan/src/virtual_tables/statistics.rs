@@ -1,0 +1,89 @@
+//! This gateway's table estimates in the system tables: `pg_stats`, and the sizes in `pg_class`.
+//!
+//! Reading them never waits for a sample. Missing and stale estimates are refreshed in the background.
+
+use std::sync::Arc;
+
+use super::{Definition, Sources, array, system_table};
+use crate::catalog::{Column, Index, PUBLIC, Table};
+use crate::format::to_text;
+use crate::parse::privileges::Privileges;
+use crate::table_statistics::{ColumnStatistics, PAGE_BYTES};
+use crate::types::Type;
+use crate::value::Value;
+
+pub(super) const TABLES: &[&Definition] = &[&STATS];
+
+/// Above this share of the rows, `n_distinct` is a negative fraction, as in PostgreSQL.
+const DISTINCT_SCALES_FROM: f64 = 0.1;
+
+/// `pg_class.relpages` and `reltuples`.
+#[derive(Clone, Copy)]
+pub(super) struct RelationSize {
+    pub(super) pages: i32,
+    pub(super) tuples: f32,
+}
+
+impl RelationSize {
+    /// PostgreSQL's values for a relation that was never analyzed.
+    pub(super) const UNKNOWN: RelationSize = RelationSize { pages: 0, tuples: -1.0 };
+
+    /// The size of a table, or of one of its indexes.
+    pub(super) fn of(sources: &Sources<'_>, table: &Table, index: Option<&Index>) -> RelationSize {
+        let Some(estimates) = sources.context.displayed_statistics(table) else { return RelationSize::UNKNOWN };
+        let (tuples, bytes) = match index {
+            Some(index) => (estimates.index_entries(index), estimates.index_bytes(index)),
+            None => (estimates.rows, estimates.table_bytes()),
+        };
+        RelationSize { pages: i32::try_from(bytes / PAGE_BYTES).unwrap_or(i32::MAX), tuples: tuples as f32 }
+    }
+}
+
+/// The columns that have estimates and that the role may read, each with its table's row count.
+fn readable<'a>(sources: &Sources<'a>) -> Vec<(&'a Arc<Table>, &'a Column, ColumnStatistics, f64)> {
+    let mut found = Vec::new();
+    for table in sources.catalog.tables() {
+        let may_read = |column: &&Column| sources.rights.has(&table.acl, Privileges::SELECT, |id| id == column.id);
+        let mut columns = table.columns.iter().filter(may_read).peekable();
+        let estimates = columns.peek().and_then(|_| sources.context.displayed_statistics(table));
+        if let Some(estimates) = estimates.filter(|estimates| estimates.rows > 0.0) {
+            let row =
+                |column: &'a Column| Some((table, column, estimates.columns.get(&column.id)?.clone(), estimates.rows));
+            found.extend(columns.filter_map(row));
+        }
+    }
+    found
+}
+
+/// An array, or NULL if it would be empty.
+fn list(element: Type, values: Vec<Value>) -> Value {
+    if values.is_empty() { Value::Null } else { array(element, values) }
+}
+
+fn texts<'a>(sources: &Sources<'_>, values: impl Iterator<Item = &'a Value>) -> Value {
+    list(Type::Text, values.map(|value| to_text(value, sources.context.format()).into()).collect())
+}
+
+fn n_distinct(distinct: f64, rows: f64) -> f32 {
+    (if distinct > DISTINCT_SCALES_FROM * rows { -distinct / rows } else { distinct }) as f32
+}
+
+system_table! {
+    STATS = "pg_catalog"."pg_stats"(12053), |sources| readable(sources), |(table, column, estimates, rows)| {
+        "schemaname" "name" = PUBLIC;
+        "tablename" "name" = table.name.as_str();
+        "attname" "name" = column.name.as_str();
+        "inherited" "bool" = false;
+        "null_frac" "float4" = estimates.null_fraction as f32;
+        "avg_width" "int4" = estimates.width.round() as i32;
+        "n_distinct" "float4" = n_distinct(estimates.distinct, rows);
+        "most_common_vals" "text[]" = texts(sources, estimates.most_common.iter().map(|(value, _)| value));
+        "most_common_freqs" "float4[]" =
+            list(Type::Float4, estimates.most_common.iter().map(|(_, share)| Value::Float4(*share as f32)).collect());
+        "histogram_bounds" "text[]" = texts(sources, estimates.histogram.iter());
+        "correlation" "float4" = Value::Null;
+        "most_common_elems" "text[]" = Value::Null;
+        "most_common_elem_freqs" "float4[]" = Value::Null;
+        "elem_count_histogram" "float4[]" = Value::Null;
+    }
+}
