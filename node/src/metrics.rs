@@ -81,6 +81,10 @@ metrics! {
             "Size of the Raft log that the instance's elements share, in bytes.";
         SPILLED: gauge quorate_spilled_bytes()
             "Size of the temporary files of running queries, in bytes.";
+        TABLE_SAMPLES: counter quorate_table_samples_total()
+            "Table samples that the instance took in the background to refresh planner statistics.";
+        TABLE_SAMPLING: counter quorate_table_sampling_seconds_total()
+            "Time spent on background table samples, including waits for replica sets, in seconds.";
         COMPACTIONS_DEFERRED: gauge quorate_compactions_put_off()
             "1 while compactions are deferred because this instance is standing in for a preferred leader.";
     }

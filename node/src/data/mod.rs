@@ -28,6 +28,7 @@ mod retention;
 mod revival;
 pub mod roles;
 pub mod router;
+pub mod statistics;
 mod strain;
 mod to_its_end;
 pub mod transaction;

@@ -63,6 +63,7 @@ mod searches;
 mod shortcuts;
 mod sql_basics;
 mod staged;
+mod statistics;
 mod supervision;
 mod sysbench;
 mod topology;
