@@ -151,7 +151,9 @@ impl Database {
         let building = tokio::spawn(indexes::keep_building(inner.clone()));
         let making = tokio::spawn(epochs::keep_making(inner.clone(), epoch_interval));
         let discarding = tokio::spawn(dropped::keep_discarding(inner.clone(), !epoch_interval.is_zero()));
-        Self { inner, access: Access::Open, tasks: [building, making, discarding].map(AbortOnDropHandle::new).into() }
+        let sampling = tokio::spawn(super::statistics::keep_sampling(inner.clone()));
+        let tasks = [building, making, discarding, sampling].map(AbortOnDropHandle::new).into();
+        Self { inner, access: Access::Open, tasks }
     }
 
     /// For a session of the instance itself.

@@ -134,6 +134,9 @@ impl Observed {
         text.gauge(metrics::MEMORY, Some(quorate_budget::in_use()));
         text.gauge(metrics::MEMORY_LIMIT, Some(quorate_budget::limit()));
         text.gauge(metrics::SPILLED, Some(self.queries.spilled()));
+        let (samples, sampling_time) = crate::data::statistics::totals();
+        text.counter(metrics::TABLE_SAMPLES, samples);
+        text.family(metrics::TABLE_SAMPLING, [(String::new(), sampling_time.as_secs_f64())]);
         text.gauge(metrics::OPEN_FILES, std::fs::read_dir("/proc/self/fd").ok().map(Iterator::count));
         text.gauge(metrics::LOG_SIZE, Some(bytes_of(&self.directory.log())));
         text.gauge(metrics::DISK_AVAILABLE, self.directory.room());

@@ -34,7 +34,7 @@ use crate::catalog::{Catalog, Distribution, Index, Roles, RolesChange, Sequence,
 use crate::error::Error;
 use crate::key;
 pub use crate::settings::Isolation;
-use crate::table_statistics::TableStatistics;
+use crate::table_statistics::{Purpose, TableStatistics};
 use crate::value::Value;
 
 /// Where rows live.
@@ -208,8 +208,7 @@ pub trait Database: Send + Sync {
     /// This gateway's estimates for a table, if it has any. Never waits: missing or stale ones are refreshed in the
     /// background.
     fn table_statistics(&self, table: &Table) -> Option<Arc<TableStatistics>> {
-        let _ = table;
-        None
+        self.gateways().board().estimates.get(table.storage_id, Purpose::Planning)
     }
     /// The numbers of sequences that this gateway holds.
     fn sequence_blocks(&self) -> &SequenceBlocks;

@@ -15,6 +15,7 @@ mod relations;
 mod roles;
 mod sequences;
 mod server;
+mod statistics;
 mod types;
 
 use std::collections::BTreeMap;
@@ -159,6 +160,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         procedures::TABLES,
         server::TABLES,
         activity::TABLES,
+        statistics::TABLES,
         roles::TABLES,
         information_schema::TABLES,
     ];

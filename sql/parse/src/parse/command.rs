@@ -460,16 +460,17 @@ impl Reader<'_> {
         }
         let mut tables = Vec::new();
         while !self.at_end() {
-            tables.push(self.table_name()?);
+            let (table, mut columns) = (self.table_name()?, Vec::new());
             if self.parser.peek_token_ref().token == Token::LParen {
-                self.names_in_parentheses()?;
+                columns.extend(self.names_in_parentheses()?.into_iter().map(|(name, _)| name));
             }
+            tables.push((table, columns));
             if !self.parser.consume_token(&Token::Comma) {
                 break;
             }
         }
         if !analyze {
-            return Ok(Statement::Vacuum(tables));
+            return Ok(Statement::Vacuum(tables.into_iter().map(|(table, _)| table).collect()));
         }
         Ok(Statement::Ddl(Box::new(Ddl { tag: command, concurrently: false, change: Change::Analyze(tables) })))
     }

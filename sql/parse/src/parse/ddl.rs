@@ -62,7 +62,8 @@ pub enum Change {
     },
     Reindex(TableName),
     /// Of all tables if none is named.
-    Analyze(Vec<TableName>),
+    /// Each table with the columns named for it.
+    Analyze(Vec<(TableName, Vec<String>)>),
     Grant(Grant),
     Owner(Owned, RoleName),
     DropOwned {

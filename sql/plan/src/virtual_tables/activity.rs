@@ -130,20 +130,20 @@ system_table! {
     }
 }
 
-/// A table's id, name and use, and its rows as ANALYZE has counted them in an index.
-type Used<'a> = (u32, &'a str, TableUse, Option<u64>);
+/// A table's id, name and use, and this gateway's estimates for it.
+type Used<'a> = (u32, &'a str, TableUse, Option<std::sync::Arc<crate::table_statistics::TableStatistics>>);
 
 fn used<'a>(sources: &Sources<'a>) -> Result<Vec<Used<'a>>, Error> {
     let used = sources.others.tables()?;
     let row = |table: &'a std::sync::Arc<crate::catalog::Table>| {
-        let counted = table.indexes.iter().filter_map(|index| Some(index.statistics.as_ref()?.entries)).max();
-        (table.id, table.name.as_str(), used.get(&table.id).copied().unwrap_or_default(), counted)
+        let estimates = sources.context.displayed_statistics(table);
+        (table.id, table.name.as_str(), used.get(&table.id).copied().unwrap_or_default(), estimates)
     };
     Ok(sources.catalog.tables().map(row).collect())
 }
 
 system_table! {
-    USER_TABLES = "pg_catalog"."pg_stat_user_tables"(12161), |sources| used(sources)?, |(oid, name, used, rows)| {
+    USER_TABLES = "pg_catalog"."pg_stat_user_tables"(12161), |sources| used(sources)?, |(oid, name, used, stats)| {
         "relid" "oid" = Value::Oid(oid);
         "schemaname" "name" = PUBLIC;
         "relname" "name" = name;
@@ -155,18 +155,19 @@ system_table! {
         "n_tup_upd" "int8" = count(used.updated);
         "n_tup_del" "int8" = count(used.deleted);
         "n_tup_hot_upd" "int8" = 0i64;
-        "n_live_tup" "int8" = rows.map(count);
+        "n_live_tup" "int8" = stats.as_ref().map(|stats| stats.rows as i64);
         "n_dead_tup" "int8" = Value::Null;
         "n_mod_since_analyze" "int8" = Value::Null;
         "n_ins_since_vacuum" "int8" = Value::Null;
         "last_vacuum" "timestamptz" = Value::Null;
         "last_autovacuum" "timestamptz" = Value::Null;
-        "last_analyze" "timestamptz" = Value::Null;
-        "last_autoanalyze" "timestamptz" = Value::Null;
+        "last_analyze" "timestamptz" = stats.as_ref().and_then(|stats| stats.manual.last).map(Value::TimestampTz);
+        "last_autoanalyze" "timestamptz" =
+            stats.as_ref().and_then(|stats| stats.automatic.last).map(Value::TimestampTz);
         "vacuum_count" "int8" = 0i64;
         "autovacuum_count" "int8" = 0i64;
-        "analyze_count" "int8" = Value::Null;
-        "autoanalyze_count" "int8" = 0i64;
+        "analyze_count" "int8" = count(stats.as_ref().map_or(0, |stats| stats.manual.count));
+        "autoanalyze_count" "int8" = count(stats.as_ref().map_or(0, |stats| stats.automatic.count));
     }
 }
 

@@ -1,5 +1,6 @@
 //! Relations and their columns: `pg_class`, `pg_attribute` and their kin.
 
+use super::statistics::RelationSize;
 use super::{Definition, Sources, definitions, system_table, types};
 use crate::catalog::{Column, Distribution, PUBLIC, Table, oids};
 use crate::parse::ddl::Generated;
@@ -20,6 +21,7 @@ struct Relation<'a> {
     kind: &'static str,
     columns: usize,
     storage: u32,
+    size: RelationSize,
     table: Option<&'a Table>,
     acl: Option<&'a crate::catalog::Acl>,
 }
@@ -64,6 +66,7 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
         kind,
         columns,
         storage,
+        size: RelationSize::UNKNOWN,
         table: None,
         acl: None,
     };
@@ -71,10 +74,12 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
     for table in sources.catalog.tables() {
         found.push(Relation {
             table: Some(table),
+            size: RelationSize::of(sources, table, None),
             acl: Some(&table.acl),
             ..public(table.id, &table.name, "r", table.columns.len(), table.storage_id)
         });
         found.extend(table.visible_indexes().map(|index| Relation {
+            size: RelationSize::of(sources, table, Some(&index)),
             acl: Some(&table.acl),
             ..public(index.id, &index.name, "i", index.keys.len() + index.include.len(), oids::index(index.storage_id))
         }));
@@ -90,6 +95,7 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
         kind: kind_of(table.schema),
         columns: table.columns().count(),
         storage: 0,
+        size: RelationSize::UNKNOWN,
         table: None,
         acl: None,
     }));
@@ -107,8 +113,8 @@ system_table! {
         "relam" "oid" = Value::Oid(relation.method());
         "relfilenode" "oid" = Value::Oid(relation.storage);
         "reltablespace" "oid" = Value::Oid(0);
-        "relpages" "int4" = 0;
-        "reltuples" "float4" = -1.0f32;
+        "relpages" "int4" = relation.size.pages;
+        "reltuples" "float4" = relation.size.tuples;
         "relallvisible" "int4" = 0;
         "reltoastrelid" "oid" = Value::Oid(0);
         "relhasindex" "bool" = relation.table.is_some_and(has_indexes);
