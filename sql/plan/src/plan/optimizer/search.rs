@@ -89,6 +89,7 @@ impl Optimizer<'_, '_> {
             Some(materialized) => Ok(Some(materialized)),
             None => self.plan_operator(rel, need),
         })?;
+        let planned = planned.map(|plan| Physical { ordered: plan.ordered.min(need.order.len()), ..plan });
         Ok(planned.filter(|plan| need.is_served_by(plan.ordered)).map(|plan| self.prune(plan, &need.columns)))
     }
 
