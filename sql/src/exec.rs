@@ -19,6 +19,7 @@ pub(crate) mod mend;
 mod old_rows;
 mod operator;
 pub(crate) mod orphans;
+mod profile;
 mod pushdown;
 mod reader;
 mod referential_actions;
@@ -39,6 +40,7 @@ pub use frame::Frame;
 pub use index_build::Build;
 pub use operator::Materialized;
 pub use orphans::OrphanReport;
+pub use profile::{Meter, Profile, explain_analyze};
 pub use reader::{Batcher, Reader};
 pub use row_writer::ROW_BYTES_MAX;
 pub use select::{SelectStream, compare_values as order_of};
@@ -73,6 +75,8 @@ pub struct Run {
     pub engine: Arc<dyn relational::Engine>,
     /// The inputs that correlated plans have read once and kept.
     pub materialized: Materialized,
+    /// Set by EXPLAIN ANALYZE.
+    pub profile: Option<Profile>,
 }
 
 impl Run {

@@ -17,6 +17,7 @@ mod activity;
 mod api;
 mod cursors;
 mod epochs;
+mod explain;
 mod indexes;
 mod losses;
 mod others;

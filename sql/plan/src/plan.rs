@@ -53,6 +53,7 @@ mod windows;
 mod with;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use binder::{Binder, Prerequisite};
 use choice::UsedStatistics;
@@ -74,6 +75,8 @@ use crate::types::Type;
 pub struct Plan {
     /// What to do.
     pub body: Body,
+    /// EXPLAIN ANALYZE: the body runs, and the result is its plan with measurements.
+    pub analyze: Option<explain::Explanation>,
     /// The types of its parameters.
     pub parameters: Vec<Type>,
     /// The columns of its result; `None` if it has none.
@@ -115,7 +118,7 @@ pub enum Body {
     CopyIn(Box<CopyInPlan>),
     /// COPY TO STDOUT.
     CopyOut(Box<SelectPlan>, crate::format::copy::CopyOptions),
-    /// EXPLAIN: its lines.
+    /// EXPLAIN without ANALYZE: its rows.
     Explain(Vec<String>),
     /// Nothing to plan: the session or the catalog does it.
     Utility(Arc<Statement>),
@@ -133,6 +136,11 @@ impl Plan {
         parameters: &[Option<Type>],
         pasts: &[Arc<dyn Past>],
     ) -> Result<Plan, Error> {
+        if let Statement::Explain(explain) = &*parsed.statement {
+            let (inner, began) = (Parsed::inner(explain.statement.clone(), parsed.positions.clone()), Instant::now());
+            let plan = Plan::new(&inner, catalog, context, parameters, pasts)?;
+            return Ok(plan.explained(explain.options, began.elapsed(), context));
+        }
         let mut binder = Binder::new(catalog, context, &parsed.positions, parameters);
         binder.pasts = pasts;
         for clause in parsed.positions.as_of() {
@@ -143,7 +151,6 @@ impl Plan {
             binder.bind_with(with, None)?;
             statement = change;
         }
-        let mut explained_executor = None;
         let mut body = match statement {
             Statement::Query(query) => match recorded::without_expanded_keys(query) {
                 Some(query) => Body::Select(binder.query(&query)?),
@@ -153,16 +160,6 @@ impl Plan {
             Statement::Update(update) => Body::Change(Box::new(binder.update(update)?)),
             Statement::Delete(delete) => Body::Change(Box::new(binder.delete(delete)?)),
             Statement::Copy(copy) => copy_plan(&mut binder, copy)?,
-            Statement::Explain(explain) => {
-                let inner = Parsed::inner(explain.statement.clone(), parsed.positions.clone());
-                let plan = Plan::new(&inner, catalog, context, parameters, pasts)?;
-                binder.parameters = plan.parameters.iter().cloned().map(Some).collect();
-                binder.tables.clone_from(&plan.tables);
-                binder.needs.clone_from(&plan.needs);
-                binder.used_statistics.clone_from(&plan.statistics);
-                explained_executor = plan.executor;
-                Body::Explain(explain::lines(&plan, explain.verbose, context.grid_semantics()))
-            }
             Statement::SetConstraints { names, .. } => {
                 binder.shows_catalog = !names.is_empty();
                 Body::Utility(parsed.statement.clone())
@@ -184,17 +181,17 @@ impl Plan {
         };
         let mut optimizer = Optimizer::new(&mut binder);
         optimizer.statement(&mut body)?;
-        let executor = optimizer.executor.or(explained_executor);
+        let executor = optimizer.executor;
         let columns = match &body {
             Body::Select(select) => Some(select.columns.clone()),
             Body::Insert(insert) => insert.returning.as_ref().map(|returning| returning.columns.clone()),
             Body::Change(change) => change.returning.as_ref().map(|returning| returning.columns.clone()),
-            Body::Explain(_) => Some(Arc::from([Column::plain("QUERY PLAN", Type::Text)])),
-            Body::CopyIn(_) | Body::CopyOut(..) => None,
+            Body::CopyIn(_) | Body::CopyOut(..) | Body::Explain(_) => None,
             Body::Utility(statement) => utility_columns(statement),
         };
         Ok(Plan {
             body,
+            analyze: None,
             parameters: binder.parameter_types()?,
             columns,
             prerequisites: std::mem::take(&mut binder.prerequisites),

@@ -13,6 +13,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use bytes::Bytes;
 use futures::channel::oneshot;
 
+use super::Meter;
 use crate::error::Error;
 use crate::storage::{Placement, RangeRows, RangeScan, ReadMode, Scan, ScanCursor, ScanPage, Transaction};
 
@@ -31,15 +32,56 @@ pub enum Reader<'a> {
     Direct(&'a mut dyn Transaction),
     /// To a batcher, which sends them together with those of other runs.
     Batched(&'a Batcher),
+    /// To another reader, counting the rows for EXPLAIN ANALYZE.
+    Metered(Box<Reader<'a>>, Meter),
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    /// A reader of `transaction`, which counts its rows if there is a `meter`.
+    pub(super) fn of(transaction: &'a mut dyn Transaction, meter: Option<&Meter>) -> Reader<'a> {
+        Reader::Direct(transaction).with(meter)
+    }
+
+    fn with(self, meter: Option<&Meter>) -> Reader<'a> {
+        match meter {
+            Some(meter) => Reader::Metered(Box::new(self), meter.clone()),
+            None => self,
+        }
+    }
+
     /// The reader of a table: that of its `past`, if it is read AS OF SYSTEM TIME.
     pub(super) fn or_past<'s>(&'s mut self, past: &'s mut Option<Box<dyn Transaction>>) -> Reader<'s> {
         match (past, self) {
+            (past, Reader::Metered(inner, meter)) => Reader::Metered(Box::new(inner.or_past(past)), meter.clone()),
             (Some(past), _) => Reader::Direct(&mut **past),
-            (None, Reader::Direct(transaction)) => Reader::Direct(&mut **transaction),
-            (None, Reader::Batched(batcher)) => Reader::Batched(batcher),
+            (None, own) => own.metered(None),
+        }
+    }
+
+    /// The same reader, which also counts its rows if there is a `meter`.
+    pub(super) fn metered(&mut self, meter: Option<&Meter>) -> Reader<'_> {
+        let own = match self {
+            Reader::Direct(transaction) => Reader::Direct(&mut **transaction),
+            Reader::Batched(batcher) => Reader::Batched(batcher),
+            Reader::Metered(inner, meter) => inner.metered(Some(meter)),
+        };
+        own.with(meter)
+    }
+
+    fn is_batched(&self) -> bool {
+        match self {
+            Reader::Direct(_) => false,
+            Reader::Batched(_) => true,
+            Reader::Metered(inner, _) => inner.is_batched(),
+        }
+    }
+
+    /// Counts rows that it has returned. The totals are collected at once, because the transaction of a table that is
+    /// read AS OF SYSTEM TIME lasts for only one read.
+    fn count(&mut self, meter: &Meter, rows: usize) {
+        meter.read(rows as u64);
+        if let Reader::Direct(transaction) = self {
+            meter.collect_reads(&mut **transaction);
         }
     }
 
@@ -51,13 +93,28 @@ impl Reader<'_> {
         match self {
             Reader::Direct(transaction) => transaction.get(keys, mode).await,
             Reader::Batched(batcher) => batcher.ask(|queue, reply| queue.gets.push((keys.to_vec(), mode, reply))).await,
+            Reader::Metered(inner, meter) => {
+                let values = Box::pin(inner.get(keys, mode)).await?;
+                inner.count(meter, values.iter().flatten().count());
+                Ok(values)
+            }
         }
     }
 
-    async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
-        match self {
-            Reader::Direct(transaction) => transaction.scan(scan, from).await,
-            Reader::Batched(batcher) => batcher.ask(|queue, reply| queue.scans.push((scan.clone(), from, reply))).await,
+    /// Only storage knows how many rows a pushed-down filter dropped, so the `meter` goes with the request.
+    async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>, meter: Option<Meter>) -> Result<ScanPage, Error> {
+        match (self, meter) {
+            (Reader::Direct(transaction), None) => transaction.scan(scan, from).await,
+            (Reader::Direct(transaction), Some(meter)) => {
+                meter.collect_reads(&mut **transaction);
+                let page = transaction.scan(scan, from).await?;
+                meter.read(meter.collect_reads(&mut **transaction));
+                Ok(page)
+            }
+            (Reader::Batched(batcher), meter) => {
+                batcher.ask(|queue, reply| queue.scans.push((scan.clone(), from, meter, reply))).await
+            }
+            (Reader::Metered(inner, meter), _) => Box::pin(inner.scan(scan, from, Some(meter.clone()))).await,
         }
     }
 
@@ -65,6 +122,11 @@ impl Reader<'_> {
         match self {
             Reader::Direct(transaction) => transaction.scan_ranges(&scan).await,
             Reader::Batched(batcher) => batcher.ask(|queue, reply| queue.ranges.push((scan, reply))).await,
+            Reader::Metered(inner, meter) => {
+                let ranges = Box::pin(inner.scan_ranges(scan)).await?;
+                inner.count(meter, ranges.iter().map(|range| range.rows.len()).sum());
+                Ok(ranges)
+            }
         }
     }
 }
@@ -74,7 +136,7 @@ impl Reader<'_> {
 struct Queue {
     gets: Vec<(Keys, ReadMode, oneshot::Sender<Vec<Option<Bytes>>>)>,
     ranges: Vec<(RangeScan, oneshot::Sender<Vec<RangeRows>>)>,
-    scans: Vec<(Scan, Option<ScanCursor>, oneshot::Sender<ScanPage>)>,
+    scans: Vec<(Scan, Option<ScanCursor>, Option<Meter>, oneshot::Sender<ScanPage>)>,
 }
 
 /// Collects the reads of concurrent runs.
@@ -143,8 +205,8 @@ impl Batcher {
         };
         if gets.is_empty() && ranges.is_empty() {
             // Pages are large. The newest request goes first, so one long scan finishes before the next takes memory.
-            let Some((scan, from, reply)) = self.queue().scans.pop() else { return Ok(()) };
-            drop(reply.send(reader.scan(&scan, from).await?));
+            let Some((scan, from, meter, reply)) = self.queue().scans.pop() else { return Ok(()) };
+            drop(reply.send(reader.scan(&scan, from, meter).await?));
         }
         while let Some((first, _)) = ranges.first() {
             let model = RangeScan { ranges: Vec::new(), ..*first };
@@ -222,7 +284,7 @@ impl RangeReader {
         if self.done {
             return Ok(None);
         }
-        if self.may_batch && matches!(reader, Reader::Batched(_)) {
+        if self.may_batch && reader.is_batched() {
             let batch = RangeReader::batch(&self.scan, vec![(self.scan.placement, self.scan.range.clone())]);
             let first =
                 Box::pin(reader.scan_ranges(RangeScan { short: true, ..batch })).await?.pop().unwrap_or_default();
@@ -233,7 +295,7 @@ impl RangeReader {
             // Pages may come from memory without a wait, and interrupts must be seen.
             crate::cancel::yield_now().await;
         }
-        let mut page = reader.scan(&self.scan, self.from.take()).await?;
+        let mut page = reader.scan(&self.scan, self.from.take(), None).await?;
         (self.may_batch, self.done, self.from) = (false, page.next.is_none(), page.next.take());
         self.widen();
         Ok(Some(page))

@@ -7,11 +7,13 @@ use std::collections::HashSet;
 use bytes::Bytes;
 
 use super::aggregate::Groups;
+use super::profile::{Meter, Part, Stopwatch};
 use super::pushdown::Pushed;
 use super::source::{Found, Pulled, SourceState, TableReader, lock};
 use super::{BATCH_ROWS, Frame, Reader, Run};
 use crate::error::{Error, SqlState};
 use crate::plan::access::Access;
+use crate::plan::explain::Stage;
 use crate::plan::expression::Expr;
 use crate::plan::pushdown::conditions;
 use crate::plan::select::{SelectPlan, SortKey, Source};
@@ -60,6 +62,8 @@ pub struct SelectStream {
     /// Without a LIMIT of its own: the number of rows that its consumer expects to need.
     hint: Option<u64>,
     done: bool,
+    /// For EXPLAIN ANALYZE.
+    meter: Option<Meter>,
 }
 
 impl SelectStream {
@@ -76,6 +80,8 @@ impl SelectStream {
     /// # Errors
     /// As [`SelectStream::new`].
     pub fn start(plan: &SelectPlan, run: &Frame<'_>, hint: Option<u64>) -> Result<SelectStream, Error> {
+        let meter = run.profile.as_ref().map(|profile| profile.start(plan.estimates.id));
+        let _stopwatches = meter.as_ref().map(|meter| [Part::Source, Part::Whole].map(|part| meter.time(part)));
         let left = row_count(plan.limit.as_ref(), SqlState::INVALID_ROW_COUNT_IN_LIMIT, "LIMIT", run)?;
         let skip = row_count(plan.offset.as_ref(), SqlState::INVALID_ROW_COUNT_IN_OFFSET, "OFFSET", run)?.unwrap_or(0);
         let hint = hint.filter(|_| left.is_none());
@@ -94,6 +100,7 @@ impl SelectStream {
             left,
             hint,
             done: left == Some(0),
+            meter,
         })
     }
 
@@ -121,11 +128,16 @@ impl SelectStream {
         storage: &mut Reader<'_>,
         demand: usize,
     ) -> Result<Option<Vec<Row>>, Error> {
+        let _stopwatch = self.time(Part::Whole);
+        let storage = &mut storage.metered(self.meter.as_ref().filter(|_| matches!(plan.source, Source::Table(_))));
         while !self.done {
             let demand = demand.max(1).saturating_add(self.skip as usize).min(self.wanted());
             let mut batch = if self.moved {
                 match self.source.next(&plan.source, run, storage, usize::MAX).await? {
-                    Some(rows) => rows,
+                    Some(rows) => {
+                        [Stage::Group, Stage::Distinct].into_iter().for_each(|stage| self.count(stage, rows.len()));
+                        rows
+                    }
                     None => break,
                 }
             } else if plan.streams() || self.sorts_before_locking(plan) {
@@ -156,13 +168,25 @@ impl SelectStream {
                 }
                 batch
             };
+            self.count(Stage::Sort, batch.len().min(self.wanted()));
             self.limit(&mut batch);
+            self.count(Stage::Limit, batch.len());
             if !batch.is_empty() {
                 return Ok(Some(batch));
             }
         }
         self.done = true;
         Ok(None)
+    }
+
+    fn time(&self, part: Part) -> Option<Stopwatch> {
+        self.meter.as_ref().map(|meter| meter.time(part))
+    }
+
+    fn count(&self, stage: Stage, rows: usize) {
+        if let Some(meter) = &self.meter {
+            meter.returned(stage, rows);
+        }
     }
 
     /// Whether it is certain that no more rows come.
@@ -204,13 +228,16 @@ impl SelectStream {
         storage: &mut Reader<'_>,
         demand: usize,
     ) -> Result<Option<Vec<Row>>, Error> {
+        let _stopwatch = self.time(Part::Source);
         if let (SourceState::Table(reader), Source::Table(access)) = (&mut self.source, &plan.source)
             && reader.needs_locking(access)
         {
             if self.unlocked.len() == 0 {
                 let found = match self.hint {
                     Some(_) if !plan.order_by.is_empty() => {
-                        let all = Box::pin(first_sorted(reader, usize::MAX, &HashSet::new(), plan, access, run, storage)).await?;
+                        let all =
+                            Box::pin(first_sorted(reader, usize::MAX, &HashSet::new(), plan, access, run, storage))
+                                .await?;
                         (!all.is_empty()).then_some(all)
                     }
                     _ => found(reader, plan, access, run, storage).await?,
@@ -218,7 +245,9 @@ impl SelectStream {
                 let Some(found) = found else { return Ok(None) };
                 self.unlocked = found.into_iter();
             }
-            return first_locked(&mut self.unlocked, demand, plan, access, run, storage).await.map(Some);
+            let rows = first_locked(&mut self.unlocked, demand, plan, access, run, storage).await?;
+            self.count(Stage::Source, rows.len());
+            return Ok(Some(rows));
         }
         match self.pulled(plan, run, storage, demand).await? {
             None => Ok(None),
@@ -235,6 +264,7 @@ impl SelectStream {
         storage: &mut Reader<'_>,
         demand: usize,
     ) -> Result<Option<Batch>, Error> {
+        let _stopwatch = self.time(Part::Source);
         let whole = conditions(&plan.filter);
         let (mut rows, left) = match (&mut self.source, &plan.source, &self.pushed) {
             (SourceState::Table(reader), Source::Table(access), Some(pushed)) => {
@@ -257,7 +287,10 @@ impl SelectStream {
             },
         };
         let filter = match (&plan.filter, left.len()) {
-            (_, 0) | (None, _) => return Ok(Some(Batch::Rows(rows))),
+            (_, 0) | (None, _) => {
+                self.count(Stage::Source, rows.len());
+                return Ok(Some(Batch::Rows(rows)));
+            }
             (Some(filter), all) if all == whole.len() => Cow::Borrowed(filter),
             _ => Cow::Owned(Expr::And(left.to_vec())),
         };
@@ -272,6 +305,7 @@ impl SelectStream {
             wanted -= usize::from(holds);
             holds
         });
+        self.count(Stage::Source, rows.len());
         result.map(|()| Some(Batch::Rows(rows)))
     }
 
@@ -299,7 +333,10 @@ impl SelectStream {
             && let (SourceState::Table(reader), Source::Table(access)) = (&self.source, &plan.source)
             && reader.needs_locking(access)
         {
-            return Box::pin(sorted_and_locked(wanted, plan, access, run, storage)).await.map(Some);
+            let _stopwatch = self.time(Part::Source);
+            let rows = Box::pin(sorted_and_locked(wanted, plan, access, run, storage)).await?;
+            self.count(Stage::Source, rows.len());
+            return Ok(Some(rows));
         }
         let mut output = Collected::new(plan, wanted);
         match &plan.grouping {
@@ -315,8 +352,9 @@ impl SelectStream {
                 }
             }
             Some(grouping) => {
-                let mut groups = Groups::new(grouping);
+                let (mut groups, mut is_merged) = (Groups::new(grouping), false);
                 while let Some(batch) = self.pulled(plan, run, storage, usize::MAX).await? {
+                    is_merged |= matches!(batch, Batch::Groups(_));
                     let fits = match batch {
                         Batch::Rows(rows) => groups.take(rows, run)?,
                         Batch::Groups(output) => groups.merge(&output, run)?,
@@ -329,14 +367,23 @@ impl SelectStream {
                     }
                     crate::cancel::yield_now().await;
                 }
-                for rows in groups.finish(run)?.chunks(BATCH_ROWS) {
+                let groups = groups.finish(run)?;
+                if is_merged {
+                    // The scan has returned groups instead of rows.
+                    self.count(Stage::Source, groups.len());
+                }
+                self.count(Stage::Group, groups.len());
+                for rows in groups.chunks(BATCH_ROWS) {
                     if !output.take_all(rows.to_vec(), run)? {
                         return Ok(None);
                     }
                 }
             }
         }
-        Ok(Some(output.finish()))
+        let distinct = output.seen.len();
+        let rows = output.finish();
+        self.count(Stage::Distinct, distinct);
+        Ok(Some(rows))
     }
 }
 

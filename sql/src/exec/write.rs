@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::collected::Collected;
 use super::locking::{key_of_seen, lock_seen};
+use super::profile::Part;
 use super::pushdown::condition;
 use super::reader::RangeReader;
 use super::row_writer::{KeyCheck, RowWriter};
@@ -16,6 +17,7 @@ use super::upsert::Upserter;
 use super::{BATCH_ROWS, Frame, Reader, Run, SelectStream};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::error::Error;
+use crate::plan::explain::{CHANGE_SCAN, Stage};
 use crate::plan::expression::Expr;
 use crate::plan::select::{SelectPlan, Source};
 use crate::plan::target::Target;
@@ -170,11 +172,14 @@ async fn change_locked(
         Some(filter) => keep(found, filter, run),
         None => Ok(found),
     };
+    let meter = run.profile.as_ref().map(|profile| profile.start(CHANGE_SCAN));
+    let time = || meter.as_ref().map(|meter| meter.time(Part::Source));
+    let mut stopwatch = time();
     let mut reader = TableReader::new(&plan.access, run, None, None)?;
     // All entries are read first, since a changed row's may move to where the reading has not been yet.
     if let TableReader::Index(index) = &mut reader {
         let table = &plan.access.table;
-        reader = match Box::pin(index.all_keys(table, KEYS_MAX, &mut Reader::Direct(transaction))).await? {
+        reader = match Box::pin(index.all_keys(table, KEYS_MAX, &mut Reader::of(transaction, meter.as_ref()))).await? {
             Some(keys) => TableReader::Keys(
                 keys.into_iter(),
                 plan.access.lock.map_or(crate::storage::ReadMode::Client, crate::storage::ReadMode::Lock),
@@ -189,17 +194,25 @@ async fn change_locked(
         range.scan.condition = condition(&plan.access, &plan.filter, run);
     }
     let mut search = plan.search.as_ref().filter(|_| reader.needs_locking(&plan.access));
-    while let Some(mut found) =
-        reader.next(search.map_or(&plan.access, |it| &it.access), run, &mut Reader::Direct(transaction)).await?
+    while let Some(mut found) = reader
+        .next(search.map_or(&plan.access, |it| &it.access), run, &mut Reader::of(transaction, meter.as_ref()))
+        .await?
     {
         if let Some(search) = search {
-            found = lock(&plan.access, filtered(found, &search.filter)?, &mut Reader::Direct(transaction)).await?;
+            found = lock(&plan.access, filtered(found, &search.filter)?, &mut Reader::of(transaction, meter.as_ref()))
+                .await?;
         }
         search.take_if(|_| changes.written.count + found.len() as u64 >= LOCKED_ROWS && transaction.may_skip_locks());
-        for old in filtered(found, &plan.filter)? {
+        let found = filtered(found, &plan.filter)?;
+        if let Some(meter) = &meter {
+            meter.returned(Stage::Source, found.len());
+        }
+        drop(stopwatch);
+        for old in found {
             let new = plan.new_row.as_ref().map(|new| evaluate(new, run, &old.row)).transpose()?;
             changes.make(Some(old), new, Row::new(), transaction).await?;
         }
+        stopwatch = time();
     }
     Ok(())
 }

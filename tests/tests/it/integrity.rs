@@ -195,7 +195,7 @@ async fn changes_of_a_busy_table_get_through_and_its_writers_wait() {
     grid.session(2).batch("ANALYZE").await.unwrap();
     admin.batch("COMMIT").await.expect("new statistics fail nobody");
     eventually("the statistics reach another gateway", SETTLE, async || {
-        let plan = grid.session(3).rows("EXPLAIN SELECT * FROM t WHERE n = 0").await?;
+        let plan = grid.session(3).rows("EXPLAIN (COSTS OFF) SELECT * FROM t WHERE n = 0").await?;
         anyhow::ensure!(plan[0][0].as_deref() == Some("Scan on t"), "{plan:?}");
         Ok(())
     })

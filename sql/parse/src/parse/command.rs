@@ -7,7 +7,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::data_type::data_type;
 use super::ddl::{Change, Ddl};
-use super::statement::{Explain, SetScope, SetValue, Statement, TransactionModes};
+use super::statement::{SetScope, SetValue, Statement, TransactionModes};
 use super::strings::text_of;
 use super::{Reader, Stop, is_word};
 use crate::error::{Error, SqlState};
@@ -322,60 +322,6 @@ impl Reader<'_> {
         Ok(Some(name))
     }
 
-    /// EXPLAIN, its first word already read.
-    fn explain(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, Stop> {
-        let mut verbose = false;
-        let analyze = |on: bool| {
-            if on {
-                Err(Error::unsupported("EXPLAIN ANALYZE", "Use EXPLAIN for the plan, and time the statement itself."))
-            } else {
-                Ok(())
-            }
-        };
-        if self.parser.consume_token(&Token::LParen) {
-            loop {
-                let option = self.identifier()?;
-                match option.as_str() {
-                    "analyze" | "analyse" => analyze(self.boolean()?)?,
-                    "verbose" => verbose = self.boolean()?,
-                    "costs" | "settings" | "buffers" | "wal" | "timing" | "summary" | "generic_plan" => {
-                        self.boolean()?;
-                    }
-                    "format" => {
-                        let format = self.text()?.to_lowercase();
-                        if format != "text" {
-                            return Err(Error::unsupported(
-                                format_args!("EXPLAIN (FORMAT {})", format.to_uppercase()),
-                                "Use the text format.",
-                            )
-                            .into());
-                        }
-                    }
-                    _ => return Err(Error::syntax(format!("unrecognized EXPLAIN option \"{option}\"")).into()),
-                }
-                if !self.parser.consume_token(&Token::Comma) {
-                    break;
-                }
-            }
-            self.parser.expect_token(&Token::RParen)?;
-        } else {
-            if self.word("ANALYZE") || self.word("ANALYSE") {
-                analyze(true)?;
-            }
-            verbose = self.word("VERBOSE");
-        }
-        let statement = self.inner_statement(tokens)?;
-        match statement {
-            _ if statement.is_about_rows() => {
-                Ok(Statement::Explain(Explain { verbose, statement: Arc::new(statement) }))
-            }
-            Statement::Execute { .. } => {
-                Err(Error::unsupported("EXPLAIN EXECUTE", "Explain the statement itself.").into())
-            }
-            _ => Err(Error::syntax("EXPLAIN takes a query, INSERT, UPDATE or DELETE").into()),
-        }
-    }
-
     /// PREPARE, its first word already read.
     fn prepare(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, Stop> {
         let name = self.identifier()?;
@@ -398,7 +344,7 @@ impl Reader<'_> {
     }
 
     /// The statement that follows in the same text.
-    fn inner_statement(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, Stop> {
+    pub(super) fn inner_statement(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, Stop> {
         let start = self.parser.peek_token_ref().span.start;
         let rest =
             tokens.iter().position(|token| token.span.start == start).map_or(&tokens[tokens.len()..], |n| &tokens[n..]);

@@ -444,9 +444,8 @@ mod tests {
             assert!(parse(text).is_ok(), "{text}: {:?}", parse(text));
         }
         for (text, refused) in [
-            ("explain (format 'json') select 1", "EXPLAIN (FORMAT JSON)"),
+            ("explain (format 'yaml') select 1", "EXPLAIN (FORMAT YAML)"),
             ("explain (format xml) select 1", "EXPLAIN (FORMAT XML)"),
-            ("explain (analyze 'on') select 1", "EXPLAIN ANALYZE"),
             ("copy t from stdin with (format 'binary')", "COPY in binary format"),
             ("copy t from 'file'", "COPY from or to a server-side file"),
             ("create database d encoding 'UTF8' lc_collate = 'C'", "CREATE DATABASE"),

@@ -118,6 +118,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
         let tree = if let Source::Relational(node) = &plan.source { Some(&**node) } else { None };
         let support = tree.filter(|_| executor != Executor::Rows).map_or(batches::Support::None, batches::support);
         if support == batches::Support::Full && (executor == Executor::Batches || tree.is_some_and(batches::is_deep)) {
+            plan.estimates.id = self.next_id();
             return self.for_batches(plan);
         }
         let (rel, output) = self.lower_query(plan, &mut lower::Scopes::default())?;

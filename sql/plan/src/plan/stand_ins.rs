@@ -14,7 +14,7 @@ use crate::types::Type;
 use crate::value::Value;
 
 /// PostgreSQL's OID of `json`, whose text and binary forms are those of text.
-const JSON: u32 = 114;
+pub(super) const JSON: u32 = 114;
 
 /// `pg_index`'s vectors are known by their names, which queries pass on with a prefix at most.
 fn is_vector(name: &str) -> bool {

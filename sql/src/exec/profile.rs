@@ -1,0 +1,179 @@
+//! EXPLAIN ANALYZE: runs a statement, discards its rows, and measures each of its plans.
+//!
+//! A statement that is not analyzed has no [`Profile`], and pays one check per batch for it.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::{Run, SelectStream, change, insert};
+use crate::error::Error;
+use crate::plan::Body;
+use crate::plan::explain::{Explanation, Measurements, PlanActuals, Stage, Timing};
+use crate::storage::{Database, ReadCounters, Transaction};
+use crate::value::{Row, Value};
+
+/// The measurements of one execution so far.
+#[derive(Clone, Default)]
+pub struct Profile(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    plans: HashMap<usize, PlanState>,
+    reads: ReadCounters,
+}
+
+#[derive(Default)]
+struct PlanState {
+    actuals: PlanActuals,
+    /// By [`Part`].
+    clocks: [Clock; 2],
+}
+
+/// The parts of a plan that are timed.
+#[derive(Clone, Copy)]
+pub(super) enum Part {
+    Source,
+    Whole,
+}
+
+/// Runs while any loop of a plan is at work. The loops of a batch wait for storage together, which must count once.
+#[derive(Default)]
+struct Clock {
+    timing: Timing,
+    users: usize,
+    since: Option<Instant>,
+}
+
+impl Clock {
+    fn elapsed(&self) -> Duration {
+        self.timing.total + self.since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+}
+
+impl Profile {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts one loop of the plan with this id.
+    pub(super) fn start(&self, id: usize) -> Meter {
+        let meter = Meter { profile: self.clone(), id };
+        meter.update(|plan| plan.actuals.loops += 1);
+        meter
+    }
+
+    /// Adds the reads of `transaction` since the last call to the totals, and returns their rows.
+    fn collect_reads(&self, transaction: &mut dyn Transaction) -> u64 {
+        let (new, reads) = (transaction.take_read_counters(), &mut self.state().reads);
+        reads.rows += new.rows;
+        reads.round_trips += new.round_trips;
+        reads.replica_sets.extend(new.replica_sets);
+        new.rows
+    }
+}
+
+/// Records the measurements of one plan.
+#[derive(Clone)]
+pub struct Meter {
+    profile: Profile,
+    id: usize,
+}
+
+impl Meter {
+    fn update(&self, change: impl FnOnce(&mut PlanState)) {
+        change(self.profile.state().plans.entry(self.id).or_default());
+    }
+
+    /// Times a part of the plan until the result is dropped.
+    pub(super) fn time(&self, part: Part) -> Stopwatch {
+        self.update(|plan| {
+            let clock = &mut plan.clocks[part as usize];
+            clock.users += 1;
+            clock.since.get_or_insert_with(Instant::now);
+        });
+        Stopwatch(self.clone(), part)
+    }
+
+    /// Counts rows that a stage returns.
+    pub(super) fn returned(&self, stage: Stage, rows: usize) {
+        self.update(|plan| {
+            plan.actuals.rows[stage as usize] += rows as u64;
+            let clock = &mut plan.clocks[if stage == Stage::Source { Part::Source } else { Part::Whole } as usize];
+            if rows > 0 && clock.timing.first_row.is_none() {
+                clock.timing.first_row = Some(clock.elapsed());
+            }
+        });
+    }
+
+    /// Counts rows or index entries that were read from storage.
+    pub(super) fn read(&self, rows: u64) {
+        self.update(|plan| plan.actuals.rows_read += rows);
+    }
+
+    /// Adds the reads of `transaction` since the last call to the statement's totals, and returns their rows.
+    pub(super) fn collect_reads(&self, transaction: &mut dyn Transaction) -> u64 {
+        self.profile.collect_reads(transaction)
+    }
+}
+
+/// See [`Meter::time`].
+pub(super) struct Stopwatch(Meter, Part);
+
+impl Drop for Stopwatch {
+    fn drop(&mut self) {
+        self.0.update(|plan| {
+            let clock = &mut plan.clocks[self.1 as usize];
+            clock.users -= 1;
+            if clock.users == 0 {
+                (clock.timing.total, clock.since) = (clock.elapsed(), None);
+            }
+        });
+    }
+}
+
+/// Executes the plan of `run`, and returns the rows of EXPLAIN ANALYZE.
+///
+/// # Errors
+/// Those of the statement.
+pub async fn explain_analyze(
+    explanation: Explanation,
+    run: &mut Run,
+    database: &dyn Database,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<Row>, Error> {
+    let profile = run.profile.insert(Profile::default()).clone();
+    // These are the reads of earlier statements.
+    transaction.take_read_counters();
+    let began = Instant::now();
+    run.prepare(database, transaction).await?;
+    let rows = execute(run, transaction).await?;
+    let time = began.elapsed();
+    profile.collect_reads(transaction);
+    let State { plans, reads } = std::mem::take(&mut *profile.state());
+    let actuals = |(id, PlanState { actuals, clocks: [source, whole] })| {
+        (id, PlanActuals { source: source.timing, whole: whole.timing, ..actuals })
+    };
+    let measurements = Measurements { plans: plans.into_iter().map(actuals).collect(), reads, rows: rows as u64, time };
+    let lines = explanation.rows(&run.plan, Some(&measurements), &run.context);
+    Ok(lines.iter().map(|line| vec![Value::text(line.as_str())]).collect())
+}
+
+/// Returns the number of rows that the client would have received.
+async fn execute(run: &Run, transaction: &mut dyn Transaction) -> Result<usize, Error> {
+    match &run.plan.body {
+        Body::Select(plan) => {
+            let (mut stream, mut rows) = (SelectStream::new(plan, run)?, 0);
+            while let Some(batch) = stream.next(plan, run, transaction).await? {
+                rows += batch.len();
+                crate::cancel::yield_now().await;
+            }
+            Ok(rows)
+        }
+        Body::Insert(plan) => Ok(insert(plan, run, transaction).await?.rows.len()),
+        Body::Change(plan) => Ok(change(plan, run, transaction).await?.rows.len()),
+        Body::CopyIn(_) | Body::CopyOut(..) | Body::Explain(_) | Body::Utility(_) => {
+            Err(Error::internal("a utility statement cannot be analyzed"))
+        }
+    }
+}

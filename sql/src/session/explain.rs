@@ -1,0 +1,47 @@
+//! EXPLAIN EXECUTE, which explains a statement that the session has prepared.
+
+use std::sync::Arc;
+
+use super::Session;
+use super::prepared::{Compiled, Prepared};
+use super::statement::End;
+use super::streams::Execution;
+use crate::error::{Error, SqlState};
+use crate::parse::{Explain, Parsed, Statement};
+use crate::plan::explain::columns;
+use crate::types::Type;
+
+/// The statement, if it is EXPLAIN EXECUTE.
+pub(super) fn of_execute(statement: &Statement) -> Option<&Explain> {
+    match statement {
+        Statement::Explain(explain) if matches!(*explain.statement, Statement::Execute { .. }) => Some(explain),
+        _ => None,
+    }
+}
+
+/// Describes EXPLAIN EXECUTE, whose columns do not depend on the prepared statement.
+pub(super) fn prepare(explain: &Explain, parsed: &Parsed, types: &[Option<Type>]) -> Prepared {
+    let compiled = Some(Arc::new(Compiled::new(parsed.clone(), types)));
+    Prepared { compiled, parameters: Vec::new(), columns: Some(columns(explain.options)) }
+}
+
+impl Session {
+    pub(super) async fn explain_execute(
+        &mut self,
+        explain: &Explain,
+        compiled: &Compiled,
+        end: End,
+    ) -> Result<Execution, Error> {
+        let Statement::Execute { name, arguments } = &*explain.statement else {
+            return Err(Error::internal("EXPLAIN names no prepared statement"));
+        };
+        let (prepared, values) = self.execute_arguments(name, arguments, &compiled.parsed.positions)?;
+        let Some(inner) = prepared.compiled.as_ref().filter(|inner| inner.parsed.statement.is_about_rows()) else {
+            let message = format!("prepared statement \"{name}\" is not a query, INSERT, UPDATE or DELETE");
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+        };
+        let statement =
+            Statement::Explain(Explain { options: explain.options, statement: inner.parsed.statement.clone() });
+        self.run_planned(&Arc::new(inner.of(Arc::new(statement))), values, end).await
+    }
+}
