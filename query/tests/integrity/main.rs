@@ -4,6 +4,7 @@
 
 mod pace;
 mod races;
+mod rows_read;
 mod shaky;
 mod ways;
 

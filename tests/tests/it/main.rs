@@ -56,6 +56,7 @@ mod recovery;
 mod refusals;
 mod released;
 mod rest;
+mod rows_read;
 mod savepoints;
 mod schema_races;
 mod screens;

@@ -1,0 +1,86 @@
+//! The statements of the forum benchmark cost what they return, not what their tables hold, without a manual ANALYZE.
+
+use anyhow::ensure;
+use quorate_tests::grid::{Grid, SETTLE};
+use quorate_tests::sql::Session;
+use quorate_tests::wait::eventually;
+use serde_json::Value;
+
+const FORUM: &str = include_str!("../../../bench/forum.sql");
+/// The last statements read whole tables on purpose.
+const REPORTS: usize = 2;
+/// The numbers of members. There are 81 other rows for each.
+const SIZES: [i64; 2] = [100, 1000];
+/// A key that exists at both sizes.
+const KEY: &str = "42";
+const GROWTH_MAX: f64 = 1.5;
+const ROUND_TRIPS_MAX: u64 = 8;
+
+struct Reads {
+    rows: u64,
+    round_trips: u64,
+    plan: Value,
+}
+
+/// The setup, and the statements with their names.
+fn workload() -> (&'static str, Vec<(&'static str, String)>) {
+    let mut parts = FORUM.split("-- name: ");
+    let setup = parts.next().unwrap();
+    let named = parts.map(|part| part.split_once('\n').unwrap());
+    let mut statements: Vec<_> = named.map(|(name, sql)| (name, sql.replace("%(k)s", KEY))).collect();
+    statements.truncate(statements.len() - REPORTS);
+    (setup, statements)
+}
+
+async fn load(session: &mut Session, setup: &str, members: i64) {
+    for statement in setup.lines().filter(|line| !line.starts_with("--")) {
+        session.batch(&statement.replace("* :scale", &format!("* {members} / 1000"))).await.unwrap();
+    }
+}
+
+async fn await_statistics(grid: &Grid, members: i64) {
+    for (table, each) in [("member", 1), ("tag", 1), ("post", 10), ("post_tag", 20), ("reply", 50)] {
+        eventually(&format!("the statistics of {table} are refreshed"), SETTLE, async || {
+            let query = format!("SELECT reltuples::bigint FROM pg_class WHERE relname = '{table}'");
+            let estimate = grid.session(1).number(&query).await?;
+            ensure!(estimate * 2 >= members * each, "{estimate}");
+            Ok(())
+        })
+        .await;
+    }
+}
+
+async fn analyze(session: &mut Session, sql: &str) -> Reads {
+    let json = session.value(&format!("EXPLAIN (ANALYZE, FORMAT JSON) {sql}")).await.unwrap();
+    let plan = serde_json::from_str::<Value>(&json).unwrap()[0].take();
+    assert!(!plan["Replica Sets"].as_array().unwrap().is_empty(), "{plan:#}");
+    Reads { rows: plan["Rows Read"].as_u64().unwrap(), round_trips: plan["Round Trips"].as_u64().unwrap(), plan }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ten_times_the_data_reads_about_the_same_rows() {
+    let grid = Grid::start().await;
+    let (mut session, (setup, statements)) = (grid.session(1), workload());
+    let mut measured = Vec::new();
+    for members in SIZES {
+        session.batch("DROP TABLE IF EXISTS post_tag, reply, post, tag, member").await.unwrap();
+        load(&mut session, setup, members).await;
+        await_statistics(&grid, members).await;
+        let mut reads = Vec::new();
+        for (_, sql) in &statements {
+            reads.push(analyze(&mut session, sql).await);
+        }
+        measured.push(reads);
+    }
+    let mut failures = Vec::new();
+    for (((name, _), small), large) in statements.iter().zip(&measured[0]).zip(&measured[1]) {
+        let summary = format!("{name}: {} then {} rows, {} round trips", small.rows, large.rows, large.round_trips);
+        println!("{summary}");
+        let has_grown = large.rows as f64 > GROWTH_MAX * small.rows as f64;
+        if has_grown || large.rows == 0 || !(1..=ROUND_TRIPS_MAX).contains(&large.round_trips) {
+            failures.push(format!("{summary}\n{}", large.plan));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+    grid.finish().await;
+}
