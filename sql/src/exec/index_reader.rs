@@ -144,7 +144,10 @@ impl IndexReader {
             }
             Path::Keys(_) | Path::Range(_) => return Err(Error::internal("an access path has no index")),
         };
-        let lock = access.lock.filter(|_| limit.is_none() || matches!(spans[..], [Span { single: true, .. }]));
+        // Rows that are likely to fail the filter are not locked before it is checked.
+        let is_exact = matches!(&access.path, Path::Index(path) if !path.is_row_comparison);
+        let lock =
+            access.lock.filter(|_| (limit.is_none() && is_exact) || matches!(spans[..], [Span { single: true, .. }]));
         let (ordered, reverse, limit) = (access.ordered, access.reverse, limit.filter(|_| access.limited));
         let step = limit.and_then(|limit| usize::try_from(limit).ok());
         let short = short && repeatable && step.is_none_or(|step| step <= KEYS_AT_ONCE);

@@ -33,6 +33,9 @@ type Pulled = Result<Option<Vec<Row>>, Error>;
 /// A batch ends with the row that makes it this large.
 const BATCH_BYTES: usize = 4 << 20;
 
+/// A [`Fallback`] can still restart until it has produced this much.
+const HELD_BACK_BYTES: usize = 1 << 20;
+
 pub(super) enum OperatorState {
     NestedLoop(nested_loop::State),
     HashJoin(hash_join::State),
@@ -86,7 +89,9 @@ impl OperatorState {
         use {Operator as Plan, OperatorState as State};
         match (self, operator) {
             (State::NestedLoop(state), Plan::NestedLoop(plan)) => state.next(plan, frame, reader, demand).boxed(),
-            (State::HashJoin(state), Plan::HashJoin(plan)) => state.next(plan, frame, reader).boxed(),
+            (State::HashJoin(state), Plan::HashJoin(plan)) => {
+                state.next(plan, frame, reader, demand_on(&plan.outer, demand)).boxed()
+            }
             (State::Subplans(state), Plan::Subplans(plan)) => state.next(plan, frame, reader, demand).boxed(),
             (State::Materialize(state), Plan::Materialize(plan)) => state.next(plan, frame, reader).boxed(),
             (State::Append(state), Plan::Append(plans)) => state.next(plans, frame, reader, demand).boxed(),
@@ -95,7 +100,9 @@ impl OperatorState {
             (State::WorkTable(given), Plan::WorkTable(table)) => {
                 std::future::ready(work_rows(given, *table, frame)).boxed()
             }
-            (State::Expand(state), Plan::Expand(plan)) => state.next(plan, frame, reader).boxed(),
+            (State::Expand(state), Plan::Expand(plan)) => {
+                state.next(plan, frame, reader, demand_on(&plan.input, demand)).boxed()
+            }
             (State::Window(rows), Plan::Window(plan)) => window_rows(rows, plan, frame, reader).boxed(),
             (State::Unique(state), Plan::Unique(plan)) => state.next(plan, frame, reader, demand).boxed(),
             (State::Segments(state), Plan::Segments(plan)) => state.next(plan, frame, reader).boxed(),
@@ -104,6 +111,11 @@ impl OperatorState {
             _ => std::future::ready(Err(Error::internal("an operator and its state differ"))).boxed(),
         }
     }
+}
+
+/// The demand on an input that is cheaper to read in whole batches, unless reading has side effects.
+fn demand_on(input: &SelectPlan, demand: usize) -> usize {
+    if demand < usize::MAX && input.is_volatile() { demand } else { usize::MAX }
 }
 
 /// Rows on their way out of an operator.
@@ -177,9 +189,9 @@ impl Expansion {
         Expansion { input, pending: Vec::new().into_iter(), current: None }
     }
 
-    async fn next(&mut self, plan: &Expand, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Pulled {
+    async fn next(&mut self, plan: &Expand, frame: &Frame<'_>, reader: &mut Reader<'_>, demand: usize) -> Pulled {
         if self.current.is_none() && self.pending.len() == 0 {
-            let Some(rows) = self.input.pull(&plan.input, frame, reader, usize::MAX).await? else { return Ok(None) };
+            let Some(rows) = self.input.pull(&plan.input, frame, reader, demand).await? else { return Ok(None) };
             self.pending = rows.into_iter();
         }
         let mut output = Output::default();
@@ -221,7 +233,24 @@ impl Attempt {
         };
         let mut own = *frame;
         own.can_restart = can_restart;
-        match stream.pull(&plan.rows, &own, reader, demand).await {
+        let mut pulled = stream.pull(&plan.rows, &own, reader, demand).await;
+        // Later branches of a UNION build their hash tables after the first rows, so those are held back for a while.
+        let mut held = 0;
+        while let Ok(Some(rows)) = &mut pulled
+            && can_restart
+            && demand == usize::MAX
+            && held < HELD_BACK_BYTES
+        {
+            match stream.pull(&plan.rows, &own, reader, demand).await {
+                Ok(Some(more)) => {
+                    held += memory(&more);
+                    rows.extend(more);
+                }
+                Ok(None) => break,
+                Err(error) => pulled = Err(error),
+            }
+        }
+        match pulled {
             Err(error) if can_restart && error.code == SqlState::OUT_OF_MEMORY => {
                 let refused = |other: Error| if other.code == SqlState::FEATURE_NOT_SUPPORTED { error } else { other };
                 *self = Attempt::Batches(frame.engine.start(&plan.batches, frame).map_err(refused)?);

@@ -182,12 +182,20 @@ pub(super) struct RangeReader {
     from: Option<ScanCursor>,
     /// Its first page may be read together with those of other ranges.
     may_batch: bool,
+    /// As [`Scan::short`], for that page.
+    pub(super) is_short_in_batch: bool,
     done: bool,
 }
 
 impl RangeReader {
     pub(super) fn new(scan: Scan, may_batch: bool) -> RangeReader {
-        RangeReader { may_batch: may_batch && scan.client, scan, from: None, done: false }
+        RangeReader {
+            may_batch: may_batch && scan.client,
+            is_short_in_batch: scan.short,
+            scan,
+            from: None,
+            done: false,
+        }
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -224,8 +232,10 @@ impl RangeReader {
         }
         if self.may_batch && matches!(reader, Reader::Batched(_)) {
             let batch = RangeReader::batch(&self.scan, vec![(self.scan.placement, self.scan.range.clone())]);
-            let first =
-                Box::pin(reader.scan_ranges(RangeScan { short: true, ..batch })).await?.pop().unwrap_or_default();
+            let first = Box::pin(reader.scan_ranges(RangeScan { short: self.is_short_in_batch, ..batch }))
+                .await?
+                .pop()
+                .unwrap_or_default();
             self.skip(&first);
             return Ok(Some(ScanPage { rows: first.rows, output: None, next: None }));
         }

@@ -53,6 +53,8 @@ pub struct SelectStream {
     moved: bool,
     /// Rows for which WHERE holds, whose output did not fit into the last batch.
     unprojected: std::vec::IntoIter<Row>,
+    /// Rows that a volatile WHERE has not been evaluated for yet, with the number of its conditions that remain.
+    unfiltered: (Vec<Row>, usize),
     /// Rows that have passed WHERE and are to be locked, but were not needed yet.
     unlocked: std::vec::IntoIter<Found>,
     skip: u64,
@@ -89,6 +91,7 @@ impl SelectStream {
             ready: None,
             moved: false,
             unprojected: Vec::new().into_iter(),
+            unfiltered: (Vec::new(), 0),
             unlocked: Vec::new().into_iter(),
             skip,
             left,
@@ -167,7 +170,8 @@ impl SelectStream {
 
     /// Whether it is certain that no more rows come.
     pub fn is_done(&self) -> bool {
-        let is_read = || self.source.is_done() && self.unprojected.len() == 0 && self.unlocked.len() == 0;
+        let is_read =
+            || self.source.is_done() && self.unprojected.len() + self.unlocked.len() + self.unfiltered.0.len() == 0;
         self.done || self.ready.as_ref().map_or_else(is_read, |ready| ready.len() == 0)
     }
 
@@ -210,7 +214,9 @@ impl SelectStream {
             if self.unlocked.len() == 0 {
                 let found = match self.hint {
                     Some(_) if !plan.order_by.is_empty() => {
-                        let all = Box::pin(first_sorted(reader, usize::MAX, &HashSet::new(), plan, access, run, storage)).await?;
+                        let all =
+                            Box::pin(first_sorted(reader, usize::MAX, &HashSet::new(), plan, access, run, storage))
+                                .await?;
                         (!all.is_empty()).then_some(all)
                     }
                     _ => found(reader, plan, access, run, storage).await?,
@@ -237,6 +243,9 @@ impl SelectStream {
     ) -> Result<Option<Batch>, Error> {
         let whole = conditions(&plan.filter);
         let (mut rows, left) = match (&mut self.source, &plan.source, &self.pushed) {
+            _ if !self.unfiltered.0.is_empty() => {
+                (std::mem::take(&mut self.unfiltered.0), &whole[whole.len() - self.unfiltered.1..])
+            }
             (SourceState::Table(reader), Source::Table(access), Some(pushed)) => {
                 let page = reader.next_page(access, run, storage).await?;
                 if let Some(hint) = self.hint.as_mut().filter(|_| !reader.is_done()) {
@@ -262,6 +271,14 @@ impl SelectStream {
             _ => Cow::Owned(Expr::And(left.to_vec())),
         };
         let scope = run.scope();
+        if demand < self.wanted() && filter.is_volatile() {
+            let (mut rest, mut passed) = (rows.into_iter(), Vec::new());
+            while let Some(row) = (passed.len() < demand).then(|| rest.next()).flatten() {
+                passed.extend(filter.holds(&scope, &row)?.then_some(row));
+            }
+            self.unfiltered = (rest.collect(), left.len());
+            return Ok(Some(Batch::Rows(passed)));
+        }
         let (mut result, mut wanted) = (Ok(()), if plan.streams() { self.wanted() } else { usize::MAX });
         rows.retain(|row| {
             let holds = wanted > 0

@@ -108,9 +108,13 @@ impl SourceState {
                 SourceState::Rows(rows.into_iter())
             }
             Source::Kept(slot) => SourceState::Kept(run.slots[*slot].rows()?, 0),
-            Source::Subquery(plan, _) => SourceState::Subquery(Box::new(SelectStream::start(plan, run, limit)?)),
+            Source::Subquery(plan, _) => {
+                SourceState::Subquery(Box::new(deeper(|| SelectStream::start(plan, run, limit))?))
+            }
             Source::Locked(plan) => SourceState::Locked(Box::new(RowLocker::new(plan, run, limit)?)),
-            Source::Operator(operator) => SourceState::Operator(Box::new(OperatorState::new(operator, run, limit)?)),
+            Source::Operator(operator) => {
+                SourceState::Operator(Box::new(deeper(|| OperatorState::new(operator, run, limit))?))
+            }
             Source::Relational(node) => SourceState::Relational(run.engine.start(node, run)?),
         })
     }
@@ -182,7 +186,7 @@ impl SourceState {
                 Ok(found.map(|found| found.into_iter().map(|found| found.into_row(access)).collect()))
             }
             (SourceState::Subquery(stream), Source::Subquery(plan, wanted)) => {
-                let batch = Box::pin(stream.pull(plan, run, storage, demand)).await?;
+                let batch = polled_deeper(Box::pin(stream.pull(plan, run, storage, demand))).await?;
                 if wanted.iter().copied().eq(0..plan.columns.len()) {
                     return Ok(batch);
                 }
@@ -193,12 +197,21 @@ impl SourceState {
                 Box::pin(locker.next(demand, plan, run, storage)).await
             }
             (SourceState::Operator(state), Source::Operator(operator)) => {
-                state.next(operator, run, storage, demand).await
+                polled_deeper(state.next(operator, run, storage, demand)).await
             }
             (SourceState::Relational(rows), _) => rows.next(run, storage).await,
             _ => Err(Error::internal("a source and its state differ")),
         }
     }
+}
+
+/// Runs a step into an input with enough stack: plans are as deep as their queries.
+fn deeper<T>(step: impl FnOnce() -> T) -> T {
+    stacker::maybe_grow(256 << 10, 2 << 20, step)
+}
+
+fn polled_deeper<F: Future + Unpin>(mut input: F) -> impl Future<Output = F::Output> {
+    std::future::poll_fn(move |context| deeper(|| std::pin::Pin::new(&mut input).poll(context)))
 }
 
 /// A piece of a scan with a program.
@@ -232,9 +245,9 @@ impl TableReader {
         let is_whole = access.path.is_full_scan();
         let used = TableUse { scans: is_whole.into(), look_ups: (!is_whole).into(), ..TableUse::default() };
         run.context.count(&access.table, used);
+        let repeatable = !matches!(run.plan.body, Body::CopyOut(..));
         match &access.path {
             Path::Index(_) | Path::Union(_) => {
-                let repeatable = !matches!(run.plan.body, Body::CopyOut(..));
                 Ok(TableReader::Index(Box::new(IndexReader::new(access, &run.scope(), limit, repeatable)?)))
             }
             Path::Keys(values) => {
@@ -258,7 +271,9 @@ impl TableReader {
                         short: false,
                         client: true,
                     };
-                    TableReader::Scan(RangeReader::new(scan, !is_whole || limit.is_some()))
+                    let mut range = RangeReader::new(scan, !is_whole || limit.is_some());
+                    range.is_short_in_batch = repeatable;
+                    TableReader::Scan(range)
                 }
                 // A comparison with NULL: no rows.
                 None => TableReader::Keys(Vec::new().into_iter(), ReadMode::Client),

@@ -175,10 +175,7 @@ async fn change_locked(
     if let TableReader::Index(index) = &mut reader {
         let table = &plan.access.table;
         reader = match Box::pin(index.all_keys(table, KEYS_MAX, &mut Reader::Direct(transaction))).await? {
-            Some(keys) => TableReader::Keys(
-                keys.into_iter(),
-                plan.access.lock.map_or(crate::storage::ReadMode::Client, crate::storage::ReadMode::Lock),
-            ),
+            Some(keys) => TableReader::Keys(keys.into_iter(), index.mode),
             None => {
                 let scan = Scan { client: true, ..Scan::of_all(table, table.storage_id) };
                 TableReader::Scan(RangeReader::new(scan, false))

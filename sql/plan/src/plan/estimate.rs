@@ -185,7 +185,8 @@ impl Estimator<'_> {
                 _ => selectivity *= self.one(condition),
             }
         }
-        let range = |(column, [lower, upper]): (usize, [Option<&Expr>; 2])| self.range(&(self.column)(column), lower, upper);
+        let range =
+            |(column, [lower, upper]): (usize, [Option<&Expr>; 2])| self.range(&(self.column)(column), lower, upper);
         selectivity * ranges.into_iter().map(range).product::<f64>()
     }
 

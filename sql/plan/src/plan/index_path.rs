@@ -41,6 +41,8 @@ pub struct IndexPath {
     /// From a row comparison: inclusive bounds for the parts after the next one, which extend `lower` and `upper`.
     pub(super) lower_rest: Vec<Expr>,
     pub(super) upper_rest: Vec<Expr>,
+    /// Its bounds come from a row comparison.
+    pub is_row_comparison: bool,
     /// For the next part: LIKE's pattern and escape.
     pub(super) pattern: Option<(Expr, Option<char>)>,
     /// The next part is not NULL.
@@ -142,7 +144,7 @@ impl IndexPath {
             return None;
         }
         let (mut equal, mut lower, mut upper, mut pattern, mut not_null) = (Vec::new(), None, None, None, false);
-        let (mut lower_rest, mut upper_rest) = (Vec::new(), Vec::new());
+        let (mut lower_rest, mut upper_rest, mut is_row_comparison) = (Vec::new(), Vec::new(), false);
         for (key, IndexKey { ty, .. }) in bound_index.keys.iter().zip(&bound_index.index.keys) {
             let one = conditions.iter().find_map(|condition| value_in(condition, key, ty));
             if let Some(values) =
@@ -170,7 +172,7 @@ impl IndexPath {
                 let Some((is_lower, mut values)) = row_bound(condition, keys, parts) else { continue };
                 let (bound, rest) =
                     if is_lower { (&mut lower, &mut lower_rest) } else { (&mut upper, &mut upper_rest) };
-                (*bound, *rest) = (Some((values.remove(0), true)), values);
+                (*bound, *rest, is_row_comparison) = (Some((values.remove(0), true)), values, true);
             }
             let is_there = Expr::IsNull { operand: Box::new(key.clone()), negated: true };
             not_null = lower.is_some() || upper.is_some() || pattern.is_some() || implies(conditions, &Some(is_there));
@@ -183,6 +185,7 @@ impl IndexPath {
             upper,
             lower_rest,
             upper_rest,
+            is_row_comparison,
             pattern,
             not_null,
             covering: false,
@@ -193,7 +196,7 @@ impl IndexPath {
     /// For the primary key: whether the conditions say more than one range of its keys can.
     pub(super) fn needs_spans(&self) -> bool {
         let has_list = self.equal.iter().any(|values| matches!(values, Some(KeyValues::List(_) | KeyValues::Array(_))));
-        has_list || self.pattern.is_some() || !self.lower_rest.is_empty() || !self.upper_rest.is_empty()
+        has_list || self.pattern.is_some() || self.is_row_comparison
     }
 
     /// Whether it reads less than the whole index.
@@ -290,7 +293,7 @@ impl IndexPath {
             .map(|(value, _)| value)
             .chain(self.pattern.iter().map(|(value, _)| value));
         let mut values = self.equal.iter().flatten().flat_map(KeyValues::expressions).chain(bounds);
-        let known = self.lower_rest.is_empty() && self.upper_rest.is_empty() && !values.any(Expr::needs_execution);
+        let known = !self.is_row_comparison && !values.any(Expr::needs_execution);
         let spans = known.then(|| self.spans(table, &Scope::of(context)))?.ok()?;
         let prefix: [u8; STORAGE_ID_LENGTH] = key::storage_prefix(self.bound.index.storage_id);
         let keys = quantiles.iter().map(|quantile| Bytes::from([&prefix, &quantile[..]].concat()));

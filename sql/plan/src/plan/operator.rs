@@ -99,6 +99,11 @@ pub enum Computed {
         inputs: Vec<Computed>,
         expr: Expr,
     },
+    /// A value over the row followed by the value of `input`.
+    Let {
+        input: Box<Computed>,
+        value: Box<Computed>,
+    },
     And(Vec<Computed>),
     Or(Vec<Computed>),
     Coalesce(Vec<Computed>),

@@ -13,7 +13,7 @@ use crate::error::Error;
 
 impl SelectPlan {
     /// Whether its rows may be different each time.
-    pub(super) fn is_volatile(&self) -> bool {
+    pub fn is_volatile(&self) -> bool {
         let source = match &self.source {
             Source::OneRow | Source::Virtual(..) | Source::Kept(_) => false,
             Source::Table(access) => access.lock.is_some(),

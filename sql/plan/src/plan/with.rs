@@ -59,8 +59,18 @@ impl Binder<'_> {
                     let later = order[n + 1..].iter().map(|index| &with.cte_tables[*index]);
                     let in_step =
                         with.recursive && later.map(|later| mentions(&later.query, &name)).any(|count| count > 0);
-                    if in_step || query.is_none_or(|query| mentions(query, &name) > 1) {
+                    // So does a correlated subquery.
+                    let is_correlated =
+                        matches!(&plan.source, Source::Relational(node) if node.refers_outside() || node.reads_work());
+                    let is_read_once = |query: &ast::Query| match mentions(query, &name) {
+                        1 => is_correlated || is_in_from(query, &name),
+                        count => count == 0,
+                    };
+                    if in_step || !query.is_some_and(is_read_once) {
                         plan = self.kept(plan)?;
+                    }
+                    if matches!(table.materialized, Some(ast::CteAsMaterialized::Materialized)) {
+                        plan = plan.fenced();
                     }
                     let columns = self.with_columns(&name, &table.alias, &plan.columns)?;
                     WithQuery {
@@ -258,4 +268,27 @@ fn mentions(query: &ast::Query, name: &str) -> usize {
     });
     debug_assert!(visited.is_continue());
     found
+}
+
+/// Whether the FROM clause of `query` itself names the relation.
+fn is_in_from(query: &ast::Query, name: &str) -> bool {
+    let SetExpr::Select(select) = &*query.body else { return false };
+    let mut factors =
+        select.from.iter().flat_map(|item| item.joins.iter().map(|join| &join.relation).chain([&item.relation]));
+    factors.any(|factor| {
+        let ast::TableFactor::Table { name: written, .. } = factor else { return false };
+        matches!(&written.0[..], [ast::ObjectNamePart::Identifier(ident)] if fold(ident) == name)
+    })
+}
+
+impl SelectPlan {
+    /// The same query with OFFSET 0, below which the optimizer moves no condition.
+    fn fenced(mut self) -> SelectPlan {
+        let offset = Some(Expr::Constant(crate::value::Value::Int64(0)));
+        if let Source::Relational(input) = self.source {
+            return SelectPlan::of_node(Node::Limit { input, limit: None, offset, ties: Vec::new() }, self.columns);
+        }
+        self.offset = self.offset.or(offset);
+        self
+    }
 }

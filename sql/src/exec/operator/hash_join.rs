@@ -38,10 +38,16 @@ impl State {
         State { outer, table: None, matched, pending, current: None, key, unmatched: None }
     }
 
-    pub(super) async fn next(&mut self, plan: &HashJoin, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Pulled {
+    pub(super) async fn next(
+        &mut self,
+        plan: &HashJoin,
+        frame: &Frame<'_>,
+        reader: &mut Reader<'_>,
+        demand: usize,
+    ) -> Pulled {
         let keeps_inner = matches!(plan.join_type, JoinType::Right | JoinType::Full);
         if self.unmatched.is_none() && self.current.is_none() && self.pending.len() == 0 {
-            match self.outer.pull(&plan.outer, frame, reader, usize::MAX).await? {
+            match self.outer.pull(&plan.outer, frame, reader, demand).await? {
                 Some(rows) => self.pending = rows.into_iter(),
                 None if keeps_inner => self.unmatched = Some(0),
                 None => return Ok(None),

@@ -164,6 +164,13 @@ impl Evaluator<'_> {
                     }
                     Ok(values)
                 }
+                Computed::Let { input, value } => {
+                    let inputs = self.values(input, selected, reader).await?;
+                    selected.iter().zip(inputs).for_each(|(row, input)| self.rows[*row].push(input));
+                    let values = self.values(value, selected, reader).await;
+                    selected.iter().for_each(|row| drop(self.rows[*row].pop()));
+                    values
+                }
                 Computed::And(parts) => self.fold(parts, Some(true), selected, reader).await,
                 Computed::Or(parts) => self.fold(parts, Some(false), selected, reader).await,
                 Computed::Coalesce(parts) => self.fold(parts, None, selected, reader).await,

@@ -199,7 +199,13 @@ impl Optimizer<'_, '_> {
             return Ok(lookup.clone());
         }
         let own = &search.graph.relations[relation];
-        let rel = self.filter(own.rel.clone(), search.graph.on(relation, on));
+        let rel = if self.rel_is_volatile(&own.rel) && self.free_columns(&own.rel).is_empty() {
+            let whole = self.whole_plan(relation, search)?;
+            self.run_once(Physical::clone(&whole))
+        } else {
+            own.rel.clone()
+        };
+        let rel = self.filter(rel, search.graph.on(relation, on));
         let need = match own.join_type {
             JoinType::Semi | JoinType::Anti => Need { columns: Columns::new(), order: &[], goal: Some(1.0), loops },
             _ => Need { columns: search.columns.clone(), order: &[], goal: None, loops },
@@ -356,7 +362,7 @@ impl Optimizer<'_, '_> {
                 None => rest.push(self.bind(condition, &both)),
             }
         }
-        let held = outer.held + inner.held + inner.bytes();
+        let held = outer.held + inner.held + self.bytes(&inner);
         let added = if matches!(join_type, JoinType::Semi | JoinType::Anti) { Vec::new() } else { inner.layout };
         let (inner, condition) = (inner.plan, conjunction(rest));
         let join = |outer| Operator::HashJoin(HashJoin { outer, inner, outer_keys, inner_keys, condition, join_type });

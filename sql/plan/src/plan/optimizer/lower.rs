@@ -15,7 +15,8 @@ use crate::plan::joins::rows;
 use crate::plan::level::AggregateCall;
 use crate::plan::operator::JoinType;
 use crate::plan::relational::{JoinKind, Node, SetKind, Subquery, SubqueryKind};
-use crate::plan::select::{SelectPlan, SortKey, Source, same};
+use crate::plan::select::{SelectPlan, SortKey, Source, null, same};
+use crate::plan::volatile::is_volatile;
 use crate::types::Type;
 
 /// A relation and the ids of the columns that the bound node has by position.
@@ -33,6 +34,14 @@ pub(super) struct Scopes {
 fn keys_of(keys: &[SortKey], row: &[Id]) -> Vec<Key> {
     let key = |key: &SortKey| Key { column: row[key.place], descending: key.descending, nulls_first: key.nulls_first };
     keys.iter().map(key).collect()
+}
+
+/// Keeps the subqueries in an aggregate's arguments from running for the rows that its FILTER drops.
+fn guard<'e>(arguments: impl Iterator<Item = &'e mut Expr>, filter: Option<&Expr>) {
+    let Some(filter) = filter.filter(|filter| !is_volatile(filter)) else { return };
+    for argument in arguments.filter(|argument| argument.has_subquery()) {
+        *argument = Expr::Case { branches: vec![(filter.clone(), argument.clone())], otherwise: Box::new(null()) };
+    }
 }
 
 impl Optimizer<'_, '_> {
@@ -166,6 +175,7 @@ impl Optimizer<'_, '_> {
                 let (mut hoisted, mut lowered) = (Vec::new(), Vec::new());
                 for call in calls {
                     let mut call = call.clone();
+                    guard(call.arguments.iter_mut(), call.filter.as_ref());
                     self.lower_parts(|change| call.expressions(change), &row, &mut hoisted, scopes)?;
                     lowered.push((self.new_column("", &call.ty), call));
                 }
@@ -280,6 +290,7 @@ impl Optimizer<'_, '_> {
         }
         for call in aggregates {
             let mut call = call.clone();
+            guard(call.arguments.iter_mut().chain(call.order_by.iter_mut().map(|(key, ..)| key)), call.filter.as_ref());
             self.lower_parts(|change| call.expressions(change), &row, &mut hoisted, scopes)?;
             grouping.aggregates.push((self.new_column(&call.function.name, &call.function.result), call));
         }

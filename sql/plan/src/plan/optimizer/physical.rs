@@ -36,11 +36,6 @@ impl Physical {
         self.plan.estimates.result
     }
 
-    /// The memory that its rows would take.
-    pub(super) fn bytes(&self) -> f64 {
-        self.estimate().rows.max(1.0) * (64.0 + 32.0 * self.layout.len() as f64)
-    }
-
     pub(super) fn place(&self, id: Id) -> Option<usize> {
         self.layout.iter().position(|column| *column == id)
     }
@@ -105,6 +100,12 @@ impl Optimizer<'_, '_> {
             column => Column::plain(column.name.clone(), column.ty.clone()),
         };
         ids.iter().enumerate().map(described).collect()
+    }
+
+    /// The memory that the rows of a plan would take.
+    pub(super) fn bytes(&self, plan: &Physical) -> f64 {
+        let width = |id: &Id| 24.0 + self.columns[*id].distribution.statistics().map_or(8.0, |column| column.width);
+        plan.estimate().rows.max(1.0) * (64.0 + plan.layout.iter().map(width).sum::<f64>())
     }
 
     /// A plan that returns the rows of `source` as they are.

@@ -15,8 +15,8 @@ use crate::plan::select::same;
 use crate::types::Type;
 use crate::value::Value;
 
-/// A larger expression is not substituted into a condition: nested queries could double it at every level.
-const INLINED_SIZE_MAX: usize = 32;
+/// Substitution may not grow an expression beyond this many nodes: nested queries could double it at every level.
+const INLINED_SIZE_MAX: usize = 200;
 
 impl Optimizer<'_, '_> {
     /// Filters `rel`, with each condition as far down as it can go.
@@ -153,14 +153,11 @@ impl Optimizer<'_, '_> {
         let used = self.uses([condition]);
         let is_renamed =
             |(id, value): &&(Id, Expr)| used.contains(id) && !matches!(value, Expr::Column(same) if same == id);
-        for (_, value) in values.iter().filter(is_renamed) {
-            let mut size = 0;
-            value.walk(&mut |_| size += 1);
-            if size > INLINED_SIZE_MAX || self.has_subquery(value) || self.has_subquery(condition) {
-                return None;
-            }
+        let has_subquery = |(_, value): &(Id, Expr)| self.has_subquery(value) || self.has_subquery(condition);
+        if values.iter().filter(is_renamed).any(has_subquery) {
+            return None;
         }
-        Some(substitute(condition, values))
+        substitute_small(condition, values)
     }
 
     /// `[NOT] EXISTS` or IN as a join: its right side, type and condition.
@@ -433,7 +430,18 @@ pub(super) fn with_conditions(rel: Rel, conditions: Vec<Expr>) -> Rel {
     if conditions.is_empty() { rel } else { Rel::Filter { input: Box::new(rel), conditions } }
 }
 
-pub(super) fn substitute(expr: &Expr, values: &[(Id, Expr)]) -> Expr {
+/// `expr` with the definitions of `values` in place of their columns, unless that makes it too large.
+pub(super) fn substitute_small(expr: &Expr, values: &[(Id, Expr)]) -> Option<Expr> {
+    let size = |expr: &Expr| {
+        let mut size = 0;
+        expr.walk(&mut |_| size += 1);
+        size
+    };
+    let substituted = substitute(expr, values);
+    (size(&substituted) <= size(expr).max(INLINED_SIZE_MAX)).then_some(substituted)
+}
+
+fn substitute(expr: &Expr, values: &[(Id, Expr)]) -> Expr {
     let mut expr = expr.clone();
     expr.rewrite(&mut |part| match part {
         Expr::Column(column) => values.iter().find(|(id, _)| id == column).map(|(_, value)| value.clone()),

@@ -5,7 +5,7 @@
 
 use super::logical::{Branch, Columns, Id, Key, LogicalGrouping, Rel, ids};
 use super::physical::{HASH_BUILD, HASH_PROBE, Physical, ROUND_TRIP, ROW};
-use super::rewrite::substitute;
+use super::rewrite::substitute_small;
 use super::{Optimizer, deeper, limit_goal};
 use crate::error::Error;
 use crate::plan::access::{Access, Path};
@@ -151,7 +151,7 @@ impl Optimizer<'_, '_> {
             }
             Rel::Window { input, calls } => {
                 let input = self.plan_unordered(input, &need.whole(inner.columns))?;
-                let (estimate, held) = (input.estimate(), input.bytes());
+                let (estimate, held) = (input.estimate(), self.bytes(&input));
                 let estimate = estimate.blocking(estimate.sort_cost(None) * calls.len() as f64, estimate.rows);
                 let mut bound: Vec<_> = calls.iter().map(|(_, call)| call.clone()).collect();
                 for call in &mut bound {
@@ -286,7 +286,8 @@ impl Optimizer<'_, '_> {
         let is_needed = |(id, value): &&(Id, Expr)| need.columns.contains(id) || value.is_volatile();
         let (computed, plain): (Vec<_>, Vec<_>) =
             values.iter().filter(is_needed).cloned().partition(|(_, value)| self.has_subquery(value));
-        let order = need.order.iter().map(|key| OrderKey { expr: substitute(&key.expr, values), ..*key });
+        let order =
+            need.order.iter().map_while(|key| Some(OrderKey { expr: substitute_small(&key.expr, values)?, ..*key }));
         let order: Vec<_> = order.take_while(|key| !self.has_subquery(&key.expr) && !key.expr.is_volatile()).collect();
         if !need.is_served_by(order.len()) {
             return Ok(None);
@@ -339,7 +340,7 @@ impl Optimizer<'_, '_> {
         let startup = Estimate { total, ..before }.cost_of(Some(run));
         let estimate = Estimate { rows: body.estimate().rows, startup, total };
         let keys = input.places(self.uses(order.iter().map(|key| &key.expr)));
-        let held = input.held + input.bytes() * (run / before.rows.max(1.0)).clamp(1e-9, 1.0);
+        let held = input.held + self.bytes(&input) * (run / before.rows.max(1.0)).clamp(1e-9, 1.0);
         let segments =
             operator::Segments { input: input.plan, keys, work_table: self.argument(table), body: body.plan };
         Physical { ordered: order.len(), ..self.of_operator(Operator::Segments(segments), body.layout, estimate, held) }
@@ -397,7 +398,7 @@ impl Optimizer<'_, '_> {
         }
         let sum = |part: fn(&Physical) -> f64| inputs.iter().map(part).sum::<f64>();
         let (rows, total, held) = (sum(|it| it.estimate().rows), sum(|it| it.estimate().total), sum(|it| it.held));
-        let (first, bytes) = (inputs[0].estimate(), sum(Physical::bytes));
+        let (first, bytes) = (inputs[0].estimate(), inputs.iter().map(|input| self.bytes(input)).sum::<f64>());
         let plans: Vec<_> = inputs.into_iter().map(|input| input.plan).collect();
         if is_union {
             return Ok(self.of_operator(

@@ -16,6 +16,7 @@ use crate::plan::estimate::Estimate;
 use crate::plan::expression::Expr;
 use crate::plan::operator::{Computed, Correlated, Materialize, Operator, Subplan, SubplanKind, Subplans};
 use crate::plan::relational::SubqueryKind;
+use crate::plan::select::Source;
 use crate::plan::upsert::Upsert;
 use crate::types::Type;
 
@@ -127,10 +128,23 @@ impl Optimizer<'_, '_> {
                 });
                 self.computed(&Expr::Case { branches: branches.collect(), otherwise: otherwise.clone() }, outer)?
             }
+            Expr::CaseOf { operand, branches, otherwise } => {
+                let input = Box::new(self.computed(operand, outer)?);
+                let column = self.new_column("", &Type::Unknown);
+                let layout = [row, &[column]].concat();
+                let mut wider = Outer { layout: &layout, ..*outer };
+                let case = Expr::CaseOf {
+                    operand: Box::new(Expr::Column(column)),
+                    branches: branches.clone(),
+                    otherwise: otherwise.clone(),
+                };
+                let value = Box::new(self.computed(&case, &mut wider)?);
+                (outer.cost_per_row, outer.held) = (wider.cost_per_row, wider.held);
+                Computed::Let { input, value }
+            }
             _ => {
                 // The subqueries and the conditional forms around them become inputs, with columns of their own.
-                let (mut expr, mut inputs, mut layout, mut is_root) =
-                    (expr.clone(), Vec::new(), row.to_vec(), true);
+                let (mut expr, mut inputs, mut layout, mut is_root) = (expr.clone(), Vec::new(), row.to_vec(), true);
                 expr.rewrite(&mut |part| {
                     let is_input = matches!(
                         part,
@@ -161,7 +175,7 @@ impl Optimizer<'_, '_> {
         let plan = self.plan_branch(&query, goal, outer.loops.filter(|_| !free.is_empty()))?;
         let runs_per_row = if free.is_empty() { 1.0 / outer.loops.unwrap_or(1.0) } else { 1.0 };
         outer.cost_per_row += (RUN + plan.estimate().cost_of(goal)) * runs_per_row;
-        outer.held += plan.held + if matches!(kind, SubqueryKind::In(_)) { plan.bytes() } else { 0.0 };
+        outer.held += plan.held + if matches!(kind, SubqueryKind::In(_)) { self.bytes(&plan) } else { 0.0 };
         let kind = match kind {
             SubqueryKind::Scalar => SubplanKind::Scalar,
             SubqueryKind::Exists => SubplanKind::Exists,
@@ -204,6 +218,15 @@ impl Optimizer<'_, '_> {
         })
     }
 
+    /// A relation that runs a volatile plan once, however often it is read.
+    pub(super) fn run_once(&mut self, input: Physical) -> Rel {
+        let (estimate, columns) = (input.estimate(), input.layout);
+        let once =
+            Materialize { id: self.next_id(), input: input.plan, keys: Vec::new(), values: Vec::new(), direct: None };
+        let plan = self.of_operator(Operator::Materialize(once), columns.clone(), estimate, 0.0).plan;
+        Rel::Leaf { plan: plan.into(), columns, is_volatile: false }
+    }
+
     /// A plan that reads `rel` from memory in all runs but the first, if `rel` runs repeatedly, only its top conditions
     /// are correlated, and no index serves them.
     pub(super) fn materialized(&mut self, rel: &Rel, need: &Need<'_>) -> Result<Option<Physical>, Error> {
@@ -212,9 +235,12 @@ impl Optimizer<'_, '_> {
             Rel::Filter { input, conditions } => (&**input, &conditions[..]),
             other => (other, &[][..]),
         };
-        if matches!(input, Rel::Leaf { plan, is_volatile: false, .. } if plan.estimates.result.total < RUN)
-            || !self.free_columns(input).is_empty()
-        {
+        let is_cheap = matches!(input, Rel::Leaf { plan, .. } if plan.estimates.result.total < RUN || matches!(plan.source, Source::Operator(_)));
+        if is_cheap || !self.free_columns(input).is_empty() || self.rel_is_volatile(input) {
+            return Ok(None);
+        }
+        // Subqueries in the conditions would be planned for both alternatives, at every level of nesting.
+        if !self.explores() && conditions.iter().any(|condition| self.has_subquery(condition)) {
             return Ok(None);
         }
         let direct = if let Rel::Scan { .. } = input { self.plan_operator(rel, need)? } else { None };
@@ -242,7 +268,7 @@ impl Optimizer<'_, '_> {
         let each = HASH_PROBE + rows * ROW;
         let is_cheaper = |direct: &Physical| {
             let runs = loops.max(LOOPS_MIN);
-            let fits = kept.bytes() <= super::HELD_BYTES_MAX;
+            let fits = self.bytes(&kept) <= super::HELD_BYTES_MAX;
             direct.is_indexed() && (!fits || runs * direct.estimate().cost_of(need.goal) <= once + runs * each)
         };
         if direct.as_ref().is_some_and(is_cheaper) {
@@ -255,7 +281,7 @@ impl Optimizer<'_, '_> {
             values.push(self.bind(value, &[]));
         }
         let estimate = Estimate { rows, startup: once / loops, total: once / loops + each };
-        let (held, direct) = (kept.held + kept.bytes(), (!self.rel_is_volatile(&input)).then_some(matching.plan));
+        let (held, direct) = (kept.held + self.bytes(&kept), Some(matching.plan));
         let materialize = Materialize { id: self.next_id(), input: kept.plan, keys, values, direct };
         let output = self.of_operator(Operator::Materialize(materialize), kept.layout, estimate, held);
         self.add_conditions(output, &rest, need).map(Some)
