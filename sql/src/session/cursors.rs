@@ -69,7 +69,7 @@ impl Session {
         let execution = if alone {
             self.run_holding(&query, parameters, End::Commit, self.environment.work_memory).await?
         } else {
-            self.run_planned(&query, parameters, End::Stay).await?
+            self.run_holding(&query, parameters, End::Stay, 0).await?
         };
         let Execution::Rows(rows) = execution else {
             return Err(Error::internal("a query gave no rows, not even none"));

@@ -22,7 +22,7 @@ use crate::exec::context::{Identity, Remembered};
 use crate::exec::copy::{CopyInState, CopyOutState};
 use crate::exec::deferred::set_constraints;
 use crate::exec::locking::lock_tables;
-use crate::exec::{Build, Run, SelectStream, StatementContext, change, ddl, insert, memory};
+use crate::exec::{Build, Frame, Run, SelectStream, StatementContext, change, ddl, insert, memory};
 use crate::parse::Statement;
 use crate::parse::ddl::Change;
 use crate::plan::{Body, Plan};
@@ -64,6 +64,8 @@ pub(super) struct Surroundings {
     pub(super) commits: bool,
     /// And has done nothing before it.
     pub(super) alone: bool,
+    /// It is the query of a cursor, which locks rows only as they are fetched.
+    is_cursor: bool,
     /// The statement has lost a race before.
     pub(super) repeated: bool,
     /// The number of the savepoint that it may make for itself.
@@ -133,6 +135,7 @@ impl Session {
             in_past: self.past.is_some(),
             commits: false,
             alone: false,
+            is_cursor: false,
             repeated: false,
             savepoint: self.savepoints_made,
             remembered: self.remembered.clone(),
@@ -246,7 +249,8 @@ impl Session {
         self.run_holding(compiled, parameters, end, HELD_BACK_BYTES_MAX)
     }
 
-    /// Runs a planned statement. If it commits by itself, results up to `hold` bytes are held back until it has.
+    /// Runs a planned statement. If it commits by itself, results up to `hold` bytes are held back until it has. A
+    /// cursor holds back nothing.
     pub(super) async fn run_holding(
         &mut self,
         compiled: &Arc<Compiled>,
@@ -260,7 +264,7 @@ impl Session {
         let commits = end == End::Commit && self.block == Block::None;
         let alone = commits && self.open.as_ref().is_none_or(|open| open.answered == 0 && !open.is_enlisted);
         self.savepoints_made += 1;
-        let mut surroundings = Surroundings { commits, alone, ..self.surroundings() };
+        let mut surroundings = Surroundings { commits, alone, is_cursor: hold == 0, ..self.surroundings() };
         let mut deadline = self.deadline();
         let hold = if commits { hold } else { 0 };
         let mut attempt = 1;
@@ -574,6 +578,9 @@ pub(super) async fn perform(
     }
     let plan = run.plan.clone();
     match &plan.body {
+        Body::Select(select) if surroundings.is_cursor && plan.locks => {
+            Ok(Outcome::Rows(Vec::new(), Some(Box::new(SelectStream::start(select, &Frame::new(run), Some(1))?))))
+        }
         Body::Select(select) => {
             let mut stream = SelectStream::new(select, run)?;
             let mut rows = Vec::new();

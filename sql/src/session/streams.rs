@@ -15,7 +15,7 @@ use crate::answer::{Column, CommandTag};
 use crate::cancel::{Deadline, Interrupt, interruptible};
 use crate::error::{Error, SqlState};
 use crate::exec::copy::{CopyInState, CopyLines, CopyOutState};
-use crate::exec::{Run, SelectStream, memory};
+use crate::exec::{Frame, Reader, Run, SelectStream, memory};
 use crate::plan::Body;
 use crate::storage::DetachedView;
 use crate::value::Row;
@@ -125,7 +125,8 @@ impl RowStream {
             let batch = session.continued(live, async |open: &mut Open| {
                 let plan = run.plan.clone();
                 let Body::Select(select) = &plan.body else { return Err(Error::internal("rows of what is no query")) };
-                match stream.next(select, run, &mut *open.transaction).await {
+                let demand = if plan.locks { max_rows } else { usize::MAX };
+                match stream.pull(select, &Frame::new(run), &mut Reader::Direct(&mut *open.transaction), demand).await {
                     Ok(None) => open.transaction.end_statement().await.map(|()| None),
                     Ok(batch) => Ok(batch),
                     Err(error) => Err(valid(error, &mut *open.transaction).await),
