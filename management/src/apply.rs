@@ -5,6 +5,7 @@
 
 use crate::backup::Backups;
 use crate::command::{Command, Refused, Reply};
+use crate::databases::Options;
 use crate::distribution::{Distribution, Objection};
 use crate::durability::{Durability, Phase};
 use crate::era::ERAS_LEVEL;
@@ -77,6 +78,7 @@ impl Model {
             Command::Distribute { name, change, .. } => self.distribute(name, change, at),
             Command::Backup { name, change, .. } => self.change_backups(name, change, at),
             Command::Durability { name, change, .. } => self.change_durability(name, *change, at),
+            Command::Databases { change, .. } => self.change_databases(change, at),
             Command::Keys { change, .. } => self.change_keys(change, at),
             Command::Roles { change, .. } => self.change_roles(change, at),
             Command::AddManager { instance, .. } => self.add_manager(*instance, at),
@@ -262,8 +264,7 @@ impl Model {
             hint: missing.hint,
         })?;
         if let Some(old) = self.databases.values_mut().find(|old| old.name == name) {
-            // No operator can give such a name.
-            old.name = format!("{name}~{}", old.number);
+            old.give_up_name();
         }
         let number = self.next.database;
         self.next.database += 1;
@@ -290,6 +291,9 @@ impl Model {
                 backups: Backups::default(),
                 durability: Durability::default(),
                 isolation: None,
+                options: Options::default(),
+                request: None,
+                creation: None,
                 created_ms: at,
                 disconnect: None,
             },

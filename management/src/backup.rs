@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::command::{Refused, Reply};
+use crate::databases::{DATABASES_LEVEL, Locale};
 use crate::era::ERAS_LEVEL;
 use crate::lifecycle::Target;
 use crate::model::{Database, Millis, Model};
@@ -192,6 +193,9 @@ pub enum Change {
         lineage: u16,
         /// As in `dbCreate`.
         replica_sets: Option<u32>,
+        /// Of the database that the backup is of.
+        #[serde(default, skip_serializing_if = "Locale::is_default")]
+        locale: Locale,
     },
     /// Steers the jobs of a location, or all.
     Steer {
@@ -244,6 +248,9 @@ pub enum Objection {
     /// Database.
     #[error("Database {0} has no such backup or restore in progress")]
     NoJob(String),
+    /// Its rows are not all there.
+    #[error("Database {0} is still being created by CREATE DATABASE")]
+    BeingCreated(String),
 }
 
 impl Objection {
@@ -254,6 +261,7 @@ impl Objection {
             Self::Unusable(_) => 59,
             Self::NoBackup(..) => 60,
             Self::NoJob(_) => 61,
+            Self::BeingCreated(_) => 64,
         }
     }
 
@@ -263,7 +271,9 @@ impl Objection {
                 "Wait for it, or cancel it: quorate-admin dbBackup {name} -to LOCATION \
                  -cancel"
             ),
-            Self::Incomplete(name) => format!("Check its status: quorate-admin dbStatus {name}"),
+            Self::Incomplete(name) | Self::BeingCreated(name) => {
+                format!("Check its status: quorate-admin dbStatus {name}")
+            }
             Self::Unusable(_) => {
                 "Directories, key files and credentials must be available on the active management instance, not on \
                  this machine"
@@ -316,6 +326,9 @@ impl Backups {
 impl Database {
     /// Refuses what needs all its rows.
     pub(crate) fn check_complete(&self) -> Result<(), Objection> {
+        if self.creation.is_some() {
+            return Err(Objection::BeingCreated(self.name.clone()));
+        }
         self.backups.incomplete().map_or(Ok(()), |_| Err(Objection::Incomplete(self.name.clone())))
     }
 }
@@ -323,10 +336,14 @@ impl Database {
 impl Model {
     pub(crate) fn change_backups(&mut self, name: &str, change: &Change, at: Millis) -> Result<Reply, Refused> {
         require("A backup", ERAS_LEVEL, self.level)?;
-        if let Change::Create { lineage, replica_sets, .. } = change {
+        if let Change::Create { lineage, replica_sets, locale, .. } = change {
+            if !locale.is_default() {
+                require("A database with a locale of its own", DATABASES_LEVEL, self.level)?;
+            }
             self.create_database(name, *replica_sets, at)?;
             let number = self.existing(name)?.number;
             self.database_mut(number).backups.lineage = lineage.wrapping_add(1);
+            self.database_mut(number).options.locale = locale.clone();
         }
         let (run, number) = (self.sequence + 1, self.existing(name)?.number);
         let database = self.database_mut(number);

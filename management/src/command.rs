@@ -15,7 +15,7 @@ use crate::model::{DatabaseNumber, ElementNumber, InstanceNumber, InstanceSpec, 
 use crate::relocation::Location;
 use crate::topology::Change;
 use crate::upgrade::{FIRST_LEVEL, FeatureLevel, first_level, is_first_level};
-use crate::{backup, distribution, durability, keys, roles};
+use crate::{backup, databases, distribution, durability, keys, roles};
 
 /// A change of the model.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -246,6 +246,13 @@ pub enum Command {
         /// Proposer's time.
         at_ms: Millis,
     },
+    /// A session creates, alters or drops a database.
+    Databases {
+        /// How.
+        change: databases::Change,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
     /// The roles of SQL change.
     Roles {
         /// How.
@@ -328,6 +335,7 @@ impl Command {
             | Self::Distribute { at_ms, .. }
             | Self::Backup { at_ms, .. }
             | Self::Durability { at_ms, .. }
+            | Self::Databases { at_ms, .. }
             | Self::Roles { at_ms, .. }
             | Self::Keys { at_ms, .. }
             | Self::AddManager { at_ms, .. }
@@ -344,6 +352,7 @@ impl Command {
         match self {
             Self::FinalizeUpgrade { level, .. } | Self::CreateGrid { level, .. } => *level,
             Self::InstanceUp { start: Some(_), .. } => 2,
+            Self::Databases { .. } => databases::DATABASES_LEVEL,
             Self::Topology { .. }
             | Self::Distribute { .. }
             | Self::Backup { .. }

@@ -16,6 +16,7 @@
 //! - [`topology`]: instances that come and go, and elements that move
 //! - [`distribution`]: more and fewer replica sets, and new ones for those that are lost
 //! - [`backup`]: backups and restores
+//! - [`databases`]: databases that SQL sessions create, rename and drop
 //! - [`roles`]: the roles of SQL; [`keys`]: certificates that count no more
 //! - [`relocation`]: instances under other names and addresses
 //! - [`survey`], [`examine`]: what the instances say of management, and what to do about it
@@ -33,6 +34,7 @@
 mod apply;
 pub mod backup;
 pub mod command;
+pub mod databases;
 pub mod disconnect;
 pub mod distribution;
 pub mod durability;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::backup::Backups;
+use crate::databases::{Creation, Failures, Options, RequestId};
 use crate::disconnect::Disconnect;
 use crate::distribution::Distribution;
 use crate::durability::{Durability, Recollection};
@@ -215,6 +216,15 @@ pub struct Database {
     /// As it was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub isolation: Option<Isolation>,
+    /// The options of `CREATE DATABASE`.
+    #[serde(default, skip_serializing_if = "Options::is_default")]
+    pub options: Options,
+    /// The `CREATE DATABASE` statement that defined it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<RequestId>,
+    /// Set until that statement has succeeded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub creation: Option<Creation>,
     /// When it was defined.
     pub created_ms: Millis,
     /// The newest wish to disconnect its sessions.
@@ -338,6 +348,9 @@ pub struct Model {
     pub instances: BTreeMap<InstanceNumber, Instance>,
     /// Databases by number.
     pub databases: BTreeMap<DatabaseNumber, Database>,
+    /// Why the latest `CREATE DATABASE` statements failed.
+    #[serde(default, skip_serializing_if = "Failures::is_empty")]
+    pub(crate) failed_creations: Failures,
     /// Element records by number.
     pub elements: BTreeMap<ElementNumber, Element>,
     /// The newest events, oldest first; at most [`EVENTS_MAX`].
@@ -361,6 +374,7 @@ impl Default for Model {
             changed_ms: 0,
             instances: BTreeMap::new(),
             databases: BTreeMap::new(),
+            failed_creations: Failures::new(),
             elements: BTreeMap::new(),
             events: VecDeque::new(),
             next: Next { instance: 1, database: 1, element: 1 },

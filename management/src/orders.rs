@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::databases::{DATABASES_LEVEL, Options};
 use crate::disconnect::DisconnectMode;
 use crate::distribution::Succession;
 use crate::durability::Phase;
@@ -109,6 +110,12 @@ pub struct DatabaseDirectory {
     /// The level that its sessions begin with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub isolation: Option<crate::model::Isolation>,
+    /// The options of `CREATE DATABASE`.
+    #[serde(default, skip_serializing_if = "Options::is_default")]
+    pub options: Options,
+    /// Sessions must treat it as nonexistent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_hidden: bool,
 }
 
 /// What a gateway must know of the durability of a database.
@@ -334,6 +341,8 @@ pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirecto
             first_sets: database.distribution.first_sets,
             lineage: database.backups.lineage,
             isolation: database.isolation,
+            options: database.options.clone(),
+            is_hidden: model.level >= DATABASES_LEVEL && database.is_hidden(),
             durability: (!database.durability.is_untouched()).then(|| DurabilityOrder {
                 phase: database.durability.phase,
                 since: database.durability.since,

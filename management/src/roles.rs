@@ -42,6 +42,9 @@ pub struct Role {
     pub superuser: bool,
     /// CREATEROLE.
     pub creates_roles: bool,
+    /// CREATEDB; recorded from feature level 3 on.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub creates_databases: bool,
     /// LOGIN.
     pub login: bool,
     /// INHERIT.

@@ -435,7 +435,7 @@ impl BackupPort for Group {
         Err(alone().to_string())
     }
 
-    async fn lineage(&self, _: &Place, _: &str) -> Result<u16, String> {
+    async fn origin(&self, _: &Place, _: &str) -> Result<(u16, quorate_management::databases::Locale), String> {
         Err(alone().to_string())
     }
 

@@ -39,7 +39,8 @@ fn a_location_has_one_writer_and_a_repeated_wish_follows_it() {
 #[test]
 fn a_database_is_of_no_use_until_its_restore_has_ended_well() {
     let (mut model, restore) = (loaded(), wish("/a", Work::Restore("1".into())));
-    let create = || Change::Create { wish: restore.clone(), lineage: 4, replica_sets: Some(2) };
+    let create =
+        || Change::Create { wish: restore.clone(), lineage: 4, replica_sets: Some(2), locale: Locale::default() };
     assert_eq!([change(&mut model, "demo", create()), change(&mut model, "copy", create())], [Err(6), Ok(true)]);
     let open = |model: &mut Model| {
         model.apply(&Command::OpenDatabase { name: "copy".into(), at_ms: THEN }).map(drop).map_err(|why| why.number())

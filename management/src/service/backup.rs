@@ -7,6 +7,7 @@ use quorate_proto::admin as pb;
 use super::{AdminService, Port, PortError};
 use crate::backup::{Change, Good, Job, Objection, Order, Place, Progress, State, Wish, Work};
 use crate::command::{Command, Refused, Reply};
+use crate::databases::Locale;
 use crate::era::ERAS_LEVEL;
 use crate::model::{Database, Millis, Model};
 use crate::upgrade::require;
@@ -25,8 +26,8 @@ pub trait BackupPort {
     /// The backups at a place, the oldest first.
     fn stored(&self, place: &Place) -> impl Future<Output = Result<Vec<pb::StoredBackup>, String>> + Send;
 
-    /// Reads what a backup says of itself, and gives the lineage of its database.
-    fn lineage(&self, place: &Place, backup: &str) -> impl Future<Output = Result<u16, String>> + Send;
+    /// Reads what a backup says of itself, and gives the lineage and the locale of its database.
+    fn origin(&self, place: &Place, backup: &str) -> impl Future<Output = Result<(u16, Locale), String>> + Send;
 
     /// How far this instance has come with a job.
     fn job_progress(&self, run: u64) -> Option<Progress>;
@@ -121,12 +122,12 @@ impl<P: Port> AdminService<P> {
         let name = asked.new_name.as_ref().unwrap_or(&asked.database);
         let begun = model.database(name).and_then(|database| database.backups.incomplete());
         // A repetition goes on with the backup that was the newest then.
-        let (work, lineage) = match begun.filter(|_| asked.epoch.is_none() && asked.time_ms.is_none()) {
-            Some(job) => (job.wish.work.clone(), 0),
+        let (work, (lineage, locale)) = match begun.filter(|_| asked.epoch.is_none() && asked.time_ms.is_none()) {
+            Some(job) => (job.wish.work.clone(), Default::default()),
             None => self
                 .choose(&place, asked.epoch, asked.time_ms)
                 .await
-                .map(|(backup, lineage)| (Work::Restore(backup), lineage))?,
+                .map(|(backup, origin)| (Work::Restore(backup), origin))?,
         };
         let wish = Wish {
             place,
@@ -138,14 +139,19 @@ impl<P: Port> AdminService<P> {
         };
         let change = match begun {
             Some(_) => Change::Start(wish.clone()),
-            None => Change::Create { wish: wish.clone(), lineage, replica_sets: asked.replica_sets },
+            None => Change::Create { wish: wish.clone(), lineage, replica_sets: asked.replica_sets, locale },
         };
         let already = self.record(name, change).await?;
         Ok(pb::DbBackupReply { already, ..self.jobs(name, Some(&wish)).await? })
     }
 
-    /// Name and lineage of the backup of an epoch, of the last one at or before a time, or of the newest.
-    async fn choose(&self, place: &Place, epoch: Option<u64>, time: Option<Millis>) -> Result<(String, u16), Refused> {
+    /// Name and origin of the backup of an epoch, of the last one at or before a time, or of the newest.
+    async fn choose(
+        &self,
+        place: &Place,
+        epoch: Option<u64>,
+        time: Option<Millis>,
+    ) -> Result<(String, (u16, Locale)), Refused> {
         let stored = self.port.stored(place).await.map_err(unusable)?;
         let fits = |backup: &pb::StoredBackup| {
             epoch.is_none_or(|epoch| backup.epoch == epoch) && time.is_none_or(|time| backup.time_ms <= time)
@@ -160,8 +166,8 @@ impl<P: Port> AdminService<P> {
                 epoch.map(|epoch| format!(" for epoch {epoch}")).or(time.map(|_| " from before that time".to_owned()));
             return Err(Objection::NoBackup(place.database.clone(), which.unwrap_or_default()).into());
         };
-        let lineage = self.port.lineage(place, &chosen.name).await.map_err(unusable)?;
-        Ok((chosen.name, lineage))
+        let origin = self.port.origin(place, &chosen.name).await.map_err(unusable)?;
+        Ok((chosen.name, origin))
     }
 
     /// Whether it was so already.
