@@ -11,7 +11,7 @@
 //!
 //! Modules are layers: each uses only the groups declared above its own. `tests/tests/tidy.rs` checks that.
 
-pub use quorate_sql_catalog::{board, catalog, context, settings, statistics, storage, table_statistics};
+pub use quorate_sql_catalog::{board, catalog, context, databases, settings, statistics, storage, table_statistics};
 pub use quorate_sql_functions::{cast, functions};
 pub use quorate_sql_parse::parse;
 pub use quorate_sql_plan::{plan, program, virtual_tables};

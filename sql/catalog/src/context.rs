@@ -5,6 +5,7 @@ pub mod testing;
 use crate::board::{AdvisoryLock, Signal};
 use crate::catalog::{Catalog, OutdatedObject, Rights, Table};
 use crate::corrections::Semantics;
+use crate::databases::{Ctype, DatabaseInfo};
 use crate::error::Error;
 use crate::format::FormatSettings;
 use crate::types::Type;
@@ -88,6 +89,17 @@ pub trait EvalContext: Send + Sync {
     /// The OID of the database connected to.
     fn database_oid(&self) -> u32 {
         crate::catalog::oids::DATABASE
+    }
+    /// The `LC_CTYPE` of the database connected to.
+    fn ctype(&self) -> Ctype {
+        Ctype::Unicode
+    }
+    /// All databases, each with the role that owns it.
+    ///
+    /// # Errors
+    /// 40001 if too many statements are waiting.
+    fn databases(&self) -> Result<Vec<(DatabaseInfo, Option<String>)>, Error> {
+        Ok(vec![(DatabaseInfo::new(self.database_oid(), self.database()), None)])
     }
     /// The schema in which new tables are made; `None` if the search path names none that exists.
     fn schema(&self) -> Option<String> {

@@ -12,6 +12,7 @@ pub mod logic;
 
 mod arithmetic;
 mod arrays;
+mod ascii_regex;
 mod catalog;
 mod date_make;
 mod date_parts;

@@ -5,7 +5,7 @@
 //!
 //! Modules are layers: each uses only the groups declared above its own. `tests/tests/tidy.rs` checks that.
 
-use quorate_sql_catalog::{board, catalog, context};
+use quorate_sql_catalog::{board, catalog, context, databases};
 use quorate_sql_parse::parse;
 use quorate_sql_types::{cancel, error, format, keywords, types, value};
 

@@ -13,6 +13,7 @@ use crate::catalog::{Catalog, OutdatedObject, PUBLIC, Rights, Table, oids};
 use crate::context::{EvalContext, SequenceCall, SessionCall};
 use crate::coordination::{Coordination, Mark};
 use crate::corrections::Semantics;
+use crate::databases::{Ctype, DatabaseInfo};
 use crate::error::{Error, SqlState};
 use crate::format::FormatSettings;
 use crate::keywords::quote_ident;
@@ -145,6 +146,18 @@ impl EvalContext for StatementContext {
     fn database_oid(&self) -> u32 {
         let own = self.database.all().into_iter().find(|(_, name)| *name == self.identity.database);
         own.map_or(oids::DATABASE, |(number, _)| number)
+    }
+
+    fn ctype(&self) -> Ctype {
+        self.database.ctype()
+    }
+
+    fn databases(&self) -> Result<Vec<(DatabaseInfo, Option<String>)>, Error> {
+        let Some(databases) = self.database.databases() else {
+            return Ok(vec![(DatabaseInfo::new(self.database_oid(), self.database()), None)]);
+        };
+        let mut owners = blocking(&*self.database, databases.owners().map(Ok))?;
+        Ok(databases.list().into_iter().map(|info| (info.clone(), owners.remove(&info.oid))).collect())
     }
 
     fn user(&self) -> &str {

@@ -66,7 +66,15 @@ pub(super) fn condition(access: &Access, filter: &Option<Expr>, run: &Run) -> Op
     }
     let output = Wanted::Rows { places: &[], keyed: false };
     let time_zone = Some(&run.context.format.time_zone);
-    let parts = Parts { codec: &access.codec, ordinals: &access.ordinals, filter, output, limit: None, time_zone };
+    let parts = Parts {
+        codec: &access.codec,
+        ordinals: &access.ordinals,
+        filter,
+        output,
+        limit: None,
+        time_zone,
+        ctype: run.context.ctype(),
+    };
     program::encode(&parts, &mut fixed)
 }
 
@@ -90,6 +98,7 @@ fn encode(plan: &SelectPlan, access: &Access, what: &Pushdown, run: &Run, limit:
         output,
         limit,
         time_zone: None,
+        ctype: run.context.ctype(),
     };
     let scope = run.scope();
     program::encode(&parts, &mut |expr| expr.eval(&scope, &[]).ok())

@@ -7,9 +7,11 @@ use std::cell::RefCell;
 
 use regex::{Regex, RegexBuilder};
 
+use super::ascii_regex;
 use super::strings::lower_case;
 use crate::cancel::check_interrupt;
 use crate::context::EvalContext;
+use crate::databases::Ctype;
 use crate::error::{Error, SqlState};
 use crate::value::{Value, mismatch};
 
@@ -77,31 +79,37 @@ pub fn like(text: &str, pattern: &str, escape: Option<char>) -> Result<bool> {
 ///
 /// # Errors
 /// As [`like`].
-pub fn like_insensitive(text: &str, pattern: &str, escape: Option<char>) -> Result<bool> {
-    like(&lower_case(text), &lower_case(pattern), escape)
+pub fn like_insensitive(ctype: Ctype, text: &str, pattern: &str, escape: Option<char>) -> Result<bool> {
+    like(&lower_case(ctype, text), &lower_case(ctype, pattern), escape)
 }
 
 /// Whether a regular expression matches somewhere in `text`.
 ///
 /// # Errors
 /// 2201B for an expression that cannot be compiled.
-pub fn regex_matches(text: &str, pattern: &str, insensitive: bool) -> Result<bool> {
-    with_regex(text, pattern, insensitive, |regex| regex.is_match(text))
+pub fn regex_matches(ctype: Ctype, text: &str, pattern: &str, insensitive: bool) -> Result<bool> {
+    with_regex(ctype, text, pattern, insensitive, |regex| regex.is_match(text))
 }
 
 /// Calls `f`, which searches `subject`, with the compiled expression; each thread keeps those used last.
-pub(super) fn with_regex<T>(subject: &str, pattern: &str, insensitive: bool, f: impl FnOnce(&Regex) -> T) -> Result<T> {
+pub(super) fn with_regex<T>(
+    ctype: Ctype,
+    subject: &str,
+    pattern: &str,
+    insensitive: bool,
+    f: impl FnOnce(&Regex) -> T,
+) -> Result<T> {
     thread_local! {
-        static CACHE: RefCell<Vec<(String, bool, Regex)>> = const { RefCell::new(Vec::new()) };
+        static CACHE: RefCell<Vec<(String, (bool, Ctype), Regex)>> = const { RefCell::new(Vec::new()) };
     }
     CACHE.with_borrow_mut(|cache| {
-        if let Some(at) = cache.iter().position(|(p, i, _)| p == pattern && *i == insensitive) {
+        if let Some(at) = cache.iter().position(|(p, mode, _)| p == pattern && *mode == (insensitive, ctype)) {
             let found = cache.remove(at);
             cache.insert(0, found);
         } else {
-            let regex = compile(pattern, insensitive)?;
+            let regex = compile(ctype, pattern, insensitive)?;
             cache.truncate(CACHED - 1);
-            cache.insert(0, (pattern.to_owned(), insensitive, regex));
+            cache.insert(0, (pattern.to_owned(), (insensitive, ctype), regex));
         }
         let search = || f(&cache[0].2);
         let steps = subject.len().saturating_mul(pattern.len().max(LONG_SEARCH.1));
@@ -111,7 +119,7 @@ pub(super) fn with_regex<T>(subject: &str, pattern: &str, insensitive: bool, f: 
     })
 }
 
-fn compile(pattern: &str, insensitive: bool) -> Result<Regex> {
+fn compile(ctype: Ctype, pattern: &str, insensitive: bool) -> Result<Regex> {
     // PostgreSQL's directors and word borders that are written differently.
     let (literal, body) = match pattern.strip_prefix("***=") {
         Some(rest) => (true, rest),
@@ -125,6 +133,10 @@ fn compile(pattern: &str, insensitive: bool) -> Result<Regex> {
             .replace("\\m", r"\b{start}")
             .replace("\\M", r"\b{end}")
             .replace("\\y", r"\b")
+    };
+    let translated = match ctype {
+        Ctype::Unicode => translated,
+        Ctype::Ascii => ascii_regex::restrict(&translated, insensitive),
     };
     RegexBuilder::new(&translated)
         .case_insensitive(insensitive)
@@ -155,34 +167,34 @@ pub(super) fn op_not_like(_: Context<'_>, a: &Value, b: &Value) -> Result<Value>
     like(text, pattern, Some('\\')).map(|matched| Value::Bool(!matched))
 }
 
-pub(super) fn op_ilike(_: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
+pub(super) fn op_ilike(context: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
     let (text, pattern) = texts(a, b)?;
-    like_insensitive(text, pattern, Some('\\')).map(Value::Bool)
+    like_insensitive(context.ctype(), text, pattern, Some('\\')).map(Value::Bool)
 }
 
-pub(super) fn op_not_ilike(_: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
+pub(super) fn op_not_ilike(context: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
     let (text, pattern) = texts(a, b)?;
-    like_insensitive(text, pattern, Some('\\')).map(|matched| Value::Bool(!matched))
+    like_insensitive(context.ctype(), text, pattern, Some('\\')).map(|matched| Value::Bool(!matched))
 }
 
-pub(super) fn op_match(_: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
+pub(super) fn op_match(context: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
     let (text, pattern) = texts(a, b)?;
-    regex_matches(text, pattern, false).map(Value::Bool)
+    regex_matches(context.ctype(), text, pattern, false).map(Value::Bool)
 }
 
-pub(super) fn op_not_match(_: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
+pub(super) fn op_not_match(context: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
     let (text, pattern) = texts(a, b)?;
-    regex_matches(text, pattern, false).map(|matched| Value::Bool(!matched))
+    regex_matches(context.ctype(), text, pattern, false).map(|matched| Value::Bool(!matched))
 }
 
-pub(super) fn op_match_insensitive(_: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
+pub(super) fn op_match_insensitive(context: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
     let (text, pattern) = texts(a, b)?;
-    regex_matches(text, pattern, true).map(Value::Bool)
+    regex_matches(context.ctype(), text, pattern, true).map(Value::Bool)
 }
 
-pub(super) fn op_not_match_insensitive(_: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
+pub(super) fn op_not_match_insensitive(context: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
     let (text, pattern) = texts(a, b)?;
-    regex_matches(text, pattern, true).map(|matched| Value::Bool(!matched))
+    regex_matches(context.ctype(), text, pattern, true).map(|matched| Value::Bool(!matched))
 }
 
 #[cfg(test)]
@@ -226,15 +238,15 @@ mod tests {
 
     #[test]
     fn regular_expressions_match_anywhere() {
-        assert_eq!(regex_matches("thomas", "h.*s$", false), Ok(true));
-        assert_eq!(regex_matches("thomas", "^T", true), Ok(true));
-        assert_eq!(regex_matches("thomas", "^h", false), Ok(false));
-        assert_eq!(regex_matches("a.b", "***=a.b", false), Ok(true));
-        assert_eq!(regex_matches("axb", "***=a.b", false), Ok(false));
-        assert_eq!(regex_matches("one two", "\\mtwo\\M", false), Ok(true));
+        assert_eq!(regex_matches(Ctype::Unicode, "thomas", "h.*s$", false), Ok(true));
+        assert_eq!(regex_matches(Ctype::Unicode, "thomas", "^T", true), Ok(true));
+        assert_eq!(regex_matches(Ctype::Unicode, "thomas", "^h", false), Ok(false));
+        assert_eq!(regex_matches(Ctype::Unicode, "a.b", "***=a.b", false), Ok(true));
+        assert_eq!(regex_matches(Ctype::Unicode, "axb", "***=a.b", false), Ok(false));
+        assert_eq!(regex_matches(Ctype::Unicode, "one two", "\\mtwo\\M", false), Ok(true));
         for bad in ["(", "(a)\\1", "(?=a)"] {
             assert_eq!(
-                regex_matches("a", bad, false).map_err(|e| e.code),
+                regex_matches(Ctype::Unicode, "a", bad, false).map_err(|e| e.code),
                 Err(SqlState::INVALID_REGULAR_EXPRESSION),
                 "{bad}"
             );

@@ -33,9 +33,9 @@ fn flags(pattern: &str, flags: &str) -> Result<(bool, bool, String)> {
 }
 
 /// `substring(text from pattern)`: the first group of a regular expression, or all it matches.
-pub(super) fn substring_pattern(_: Context<'_>, a: &[Value]) -> Result<Value> {
+pub(super) fn substring_pattern(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let (subject, pattern) = (text(&a[0])?, text(&a[1])?);
-    let found = with_regex(subject, pattern, false, |regex| {
+    let found = with_regex(context.ctype(), subject, pattern, false, |regex| {
         regex.captures(subject).and_then(|captures| {
             let group = if regex.captures_len() > 1 { captures.get(1) } else { captures.get(0) };
             group.map(|found| found.as_str().to_owned())
@@ -44,7 +44,7 @@ pub(super) fn substring_pattern(_: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(found.into())
 }
 
-pub(super) fn regexp_replace(_: Context<'_>, a: &[Value]) -> Result<Value> {
+pub(super) fn regexp_replace(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let subject = text(&a[0])?;
     let (all, insensitive, pattern) = flags(text(&a[1])?, a.get(3).map_or(Ok(""), text)?)?;
     // PostgreSQL writes \1 and \&, the crate $1 and $0.
@@ -62,7 +62,7 @@ pub(super) fn regexp_replace(_: Context<'_>, a: &[Value]) -> Result<Value> {
             c => replacement.push(c),
         }
     }
-    with_regex(subject, &pattern, insensitive, |regex| {
+    with_regex(context.ctype(), subject, &pattern, insensitive, |regex| {
         // Each match gives the replacement, with as much of itself as that refers to.
         let referred = replacement.matches("${").count();
         let (mut replaced, mut done) = (String::new(), 0);
@@ -79,10 +79,10 @@ pub(super) fn regexp_replace(_: Context<'_>, a: &[Value]) -> Result<Value> {
     })?
 }
 
-pub(super) fn regexp_match(_: Context<'_>, a: &[Value]) -> Result<Value> {
+pub(super) fn regexp_match(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let subject = text(&a[0])?;
     let (_, insensitive, pattern) = flags(text(&a[1])?, a.get(2).map_or(Ok(""), text)?)?;
-    with_regex(subject, &pattern, insensitive, |regex| match regex.captures(subject) {
+    with_regex(context.ctype(), subject, &pattern, insensitive, |regex| match regex.captures(subject) {
         None => Value::Null,
         Some(captures) => {
             let first = usize::from(captures.len() > 1);
@@ -153,21 +153,21 @@ fn byte_of(subject: &str, character: usize) -> Option<usize> {
     subject.char_indices().map(|(at, _)| at).chain(ends).nth(character)
 }
 
-pub(super) fn regexp_like(_: Context<'_>, a: &[Value]) -> Result<Value> {
+pub(super) fn regexp_like(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let subject = text(&a[0])?;
     let (insensitive, pattern) = flags_without_global("regexp_like", text(&a[1])?, a.get(2))?;
-    with_regex(subject, &pattern, insensitive, |regex| Value::Bool(regex.is_match(subject)))
+    with_regex(context.ctype(), subject, &pattern, insensitive, |regex| Value::Bool(regex.is_match(subject)))
 }
 
 /// `regexp_count(string, pattern, start, flags)`
-pub(super) fn regexp_count(_: Context<'_>, a: &[Value]) -> Result<Value> {
+pub(super) fn regexp_count(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let (subject, start) = (text(&a[0])?, ordinal("start", a, 2)?);
     let (insensitive, pattern) = flags_without_global("regexp_count", text(&a[1])?, a.get(3))?;
-    with_regex(subject, &pattern, insensitive, |regex| count(matches(regex, subject, start).count()))
+    with_regex(context.ctype(), subject, &pattern, insensitive, |regex| count(matches(regex, subject, start).count()))
 }
 
 /// `regexp_instr(string, pattern, start, N, endoption, flags, subexpr)`
-pub(super) fn regexp_instr(_: Context<'_>, a: &[Value]) -> Result<Value> {
+pub(super) fn regexp_instr(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let (subject, start, n) = (text(&a[0])?, ordinal("start", a, 2)?, ordinal("n", a, 3)?);
     let behind = match a.get(4).map_or(Ok(0), int)? {
         0 => false,
@@ -176,7 +176,7 @@ pub(super) fn regexp_instr(_: Context<'_>, a: &[Value]) -> Result<Value> {
     };
     let (insensitive, pattern) = flags_without_global("regexp_instr", text(&a[1])?, a.get(5))?;
     let group = cardinal("subexpr", a, 6)?;
-    with_regex(subject, &pattern, insensitive, |regex| {
+    with_regex(context.ctype(), subject, &pattern, insensitive, |regex| {
         let found = matches(regex, subject, start).nth(n - 1).and_then(|captures| group_of(regex, &captures, group));
         let at = |byte: usize| subject[..byte].chars().count() + 1;
         count(found.map_or(0, |found| at(if behind { found.end() } else { found.start() })))
@@ -184,11 +184,11 @@ pub(super) fn regexp_instr(_: Context<'_>, a: &[Value]) -> Result<Value> {
 }
 
 /// `regexp_substr(string, pattern, start, N, flags, subexpr)`
-pub(super) fn regexp_substr(_: Context<'_>, a: &[Value]) -> Result<Value> {
+pub(super) fn regexp_substr(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let (subject, start, n) = (text(&a[0])?, ordinal("start", a, 2)?, ordinal("n", a, 3)?);
     let (insensitive, pattern) = flags_without_global("regexp_substr", text(&a[1])?, a.get(4))?;
     let group = cardinal("subexpr", a, 5)?;
-    with_regex(subject, &pattern, insensitive, |regex| {
+    with_regex(context.ctype(), subject, &pattern, insensitive, |regex| {
         let found = matches(regex, subject, start).nth(n - 1).and_then(|captures| group_of(regex, &captures, group));
         found.map_or(Value::Null, |found| Value::text(found.as_str()))
     })

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::context::EvalContext;
+use crate::databases::Ctype;
 use crate::error::{Error, SqlState};
 use crate::format::to_text;
 use crate::keywords::quote_ident;
@@ -116,22 +117,35 @@ fn upper_of(c: char) -> char {
 }
 
 /// `lower()`, and what ILIKE compares.
-pub(super) fn lower_case(text: &str) -> String {
-    text.chars().map(lower_of).collect()
+pub(super) fn lower_case(ctype: Ctype, text: &str) -> String {
+    match ctype {
+        Ctype::Unicode => text.chars().map(lower_of).collect(),
+        Ctype::Ascii => text.to_ascii_lowercase(),
+    }
 }
 
-pub(super) fn lower(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(Value::text(lower_case(text(&a[0])?)))
+pub(super) fn lower(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    Ok(Value::text(lower_case(context.ctype(), text(&a[0])?)))
 }
 
-pub(super) fn upper(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(Value::text(text(&a[0])?.chars().map(upper_of).collect::<String>()))
+pub(super) fn upper(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    let text = text(&a[0])?;
+    Ok(Value::text(match context.ctype() {
+        Ctype::Unicode => text.chars().map(upper_of).collect(),
+        Ctype::Ascii => text.to_ascii_uppercase(),
+    }))
 }
 
-pub(super) fn initcap(_: Context<'_>, a: &[Value]) -> Result<Value> {
+pub(super) fn initcap(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    let only_ascii = context.ctype() == Ctype::Ascii;
     let mut inside = false;
     let mut out = String::new();
     for c in text(&a[0])?.chars() {
+        if only_ascii && !c.is_ascii() {
+            out.push(c);
+            inside = false;
+            continue;
+        }
         if inside {
             out.push(lower_of(c))
         } else {

@@ -597,7 +597,7 @@ impl Special {
                 let (text, pattern) = (operands.0.value(scope, row)?, operands.1.value(scope, row)?);
                 let (Some(text), Some(pattern)) = (text.as_str(), pattern.as_str()) else { return Ok(Value::Null) };
                 let matches = if *insensitive {
-                    crate::functions::like_insensitive(text, pattern, *escape)?
+                    crate::functions::like_insensitive(scope.context.ctype(), text, pattern, *escape)?
                 } else {
                     crate::functions::like(text, pattern, *escape)?
                 };

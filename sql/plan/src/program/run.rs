@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::wire::{Raw, put, take};
 use super::{Output, Wire};
 use crate::context::EvalContext;
+use crate::databases::Ctype;
 use crate::error::Error;
 use crate::format::FormatSettings;
 use crate::functions::Accumulator;
@@ -67,6 +68,9 @@ impl Runner {
         let mut session = Nobody::default();
         if !rest.is_empty() {
             session.0.time_zone = take::<super::Zone>(&mut rest)?.time_zone()?;
+        }
+        if !rest.is_empty() {
+            session.1 = take(&mut rest)?;
         }
         let mut codec = RowCodec::new(layout.iter().map(|(ty, _)| ty.clone()));
         for (ordinal, (_, missing)) in layout.into_iter().enumerate() {
@@ -286,9 +290,9 @@ pub fn over(program: &[u8], rows: &[(Bytes, Bytes)]) -> Result<(Bytes, Option<St
     Ok((runner.finish()?, stopped))
 }
 
-/// The session of programs: there is none, and nothing that travels asks for more of it than the time zone that it has brought.
+/// The evaluation context of a pushdown plan: no session, only the time zone and `LC_CTYPE` that the plan carries.
 #[derive(Default)]
-struct Nobody(FormatSettings);
+struct Nobody(FormatSettings, Ctype);
 
 impl EvalContext for Nobody {
     fn transaction_timestamp(&self) -> i64 {
@@ -301,6 +305,10 @@ impl EvalContext for Nobody {
 
     fn format(&self) -> &FormatSettings {
         &self.0
+    }
+
+    fn ctype(&self) -> Ctype {
+        self.1
     }
 
     fn setting(&self, _: &str) -> Option<String> {

@@ -39,7 +39,15 @@ fn stored(count: i32) -> Vec<(Bytes, Bytes)> {
 }
 
 fn program(filter: &[Expr], output: Wanted<'_>, limit: Option<u64>) -> Bytes {
-    let parts = Parts { codec: &codec(), ordinals: &[0, 1, 2, 3], filter, output, limit, time_zone: None };
+    let parts = Parts {
+        codec: &codec(),
+        ordinals: &[0, 1, 2, 3],
+        filter,
+        output,
+        limit,
+        time_zone: None,
+        ctype: Default::default(),
+    };
     encode(&parts, &mut |expr| {
         let context = test_context();
         expr.eval(&Scope { context: &context, parameters: &[], slots: &[] }, &[]).ok()
