@@ -16,6 +16,7 @@
 mod activity;
 mod api;
 mod cursors;
+mod databases;
 mod epochs;
 mod indexes;
 mod losses;

@@ -3,8 +3,10 @@
 mod activity;
 mod affinity;
 pub mod backup;
+pub mod builtin;
 pub mod catalog;
 mod compaction;
+mod creation;
 pub mod database;
 mod distribution;
 mod dropped;

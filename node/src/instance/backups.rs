@@ -13,6 +13,7 @@ use quorate_backup::{
     Chain, Epoch, Error, Keep, Kind, Manifest, Name, Origin, Overseer, Repository, Source as _, Taker,
 };
 use quorate_management::backup::{Change, Good, Job, Place, Progress, State, Work};
+use quorate_management::databases::Locale;
 use quorate_management::{Command, DatabaseNumber, Millis, Model, Target};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -70,6 +71,22 @@ pub(super) fn name_of(backup: &str) -> Result<Name, Error> {
     backup.parse().map_err(|()| Error::Missing(backup.to_owned()))
 }
 
+/// How backups know a database. A locale other than the default follows the identity after a space, as JSON: a restore
+/// needs it before the database is defined. Neither ever changes.
+fn origin_of(grid: uuid::Uuid, database: &quorate_management::model::Database) -> Origin {
+    let mut identity = format!("{grid}/{}/{}", database.number, database.created_ms);
+    if !database.options.locale.is_default() {
+        identity += &format!(" {}", serde_json::json!(database.options.locale));
+    }
+    Origin { identity, lineage: database.backups.lineage }
+}
+
+/// The locale of the database that a backup is of.
+pub(super) fn locale_of(origin: &Origin) -> Result<Locale, String> {
+    let Some((_, locale)) = origin.identity.split_once(' ') else { return Ok(Locale::default()) };
+    serde_json::from_str(locale).map_err(|error| format!("the locale in the backup's manifest is damaged: {error}"))
+}
+
 impl Backups {
     /// How far a job is, if it is worked on here.
     pub(crate) fn progress(&self, run: u64) -> Option<Progress> {
@@ -101,14 +118,13 @@ impl Backups {
                     continue;
                 };
                 let task = before.remove(&(job.run, gives_up)).unwrap_or_else(|| {
-                    let identity = format!("{grid}/{}/{}", recorded.number, recorded.created_ms);
                     let so_far = before.get(&(job.run, false)).map(|(errand, _)| errand.progress.lock().clone());
                     let errand = Arc::new(Errand {
                         manager: manager.clone(),
                         database,
                         number: recorded.number,
                         name: recorded.name.clone(),
-                        origin: Origin { identity, lineage: recorded.backups.lineage },
+                        origin: origin_of(grid, recorded),
                         job: job.clone(),
                         progress: Mutex::new(so_far.unwrap_or_default()),
                         meter: Mutex::default(),
@@ -157,7 +173,11 @@ impl Errand {
     }
 
     async fn report(&self, change: Change) {
-        let command = Command::Backup { name: self.name.clone(), change, at_ms: now_ms() };
+        // The database may have been renamed since the job began.
+        let Some(name) = self.manager.last_known().databases.get(&self.number).map(|known| known.name.clone()) else {
+            return;
+        };
+        let command = Command::Backup { name, change, at_ms: now_ms() };
         if let Err(error) = self.manager.propose(command).await {
             tracing::debug!(database = self.name, %error, "a backup is reported later");
         }

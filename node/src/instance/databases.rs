@@ -9,16 +9,19 @@ use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use quorate_gateway::{ConnectionInfo, Databases, Farewell, Gateway};
 use quorate_management::durability::Attempt;
-use quorate_management::orders::Orders;
-use quorate_management::{DatabaseNumber, DisconnectMode};
+use quorate_management::orders::{DatabaseDirectory, Orders};
+use quorate_management::{DatabaseNumber, DisconnectMode, FeatureLevel};
 use quorate_raft::peers::{Identity, Peers, Service};
+use quorate_sql::databases::{DatabaseInfo, Locale};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::storage;
 use quorate_txn::clock::Clock;
 use quorate_txn::coordinator::Config;
 use quorate_txn::protocol::GatewayId;
 use quorate_txn::traits::Sets;
+use tokio::sync::watch;
 
+use crate::data::builtin::{self, BuiltinDatabase};
 use crate::data::database::{Database, Shared};
 use crate::data::elements::Elements;
 use crate::data::roles::KnownRoles;
@@ -61,6 +64,10 @@ struct State {
     surroundings: Option<Surroundings>,
     routers: HashMap<u32, Arc<Router>>,
     by_name: HashMap<String, Known>,
+    /// The databases that sessions can see, built-in ones included, by name.
+    listed: Vec<DatabaseInfo>,
+    /// The grid's feature level, for sessions of built-in databases.
+    level: watch::Sender<FeatureLevel>,
     shared: Shared,
     /// Whether orders have come since the process began: before that, nothing is known of any database.
     informed: bool,
@@ -201,8 +208,17 @@ impl KnownDatabases {
         }
         // The name may be another database's by now.
         let stays = |name: &str, number| orders.databases.iter().any(|is| is.name == name && is.number == number);
-        let gone: Vec<String> =
-            state.by_name.extract_if(|name, known| !stays(name, known.number)).map(|(name, _)| name).collect();
+        let mut gone = Vec::new();
+        for (name, known) in Vec::from_iter(state.by_name.extract_if(|name, known| !stays(name, known.number))) {
+            gone.push(name);
+            // A renamed database keeps its coordinator, which must never give out a transaction id twice.
+            if let Some(renamed) = orders.databases.iter().find(|directory| directory.number == known.number) {
+                state.by_name.insert(renamed.name.clone(), known);
+            }
+        }
+        state.routers.retain(|number, router| {
+            Arc::strong_count(router) > 1 || orders.databases.iter().any(|directory| directory.number == *number)
+        });
         let instances = || orders.instances.iter().map(|instance| instance.number).collect();
         for directory in &orders.databases {
             let router = state.router(directory.number);
@@ -228,10 +244,9 @@ impl KnownDatabases {
             let known = Known { number: directory.number, open, loaded, database };
             state.by_name.insert(directory.name.clone(), known);
         }
-        let mut all: Vec<(u32, String)> =
-            orders.databases.iter().map(|directory| (directory.number, directory.name.clone())).collect();
-        all.sort_unstable_by(|one, other| one.1.cmp(&other.1));
-        *state.shared.all.write() = all;
+        state.listed = listing(orders);
+        *state.shared.all.write() = state.listed.iter().map(|info| (info.oid, info.name.clone())).collect();
+        state.level.send_replace(orders.level);
         drop(state);
         self.disconnects.lock().retain(|number, _| orders.databases.iter().any(|known| known.number == *number));
         for directory in &orders.databases {
@@ -253,6 +268,21 @@ impl KnownDatabases {
         self.state.read().by_name.get(name).map(|known| known.database.clone())
     }
 
+    /// A database by number, in any state.
+    pub fn by_number(&self, number: DatabaseNumber) -> Option<Arc<Database>> {
+        self.state.read().by_name.values().find(|known| known.number == number).map(|known| known.database.clone())
+    }
+
+    /// The databases that sessions can see, by name.
+    pub fn list(&self) -> Vec<DatabaseInfo> {
+        self.state.read().listed.clone()
+    }
+
+    /// Says how sessions create and change databases; once, before any orders.
+    pub fn connect(&self, databases: Arc<dyn storage::databases::Databases>) {
+        assert!(self.state.read().shared.databases.set(databases).is_ok(), "an instance enters its grid once");
+    }
+
     /// Ends the databases' background work.
     pub async fn shut_down(&self) {
         let databases: Vec<_> = {
@@ -265,6 +295,28 @@ impl KnownDatabases {
             database.shut_down().await;
         }
     }
+}
+
+fn listing(orders: &Orders) -> Vec<DatabaseInfo> {
+    let describe = |DatabaseDirectory { number, name, options, .. }: &DatabaseDirectory| {
+        let (locale, default) = (options.locale.clone(), Locale::default());
+        DatabaseInfo {
+            locale: Locale {
+                collate: locale.collate.unwrap_or(default.collate),
+                ctype: locale.ctype.unwrap_or(default.ctype),
+            },
+            connection_limit: options.connection_limit,
+            is_template: options.is_template,
+            allows_connections: !options.refuses_connections,
+            ..DatabaseInfo::new(*number, name)
+        }
+    };
+    let mut all: Vec<DatabaseInfo> =
+        orders.databases.iter().filter(|directory| !directory.is_hidden).map(describe).chain(builtin::list()).collect();
+    // The sort is stable, so a real database hides the built-in one of its name.
+    all.sort_by(|one, other| one.name.cmp(&other.name));
+    all.dedup_by(|later, earlier| later.name == earlier.name);
+    all
 }
 
 impl State {
@@ -297,10 +349,11 @@ pub struct SessionQuestions(pub Weak<KnownDatabases>);
 
 impl Service for SessionQuestions {
     fn call(&self, _from: Identity, mut message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let database = self.0.upgrade().zip(message.try_get_u32().ok()).and_then(|(databases, number)| {
-            let state = databases.state.read();
-            state.by_name.values().find(|known| known.number == number).map(|known| known.database.clone())
-        });
+        let database = self
+            .0
+            .upgrade()
+            .zip(message.try_get_u32().ok())
+            .and_then(|(databases, number)| databases.by_number(number));
         Box::pin(async move {
             let database = database.ok_or("the database is not known here")?;
             database.answer_session(&message).await.ok_or_else(|| "there is no answer".to_owned())
@@ -321,7 +374,11 @@ impl Databases for KnownDatabases {
     fn open(&self, name: &str) -> Result<Arc<dyn storage::Database>, Error> {
         let state = self.state.read();
         state.admit()?;
-        let Some(known) = state.by_name.get(name) else {
+        let listed = state.listed.iter().find(|info| info.name == name);
+        if listed.is_some_and(|info| info.is_builtin) {
+            return Ok(Arc::new(BuiltinDatabase::new(state.shared.clone(), state.level.subscribe())));
+        }
+        let Some(known) = listed.and_then(|_| state.by_name.get(name)) else {
             return Err(Error::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))
                 .with_hint("quorate-admin dbStatus lists the databases."));
         };

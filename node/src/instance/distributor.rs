@@ -193,6 +193,8 @@ impl Errand {
                 });
             } else {
                 let change = Change::Reached { version: self.version, notes: notes.clone() };
+                // The database may have been renamed since the work began.
+                let name = model.databases.get(&self.number).map_or(&name, |database| &database.name);
                 let recorded =
                     self.manager.propose(Command::Distribute { name: name.clone(), change, at_ms: now_ms() }).await;
                 tracing::info!(

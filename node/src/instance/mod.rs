@@ -9,6 +9,8 @@
 
 mod backups;
 mod console;
+mod creations;
+mod database_changes;
 pub mod databases;
 mod description;
 mod descriptors;
@@ -424,13 +426,15 @@ impl Instance {
         let elements = self.start_elements(&raft, &membership, incarnation)?;
         founding.joined(membership.clone(), &seat);
         let (roles, runtime) = (self.databases.known_roles(), tokio::runtime::Handle::current());
-        roles::RoleChanges {
+        let changes = roles::SessionChanges {
             seat: Arc::downgrade(&seat),
             roles: Arc::downgrade(&roles),
             peers: self.peers.clone(),
             runtime,
-        }
-        .connect(&roles);
+        };
+        changes.clone().connect(&roles);
+        let known = self.databases.downgrade();
+        self.databases.connect(Arc::new(database_changes::DatabaseChanges { changes, known }));
         orders.act(self.on_orders(elements.clone(), identity));
         let agent = Agent {
             instance: membership.instance,
@@ -451,6 +455,9 @@ impl Instance {
         let backing_up =
             self.stop.now.clone().run_until_cancelled_owned(backups.clone().run(seat.clone(), self.databases.clone()));
         self.managing.spawn(quorate_raft::vital("the work on backups panicked", backing_up));
+        let creating = creations::run(seat.clone(), self.databases.clone());
+        let creating = self.stop.now.clone().run_until_cancelled_owned(creating);
+        self.managing.spawn(quorate_raft::vital("the creation of databases panicked", creating));
         tracing::info!(grid = membership.name, instance = membership.instance, incarnation, "running");
         let running = Arc::new(Running {
             membership,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_management::backup::{self, Place};
+use quorate_management::databases::Locale;
 use quorate_management::distribution::Progress;
 use quorate_management::era::Position;
 use quorate_management::inquiry::{Answer, Question};
@@ -301,7 +302,8 @@ impl Port for OperatorPort {
 impl BackupPort for OperatorPort {
     async fn epochs(&self, database: &Database) -> Result<pb::DbEpochsReply, String> {
         let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        known.epoch_status().await.map_err(|error| error.message.clone())
+        let status = known.epoch_status().await.map_err(|error| error.message.clone())?;
+        Ok(pb::DbEpochsReply { database: database.name.clone(), ..status })
     }
 
     async fn probe(&self, place: &Place) -> Result<(), String> {
@@ -323,9 +325,10 @@ impl BackupPort for OperatorPort {
         Ok(names.into_iter().map(told).collect())
     }
 
-    async fn lineage(&self, place: &Place, backup: &str) -> Result<u16, String> {
+    async fn origin(&self, place: &Place, backup: &str) -> Result<(u16, Locale), String> {
         let manifest = async { backups::open(place).await?.manifest(backups::name_of(backup)?).await };
-        backups::catch_panic(manifest).await.map(|manifest| manifest.origin.lineage).map_err(|error| error.to_string())
+        let origin = backups::catch_panic(manifest).await.map_err(|error| error.to_string())?.origin;
+        Ok((origin.lineage, backups::locale_of(&origin)?))
     }
 
     fn job_progress(&self, run: u64) -> Option<backup::Progress> {

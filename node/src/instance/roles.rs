@@ -1,6 +1,7 @@
 //! A session's change of the roles: to the active manager, and then to every instance, so that it holds at any gateway when its client is answered.
 //!
 //! An instance that does not answer in time is passed over; it hears of the change with its next orders.
+//! Changes of databases (`database_changes`) use the same service.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use quorate_management::roles::{Change, Objection};
 use quorate_management::service::{ACTIVE_TIMEOUT, PortError};
-use quorate_management::{Command, InstanceNumber, Refused, Reply};
+use quorate_management::{Command, InstanceNumber, Refused, Reply, databases};
 use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::{CallError, Class, Identity, Peers, Service};
 use quorate_sql::error::{Error, SqlState};
@@ -29,15 +30,19 @@ const DECISION_MAX: Duration = Duration::from_secs(10);
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, Deserialize)]
-enum Ask {
+pub(super) enum Ask {
     Decide(Change),
     /// Answered once the roles are of this version.
     Hear(u64),
+    /// From feature level 3 on.
+    DecideDatabase(databases::Change),
+    /// Answered once the desired state of this sequence is in effect. From feature level 3 on.
+    HearOrders(u64),
 }
 
 #[derive(Serialize, Deserialize)]
-enum Answer {
-    /// With the version of the roles.
+pub(super) enum Answer {
+    /// With the version of the roles, which is a sequence of the model.
     Done(u64),
     Refused(Refused),
     /// Nothing was decided.
@@ -47,7 +52,7 @@ enum Answer {
 
 /// One instance's part, as the one who asks and as the one who is asked.
 #[derive(Clone)]
-pub(super) struct RoleChanges {
+pub(super) struct SessionChanges {
     pub seat: Weak<Seat>,
     pub roles: Weak<KnownRoles>,
     pub peers: Peers,
@@ -55,14 +60,12 @@ pub(super) struct RoleChanges {
     pub runtime: tokio::runtime::Handle,
 }
 
-impl RoleChanges {
+impl SessionChanges {
     /// Errors: 40001 if the roles are others by now, 40003, 53400, 58000.
     pub(super) async fn propose(self, change: Change) -> Result<(), Error> {
         let until = Instant::now() + ACTIVE_TIMEOUT;
         let version = loop {
-            let active = self.seat.upgrade().and_then(|seat| seat.active());
-            let decided = async { Some(timeout(DECISION_MAX, self.ask(active?, Ask::Decide(change.clone()))).await) };
-            match decided.await.map_or(Answer::NotNow, |answer| answer.unwrap_or(Answer::Unknown)) {
+            match self.ask_active(Ask::Decide(change.clone())).await {
                 Answer::Done(version) => break version,
                 Answer::NotNow if Instant::now() < until => tokio::time::sleep(ASK_AGAIN).await,
                 Answer::NotNow => {
@@ -91,7 +94,13 @@ impl RoleChanges {
         Ok(())
     }
 
-    async fn ask(&self, instance: InstanceNumber, ask: Ask) -> Answer {
+    /// Asks the active manager, once.
+    pub(super) async fn ask_active(&self, ask: Ask) -> Answer {
+        let Some(active) = self.seat.upgrade().and_then(|seat| seat.active()) else { return Answer::NotNow };
+        timeout(DECISION_MAX, self.ask(active, ask)).await.unwrap_or(Answer::Unknown)
+    }
+
+    pub(super) async fn ask(&self, instance: InstanceNumber, ask: Ask) -> Answer {
         if instance == self.peers.identity().instance {
             return self.answer(ask).await;
         }
@@ -104,8 +113,17 @@ impl RoleChanges {
     }
 
     async fn answer(&self, ask: Ask) -> Answer {
-        let change = match ask {
-            Ask::Decide(change) => change,
+        let command = match ask {
+            Ask::Decide(change) => Command::Roles { change, at_ms: now_ms() },
+            Ask::DecideDatabase(change) => Command::Databases { change, at_ms: now_ms() },
+            Ask::HearOrders(sequence) => {
+                let Some(mut orders) = self.seat.upgrade().map(|seat| seat.watch_orders()) else {
+                    return Answer::NotNow;
+                };
+                let heard = orders.wait_for(|orders| orders.as_ref().is_some_and(|orders| orders.sequence >= sequence));
+                let is_heard = timeout(NEWS_MAX, heard).await.is_ok_and(|heard| heard.is_ok());
+                return if is_heard { Answer::Done(sequence) } else { Answer::NotNow };
+            }
             Ask::Hear(version) => {
                 let Some(roles) = self.roles.upgrade() else { return Answer::NotNow };
                 return timeout(NEWS_MAX, roles.reach(version))
@@ -114,8 +132,8 @@ impl RoleChanges {
             }
         };
         let Some(group) = self.seat.upgrade().and_then(|seat| seat.member()) else { return Answer::NotNow };
-        match group.decide(Command::Roles { change, at_ms: now_ms() }).await {
-            Ok(Ok(Reply::Changed { sequence })) => Answer::Done(sequence),
+        match group.decide(command).await {
+            Ok(Ok(Reply::Changed { sequence } | Reply::Already { sequence })) => Answer::Done(sequence),
             Ok(Err(refused)) | Err(PortError::Refused(refused)) => Answer::Refused(refused),
             Err(PortError::NotActive { .. } | PortError::NoMajority(_) | PortError::Failed(_)) => Answer::NotNow,
             Ok(Ok(_)) | Err(PortError::Unknown(_)) => Answer::Unknown,
@@ -129,7 +147,7 @@ impl RoleChanges {
     }
 }
 
-impl Service for RoleChanges {
+impl Service for SessionChanges {
     fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let this = self.clone();
         let answer = self.runtime.spawn(async move {

@@ -96,6 +96,11 @@ impl Seat {
         self.surroundings.orders.newest()
     }
 
+    /// The orders in effect, with changes.
+    pub fn watch_orders(&self) -> tokio::sync::watch::Receiver<Option<Arc<quorate_management::orders::Orders>>> {
+        self.surroundings.orders.watch()
+    }
+
     /// Who may be active.
     pub(super) fn managers(&self) -> Vec<InstanceNumber> {
         match self.surroundings.orders.newest() {

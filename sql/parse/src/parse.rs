@@ -19,6 +19,7 @@ mod coordination;
 mod copy;
 mod cursor;
 mod data_type;
+pub mod database;
 pub mod ddl;
 mod dialect;
 mod index;

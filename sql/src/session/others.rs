@@ -17,7 +17,8 @@ impl Session {
     /// Before its first statement: takes over the settings of its database and its user. Those of the startup message come after them.
     ///
     /// # Errors
-    /// As [`Session::new`]; 42501 if its user may not connect, or may not change a setting of the startup message.
+    /// As [`Session::new`]; 42501 if its user may not connect, or may not change a setting of the startup message;
+    /// 55000 and 53300 if the database accepts no (more) connections.
     pub async fn start(&mut self) -> Result<(), Error> {
         let is_superuser = self.admit().await?;
         self.environment.startup_parameters.iter().try_for_each(|(name, _)| check_privilege(name, is_superuser))?;
@@ -28,6 +29,7 @@ impl Session {
             settings.extend_from_slice(&self.environment.startup_parameters);
             self.settings = Settings::of_user(&self.identity.user, is_superuser, &settings)?;
         }
+        self.enter_database(is_superuser).await?;
         self.rights().map(drop)
     }
 

@@ -15,9 +15,19 @@ use crate::parse::RoleStatement;
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::roles::{RoleChange, RoleOptions};
 use crate::plan::Plan;
+use crate::storage::databases::DATABASES_LEVEL;
 use crate::storage::{Database, TransactionOptions, current_catalog, repeated};
 
-async fn present_catalog(database: &dyn Database) -> Result<Arc<Catalog>, Error> {
+/// The feature level that introduced roles.
+const ROLES_LEVEL: u32 = 2;
+
+fn has_dependents(role: &str) -> Error {
+    let message = format!("role \"{role}\" cannot be dropped because some objects depend on it");
+    Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
+        .with_hint("Use REASSIGN OWNED and DROP OWNED first, in every database.")
+}
+
+pub(super) async fn present_catalog(database: &dyn Database) -> Result<Arc<Catalog>, Error> {
     repeated(|| async {
         let mut transaction = database.begin(&TransactionOptions { read_only: true, ..Default::default() })?;
         let catalog = current_catalog(&mut *transaction).await?;
@@ -85,7 +95,20 @@ impl Session {
         if self.settings.read_only() {
             return Err(Error::read_only(tag));
         }
-        self.database.require("a role")?;
+        // Roles belong to the grid, so they can be changed from a built-in database, whose `require` always fails.
+        if self.database.feature_level() < ROLES_LEVEL {
+            self.database.require("a role")?;
+        }
+        if let (RoleChange::Drop { names, .. }, Some(databases)) = (change, self.database.databases()) {
+            let (owners, rights) = (databases.owners().await, self.rights()?);
+            for database in databases.list() {
+                if let Some(name) =
+                    owners.get(&database.oid).filter(|name| names.contains(name) && rights.manages(name))
+                {
+                    return Err(has_dependents(name).with_detail(format!("owner of database {}", database.name)));
+                }
+            }
+        }
         let catalog = match change {
             RoleChange::Drop { .. } => Some(self.current_catalog().await?),
             _ => None,
@@ -93,7 +116,8 @@ impl Session {
         let (identity, database, settings) = (&self.identity, &*self.database, self.settings.view());
         let notices = repeated(|| async {
             let rights = identity.rights(database, settings.role())?;
-            let mut editor = RoleEditor { rights: &rights, roles: (*rights.roles).clone(), notices: Vec::new() };
+            let (roles, level) = ((*rights.roles).clone(), database.feature_level());
+            let mut editor = RoleEditor { rights: &rights, roles, level, notices: Vec::new() };
             editor.apply(change, catalog.as_deref(), settings.format())?;
             let (old, new) = (&rights.roles.all, &editor.roles.all);
             let changed = old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name));
@@ -120,6 +144,8 @@ impl Session {
 struct RoleEditor<'a> {
     rights: &'a Rights,
     roles: Roles,
+    /// The grid's feature level.
+    level: u32,
     notices: Vec<String>,
 }
 
@@ -193,6 +219,11 @@ impl RoleEditor<'_> {
         }
         role.superuser = options.superuser.unwrap_or(role.superuser);
         role.creates_roles = options.creates_roles.unwrap_or(role.creates_roles);
+        if self.level >= DATABASES_LEVEL {
+            role.creates_databases = options.creates_databases.unwrap_or(role.creates_databases);
+        } else if options.creates_databases == Some(true) {
+            self.notices.push("CREATEDB is not stored until the grid's upgrade is finalized".to_owned());
+        }
         role.login = options.login.unwrap_or(role.login);
         role.inherits = options.inherits.unwrap_or(role.inherits);
         role.verifier = options.verifier.clone().unwrap_or(role.verifier);
@@ -237,9 +268,7 @@ impl RoleEditor<'_> {
             return Err(Error::new(SqlState::OBJECT_IN_USE, "current user cannot be dropped"));
         }
         if catalog.is_some_and(|catalog| catalog.acls().any(|acl| acl.names(name))) {
-            let message = format!("role \"{name}\" cannot be dropped because some objects depend on it");
-            return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
-                .with_hint("Use REASSIGN OWNED and DROP OWNED first, in every database."));
+            return Err(has_dependents(name));
         }
         self.roles.all.remove(name);
         for role in self.roles.all.values_mut() {

@@ -63,6 +63,12 @@ impl Session {
                 done(self.enlist().and_then(|()| self.remembered.coordination.notify(channel, payload)), "NOTIFY")
             }
             Statement::Role(statement) => Some(Box::pin(self.change_roles(statement)).await.map(Execution::Done)),
+            Statement::Database(statement) => {
+                Some(Box::pin(self.manage_database(statement)).await.map(Execution::Done))
+            }
+            Statement::Ddl(_) | Statement::SetDefault(_) => {
+                Box::pin(self.redirect_catalog_change(statement, positions)).await
+            }
             Statement::CloseCursor(name) => done(self.close_cursor(name), "CLOSE CURSOR"),
             Statement::Discard(what) => Some(self.discard(what).map(Execution::Done)),
             Statement::Vacuum(tables) => Some(Box::pin(self.vacuum(tables)).await.map(Execution::Done)),

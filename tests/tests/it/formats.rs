@@ -137,8 +137,9 @@ impl Reopened {
 
     /// Finalizes the upgrade, builds an index on old rows, and checks that a crash loses nothing.
     async fn finalize(mut self) {
-        assert_eq!(self.level("gridUpgrade -finalize").await, NEWEST_LEVEL);
         let gateways = Gateways { ports: vec![self.instance.sql_port], database: DATABASE.to_owned() };
+        crate::databases::assert_level_3_is_needed(gateways.clone()).await;
+        assert_eq!(self.level("gridUpgrade -finalize").await, NEWEST_LEVEL);
         eventually("the gateway knows the level", SETTLE, async || {
             Ok(gateways.only(0).batch("CREATE INDEX ON typed (bounded, exact, day)").await?)
         })

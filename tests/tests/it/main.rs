@@ -12,6 +12,7 @@ mod console;
 mod coordination;
 mod copies;
 mod cures;
+mod databases;
 mod demo;
 mod differential;
 mod directories;

@@ -23,6 +23,8 @@ pub struct GridRole {
     pub superuser: bool,
     /// CREATEROLE.
     pub creates_roles: bool,
+    /// CREATEDB.
+    pub creates_databases: bool,
     /// LOGIN.
     pub login: bool,
     /// INHERIT.
@@ -100,6 +102,9 @@ pub struct Rights {
 }
 
 impl Rights {
+    /// The name under which statements refer to the superusers as an owner.
+    pub const SUPERUSERS: &str = SUPERUSERS;
+
     fn new(roles: Arc<Roles>, user: &str, session_user: &str) -> Rights {
         Rights {
             is_superuser: roles.all.get(user).is_some_and(|role| role.superuser),
@@ -116,7 +121,8 @@ impl Rights {
     /// 28000 if it has not proved what it has to; 42501 and 22023 for a role that it cannot be.
     pub fn of_session(roles: Arc<Roles>, user: &str, proved: Option<u32>, role: Option<&str>) -> Result<Rights, Error> {
         let mut own = Rights::new(roles.clone(), user, user);
-        if roles.seed.is_none() && proved.is_none() {
+        // No client can prove to be the first superuser: that is a session of the instance itself.
+        if (roles.seed.is_none() && proved.is_none()) || proved == Some(oids::USER) {
             own.is_superuser = true;
         } else if proved.is_none() || roles.all.get(user).map(|role| role.oid) != proved {
             let message =
@@ -150,6 +156,10 @@ impl Rights {
 
     pub fn creates_roles(&self) -> bool {
         self.is_superuser || self.roles.all.get(&self.user).is_some_and(|role| role.creates_roles)
+    }
+
+    pub fn creates_databases(&self) -> bool {
+        self.is_superuser || self.roles.all.get(&self.user).is_some_and(|role| role.creates_databases)
     }
 
     /// Whether it may change another role, or say who is a member of it, by its attributes.

@@ -58,6 +58,8 @@ impl Reader<'_> {
             "DROP" if self.words(&["OWNED", "BY"]) => self.drop_owned(),
             "CREATE" if ["ROLE", "USER", "GROUP"].iter().any(|word| self.sees(word)) => self.create_role(),
             "DROP" if ["ROLE", "USER", "GROUP"].iter().any(|word| self.sees(word)) => self.drop_role(),
+            "CREATE" if self.word("DATABASE") => self.create_database(),
+            "DROP" if self.word("DATABASE") => self.drop_database(),
             "ALTER" if self.words(&["DEFAULT", "PRIVILEGES"]) => self.default_privileges(),
             "ALTER" if ["DATABASE", "ROLE", "USER"].iter().any(|word| self.sees(word)) => self.set_default(),
             "CREATE" | "ALTER" | "DROP" | "TRUNCATE" | "REINDEX" => Ok(Statement::Ddl(Box::new(self.ddl(&first)?))),

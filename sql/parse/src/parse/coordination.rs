@@ -107,12 +107,15 @@ impl Reader<'_> {
 
     /// ALTER DATABASE, ROLE or USER, its first word already read.
     pub(super) fn set_default(&mut self) -> Result<Statement, Stop> {
-        let (tag, hint, role, database) = if self.word("DATABASE") {
+        let (tag, role, database) = if self.word("DATABASE") {
             let name = self.identifier()?;
             if self.words(&["OWNER", "TO"]) {
                 return Ok(ddl("ALTER DATABASE", Change::Owner(Owned::Database(name), self.role_name()?)));
             }
-            ("ALTER DATABASE", "Use quorate-admin.", Role::All, Some(name))
+            if !self.sees("SET") && !self.sees("RESET") {
+                return self.alter_database(name);
+            }
+            ("ALTER DATABASE", Role::All, Some(name))
         } else {
             self.parser.next_token();
             let role = if self.word("ALL") {
@@ -126,12 +129,12 @@ impl Reader<'_> {
                 }
             };
             let database = if self.words(&["IN", "DATABASE"]) { Some(self.identifier()?) } else { None };
-            ("ALTER ROLE", "Name a role.", role, database)
+            ("ALTER ROLE", role, database)
         };
         let (name, value) = if self.word("RESET") {
             (self.setting_or_all()?, Some(SetValue::Default))
         } else if !self.word("SET") {
-            return Err(Error::unsupported(format_args!("{tag} other than with SET or RESET"), hint).into());
+            return Err(Error::unsupported(format_args!("{tag} other than with SET or RESET"), "Name a role.").into());
         } else {
             let start = self.parser.index();
             let name = self.setting_name()?;

@@ -95,7 +95,6 @@ pub struct RoleOptions {
     pub creates_roles: Option<bool>,
     pub login: Option<bool>,
     pub inherits: Option<bool>,
-    /// CREATEDB or NOCREATEDB, which have no effect.
     pub creates_databases: Option<bool>,
     /// CONNECTION LIMIT -1, which has no effect.
     pub has_connection_limit: bool,

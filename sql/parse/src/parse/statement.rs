@@ -7,6 +7,7 @@ use std::sync::Arc;
 use sqlparser::ast;
 
 use super::copy::Copy;
+use super::database::DatabaseStatement;
 use super::{Ddl, Insert, LockTables, RoleStatement, SetDefault};
 use crate::types::Type;
 
@@ -132,6 +133,8 @@ pub enum Statement {
     SetDefault(Box<SetDefault>),
     /// Whatever changes the roles.
     Role(Box<RoleStatement>),
+    /// CREATE, DROP or ALTER DATABASE, except for OWNER TO and settings.
+    Database(Box<DatabaseStatement>),
 }
 
 impl Statement {

@@ -449,7 +449,7 @@ mod tests {
             ("explain (analyze 'on') select 1", "EXPLAIN ANALYZE"),
             ("copy t from stdin with (format 'binary')", "COPY in binary format"),
             ("copy t from 'file'", "COPY from or to a server-side file"),
-            ("create database d encoding 'UTF8' lc_collate = 'C'", "CREATE DATABASE"),
+            ("create database d encoding 'LATIN1' lc_collate = 'C'", "encoding LATIN1"),
             ("create function f() returns int language 'sql' as 'select 1'", "CREATE FUNCTION"),
             ("comment on table t is 'x'", "COMMENT"),
             ("set session authorization 'x'", "SET SESSION AUTHORIZATION"),

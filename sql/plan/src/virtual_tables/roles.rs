@@ -15,6 +15,7 @@ fn roles<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a str, GridRole)>
         oid: oids::USER,
         superuser: true,
         creates_roles: true,
+        creates_databases: true,
         login,
         inherits: true,
         ..GridRole::default()
@@ -29,7 +30,7 @@ system_table! {
         "rolsuper" "bool" = role.superuser;
         "rolinherit" "bool" = role.inherits;
         "rolcreaterole" "bool" = role.creates_roles;
-        "rolcreatedb" "bool" = role.oid == oids::USER;
+        "rolcreatedb" "bool" = role.creates_databases;
         "rolcanlogin" "bool" = role.login;
         "rolreplication" "bool" = role.oid == oids::USER;
         "rolconnlimit" "int4" = -1;
@@ -48,7 +49,7 @@ system_table! {
         "rolsuper" "bool" = role.superuser;
         "rolinherit" "bool" = role.inherits;
         "rolcreaterole" "bool" = role.creates_roles;
-        "rolcreatedb" "bool" = role.oid == oids::USER;
+        "rolcreatedb" "bool" = role.creates_databases;
         "rolcanlogin" "bool" = role.login;
         "rolreplication" "bool" = role.oid == oids::USER;
         "rolbypassrls" "bool" = role.oid == oids::USER;
@@ -65,7 +66,7 @@ macro_rules! users {
             $name = "pg_catalog".$table($oid), |sources| roles(sources).filter(|(_, role)| role.login), |(name, role)| {
                 "usename" "name" = name;
                 "usesysid" "oid" = Value::Oid(role.oid);
-                "usecreatedb" "bool" = role.oid == oids::USER;
+                "usecreatedb" "bool" = role.creates_databases;
                 "usesuper" "bool" = role.superuser;
                 "userepl" "bool" = role.oid == oids::USER;
                 "usebypassrls" "bool" = role.oid == oids::USER;

@@ -40,32 +40,29 @@ system_table! {
     }
 }
 
-/// The databases with their OIDs, which are the same in all of them.
-fn databases<'a>(sources: &Sources<'a>) -> Vec<(u32, &'a str)> {
-    match sources.databases {
-        [] => vec![(oids::DATABASE, sources.database)],
-        all => all.iter().map(|(number, name)| (*number, name.as_str())).collect(),
-    }
+/// The owner of the session's own database is read from its transaction's catalog.
+fn database_owner(sources: &Sources<'_>, name: &str, listed: Option<&str>) -> u32 {
+    if name == sources.database { sources.owner(sources.database_acl(name)).0 } else { sources.rights.shown(listed).0 }
 }
 
 system_table! {
-    DATABASE = "pg_catalog"."pg_database"(1262), |sources| databases(sources), |(oid, name)| {
-        "oid" "oid" = Value::Oid(oid);
-        "datname" "name" = name;
-        "datdba" "oid" = Value::Oid(sources.owner(sources.database_acl(name)).0);
+    DATABASE = "pg_catalog"."pg_database"(1262), |sources| sources.context.databases()?, |(database, owner)| {
+        "oid" "oid" = Value::Oid(database.oid);
+        "datname" "name" = database.name.as_str();
+        "datdba" "oid" = Value::Oid(database_owner(sources, &database.name, owner.as_deref()));
         "encoding" "int4" = 6;
         "datlocprovider" "char" = "c";
-        "datistemplate" "bool" = false;
-        "datallowconn" "bool" = true;
-        "datconnlimit" "int4" = -1;
+        "datistemplate" "bool" = database.is_template;
+        "datallowconn" "bool" = database.allows_connections;
+        "datconnlimit" "int4" = database.connection_limit.map_or(-1, u32::cast_signed);
         "datfrozenxid" "oid" = Value::Oid(0);
         "datminmxid" "oid" = Value::Oid(0);
         "dattablespace" "oid" = Value::Oid(oids::TABLESPACE);
-        "datcollate" "text" = "C";
-        "datctype" "text" = "C.UTF-8";
+        "datcollate" "text" = database.locale.collate;
+        "datctype" "text" = database.locale.ctype;
         "daticulocale" "text" = Value::Null;
         "datcollversion" "text" = Value::Null;
-        "datacl" "text[]" = sources.acl_items(sources.database_acl(name), Ok(ObjectKind::Database));
+        "datacl" "text[]" = sources.acl_items(sources.database_acl(&database.name), Ok(ObjectKind::Database));
     }
 }
 

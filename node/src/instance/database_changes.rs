@@ -1,0 +1,243 @@
+//! The gateway's part of CREATE, DROP and ALTER DATABASE: it sends a change to the active manager, waits for the
+//! outcome, and then until every running instance knows of it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::future::{BoxFuture, join_all};
+use quorate_management::databases::{self as recorded, Change, Definition, Outcome};
+use quorate_management::inquiry::{self as questions, Question};
+use quorate_management::model::Isolation;
+use quorate_management::orders::Orders;
+use quorate_management::service::ACTIVE_TIMEOUT;
+use quorate_management::{InstanceNumber, Refused};
+use quorate_sql::databases::{DatabaseInfo, Locale};
+use quorate_sql::error::{Error, SqlState};
+use quorate_sql::storage::databases::{DatabaseChange, DatabaseSessions, Databases, NewDatabase};
+use quorate_sql::storage::{self, Database};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::databases::KnownDatabases;
+use super::inquiry;
+use super::roles::{Answer, Ask, SessionChanges};
+
+/// Between two looks at this instance's desired state.
+const POLL: Duration = Duration::from_millis(20);
+/// Between two requests to an instance that did not answer.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How long one instance may take to list its sessions, or one database to tell its owner.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long an instance that is recorded as up may take to learn of a change.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a creation is awaited while no management instance is active.
+const MANAGER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The databases of the grid for the sessions of this instance.
+pub(super) struct DatabaseChanges {
+    pub changes: SessionChanges,
+    pub known: Weak<KnownDatabases>,
+}
+
+fn unknown_outcome(name: &str) -> Error {
+    let message = format!("the outcome for database \"{name}\" is unknown: the management instances do not answer");
+    Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message).with_hint("Check pg_database.")
+}
+
+fn refusal(refused: &Refused) -> Error {
+    let (code, message) = match refused {
+        Refused::DatabaseExists(name) => (SqlState::DUPLICATE_DATABASE, format!("database \"{name}\" already exists")),
+        Refused::NoDatabase(_) => {
+            return Error::new(SqlState::INVALID_CATALOG_NAME, "the database was dropped concurrently");
+        }
+        Refused::WrongName { name, why, .. } => {
+            (SqlState::INVALID_NAME, format!("invalid database name \"{name}\": {why}"))
+        }
+        Refused::NeedsLevel { .. } => (SqlState::FEATURE_NOT_SUPPORTED, refused.to_string()),
+        _ => (SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, refused.to_string()),
+    };
+    let error = Error::new(code, message);
+    match refused.hint() {
+        hint if hint.is_empty() || code == SqlState::DUPLICATE_DATABASE => error,
+        hint => error.with_hint(hint),
+    }
+}
+
+fn definition(NewDatabase { info, owner, template, isolation }: NewDatabase) -> Definition {
+    let default = Locale::default();
+    let locale = recorded::Locale {
+        collate: Some(info.locale.collate).filter(|name| *name != default.collate),
+        ctype: Some(info.locale.ctype).filter(|name| *name != default.ctype),
+    };
+    let options = recorded::Options {
+        locale,
+        connection_limit: info.connection_limit,
+        is_template: info.is_template,
+        refuses_connections: !info.allows_connections,
+    };
+    let isolation = match isolation {
+        storage::Isolation::ReadCommitted => Some(Isolation::ReadCommitted),
+        storage::Isolation::RepeatableRead => Some(Isolation::RepeatableRead),
+        storage::Isolation::Serializable => None,
+    };
+    Definition { name: info.name, owner, template, isolation, options }
+}
+
+impl DatabaseChanges {
+    fn orders(&self) -> Option<Arc<Orders>> {
+        self.changes.seat.upgrade()?.orders()
+    }
+
+    /// Numbers and names of the instances that are not recorded as down.
+    fn running_instances(&self) -> BTreeMap<InstanceNumber, String> {
+        let (orders, own) = (self.orders(), self.changes.peers.identity().instance);
+        let instances = orders.iter().flat_map(|orders| &orders.model).flat_map(|model| model.instances.values());
+        let running = instances.filter(|instance| instance.up || instance.number == own);
+        running.map(|instance| (instance.number, instance.full_name())).collect()
+    }
+
+    /// Has the active manager apply a change, and gives a sequence of the model that includes it. All changes are
+    /// idempotent, so one whose outcome is unknown is sent again.
+    async fn decide(&self, name: &str, change: Change) -> Result<u64, Error> {
+        let (deadline, mut may_be_applied) = (Instant::now() + 2 * ACTIVE_TIMEOUT, false);
+        loop {
+            match self.changes.ask_active(Ask::DecideDatabase(change.clone())).await {
+                Answer::Done(sequence) => return Ok(sequence),
+                Answer::Refused(refused) => return Err(refusal(&refused)),
+                Answer::Unknown => may_be_applied = true,
+                Answer::NotNow => {}
+            }
+            if Instant::now() >= deadline {
+                break;
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        let message = "databases cannot be changed while a majority of the management instances is unavailable";
+        let unavailable = Error::new(SqlState::SYSTEM_ERROR, message).with_hint("quorate-admin mgmtExamine");
+        Err(if may_be_applied { unknown_outcome(name) } else { unavailable })
+    }
+
+    /// Waits until each instance has the desired state of this sequence, or is recorded as down.
+    async fn announce(&self, sequence: u64) {
+        let tell = async |instance| {
+            while self.running_instances().contains_key(&instance) {
+                let answer = timeout(2 * ANSWER_TIMEOUT, self.changes.ask(instance, Ask::HearOrders(sequence))).await;
+                if matches!(answer, Ok(Answer::Done(_))) {
+                    break;
+                }
+                sleep(RETRY_PAUSE).await;
+            }
+        };
+        drop(timeout(ANNOUNCE_TIMEOUT, join_all(self.running_instances().into_keys().map(tell))).await);
+    }
+
+    /// Waits for the end of a creation that the model has recorded at `sequence`. Gives the sequence at which that
+    /// was seen, and the reason if it failed. `None` if management has been unavailable for too long.
+    async fn outcome(&self, request: recorded::RequestId, sequence: u64) -> Option<(u64, Option<String>)> {
+        let mut managed_at = Instant::now();
+        while managed_at.elapsed() < MANAGER_TIMEOUT {
+            if let Some(model) = self.orders()?.model.as_ref().filter(|model| model.sequence >= sequence) {
+                match model.creation_outcome(request) {
+                    Outcome::Pending => {}
+                    Outcome::Created => return Some((model.sequence, None)),
+                    Outcome::Failed(reason) => return Some((model.sequence, Some(reason.to_owned()))),
+                }
+            }
+            if self.changes.seat.upgrade()?.active().is_some() {
+                managed_at = Instant::now();
+            }
+            sleep(POLL).await;
+        }
+        None
+    }
+
+    async fn sessions_at(&self, instance: InstanceNumber, name: &str) -> Option<Vec<(i32, String)>> {
+        if instance == self.changes.peers.identity().instance {
+            let local = self.known.upgrade()?.connections(name);
+            return Some(local.into_iter().map(|session| (session.process_id, session.user)).collect());
+        }
+        let question = Question::Sessions { database: name.to_owned() };
+        let answer = timeout(ANSWER_TIMEOUT, inquiry::ask(&self.changes.peers, instance, &question)).await;
+        let Ok(Ok(questions::Answer::Sessions(remote))) = answer else { return None };
+        Some(remote.into_iter().map(|session| (session.process_id, session.user)).collect())
+    }
+}
+
+#[async_trait]
+impl Databases for DatabaseChanges {
+    fn list(&self) -> Vec<DatabaseInfo> {
+        self.known.upgrade().map(|known| known.list()).unwrap_or_default()
+    }
+
+    async fn owners(&self) -> BTreeMap<u32, String> {
+        let known = self.known.upgrade();
+        let owner = async |info: DatabaseInfo| {
+            Some((info.oid, known.as_ref()?.by_number(info.oid)?.owner(ANSWER_TIMEOUT).await?))
+        };
+        join_all(self.list().into_iter().map(owner)).await.into_iter().flatten().collect()
+    }
+
+    fn open(&self, name: &str) -> Result<Arc<dyn Database>, Error> {
+        let stopping = || Error::new(SqlState::CANNOT_CONNECT_NOW, "the instance is shutting down");
+        quorate_gateway::Databases::open(&*self.known.upgrade().ok_or_else(stopping)?, name)
+    }
+
+    async fn sessions(&self, name: &str) -> DatabaseSessions {
+        let instances = self.running_instances();
+        let answers = join_all(instances.keys().map(|instance| self.sessions_at(*instance, name))).await;
+        let mut found = DatabaseSessions::default();
+        for (instance, answer) in instances.into_values().zip(answers) {
+            match answer {
+                Some(sessions) => found.sessions.extend(sessions),
+                None => found.unreachable = Some(instance),
+            }
+        }
+        found
+    }
+
+    async fn create(&self, new: NewDatabase, by: &str, interrupt: BoxFuture<'_, Error>) -> Result<(), Error> {
+        let (request, name) = (rand::random(), new.info.name.clone());
+        let create = Change::Create { request, definition: definition(new), by: by.to_owned() };
+        let sequence = self.decide(&name, create).await?;
+        let (outcome, interrupted) = tokio::select! {
+            outcome = self.outcome(request, sequence) => (outcome, None),
+            error = interrupt => {
+                // The creation may have been completed just before, and then the statement succeeds.
+                let abort = Change::Abort { request, reason: "the statement was canceled".to_owned() };
+                let sequence = self.decide(&name, abort).await.map_err(|_| unknown_outcome(&name))?;
+                (self.outcome(request, sequence).await, Some(error))
+            }
+        };
+        let (sequence, failure) = outcome.ok_or_else(|| unknown_outcome(&name))?;
+        let Some(reason) = failure else {
+            self.announce(sequence).await;
+            return Ok(());
+        };
+        Err(interrupted.unwrap_or_else(|| {
+            Error::new(SqlState::SYSTEM_ERROR, format!("could not create database \"{name}\": {reason}"))
+                .with_hint("Nothing was created. Check the grid with quorate-admin dbStatus, then retry.")
+        }))
+    }
+
+    async fn change(&self, info: &DatabaseInfo, change: DatabaseChange, by: &str) -> Result<(), Error> {
+        if info.is_builtin {
+            let message = format!("the built-in database \"{}\" cannot be dropped or altered", info.name);
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        let (database, by) = (info.oid, by.to_owned());
+        let change = match change {
+            DatabaseChange::Drop => Change::Drop { database, by },
+            DatabaseChange::Rename(name) => Change::Rename { database, name, by },
+            DatabaseChange::Options(options) => Change::Alter {
+                database,
+                connection_limit: options.connection_limit,
+                is_template: options.is_template,
+                allows_connections: options.allows_connections,
+                by,
+            },
+        };
+        self.announce(self.decide(&info.name, change).await?).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,345 @@
+//! CREATE, DROP and ALTER DATABASE with PostgreSQL's privileges and errors, and a database's rules for new sessions.
+//!
+//! Databases belong to the grid's management, so these statements are part of no transaction. The owner and the
+//! privileges of a database are in its own catalog: a statement that changes those of another database runs there.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Session;
+use super::prepared::Compiled;
+use super::roles::present_catalog;
+use super::statement::{End, interrupted};
+use super::streams::Execution;
+use crate::answer::{CommandTag, Notice};
+use crate::cancel::interruptible;
+use crate::catalog::{Acl, Rights, denied};
+use crate::databases::{DatabaseInfo, Locale};
+use crate::error::{Error, SqlState};
+use crate::parse::database::{CreateDatabase, DatabaseAction, DatabaseStatement};
+use crate::parse::ddl::Change;
+use crate::parse::privileges::{Grant, Objects, Owned};
+use crate::parse::roles::RoleName;
+use crate::parse::{Parsed, Positions, Statement};
+use crate::settings::{Isolation, Settings};
+use crate::storage::databases::{DATABASES_LEVEL, DatabaseChange, DatabaseSessions, Databases, NewDatabase};
+
+/// Other sessions get five seconds to leave a database, as in PostgreSQL: their clients may have just closed them.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+const LEAVE_POLL: Duration = Duration::from_millis(100);
+
+fn find(databases: &dyn Databases, name: &str) -> Option<DatabaseInfo> {
+    databases.list().into_iter().find(|database| database.name == name)
+}
+
+fn missing(kind: &str, name: &str) -> Error {
+    Error::new(SqlState::INVALID_CATALOG_NAME, format!("{kind} \"{name}\" does not exist"))
+}
+
+fn require_unused_name(databases: &dyn Databases, name: &str) -> Result<(), Error> {
+    let Some(existing) = find(databases, name) else { return Ok(()) };
+    let error = Error::new(SqlState::DUPLICATE_DATABASE, format!("database \"{name}\" already exists"));
+    let hint = format!("It is built in and read-only. To replace it: quorate-admin dbCreate {name}");
+    Err(if existing.is_builtin { error.with_hint(hint) } else { error })
+}
+
+/// Reads the current owner from the database's catalog, unless the user is a superuser.
+async fn owns(databases: &dyn Databases, database: &DatabaseInfo, rights: &Rights) -> Result<bool, Error> {
+    if rights.is_superuser || database.is_builtin {
+        return Ok(rights.is_superuser);
+    }
+    let catalog = present_catalog(&*databases.open(&database.name)?).await?;
+    Ok(rights.owns(&catalog.acl().database))
+}
+
+/// The locale of a new database. That of a copy must be its template's, whose indexes depend on it.
+fn locale_of(create: &CreateDatabase, template: &DatabaseInfo) -> Result<Locale, Error> {
+    let choose = |what: &str, written: &Option<String>, inherited: &String| match written {
+        Some(written) if !template.is_builtin && !is_same_locale(written, inherited) => {
+            let message = format!(
+                "new {what} ({written}) is incompatible with the {what} of the template database ({inherited})"
+            );
+            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+                .with_hint(format!("Use the same {what} as in the template database, or use template0 as template.")))
+        }
+        _ => Ok(written.as_ref().unwrap_or(inherited).clone()),
+    };
+    Ok(Locale {
+        collate: choose("collation", &create.collate, &template.locale.collate)?,
+        ctype: choose("LC_CTYPE", &create.ctype, &template.locale.ctype)?,
+    })
+}
+
+fn is_same_locale(one: &str, other: &str) -> bool {
+    let simplify = |name: &str| name.to_lowercase().replace('-', "").replace("posix", "c");
+    simplify(one) == simplify(other)
+}
+
+/// The database whose owner, privileges or default settings a statement changes, with the statement's tag.
+fn target_of(statement: &Statement) -> Option<(&str, &'static str)> {
+    match statement {
+        Statement::SetDefault(set) => Some((set.database.as_deref()?, set.tag)),
+        Statement::Ddl(ddl) => match &ddl.change {
+            Change::Grant(Grant { on: Objects::Database(name), .. }) | Change::Owner(Owned::Database(name), _) => {
+                Some((name, ddl.tag))
+            }
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+impl Session {
+    /// Applies the database's ALLOW_CONNECTIONS (55000), CONNECTION LIMIT (53300) and locale to a new session.
+    pub(super) async fn enter_database(&mut self, is_superuser: bool) -> Result<(), Error> {
+        let (Some(databases), name) = (self.database.databases(), &self.identity.database) else { return Ok(()) };
+        let own = find(&*databases, name).ok_or_else(|| missing("database", name))?;
+        if !own.allows_connections {
+            let message = format!("database \"{name}\" is not currently accepting connections");
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        if let Some(limit) = own.connection_limit.filter(|_| !is_superuser)
+            && other_sessions(&*databases, name, self.identity.process_id).await.sessions.len() >= limit as usize
+        {
+            let message = format!("too many connections for database \"{name}\"");
+            return Err(Error::new(SqlState::TOO_MANY_CONNECTIONS, message));
+        }
+        if own.locale != Locale::default() {
+            self.settings.preset("lc_collate", &own.locale.collate);
+            self.settings.preset("lc_ctype", &own.locale.ctype);
+        }
+        Ok(())
+    }
+
+    /// Runs a change of another database's catalog there, and refuses one of a built-in database. `None` for all
+    /// other statements.
+    pub(super) async fn redirect_catalog_change(
+        &mut self,
+        statement: &Statement,
+        positions: &Arc<Positions>,
+    ) -> Option<Result<Execution, Error>> {
+        let (databases, own) = (self.database.databases()?, self.identity.database.as_str());
+        let (name, tag) = match (target_of(statement), statement) {
+            (Some(target), _) => target,
+            (None, Statement::SetDefault(set)) => (own, set.tag),
+            (None, Statement::Ddl(ddl)) if !matches!(ddl.change, Change::Analyze(_)) => (own, ddl.tag),
+            (None, _) => return None,
+        };
+        if find(&*databases, name)?.is_builtin {
+            let message = format!("cannot execute {tag} in the built-in database \"{name}\", which is read-only");
+            let hint = "Create a database with CREATE DATABASE, and connect to it.";
+            return Some(Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message).with_hint(hint)));
+        }
+        if name == own {
+            return None;
+        }
+        if let Err(error) = self.refuse_in_block(&format!("{tag} for another database")) {
+            return Some(Err(error));
+        }
+        let (name, parsed) = (name.to_owned(), Parsed::inner(Arc::new(statement.clone()), positions.clone()));
+        Some(self.run_in_database(&*databases, name, parsed).await)
+    }
+
+    /// Runs a statement in a transaction of its own in another database, with this session's role and settings.
+    async fn run_in_database(
+        &mut self,
+        databases: &dyn Databases,
+        name: String,
+        parsed: Parsed,
+    ) -> Result<Execution, Error> {
+        let mut other =
+            Session::new(databases.open(&name)?, self.identity.user.clone(), name, self.environment.clone())?;
+        self.identity.proved.get().into_iter().for_each(|oid| other.authenticated_as(*oid));
+        (other.settings, other.cancel) = (self.settings.clone(), self.cancel.clone());
+        let result = other.run_planned(&Arc::new(Compiled::new(parsed, &[])), Vec::new(), End::Commit).await;
+        other.close().await;
+        result
+    }
+
+    /// CREATE, DROP and ALTER DATABASE.
+    pub(super) async fn manage_database(&mut self, statement: &DatabaseStatement) -> Result<CommandTag, Error> {
+        let (DatabaseStatement { name, action }, tag) = (statement, statement.tag());
+        let databases = self.admit_database_statement(statement)?;
+        let (databases, rights) = (&*databases, self.rights()?);
+        match (action, find(databases, name)) {
+            (DatabaseAction::Create(create), _) => self.create_database(databases, name, create, &rights).await?,
+            (DatabaseAction::Drop { if_exists: true, .. }, None) => {
+                let message = format!("database \"{name}\" does not exist, skipping").into();
+                self.notices.push(Notice { severity: "NOTICE", code: "00000", message, hint: None });
+            }
+            (_, None) => return Err(missing("database", name)),
+            (_, Some(database)) if !owns(databases, &database, &rights).await? => {
+                rights.require_owner(&Acl::default(), "database", name)?;
+            }
+            (DatabaseAction::Drop { force, .. }, Some(database)) => {
+                self.drop_database(databases, &database, *force, &rights).await?;
+            }
+            (DatabaseAction::Rename(to), Some(database)) => {
+                self.rename_database(databases, &database, to, &rights).await?;
+            }
+            (DatabaseAction::Alter(options), Some(database)) => {
+                if options.allows_connections == Some(false) && *name == self.identity.database {
+                    let message = "cannot disallow connections for current database";
+                    return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+                }
+                databases.change(&database, DatabaseChange::Options(*options), &self.identity.user).await?;
+            }
+        }
+        Ok(CommandTag::plain(tag))
+    }
+
+    fn admit_database_statement(&self, statement: &DatabaseStatement) -> Result<Arc<dyn Databases>, Error> {
+        let (tag, level) = (statement.tag(), self.database.feature_level());
+        if level < DATABASES_LEVEL {
+            let message = format!(
+                "{tag} needs feature level {DATABASES_LEVEL}, and this grid works at level {level} until its upgrade \
+                 is finalized"
+            );
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("quorate-admin gridUpgrade"));
+        }
+        self.refuse_in_block(tag)?;
+        // The statements of one query or pipeline are an implicit block.
+        let is_alone = !self.several && self.open.as_ref().is_none_or(|open| open.answered == 0);
+        if !is_alone && matches!(statement.action, DatabaseAction::Create(_) | DatabaseAction::Drop { .. }) {
+            let message = format!("{tag} cannot run inside a transaction block");
+            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        if self.settings.read_only() {
+            return Err(Error::read_only(tag));
+        }
+        self.database.databases().ok_or_else(|| Error::unsupported(format_args!("{tag} outside a grid"), ""))
+    }
+
+    async fn create_database(
+        &mut self,
+        databases: &dyn Databases,
+        name: &str,
+        create: &CreateDatabase,
+        rights: &Rights,
+    ) -> Result<(), Error> {
+        if !rights.creates_databases() {
+            return Err(denied("permission denied to create database"));
+        }
+        let owner = rights.as_owner(create.owner.as_ref().unwrap_or(&RoleName::Current))?;
+        let source = create.template.as_deref().unwrap_or("template1");
+        let template = find(databases, source).ok_or_else(|| missing("template database", source))?;
+        // An operator's own template1 stands in for the built-in one, which every role may copy.
+        let is_public = template.is_template || source == "template1";
+        if !is_public && !owns(databases, &template, rights).await? {
+            return Err(denied(format!("permission denied to copy database \"{source}\"")));
+        }
+        let info = DatabaseInfo {
+            locale: locale_of(create, &template)?,
+            connection_limit: create.options.connection_limit.and_then(|limit| limit.try_into().ok()),
+            is_template: create.options.is_template.unwrap_or(false),
+            allows_connections: create.options.allows_connections.unwrap_or(true),
+            ..DatabaseInfo::new(0, name)
+        };
+        require_unused_name(databases, name)?;
+        if !template.is_builtin {
+            self.await_no_sessions(databases, "source database", source).await?;
+        }
+        let template = (!template.is_builtin).then_some(template.oid);
+        let new = NewDatabase { info, owner, template, isolation: self.database_isolation().await? };
+        let (cancel, mut deadline) = (self.cancel.clone(), self.deadline());
+        let interrupt = async move {
+            let never = pin!(std::future::pending::<std::convert::Infallible>());
+            let Err(interrupt) = interruptible(&cancel, deadline.as_mut(), None, never).await;
+            interrupted(interrupt)
+        };
+        databases.create(new, &self.identity.user, Box::pin(interrupt)).await
+    }
+
+    /// The level that sessions of this database begin with, apart from the settings of roles and clients.
+    async fn database_isolation(&mut self) -> Result<Isolation, Error> {
+        // No role has the empty name.
+        let defaults = self.remembered.coordination.defaults("").await;
+        Ok(Settings::new(&self.identity.user, &defaults)?.view().isolation())
+    }
+
+    async fn drop_database(
+        &mut self,
+        databases: &dyn Databases,
+        database: &DatabaseInfo,
+        force: bool,
+        rights: &Rights,
+    ) -> Result<(), Error> {
+        if database.is_template {
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, "cannot drop a template database"));
+        }
+        if database.name == self.identity.database {
+            return Err(Error::new(SqlState::OBJECT_IN_USE, "cannot drop the currently open database"));
+        }
+        if force {
+            for (_, user) in other_sessions(databases, &database.name, self.identity.process_id).await.sessions {
+                require_may_terminate(rights, &user)?;
+            }
+        } else if !database.is_builtin {
+            self.await_no_sessions(databases, "database", &database.name).await?;
+        }
+        databases.change(database, DatabaseChange::Drop, &self.identity.user).await
+    }
+
+    async fn rename_database(
+        &mut self,
+        databases: &dyn Databases,
+        database: &DatabaseInfo,
+        to: &str,
+        rights: &Rights,
+    ) -> Result<(), Error> {
+        if !rights.creates_databases() {
+            return Err(denied("permission denied to rename database"));
+        }
+        require_unused_name(databases, to)?;
+        if database.name == self.identity.database {
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "current database cannot be renamed"));
+        }
+        if !database.is_builtin {
+            self.await_no_sessions(databases, "database", &database.name).await?;
+        }
+        databases.change(database, DatabaseChange::Rename(to.to_owned()), &self.identity.user).await
+    }
+
+    /// 55006 if the database still has other sessions after [`LEAVE_TIMEOUT`], or may have.
+    async fn await_no_sessions(&mut self, databases: &dyn Databases, kind: &str, name: &str) -> Result<(), Error> {
+        let (timer, mut deadline) = (self.environment.timer.clone(), self.deadline());
+        let began = std::time::Instant::now();
+        loop {
+            let detail = match other_sessions(databases, name, self.identity.process_id).await {
+                DatabaseSessions { sessions, unreachable } if sessions.is_empty() => match unreachable {
+                    None => return Ok(()),
+                    Some(instance) => format!("Instance {instance} does not answer, and may have sessions."),
+                },
+                found if found.sessions.len() == 1 => "There is 1 other session using the database.".to_owned(),
+                found => format!("There are {} other sessions using the database.", found.sessions.len()),
+            };
+            if began.elapsed() >= LEAVE_TIMEOUT {
+                let message = format!("{kind} \"{name}\" is being accessed by other users");
+                return Err(Error::new(SqlState::OBJECT_IN_USE, message).with_detail(detail));
+            }
+            let pause = pin!(timer.sleep(LEAVE_POLL));
+            interruptible(&self.cancel, deadline.as_mut(), None, pause).await.map_err(interrupted)?;
+        }
+    }
+}
+
+/// The sessions of a database, except for the one with the process id `own`.
+async fn other_sessions(databases: &dyn Databases, name: &str, own: i32) -> DatabaseSessions {
+    let mut found = databases.sessions(name).await;
+    found.sessions.retain(|(process_id, _)| *process_id != own);
+    found
+}
+
+/// The rules of `pg_terminate_backend`.
+fn require_may_terminate(rights: &Rights, user: &str) -> Result<(), Error> {
+    if rights.is_superuser {
+        Ok(())
+    } else if rights.of(user).is_ok_and(|other| other.is_superuser) {
+        Err(denied("must be a superuser to terminate superuser process"))
+    } else if rights.inherited.contains(user) {
+        Ok(())
+    } else {
+        Err(denied("must be a member of the role whose process is being terminated"))
+    }
+}
