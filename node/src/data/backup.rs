@@ -199,8 +199,13 @@ pub struct Restored<'a> {
 impl<'a> Restored<'a> {
     /// What is written to it gets timestamps above all in the backup.
     pub fn new(database: &'a Database, backup: &Manifest) -> Self {
-        database.inner.coordinator.come_after(Timestamp(backup.epoch.at));
-        Restored { inner: &database.inner, layout: backup.layout }
+        Self::at(database, &backup.epoch, backup.layout)
+    }
+
+    /// The same for rows that are read from another database at `epoch`.
+    pub(super) fn at(database: &'a Database, epoch: &backup::Epoch, layout: u64) -> Self {
+        database.inner.coordinator.come_after(Timestamp(epoch.at));
+        Restored { inner: &database.inner, layout }
     }
 
     async fn position_of(set: SetId, txn: &mut Transaction) -> Result<u64, TxnError> {

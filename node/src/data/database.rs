@@ -12,6 +12,7 @@ use quorate_management::model::{DistributionMap, Isolation};
 use quorate_management::orders::DatabaseDirectory;
 use quorate_sql::board::Board;
 use quorate_sql::catalog::{Catalog, Description, Roles, RolesChange};
+use quorate_sql::databases::Ctype;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::exec::IndexReport;
 use quorate_sql::storage;
@@ -73,6 +74,8 @@ pub(super) struct Inner {
     pub(super) durability: Durability,
     pub(super) board: Board,
     roles: Arc<KnownRoles>,
+    databases: SharedDatabases,
+    ctype: Ctype,
     /// The instances of the grid.
     pub(super) gateways: RwLock<Vec<u32>>,
     /// The level that its sessions begin with, if it was created with one.
@@ -88,7 +91,11 @@ pub struct Shared {
     pub all: Arc<RwLock<Vec<(u32, String)>>>,
     /// The grid's roles.
     pub roles: Arc<KnownRoles>,
+    /// The grid's databases, for statements about them. Set before any database exists here.
+    pub databases: SharedDatabases,
 }
+
+type SharedDatabases = Arc<std::sync::OnceLock<Arc<dyn storage::databases::Databases>>>;
 
 /// Which slots the transactions of a session may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,7 +117,7 @@ impl Database {
         gateway: GatewayId,
         level: FeatureLevel,
         router: Arc<Router>,
-        Shared { all, roles }: Shared,
+        Shared { all, roles, databases }: Shared,
         clock: Arc<Clock>,
         (config, epoch_interval): (Config, Duration),
     ) -> Self {
@@ -126,6 +133,8 @@ impl Database {
             lineage: directory.lineage,
             all,
             roles,
+            databases,
+            ctype: directory.options.locale.ctype.as_deref().map_or(Ctype::Unicode, Ctype::of),
             gateway,
             coordinator,
             router,
@@ -390,6 +399,14 @@ impl storage::Database for Database {
 
     fn all(&self) -> Vec<(u32, String)> {
         self.inner.all.read().clone()
+    }
+
+    fn databases(&self) -> Option<Arc<dyn storage::databases::Databases>> {
+        self.inner.databases.get().cloned()
+    }
+
+    fn ctype(&self) -> Ctype {
+        self.inner.ctype
     }
 
     async fn create_epoch(&self) -> Result<u64, Error> {

@@ -250,6 +250,13 @@ impl Settings {
         Ok(settings)
     }
 
+    /// Gives a read-only setting the value of the session's database.
+    pub fn preset(&mut self, name: &str, value: &str) {
+        for values in [&mut self.initial, &mut self.committed, &mut self.pending, &mut self.current] {
+            Arc::make_mut(values).texts.insert(name.to_owned(), value.to_owned());
+        }
+    }
+
     /// SET.
     ///
     /// # Errors

@@ -4,6 +4,7 @@
 //! implementation finds the replica set. Keys are order-preserving and begin with the table's storage id (see `key`).
 
 mod blocks;
+pub mod databases;
 mod extents;
 mod gateways;
 mod isolation;
@@ -167,6 +168,14 @@ pub trait Database: Send + Sync {
     /// Numbers and names of all databases that the host has, for lists of them; none where there is only this one.
     fn all(&self) -> Vec<(u32, String)> {
         Vec::new()
+    }
+    /// The databases of the grid; `None` where there is only this one.
+    fn databases(&self) -> Option<Arc<dyn databases::Databases>> {
+        None
+    }
+    /// Its `LC_CTYPE`, which never changes.
+    fn ctype(&self) -> crate::databases::Ctype {
+        crate::databases::Ctype::Unicode
     }
     /// `committed`, `aborted`, `in progress`, or `None` when it is not known any more.
     async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error>;

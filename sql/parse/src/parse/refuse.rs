@@ -31,8 +31,6 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
         "Schema \"public\" belongs to the database owner. To change the owner, use ALTER DATABASE ... OWNER TO.",
     ),
     (&["ALTER", "GROUP"], "ALTER GROUP", "Use GRANT and REVOKE."),
-    (&["CREATE", "DATABASE"], "CREATE DATABASE", "Use quorate-admin dbCreate."),
-    (&["DROP", "DATABASE"], "DROP DATABASE", "Use quorate-admin dbDestroy."),
     (&["CREATE", "TRIGGER"], "CREATE TRIGGER", NO_HINT),
     (&["CREATE", "EXTENSION"], "CREATE EXTENSION", NO_HINT),
     (&["CREATE", "FUNCTION"], "CREATE FUNCTION", NO_HINT),
