@@ -501,6 +501,10 @@ pub enum ReadResult {
         result: Result<Bytes, Bytes>,
         /// As in a page; behind the row that is wrong.
         resume: Option<Bytes>,
+        /// The number of rows that the program was run over; 0 from a binary that does not report it. It is sent after
+        /// the [`Response`], where those binaries do not look.
+        #[serde(skip)]
+        examined: u32,
     },
 }
 

@@ -67,6 +67,8 @@ pub struct Breaks {
     pub deadlocks: bool,
     /// Forget that a key was read once it is staged, without validating it then (rule 26).
     pub staged_reads: bool,
+    /// Keep the results of a batch's other sets when one set moves the snapshot (rule 3).
+    pub batch: bool,
 }
 
 impl Default for Config {

@@ -34,7 +34,7 @@ pub(crate) struct SetLink {
     pub(crate) answered: AtomicU64,
     /// Until when this instance's own element counts as behind.
     lags_until: Mutex<Option<Instant>>,
-    /// New, proven snapshots.
+    /// New snapshots.
     pub(crate) fresh: Lane,
     /// Snapshots from elsewhere.
     pub(crate) moved: Lane,

@@ -23,6 +23,7 @@ mod ids;
 mod lane;
 mod link;
 mod open;
+mod ranges;
 mod shared;
 mod spans;
 mod transaction;
@@ -36,7 +37,11 @@ use tokio::sync::mpsc;
 
 pub use config::{Breaks, Config};
 pub use error::{RetryCause, TxnError};
-pub use transaction::{LockLimit, Locked, Locking, Options, Page, ScanProgram, ScanRange, Transaction, View};
+pub use ranges::{MergedRange, RangeMerge};
+pub use transaction::{
+    LockLimit, Locked, Locking, Options, Page, ReadCounters, ScanProgram, ScanRange, SetReads, SetResults, Transaction,
+    View,
+};
 
 use crate::clock::{Clock, Timestamp};
 use crate::protocol::{Epoch, GatewayId, Operation, Reply, SetId, Succession, TxnId, TxnStatus, Waiting};

@@ -32,6 +32,8 @@ fn canaries() -> Vec<Canary> {
         canary("2: the clock moves past an outcome", 6, &[Slow], element(|b| b.outcome_clock = true)),
         canary("3: uncertain versions", 44, &[Slow, Straddle], element(|b| b.uncertain = true)),
         canary("3: a moved snapshot is validated", 198, &[Straddle], coordinator(|b| b.raise = true)),
+        canary("3: a batch starts over in all sets", 1, &[Batches, Slow], coordinator(|b| b.batch = true)),
+        canary("11: a batch is validated", 1, &[Batches, Follower], coordinator(|b| b.validation = true)),
         canary("4: the horizon binds the successor", 46, &[Slow, Deposed, Locks], element(|b| b.horizon = true)),
         canary("5: a snapshot from elsewhere", 12, &[Slow], element(|b| b.foreign_snapshot = true)),
         canary("5: entries in flight that concern the keys", 1944, &[Follower, Locks], element(|b| b.at_rest = true)),

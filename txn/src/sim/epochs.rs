@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::history::{Key, Record, Told, Value};
 use super::workload::place;
-use super::world::{KEYS_A_SET, World, writer_of};
+use super::world::{Feature, KEYS_A_SET, World, writer_of};
 use crate::clock::Timestamp;
 use crate::coordinator::{Coordinator, Options, TxnError};
 use crate::protocol::{Epoch, Selection, SetId};
@@ -86,6 +86,10 @@ async fn make(world: &World, coordinator: &Coordinator) -> Result<Option<Epoch>,
 
 async fn read(world: &World, coordinator: &Coordinator, epoch: &Epoch) -> Result<(), TxnError> {
     let mut reader = coordinator.begin_at(epoch);
+    if world.has(Feature::Batches) {
+        let seen = super::batches::read(world, &mut reader, None).await?;
+        world.chronicle.lock().rows.extend(seen.into_iter().map(|(key, value)| (epoch.at, key, value)));
+    }
     for key in world.keys() {
         let (set, bytes) = place(key);
         let value = writer_of(reader.get(set, &[bytes]).await?[0].as_ref());

@@ -10,9 +10,10 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use super::batches;
 use super::history::{Key, Record, Told, Value};
 use super::workload::{Session, place};
-use super::world::{KEYS_A_SET, World, begun, writer_of};
+use super::world::{Feature, KEYS_A_SET, World, begun, writer_of};
 use crate::coordinator::{LockLimit, Locked, Locking, Options, ScanRange, TxnError, View};
 use crate::protocol::{LockMode, SetId};
 
@@ -66,6 +67,10 @@ async fn read_committed(session: &mut Session) -> Result<(), TxnError> {
                 }
             }
             // As a constraint does.
+            4 if world.has(Feature::Batches) => {
+                session.txn.catch_up_with(&Vec::from_iter(world.sets.iter().map(|set| set.set))).await?;
+                session.read_batch().await?;
+            }
             4 => {
                 session.txn.catch_up(place(key).0).await?;
                 session.read(key).await?;
@@ -135,6 +140,10 @@ impl Look {
         let world = Arc::clone(&session.world);
         let mut seen = Vec::new();
         for key in world.rng.sample(&world.keys(), world.rng.within(1, 3)) {
+            if world.has(Feature::Batches) && world.rng.chance(50) {
+                seen.extend(batches::read(&world, &mut session.txn, Some(&mut self.view)).await?);
+                continue;
+            }
             let (set, bytes) = place(key);
             let value = if world.rng.chance(70) {
                 session.txn.get_in(&mut self.view, set, &[bytes]).await?.remove(0)

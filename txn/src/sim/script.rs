@@ -5,6 +5,8 @@
 //!
 //!     T: begin [gateway=2] [locks|queues]  T: get KEY…         T: lock KEY…        T: scan A [reverse] [rows=N]
 //!     T: put KEY=VALUE…                 T: insert KEY=VALUE T: delete KEY…
+//!     T: ranges PREFIX… [reverse] [rows=N]   one multi-range scan; `all` is all keys of A and B
+//!     T: counters                       its reads since the last such command
 //!     T: savepoint N                    T: release N        T: back N           to savepoint N
 //!     T: view-then-lock KEY KEY         as REPEATABLE READ does without a cut, a second apart
 //!     T: cut                            its snapshot is a cut through A and B

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use goldenscript::Command;
 
 use crate::clock::Timestamp;
-use crate::coordinator::{Locked, Locking, ScanRange, Transaction, TxnError};
+use crate::coordinator::{Locked, Locking, RangeMerge, ScanRange, Transaction, TxnError};
 use crate::protocol::SetId;
 
 /// What comes of a step. Without the transaction: it has ended.
@@ -23,6 +23,8 @@ pub(super) enum Step {
     Lock(Vec<String>),
     ViewThenLock([String; 2]),
     Scan { set: SetId, reverse: bool, rows: u32 },
+    Ranges { ranges: Vec<String>, reverse: bool, rows: u32 },
+    Counters,
     Put { writes: Vec<(String, Option<String>)>, insert: bool },
     Savepoint(u64),
     Release(u64),
@@ -46,6 +48,12 @@ impl Step {
                 reverse: words.contains(&"reverse".to_owned()),
                 rows: command.consume_args().lookup_parse("rows")?.unwrap_or(100),
             },
+            "ranges" => Step::Ranges {
+                reverse: words.contains(&"reverse".to_owned()),
+                ranges: words.into_iter().filter(|word| word != "reverse").collect(),
+                rows: command.consume_args().lookup_parse("rows")?.unwrap_or(100),
+            },
+            "counters" => Step::Counters,
             "put" => Step::Put { writes: pairs(), insert: false },
             "insert" => Step::Put { writes: pairs(), insert: true },
             "delete" => Step::Put { writes: words.into_iter().map(|key| (key, None)).collect(), insert: false },
@@ -127,6 +135,29 @@ impl Step {
                 if text.is_empty() {
                     text.push("(none)".into());
                 }
+            }
+            Step::Ranges { ranges, reverse, rows } => {
+                let range = |prefix: String| {
+                    let (sets, start) =
+                        if prefix == "all" { (vec![1, 2], String::new()) } else { (vec![set_of(&prefix)], prefix) };
+                    (sets, Bytes::from(start.clone())..Bytes::from(start + "~"))
+                };
+                let mut merge = RangeMerge::new(ranges.into_iter().map(range).collect(), reverse, rows);
+                while let Some(batch) = merge.next_batch() {
+                    merge.add(txn.read_batch(None, &batch).await?);
+                }
+                for range in merge.finish() {
+                    let rows = range.rows.iter().map(|(key, value)| row(&String::from_utf8_lossy(key), Some(value)));
+                    let words: Vec<String> = rows.chain((!range.complete).then(|| "…".to_owned())).collect();
+                    text.push(format!("[{}]", words.join(" ")));
+                }
+            }
+            Step::Counters => {
+                let counters = txn.take_read_counters();
+                text.push(format!(
+                    "rows={} round_trips={} sets={:?}",
+                    counters.rows, counters.round_trips, counters.sets
+                ));
             }
             Step::Put { writes, insert } => {
                 for (key, value) in writes {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::history::{Key, Told, Value, meets};
-use super::levels;
 use super::world::{Feature, KEYS_A_SET, World, begun, writer_of};
+use super::{batches, levels};
 use crate::coordinator::{Options, RetryCause, ScanRange, Transaction, TxnError};
 use crate::protocol::SetId;
 use crate::traits::{Programs, RowProgram};
@@ -141,6 +141,7 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
             tokio::time::sleep(rng.ms(0, 60)).await;
         }
         ended = match rng.below(10) {
+            _ if world.has(Feature::Batches) && rng.chance(50) => session.read_batch().await,
             0 | 1 => session.scan(key).await,
             6..=8 if searches => session.scan(key).await,
             _ if cut => session.read(key).await,
@@ -207,6 +208,13 @@ impl Session {
         Ok(())
     }
 
+    pub(super) async fn read_batch(&mut self) -> Result<(), TxnError> {
+        for (key, value) in batches::read(&self.world, &mut self.txn, None).await? {
+            self.saw(key, value);
+        }
+        Ok(())
+    }
+
     async fn take_cut(&mut self) -> Result<(), TxnError> {
         let sets: Vec<SetId> = self.world.sets.iter().map(|set| set.set).collect();
         self.cut = self.txn.take_cut(&sets).await?;
@@ -262,6 +270,9 @@ impl Session {
         self.writes.push((key, written));
         if world.rng.chance(20) {
             self.read(key).await?;
+        }
+        if world.has(Feature::Batches) && world.rng.chance(15) {
+            self.read_batch().await?;
         }
         Ok(())
     }

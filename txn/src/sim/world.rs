@@ -65,10 +65,12 @@ pub(crate) enum Feature {
     Searches,
     /// Transactions begin at their gateway's own replica, by a lease or without.
     Local,
+    /// Keys and ranges of several sets are read in one batch.
+    Batches,
 }
 
 impl Feature {
-    pub(crate) const ALL: [Feature; 18] = [
+    pub(crate) const ALL: [Feature; 19] = [
         Feature::Slow,
         Feature::Lossy,
         Feature::Twice,
@@ -87,6 +89,7 @@ impl Feature {
         Feature::Levels,
         Feature::Searches,
         Feature::Local,
+        Feature::Batches,
     ];
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::StoreError;
-use super::kv::{Batch, Change, Family, KeyRange, Kv, Visitor};
+use super::kv::{Batch, Change, Cursor, Family, KeyRange, Kv, SeparateScans, Visitor};
 use super::record::VersionHead;
 use crate::apply::next_key;
 use crate::clock::Timestamp;
@@ -80,7 +80,19 @@ impl Gaps {
         snapshot: Timestamp,
         visit: Visitor<'_>,
     ) -> Result<(), StoreError> {
-        let (Some(start), Some(end)) = (range.start, range.end) else { return kv.scan(Family::Rows, range, visit) };
+        self.scan_with(kv, &mut SeparateScans(kv, Family::Rows), range, snapshot, visit)
+    }
+
+    /// [`Gaps::scan`] through a cursor. New gaps are still proven against the current rows.
+    pub(super) fn scan_with(
+        &self,
+        kv: &dyn Kv,
+        rows: &mut dyn Cursor,
+        range: KeyRange<'_>,
+        snapshot: Timestamp,
+        visit: Visitor<'_>,
+    ) -> Result<(), StoreError> {
+        let (Some(start), Some(end)) = (range.start, range.end) else { return rows.scan(range, visit) };
         let mut from = None::<Bytes>;
         loop {
             let rest = match from.as_deref() {
@@ -98,7 +110,7 @@ impl Gaps {
             let piece = border.as_deref().map_or(rest, |border| rest.split(border).0);
             let flow = match state {
                 Some(State::Proven(since)) if since <= snapshot => ControlFlow::Continue(()),
-                _ => self.walk(kv, piece, snapshot, visit)?,
+                _ => self.walk(kv, rows, piece, snapshot, visit)?,
             };
             if flow.is_break() || border.is_none() {
                 return Ok(());
@@ -111,6 +123,7 @@ impl Gaps {
     fn walk(
         &self,
         kv: &dyn Kv,
+        rows: &mut dyn Cursor,
         range: KeyRange<'_>,
         snapshot: Timestamp,
         visit: Visitor<'_>,
@@ -118,7 +131,7 @@ impl Gaps {
         // Its first and its last key, and how many deletions it has.
         let [mut run, mut longest]: [(Vec<u8>, Vec<u8>, usize); 2] = Default::default();
         let (mut met, mut leads, mut flow) = (0, false, ControlFlow::Continue(()));
-        kv.scan(Family::Rows, range, &mut |key, version| {
+        rows.scan(range, &mut |key, version| {
             met += 1;
             if deleted_at(version).is_some_and(|at| at <= snapshot) {
                 if run.2 == 0 {

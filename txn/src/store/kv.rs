@@ -173,6 +173,21 @@ pub(crate) struct Reclaim<'a> {
     pub(crate) may_write: &'a dyn Fn(u64) -> bool,
 }
 
+/// Scans ranges of one family, one after the other. Entries written after its creation may or may not be seen.
+pub(crate) trait Cursor {
+    /// As [`Kv::scan`].
+    fn scan(&mut self, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError>;
+}
+
+/// A cursor that shares nothing between its scans.
+pub(crate) struct SeparateScans<'a, K: ?Sized>(pub(crate) &'a K, pub(crate) Family);
+
+impl<K: Kv + ?Sized> Cursor for SeparateScans<'_, K> {
+    fn scan(&mut self, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError> {
+        self.0.scan(self.1, range, visit)
+    }
+}
+
 /// See the module's text.
 pub(crate) trait Kv: Send + Sync {
     /// The value of a key, handed to a closure without being copied; that must not use the store. Returns whether the key exists.
@@ -187,6 +202,11 @@ pub(crate) trait Kv: Send + Sync {
     /// Visits entries in order until the visitor breaks. Entries written meanwhile may or may not be seen.
     /// Of [`Family::History`] a range with a start is certain to show only the versions of the row key in that start.
     fn scan(&self, family: Family, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError>;
+
+    /// A cursor for many short scans.
+    fn cursor(&self, family: Family) -> Box<dyn Cursor + '_> {
+        Box::new(SeparateScans(self, family))
+    }
 
     /// Writes a batch. It is visible at once and durable after a flush.
     fn write(&self, batch: Batch) -> Result<(), StoreError>;

@@ -119,10 +119,10 @@ impl Page {
     /// The result; `beyond` is where the scan was cut short for another reason than a full page.
     pub(super) fn finish(self, beyond: Option<Bytes>) -> ReadResult {
         let resume = self.full.or(beyond);
-        match self.program {
-            None => ReadResult::Page { rows: self.rows, resume },
-            Some(Running { wrong: Some(wrong), .. }) => ReadResult::Output { result: Err(wrong), resume },
-            Some(running) => ReadResult::Output { result: running.program.finish(), resume },
-        }
+        let Some(Running { program, rows, wrong, .. }) = self.program else {
+            return ReadResult::Page { rows: self.rows, resume };
+        };
+        let result = wrong.map_or_else(|| program.finish(), Err);
+        ReadResult::Output { result, resume, examined: u32::try_from(rows).unwrap_or(u32::MAX) }
     }
 }

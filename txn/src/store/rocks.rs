@@ -4,6 +4,7 @@
 //! A new store is made under another name and renamed into place, so a directory either holds a whole store or none. Every error of
 //! RocksDB names the file it is about; none is repaired here: the element is rebuilt from its peers.
 
+mod cursor;
 mod reclaim;
 mod row_cache;
 
@@ -24,9 +25,10 @@ use rocksdb::{
     MemtableFactory, Options, ReadOptions, SliceTransform, WriteBatch, WriteOptions,
 };
 
+use self::cursor::RocksCursor;
 use self::row_cache::{CachedRows, RowCache};
 use super::StoreError;
-use super::kv::{Batch, Change, Completion, EntryVisitor, Family, Fill, Found, KeyRange, Kv, Reclaim, Visitor};
+use super::kv::{Batch, Change, Completion, Cursor, EntryVisitor, Family, Fill, Found, KeyRange, Kv, Reclaim, Visitor};
 use super::record;
 use super::thresholds::{DurableThresholds, Thresholds};
 
@@ -403,6 +405,10 @@ impl Kv for RocksKv {
             }
         }
         iterator.status().map_err(|e| self.damaged(&e))
+    }
+
+    fn cursor(&self, family: Family) -> Box<dyn Cursor + '_> {
+        Box::new(RocksCursor::new(self, family))
     }
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {

@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::kv::{Family, KeyRange};
+use super::kv::{Cursor, Family, KeyRange};
 use super::page::{Page, after};
 use super::record::{self, VersionHead};
 use super::{Store, StoreError};
@@ -21,6 +21,9 @@ use crate::traits::Programs;
 
 /// A page ends behind so many staged writes of others: else each would go through all that are left.
 pub(crate) const FOREIGN_STAGED_MAX: usize = 2048;
+
+/// From so many scans in one request on, they share a cursor.
+const SHARED_CURSOR_SCANS: usize = 2;
 
 /// A snapshot, and how to read at it.
 #[derive(Clone, Copy, Debug)]
@@ -66,6 +69,10 @@ impl Store {
     pub(crate) fn read(&self, at: ReadAt, reads: &[ReadOp], programs: &dyn Programs) -> Result<ReadAnswer, StoreError> {
         let mut results = Vec::with_capacity(reads.len());
         let mut bytes = 0;
+        // A cursor may not see later writes, so it would miss rows that move from the backlog to `rows` meanwhile.
+        let scans = reads.iter().filter(|read| matches!(read, ReadOp::Scan { .. })).count();
+        let mut cursor =
+            (scans >= SHARED_CURSOR_SCANS && self.backlog().is_none()).then(|| self.kv.cursor(Family::Rows));
         for read in reads {
             if bytes >= ANSWER_BYTES {
                 break;
@@ -82,11 +89,11 @@ impl Store {
                         None => Page::new(bounds, None),
                         Some(Ok(program)) => Page::new(bounds, Some(program)),
                         Some(Err(wrong)) => {
-                            results.push(ReadResult::Output { result: Err(wrong), resume: None });
+                            results.push(ReadResult::Output { result: Err(wrong), resume: None, examined: 0 });
                             continue;
                         }
                     };
-                    match self.scan_at(at, start, end, page)? {
+                    match self.scan_at(at, start, end, page, cursor.as_deref_mut())? {
                         Ok(result) => result,
                         Err(outcome) => return Ok(ReadAnswer::Uncertain(outcome)),
                     }
@@ -159,6 +166,7 @@ impl Store {
         start: &Bytes,
         end: &Bytes,
         mut page: Page,
+        cursor: Option<&mut (dyn Cursor + '_)>,
     ) -> Result<Result<ReadResult, Timestamp>, StoreError> {
         let own = match at.own {
             Some(own) if start < end => self.staged_page(own, start, end, &page)?,
@@ -175,9 +183,10 @@ impl Store {
         if start < end {
             let range = KeyRange { start: Some(start), end: Some(end), reverse: page.reverse };
             let backlog = self.backlog();
+            let cursor = cursor.filter(|_| backlog.is_none());
             // The version before one that is not installed has not moved to history yet.
             let older = if backlog.is_some() { Self::installed_row_at } else { Self::older_row_at };
-            self.scan_newest(backlog.as_deref(), range, at.snapshot, &mut |key, version| {
+            let mut visit = |key: &[u8], version: &[u8]| {
                 while let Some((own_key, value)) = own_rows.next_if(|(k, _)| page.before(k, key)) {
                     if page.push(&own_key, value.as_deref()).is_break() {
                         return Ok(ControlFlow::Break(()));
@@ -205,7 +214,11 @@ impl Store {
                         }
                     },
                 }
-            })?;
+            };
+            match cursor {
+                Some(cursor) => self.gaps.scan_with(&*self.kv, cursor, range, at.snapshot, &mut visit)?,
+                None => self.scan_newest(backlog.as_deref(), range, at.snapshot, &mut visit)?,
+            }
         }
         if let Some(outcome) = uncertain {
             return Ok(Err(outcome));

@@ -17,6 +17,7 @@ use crate::coordinator::link::News;
 use crate::coordinator::shared::unexpected;
 use crate::protocol::{
     LockMode, LockRequest, LockedRow, LogIndex, Operation, Patience, ReadOp, Reply, SetId, Span, UNSETTLED,
+    is_system_key,
 };
 
 /// Further keys are locked exclusively: a leader goes through all shared locks for every lock that it grants.
@@ -103,6 +104,8 @@ impl Transaction {
         self.validated = false;
         self.unproven = true;
         let locked = || keys.iter().zip(&rows).filter_map(|(key, row)| Some((key, row.as_ref()?)));
+        self.rows_read += locked().filter(|(key, row)| row.value.is_some() && !is_system_key(key)).count() as u64;
+        self.parts[at].was_read = true;
         if let Some(view) = how.seen_in
             && let Some((key, row)) = locked().find(|(key, row)| view.is_before(row) && !self.writes(set, key))
         {
@@ -124,7 +127,7 @@ impl Transaction {
         // Commit validates from the snapshot on. A leader that knows less than all there is up to it (its clock is behind, and
         // it may be deposed) has not told what the rows are at the snapshot.
         let behind = self.snapshot.is_some_and(|snapshot| safe < snapshot);
-        if behind || self.staged(at, &reads) {
+        if behind || self.parts[at].has_staged(&reads) {
             self.parts[at].index = None;
             for (row, read) in rows.iter_mut().flatten().zip(Box::pin(self.read(at, &reads)).await?) {
                 row.value = value_of(read)?;
@@ -210,6 +213,7 @@ impl Transaction {
         let mut patience = self.patience(usual);
         // Before the message leaves: also a lost one may have locked.
         self.hold(at);
+        self.round_trips += 1;
         // Its locks shall not keep others waiting for as long as a set is down.
         let leaves_doubt = patience.holds_locks && self.lock_limit == LockLimit::Usual;
         patience.holds_locks &= !self.options.queues;

@@ -1,11 +1,13 @@
 //! One transaction, as the session that runs it sees it.
 //!
 //! State is kept per replica set ([`Part`]): spans read, writes buffered, what a replica must have applied to be read at
-//! the snapshot, locks held. Reads are in `read`, a beginning without messages in `local`, their validation in `validate`, those that are not validated at the commit in `view`, locks in `lock`, writes and staging in `write`, savepoints in `savepoint`, the end in `commit`. After
+//! the snapshot, locks held. Reads are in `read`, `batch` and `fetch`, a beginning without messages in `local`, their validation in `validate`, those that are not validated at the commit in `view`, locks in `lock`, writes and staging in `write`, savepoints in `savepoint`, the end in `commit`. After
 //! [`TxnError::Duplicate`] over a write of its own, [`TxnError::Limit`], [`TxnError::Busy`], any error of a view, and an operation that was dropped half way, the
 //! transaction can go back to a savepoint. Any other error ends it: what is left is to roll back.
 
+mod batch;
 mod commit;
+mod fetch;
 mod local;
 mod lock;
 mod read;
@@ -21,6 +23,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
+pub use batch::{SetReads, SetResults};
 pub use lock::{LockLimit, Locked, Locking};
 pub use read::{Page, ScanProgram, ScanRange};
 pub use view::View;
@@ -47,6 +50,17 @@ pub struct Options {
     pub queues: bool,
     /// Where the transaction says its id as soon as it has one, for those who watch it.
     pub id: Option<Arc<AtomicU64>>,
+}
+
+/// Counts the reads of a transaction or a view.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReadCounters {
+    /// Rows found in storage, including those that a program dropped. System rows do not count.
+    pub rows: u64,
+    /// Waits for a leader, also for one on this instance. Requests that are sent together count once.
+    pub round_trips: u64,
+    /// The sets that were read.
+    pub sets: Vec<SetId>,
 }
 
 /// One transaction. Dropping it without [`Transaction::commit`] rolls it back; its locks are dropped in the background.
@@ -84,6 +98,10 @@ pub struct Transaction {
     lock_limit: LockLimit,
     /// Keys that it has asked to share.
     keys_shared: usize,
+    /// See [`ReadCounters::rows`].
+    rows_read: u64,
+    /// See [`ReadCounters::round_trips`].
+    round_trips: u64,
     parts: Vec<Part>,
 }
 
@@ -104,6 +122,8 @@ struct Part {
     staged: u32,
     /// Lowest and highest key staged.
     staged_keys: Option<(Bytes, Bytes)>,
+    /// See [`ReadCounters::sets`].
+    was_read: bool,
 }
 
 impl Part {
@@ -138,6 +158,8 @@ impl Transaction {
             committing: false,
             lock_limit: LockLimit::Usual,
             keys_shared: 0,
+            rows_read: 0,
+            round_trips: 0,
             parts: Vec::new(),
         }
     }
@@ -183,6 +205,16 @@ impl Transaction {
         self.snapshot
     }
 
+    /// The reads since the last call, without those of its views.
+    pub fn take_read_counters(&mut self) -> ReadCounters {
+        let was_read = |part: &mut Part| std::mem::take(&mut part.was_read).then_some(part.link.set);
+        ReadCounters {
+            rows: std::mem::take(&mut self.rows_read),
+            round_trips: std::mem::take(&mut self.round_trips),
+            sets: self.parts.iter_mut().filter_map(was_read).collect(),
+        }
+    }
+
     fn unfinished(&mut self) -> &Arc<Unfinished> {
         let (ids, watched) = (&self.shared.ids, &self.options.id);
         self.id.get_or_insert_with(|| {
@@ -213,6 +245,7 @@ impl Transaction {
             hold: None,
             staged: 0,
             staged_keys: None,
+            was_read: false,
         });
         self.parts.len() - 1
     }

@@ -1,22 +1,19 @@
 //! Reads at the transaction's snapshot, or at that of one of its views.
 //!
-//! A mere reader asks the leader what a replica must have applied, together with all other sessions, and reads at this
-//! instance's own element. Whoever writes anyway waits for no element: unless its own is known to have the rows, it asks the leader for them, without
-//! proof, since commit validates.
+//! All results of one call are read at the same snapshot, even if they come from several replica sets: whenever the
+//! snapshot moves, the call starts over in every set. `fetch` decides where each set is read.
 //!
 //! Futures are as large as their largest branch and are copied at every level, so what a plain read does not come to is boxed.
 
 use bytes::Bytes;
+use futures::future::try_join_all;
 
-use super::{Part, Transaction, View};
+use super::fetch::FetchState;
+use super::{Part, SetReads, Transaction, View};
 use crate::clock::Timestamp;
 use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::lane::Want;
-use crate::coordinator::shared::unexpected;
-use crate::protocol::{
-    LogIndex, Operation, ReadAnswer, ReadOp, ReadResult, Reply, Search, SetId, UNSETTLED, is_system_key,
-};
-use crate::traits::LocalReads;
+use crate::protocol::{Patience, ReadAnswer, ReadOp, ReadResult, SetId, is_system_key};
 
 /// How often one read moves the snapshot past uncertain versions before it gives up (40001).
 const MOVES_MAX: usize = 100;
@@ -62,6 +59,50 @@ pub struct Page {
     pub resume: Option<Bytes>,
 }
 
+/// The reads of one call in one replica set, and their results so far.
+pub(super) struct SetRequest<'a> {
+    /// The set's position in [`Transaction::parts`].
+    at: usize,
+    reads: &'a [ReadOp],
+    /// So many of the reads must be answered. The others are left out if the response is full.
+    required: usize,
+    pub(super) results: Vec<ReadResult>,
+    /// Of the last attempt, until the transaction has taken it over.
+    state: Option<FetchState>,
+    /// The snapshot must move up to this timestamp (rule 3, uncertainty interval).
+    uncertain: Option<Timestamp>,
+}
+
+impl<'a> SetRequest<'a> {
+    pub(super) fn new(at: usize, reads: &'a [ReadOp], required: usize) -> Self {
+        SetRequest { at, reads, required, results: Vec::new(), state: None, uncertain: None }
+    }
+
+    fn is_open(&self) -> bool {
+        self.results.len() < self.required
+    }
+
+    async fn attempt(&mut self, reader: &Transaction, patience: Patience) -> Result<(), TxnError> {
+        let left = &self.reads[self.results.len()..];
+        match reader.start_fetch(self.at, patience, self.state.get_or_insert_default()).read(left).await? {
+            ReadAnswer::Rows(rows) if !(1..=left.len()).contains(&rows.len()) => {
+                return Err(TxnError::Fatal(format!("{} reads were answered by {} results", left.len(), rows.len())));
+            }
+            ReadAnswer::Rows(rows) if self.results.is_empty() => self.results = rows,
+            ReadAnswer::Rows(rows) => self.results.extend(rows),
+            ReadAnswer::Uncertain(to) => self.uncertain = Some(to),
+        }
+        Ok(())
+    }
+}
+
+impl Part {
+    /// Whether the reads may cover a write that this transaction has staged.
+    pub(super) fn has_staged(&self, reads: &[ReadOp]) -> bool {
+        self.staged_keys.as_ref().is_some_and(|keys| reads.iter().any(|read| covers(keys, read)))
+    }
+}
+
 fn covers((low, high): &(Bytes, Bytes), read: &ReadOp) -> bool {
     match read {
         ReadOp::Get { key } => low <= key && key <= high,
@@ -69,7 +110,7 @@ fn covers((low, high): &(Bytes, Bytes), read: &ReadOp) -> bool {
     }
 }
 
-fn is_of_system(read: &ReadOp) -> bool {
+pub(super) fn is_of_system(read: &ReadOp) -> bool {
     matches!(read, ReadOp::Get { key } if is_system_key(key))
 }
 
@@ -113,17 +154,17 @@ impl Transaction {
         let own = &self.parts[at].writes;
         let reads: Vec<ReadOp> =
             keys.iter().filter(|key| own.get(key).is_none()).map(|key| ReadOp::Get { key: key.clone() }).collect();
-        if self.staging.is_some() && self.staged(at, &reads) {
+        if self.staging.is_some() && self.parts[at].has_staged(&reads) {
             Box::pin(self.await_staging()).await?;
         }
         let (reader, its) = self.reader(view, at);
-        let mut results = reader.read(its, &reads).await?.into_iter();
-        for read in reads {
+        let results = reader.read(its, &reads).await?;
+        for (read, result) in reads.into_iter().zip(&results) {
             if let ReadOp::Get { key } = read {
-                reader.parts[its].spans.point(key);
+                reader.record_key(its, key, matches!(result, ReadResult::Value(Some(_))));
             }
         }
-        let part = &self.parts[at];
+        let (part, mut results) = (&self.parts[at], results.into_iter());
         let mut values = Vec::with_capacity(keys.len());
         for key in keys {
             if let Some(own) = part.writes.get(key) {
@@ -134,6 +175,12 @@ impl Transaction {
             values.push(value_of(result)?);
         }
         Ok(values)
+    }
+
+    /// Records the read of a key for validation and for the counters.
+    pub(super) fn record_key(&mut self, at: usize, key: Bytes, exists: bool) {
+        self.rows_read += u64::from(exists && !is_system_key(&key));
+        self.parts[at].spans.point(key);
     }
 
     /// Reads a piece of a range of one set at the snapshot, own writes included. What it covered is validated with the rest.
@@ -147,48 +194,9 @@ impl Transaction {
         set: SetId,
         range: &ScanRange,
     ) -> Result<Page, TxnError> {
-        self.usable()?;
-        if range.start >= range.end {
-            return Ok(Page::default());
-        }
-        let at = self.part(set);
-        let mut read = ReadOp::Scan {
-            start: range.start.clone(),
-            end: range.end.clone(),
-            reverse: range.reverse,
-            rows_max: range.rows_max.max(1),
-            bytes_max: range.bytes_max,
-            program: None,
-        };
-        let is_staged = self.staged(at, std::slice::from_ref(&read));
-        if is_staged {
-            Box::pin(self.await_staging()).await?;
-        }
-        // A program must neither meet a row that an own write hides, nor miss one that it makes.
-        let touched = is_staged || self.parts[at].writes.touch(&range.start, &range.end);
-        if let (false, Some(wanted), ReadOp::Scan { rows_max, bytes_max, program, .. }) =
-            (touched, &range.program, &mut read)
-        {
-            (*rows_max, *bytes_max, *program) = (wanted.rows_max.max(1), wanted.bytes_max, Some(wanted.code.clone()));
-        }
-        let (reader, its) = self.reader(view, at);
-        let (rows, output, resume) = match reader.read(its, std::slice::from_ref(&read)).await?.pop() {
-            Some(ReadResult::Page { rows, resume }) => (rows, None, resume),
-            Some(ReadResult::Output { result, resume }) => (Vec::new(), Some(result), resume),
-            other => return Err(TxnError::Fatal(format!("a page was expected, {other:?} came"))),
-        };
-        let (start, end) = match (&resume, range.reverse) {
-            (None, _) => (&range.start, &range.end),
-            (Some(resume), false) => (&range.start, resume),
-            (Some(resume), true) => (resume, &range.end),
-        };
-        let spans = &mut reader.parts[its].spans;
-        match range.condition.clone().filter(|_| reader.options.queues) {
-            Some(condition) => spans.search(Search { start: start.clone(), end: end.clone(), condition }),
-            None => spans.range(start.clone(), end.clone()),
-        }
-        let rows = if output.is_some() { rows } else { self.parts[at].writes.merge(rows, start, end, range.reverse) };
-        Ok(Page { rows, output, resume })
+        let batch = [SetReads { set, keys: Vec::new(), ranges: vec![range.clone()] }];
+        let page = self.read_batch(view, &batch).await?.pop().and_then(|mut results| results.pages.pop());
+        page.ok_or_else(|| TxnError::Fatal("a scan was answered without a page".into()))
     }
 
     /// Takes a cut through these sets, which are all that take part in commits, read or not, as the snapshot: what is read at it needs no validation,
@@ -200,6 +208,7 @@ impl Transaction {
             return Ok(false);
         }
         let Some(cut) = Box::pin(self.shared.cut(sets)).await? else { return Ok(false) };
+        self.round_trips += if sets.len() > 1 { 3 } else { 2 };
         self.set_snapshot(cut.snapshot);
         self.cut = Some(cut);
         Ok(true)
@@ -209,50 +218,87 @@ impl Transaction {
         if reads.is_empty() {
             return Ok(Vec::new());
         }
+        let mut request = SetRequest::new(at, reads, reads.len());
+        self.read_sets(std::slice::from_mut(&mut request)).await?;
+        Ok(request.results)
+    }
+
+    /// Answers the requests, which name different sets, in parallel and at one snapshot. Records no spans.
+    pub(super) async fn read_sets(&mut self, requests: &mut [SetRequest<'_>]) -> Result<(), TxnError> {
         if self.options.shared_locks {
-            Box::pin(self.lock_shared(at, reads)).await?;
+            Box::pin(self.lock_requests(requests)).await?;
         }
-        if self.is_local && self.origin != Some(self.parts[at].link.set) {
+        if self.is_local && requests.iter().any(|request| self.origin != Some(self.parts[request.at].link.set)) {
             Box::pin(self.leave_local_snapshot()).await?;
         }
-        if self.would_miss_acknowledged(at, reads) {
+        if let [first, _, ..] = requests
+            && self.snapshot.is_none()
+        {
+            // Reads in several sets are validated anyway, so the snapshot needs no leadership check.
+            Box::pin(self.catch_up(self.parts[first.at].link.set)).await?;
+        }
+        if requests.iter().any(|request| self.would_miss_acknowledged(request.at, request.reads)) {
             Box::pin(self.pass(self.acknowledged)).await?;
         }
         self.validated = false;
-        let mut results = Vec::new();
         let mut moves = 0;
-        while results.len() < reads.len() {
-            let left = &reads[results.len()..];
-            let answer = match self.read_once(at, left).await {
-                // The clock of this set may be far ahead of the one that gave the snapshot. Then beginning anew would end the same way.
-                Err(TxnError::Retry { cause: RetryCause::SnapshotTooOld, .. }) if moves == 0 && self.cut.is_none() => {
-                    moves += 1;
-                    results.clear();
-                    Box::pin(self.catch_up(self.parts[at].link.set)).await?;
-                    continue;
+        while requests.iter().any(SetRequest::is_open) {
+            let attempt = self.attempt_all(requests).await;
+            let uncertain = requests.iter_mut().filter_map(|request| request.uncertain.take()).max();
+            match (attempt, uncertain) {
+                // A set's clock may be far ahead of the one that issued the snapshot. A retry would end the same way.
+                (Err(TxnError::Retry { cause: RetryCause::SnapshotTooOld, .. }), _)
+                    if moves == 0 && self.cut.is_none() =>
+                {
+                    let sets: Vec<SetId> = requests.iter().map(|request| self.parts[request.at].link.set).collect();
+                    Box::pin(self.catch_up_with(&sets)).await?;
                 }
-                answer => answer?,
-            };
-            match answer {
-                ReadAnswer::Rows(rows) if results.is_empty() && rows.len() == reads.len() => results = rows,
-                ReadAnswer::Rows(rows) if (1..=left.len()).contains(&rows.len()) => results.extend(rows),
-                ReadAnswer::Rows(rows) => {
-                    return Err(TxnError::Fatal(format!(
-                        "{} reads were answered by {} results",
-                        left.len(),
-                        rows.len()
-                    )));
-                }
-                ReadAnswer::Uncertain(_) if moves == MOVES_MAX => return Err(TxnError::conflict()),
-                ReadAnswer::Uncertain(to) => {
-                    moves += 1;
-                    // Moving validates what was read before this call only.
-                    results.clear();
-                    Box::pin(self.pass(to)).await?;
-                }
+                (Err(error), _) => return Err(error),
+                (Ok(()), None) => continue,
+                (Ok(()), Some(_)) if moves == MOVES_MAX => return Err(TxnError::conflict()),
+                (Ok(()), Some(to)) => Box::pin(self.pass(to)).await?,
+            }
+            moves += 1;
+            // The move has validated only the reads of earlier calls.
+            if !self.shared.config.breaks.batch {
+                requests.iter_mut().for_each(|request| request.results.clear());
             }
         }
-        Ok(results)
+        Ok(())
+    }
+
+    async fn lock_requests(&mut self, requests: &[SetRequest<'_>]) -> Result<(), TxnError> {
+        let mut in_order: Vec<&SetRequest<'_>> = requests.iter().collect();
+        // The same order everywhere avoids deadlocks.
+        in_order.sort_unstable_by_key(|request| self.parts[request.at].link.set);
+        for request in in_order {
+            self.lock_shared(request.at, request.reads).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes one attempt at each open request. With more than one, the transaction must have its snapshot.
+    async fn attempt_all(&mut self, requests: &mut [SetRequest<'_>]) -> Result<(), TxnError> {
+        let patience = self.patience(self.shared.config.lock_timeout);
+        let attempt = if let [request] = requests {
+            request.attempt(self, patience).await
+        } else {
+            let (reader, mut attempts) = (&*self, Vec::with_capacity(requests.len()));
+            for request in requests.iter_mut().filter(|request| request.is_open()) {
+                attempts.push(request.attempt(reader, patience));
+            }
+            Box::pin(try_join_all(attempts)).await.map(drop)
+        };
+        let mut longest = 0;
+        for request in requests {
+            if let Some(state) = request.state.take() {
+                longest = longest.max(state.requests);
+                self.parts[request.at].was_read = true;
+                self.finish_fetch(request.at, state);
+            }
+        }
+        self.round_trips += longest;
+        attempt
     }
 
     /// A snapshot stays below what is in flight where it comes from, and so perhaps below what another set has committed since. Validation would
@@ -283,166 +329,28 @@ impl Transaction {
         self.raise(to).await
     }
 
-    async fn read_once(&mut self, at: usize, reads: &[ReadOp]) -> Result<ReadAnswer, TxnError> {
-        if self.past {
-            return Box::pin(self.read_at_epoch(at, reads)).await.map_err(TxnError::at_epoch);
-        }
-        if let Some(index) = self.cut_index(at) {
-            return Box::pin(self.read_at_cut(at, index, reads)).await;
-        }
-        let writing = self.writing();
-        if self.staged(at, reads) {
-            return Box::pin(self.read_at_leader(at, reads, writing)).await;
-        }
-        let Some(local) = self.shared.sets.local(self.parts[at].link.set) else {
-            return Box::pin(self.read_at_leader(at, reads, writing)).await;
-        };
-        if !writing {
-            self.ask_index(at).await?;
-        }
-        let (Some(snapshot), Some(index)) = (self.snapshot, self.index_for(at, reads)) else {
-            return Box::pin(self.read_at_leader(at, reads, writing)).await;
-        };
-        if self.origin != Some(self.parts[at].link.set) {
-            self.unproven = true;
-        }
-        let has_rows = if writing { local.applied() >= index } else { self.reaches(at, &*local, index).await };
-        if has_rows && let Some(answer) = local.read(snapshot, false, reads) {
-            return Ok(answer);
-        }
-        Box::pin(self.read_at_leader(at, reads, writing)).await
-    }
-
-    /// What a replica must have applied to answer these reads at the snapshot, if that is known.
-    fn index_for(&self, at: usize, reads: &[ReadOp]) -> Option<LogIndex> {
-        let part = &self.parts[at];
-        let enough =
-            part.system_index.filter(|(up_to, _)| self.snapshot <= Some(*up_to) && reads.iter().all(is_of_system));
-        enough.map(|(_, index)| index).or(part.index)
-    }
-
-    /// Whether this instance's own element has applied an entry, or does so in a moment. One that did not is not waited for again for a while: it
-    /// may be cut off from its leader, or be far behind.
-    async fn reaches(&self, at: usize, local: &dyn LocalReads, index: LogIndex) -> bool {
-        if local.applied() >= index {
-            return true;
-        }
-        let link = &self.parts[at].link;
-        if link.lags() {
-            return false;
-        }
-        let patience = self.shared.config.follower_lag;
-        let reached = local.reached(index, patience).await;
-        if !reached {
-            link.lagged(patience);
-        }
-        reached
-    }
-
-    /// What an element of the set must have applied to be read at the cut, if the snapshot is one.
-    fn cut_index(&self, at: usize) -> Option<LogIndex> {
-        self.cut.as_ref()?.indexes.get(&self.parts[at].link.set).copied()
-    }
-
-    async fn read_at_epoch(&mut self, at: usize, reads: &[ReadOp]) -> Result<ReadAnswer, TxnError> {
-        let index = match self.parts[at].index {
-            Some(index) => index,
-            // Any leader that has come past the epoch names a position that covers it: there is nothing to prove.
-            None => self.shared.snapshot(&self.parts[at].link, Want { at: self.snapshot, proof: false }).await?.index,
-        };
-        self.parts[at].index = Some(index);
-        self.read_at_cut(at, index, reads).await
-    }
-
-    async fn read_at_cut(&mut self, at: usize, mut index: LogIndex, reads: &[ReadOp]) -> Result<ReadAnswer, TxnError> {
-        let Some(snapshot) = self.snapshot else { return Err(TxnError::Fatal("a cut without a snapshot".into())) };
-        if self.staged(at, reads) {
-            // What was staged after the cut lies behind the cut's position in the log.
-            index = self.shared.snapshot(&self.parts[at].link, Want { at: Some(snapshot), proof: true }).await?.index;
-        } else if let Some(local) = self.shared.sets.local(self.parts[at].link.set)
-            && self.reaches(at, &*local, index).await
-            && let Some(answer) = local.read(snapshot, true, reads)
-        {
-            return Ok(answer);
-        }
-        let patience = self.patience(self.shared.config.lock_timeout);
-        let read = Operation::ReadCut { at: snapshot, index, patience, reads: reads.to_vec() };
-        match self.shared.ask(&self.parts[at].link, self.txn(), read).await? {
-            Reply::Read { results, .. } => Ok(ReadAnswer::Rows(results)),
-            other => Err(unexpected("Read", &other)),
-        }
-    }
-
-    /// Whether a read at the set must be proven now, being proven so far; if not, everything will have to be validated.
-    fn proof(&mut self, at: usize, writing: bool) -> bool {
-        let first = self.snapshot.is_none() || self.origin == Some(self.parts[at].link.set);
-        let proof = first && !self.unproven && !writing;
-        self.unproven |= !proof;
-        proof
-    }
-
-    /// Learns what a replica must have applied to be read at the snapshot, which is a new one if there is none yet.
-    async fn ask_index(&mut self, at: usize) -> Result<(), TxnError> {
-        if self.snapshot.is_some() && self.parts[at].index.is_some() {
-            return Ok(());
-        }
-        let want = Want { at: self.snapshot, proof: self.proof(at, false) };
-        let Part { link, index, .. } = &mut self.parts[at];
-        let lane = if want.at.is_none() && want.proof { &link.fresh } else { &link.moved };
-        let given = lane.take(&self.shared, link, want).await?;
-        *index = Some(given.index);
-        if want.at.is_none() {
-            self.origin = Some(link.set);
-            self.set_snapshot(given.snapshot);
-        }
-        Ok(())
-    }
-
-    async fn read_at_leader(&mut self, at: usize, reads: &[ReadOp], writing: bool) -> Result<ReadAnswer, TxnError> {
-        // A leader of the past may not have what this transaction staged, and commit does not validate own writes.
-        let proof = self.proof(at, writing) || self.staged(at, reads);
-        let patience = self.patience(self.shared.config.lock_timeout);
-        let read = Operation::Read { at: self.snapshot, proof, patience, reads: reads.to_vec() };
-        match self.shared.ask(&self.parts[at].link, self.txn(), read).await? {
-            Reply::Read { snapshot, index, results } => {
-                if self.snapshot.is_none() {
-                    self.origin = Some(self.parts[at].link.set);
-                    self.set_snapshot(snapshot);
-                }
-                // An earlier one covers the snapshot too, and the own element may never catch up with the newest.
-                if index != UNSETTLED {
-                    self.parts[at].index.get_or_insert(index);
-                }
-                Ok(ReadAnswer::Rows(results))
-            }
-            Reply::Uncertain(to) => Ok(ReadAnswer::Uncertain(to)),
-            other => Err(unexpected("Read", &other)),
-        }
-    }
-
     /// Moves the snapshot up to what a set has now, if everything read so far is unchanged.
     pub async fn catch_up(&mut self, set: SetId) -> Result<(), TxnError> {
-        let at = self.part(set);
-        self.unproven = true;
-        let link = &self.parts[at].link;
-        let now = self.shared.snapshot(link, Want { at: None, proof: false }).await?;
-        match self.snapshot {
-            Some(snapshot) if now.snapshot <= snapshot => {}
-            Some(_) => {
-                self.raise(now.snapshot).await?;
-                self.parts[at].index = Some(now.index);
-            }
-            None => {
-                self.origin = Some(link.set);
-                self.set_snapshot(now.snapshot);
-                self.parts[at].index = Some(now.index);
-            }
-        }
-        Ok(())
+        self.catch_up_with(&[set]).await
     }
 
-    /// Whether something that the read covers was staged by this transaction before.
-    pub(super) fn staged(&self, at: usize, reads: &[ReadOp]) -> bool {
-        self.parts[at].staged_keys.as_ref().is_some_and(|keys| reads.iter().any(|read| covers(keys, read)))
+    /// [`Transaction::catch_up`] with several sets, which are asked in parallel. The snapshot moves at most once.
+    pub async fn catch_up_with(&mut self, sets: &[SetId]) -> Result<(), TxnError> {
+        let parts: Vec<usize> = sets.iter().map(|set| self.part(*set)).collect();
+        self.unproven |= !sets.is_empty();
+        let ask = |at: &usize| self.shared.snapshot(&self.parts[*at].link, Want { at: None, proof: false });
+        let given = try_join_all(parts.iter().map(ask)).await?;
+        let Some((at, now)) = parts.into_iter().zip(given).max_by_key(|(_, now)| now.snapshot) else { return Ok(()) };
+        self.round_trips += 1;
+        match self.snapshot {
+            Some(snapshot) if now.snapshot <= snapshot => return Ok(()),
+            Some(_) => self.raise(now.snapshot).await?,
+            None => {
+                self.origin = Some(self.parts[at].link.set);
+                self.set_snapshot(now.snapshot);
+            }
+        }
+        self.parts[at].index = Some(now.index);
+        Ok(())
     }
 }

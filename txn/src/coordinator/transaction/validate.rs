@@ -126,6 +126,7 @@ impl Transaction {
         if self.staging.is_some() {
             Box::pin(self.await_staging()).await?;
         }
+        self.round_trips += u64::from(self.parts.iter().any(|part| !part.spans.is_empty()));
         let patience = self.patience(self.shared.config.lock_timeout);
         let validation = Validation { shared: &self.shared, txn: self.txn(), snapshot, raise_to };
         let met = try_join_all(self.parts.iter_mut().map(|part| validation.of_part(part, patience))).await?;

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use futures::future::try_join_all;
 
-use super::{Options, Page, ScanRange, Transaction};
+use super::{Options, Page, ReadCounters, ScanRange, Transaction};
 use crate::coordinator::error::TxnError;
 use crate::protocol::{LockedRow, Operation, SetId};
 
@@ -24,6 +24,11 @@ impl View {
     /// As [`Transaction::validate`]: to be called before what was read is given out.
     pub async fn validate(&mut self) -> Result<(), TxnError> {
         if self.0.shared.config.breaks.view { Ok(()) } else { self.0.validate().await }
+    }
+
+    /// As [`Transaction::take_read_counters`].
+    pub fn take_read_counters(&mut self) -> ReadCounters {
+        self.0.take_read_counters()
     }
 
     /// Whether it has read, or taken a cut.

@@ -41,7 +41,7 @@ async fn run(set: &TestSet, start: &'static str, end: &'static str, reverse: boo
     let operation = Operation::Read { at: None, proof: false, patience: patience(None), reads: vec![read] };
     match set.ask(operation).await {
         Ok(Reply::Read { mut results, .. }) => match results.remove(0) {
-            ReadResult::Output { result, resume } => (result, resume),
+            ReadResult::Output { result, resume, .. } => (result, resume),
             other => panic!("{other:?}"),
         },
         other => panic!("{other:?}"),

@@ -1,0 +1,156 @@
+//! Batched reads: keys and ranges of several replica sets, with one request per set and all sets in parallel.
+//!
+//! All results of a batch are read at one snapshot. Every key and every part of a range that was read is recorded for
+//! validation, whether or not it had rows.
+
+use bytes::Bytes;
+
+use super::read::{SetRequest, value_of};
+use super::{Page, ScanRange, Transaction, View};
+use crate::coordinator::error::TxnError;
+use crate::protocol::{ReadOp, ReadResult, Search, SetId, is_system_key};
+
+/// The reads of a batch that go to one replica set.
+#[derive(Clone, Debug, Default)]
+pub struct SetReads {
+    /// The replica set. A batch names each set at most once.
+    pub set: SetId,
+    /// Keys to read.
+    pub keys: Vec<Bytes>,
+    /// Ranges to read the first page of.
+    pub ranges: Vec<ScanRange>,
+}
+
+/// The response to [`SetReads`], own writes included.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SetResults {
+    /// One value for each key.
+    pub values: Vec<Option<Bytes>>,
+    /// A page for each of the first ranges, at least one. The others did not fit into the response
+    /// ([`ANSWER_BYTES`](crate::protocol::ANSWER_BYTES)) and were not read.
+    pub pages: Vec<Page>,
+}
+
+impl Transaction {
+    /// Reads a batch at the snapshot, or in one of the transaction's views. There is one result for each set, in the
+    /// same order. If there is no snapshot yet, the first set issues it.
+    pub async fn read_batch(
+        &mut self,
+        mut view: Option<&mut View>,
+        batch: &[SetReads],
+    ) -> Result<Vec<SetResults>, TxnError> {
+        self.usable()?;
+        let parts: Vec<usize> = batch.iter().map(|reads| self.part(reads.set)).collect();
+        let ops: Vec<Vec<ReadOp>> = batch.iter().zip(&parts).map(|(reads, at)| self.read_ops(*at, reads)).collect();
+        if self.staging.is_some() && ops.iter().zip(&parts).any(|(ops, at)| self.parts[*at].has_staged(ops)) {
+            Box::pin(self.await_staging()).await?;
+        }
+        let mut requests = Vec::with_capacity(batch.len());
+        for (ops, at) in ops.iter().zip(&parts).filter(|(ops, _)| !ops.is_empty()) {
+            let gets = ops.iter().take_while(|op| matches!(op, ReadOp::Get { .. })).count();
+            let (_, its) = self.reader(view.as_deref_mut(), *at);
+            requests.push(SetRequest::new(its, ops, ops.len().min(gets + 1)));
+        }
+        if let Some(at) = parts.first().filter(|_| !requests.is_empty()) {
+            self.reader(view.as_deref_mut(), *at).0.read_sets(&mut requests).await?;
+        }
+        let (mut requests, mut all) = (requests.into_iter(), Vec::with_capacity(batch.len()));
+        for ((reads, at), ops) in batch.iter().zip(parts).zip(&ops) {
+            let request = if ops.is_empty() { None } else { requests.next() };
+            let results = request.map(|request| request.results).unwrap_or_default();
+            all.push(self.record_results(view.as_deref_mut(), at, reads, results)?);
+        }
+        Ok(all)
+    }
+
+    /// The reads that the write buffer cannot answer: keys first, then ranges.
+    fn read_ops(&self, at: usize, reads: &SetReads) -> Vec<ReadOp> {
+        let own = &self.parts[at].writes;
+        let gets = reads.keys.iter().filter(|key| own.get(key).is_none()).map(|key| ReadOp::Get { key: key.clone() });
+        let ranges = reads.ranges.iter().filter(|range| range.start < range.end);
+        gets.chain(ranges.map(|range| self.scan_op(at, range))).collect()
+    }
+
+    fn scan_op(&self, at: usize, range: &ScanRange) -> ReadOp {
+        let scan = |rows_max: u32, bytes_max, program| ReadOp::Scan {
+            start: range.start.clone(),
+            end: range.end.clone(),
+            reverse: range.reverse,
+            rows_max: rows_max.max(1),
+            bytes_max,
+            program,
+        };
+        let (plain, part) = (scan(range.rows_max, range.bytes_max, None), &self.parts[at]);
+        // A program must neither meet a row that an own write hides, nor miss one that an own write creates.
+        let is_written =
+            || part.has_staged(std::slice::from_ref(&plain)) || part.writes.touch(&range.start, &range.end);
+        match &range.program {
+            Some(program) if !is_written() => scan(program.rows_max, program.bytes_max, Some(program.code.clone())),
+            _ => plain,
+        }
+    }
+
+    /// Records the spans that the results of [`Self::read_ops`] cover, and overlays the buffered writes.
+    fn record_results(
+        &mut self,
+        mut view: Option<&mut View>,
+        at: usize,
+        reads: &SetReads,
+        results: Vec<ReadResult>,
+    ) -> Result<SetResults, TxnError> {
+        let (mut results, mut found) = (results.into_iter(), SetResults::default());
+        for key in &reads.keys {
+            if let Some(own) = self.parts[at].writes.get(key) {
+                found.values.push(own.clone());
+                continue;
+            }
+            let value = value_of(results.next().ok_or_else(|| TxnError::Fatal("a read was answered in part".into()))?)?;
+            let (reader, its) = self.reader(view.as_deref_mut(), at);
+            reader.record_key(its, key.clone(), value.is_some());
+            found.values.push(value);
+        }
+        for range in &reads.ranges {
+            if range.start >= range.end {
+                found.pages.push(Page::default());
+                continue;
+            }
+            let Some(result) = results.next() else { break };
+            let (reader, its) = self.reader(view.as_deref_mut(), at);
+            let mut page = reader.record_page(its, range, result)?;
+            if page.output.is_none() {
+                let (start, end) = covered(range, page.resume.as_ref());
+                page.rows = self.parts[at].writes.merge(page.rows, start, end, range.reverse);
+            }
+            found.pages.push(page);
+        }
+        Ok(found)
+    }
+
+    fn record_page(&mut self, at: usize, range: &ScanRange, result: ReadResult) -> Result<Page, TxnError> {
+        let (examined, page) = match result {
+            ReadResult::Page { rows, resume } => (rows.len() as u64, Page { rows, output: None, resume }),
+            ReadResult::Output { result, resume, examined } => {
+                (examined.into(), Page { rows: Vec::new(), output: Some(result), resume })
+            }
+            other => return Err(TxnError::Fatal(format!("a page was expected, {other:?} came"))),
+        };
+        let ((start, end), spans) = (covered(range, page.resume.as_ref()), &mut self.parts[at].spans);
+        match range.condition.clone().filter(|_| self.options.queues) {
+            Some(condition) => spans.search(Search { start: start.clone(), end: end.clone(), condition }),
+            None => spans.range(start.clone(), end.clone()),
+        }
+        if !is_system_key(start) {
+            self.rows_read += examined;
+        }
+        Ok(page)
+    }
+}
+
+/// The part of a range that a page covers.
+fn covered<'a>(range: &'a ScanRange, resume: Option<&'a Bytes>) -> (&'a Bytes, &'a Bytes) {
+    match resume {
+        None => (&range.start, &range.end),
+        Some(resume) if range.reverse => (resume, &range.end),
+        Some(resume) => (&range.start, resume),
+    }
+}

@@ -1,0 +1,113 @@
+//! Scans many short ranges with one RocksDB iterator, since creating an iterator costs more than a seek.
+//!
+//! The iterator has no bounds, so it could walk any number of tombstones beyond the end of a range. It is therefore
+//! told to give up after a few, and the rest of that range is read with a bounded iterator of its own.
+
+use rocksdb::{DBRawIterator, ReadOptions};
+
+use super::RocksKv;
+use crate::store::StoreError;
+use crate::store::kv::{Cursor, Family, KeyRange, Kv, Visitor};
+use crate::store::page::after;
+
+/// The most tombstones and overwritten entries that one seek or step passes.
+const SKIPPED_MAX: u64 = 128;
+
+pub(super) struct RocksCursor<'a> {
+    kv: &'a RocksKv,
+    family: Family,
+    iterator: DBRawIterator<'a>,
+    /// The key that was visited last.
+    last: Vec<u8>,
+}
+
+impl<'a> RocksCursor<'a> {
+    pub(super) fn new(kv: &'a RocksKv, family: Family) -> Self {
+        let mut options = ReadOptions::default();
+        options.set_total_order_seek(true);
+        options.set_max_skippable_internal_keys(SKIPPED_MAX);
+        RocksCursor { kv, family, iterator: kv.db.raw_iterator_cf_opt(kv.family(family), options), last: Vec::new() }
+    }
+}
+
+impl Cursor for RocksCursor<'_> {
+    fn scan(&mut self, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError> {
+        let (Some(start), Some(end)) = (range.start, range.end) else { return self.kv.scan(self.family, range, visit) };
+        let (iterator, mut has_visited) = (&mut self.iterator, false);
+        if range.reverse {
+            iterator.seek_for_prev(end);
+            if iterator.key() == Some(end) {
+                iterator.prev();
+            }
+        } else {
+            iterator.seek(start);
+        }
+        while let Some((key, value)) = iterator.item() {
+            if !(start..end).contains(&key) || visit(key, value)?.is_break() {
+                return Ok(());
+            }
+            key.clone_into(&mut self.last);
+            has_visited = true;
+            if range.reverse {
+                iterator.prev();
+            } else {
+                iterator.next();
+            }
+        }
+        if iterator.status().is_ok() {
+            return Ok(());
+        }
+        // The bounded scan reports the error, unless it was only that of too many tombstones.
+        let resume = has_visited.then(|| after(&self.last, range.reverse));
+        let rest = resume.as_deref().map_or(range, |resume| range.split(resume).1);
+        if rest.is_empty() { Ok(()) } else { self.kv.scan(self.family, rest, visit) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::ControlFlow;
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::sim::rng::Rng;
+    use crate::store::StoreMemory;
+    use crate::store::kv::Batch;
+
+    #[test]
+    fn a_cursor_finds_what_separate_scans_find_among_runs_of_tombstones() {
+        let (folder, rng) = (tempfile::tempdir().unwrap(), Rng::new(7));
+        let path = folder.path().join("store");
+        let kv = RocksKv::open(&path, &StoreMemory::default(), &Arc::default(), Some(&|_| Ok(()))).unwrap();
+        let run = |most: usize| (rng.below(3000)..).take(rng.below(most)).map(usize::to_be_bytes);
+        for round in 0..40 {
+            let mut batch = Batch::default();
+            run(900).for_each(|key| batch.put(Family::Staged, key, key));
+            run(600).for_each(|key| batch.delete(Family::Staged, key));
+            kv.write(batch).unwrap();
+            if round % 10 == 9 {
+                kv.flush().unwrap();
+            }
+            let mut cursor = kv.cursor(Family::Staged);
+            for _ in 0..100 {
+                let (first, length) = (rng.below(4000), 1 + rng.below(*rng.pick(&[3, 700])));
+                let (start, end) = (first.to_be_bytes(), (first + length).to_be_bytes());
+                let range = KeyRange { start: Some(&start), end: Some(&end), reverse: rng.chance(50) };
+                let most = *rng.pick(&[1, 5, usize::MAX]);
+                let [shared, separate] = [true, false].map(|is_shared| {
+                    let mut keys = Vec::new();
+                    let mut visit = |key: &[u8], _: &[u8]| {
+                        keys.push(key.to_vec());
+                        Ok(if keys.len() == most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+                    };
+                    match is_shared {
+                        true => cursor.scan(range, &mut visit).unwrap(),
+                        false => kv.scan(Family::Staged, range, &mut visit).unwrap(),
+                    }
+                    keys
+                });
+                assert_eq!(shared, separate, "{range:?}");
+            }
+        }
+    }
+}
