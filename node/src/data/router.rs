@@ -18,7 +18,8 @@ use quorate_management::orders::DatabaseDirectory;
 use quorate_raft::peers::{self, Identity, MESSAGE_BYTES_MAX, Peers, Service};
 use quorate_raft::{FIRST_FREE_SERVICE, InstanceId, vital};
 use quorate_txn::protocol::{
-    Failure, Operation, Refusal, Request, Response, Sender, SetId, Span, Succession, Voucher, any_ended,
+    Failure, Operation, ReadResult, Refusal, Reply, Request, Response, Sender, SetId, Span, Succession, Voucher,
+    any_ended,
 };
 use quorate_txn::traits::{CallError, LocalReads, Sets};
 use tokio::time::Instant;
@@ -214,7 +215,7 @@ impl Router {
         }
         let message = encode(self.database, set, request);
         match Box::pin(self.peers.call_around(to, SERVICE, message)).await {
-            Ok(bytes) => postcard::from_bytes(&bytes).map_err(|error| {
+            Ok(bytes) => decode_answer(&bytes).map_err(|error| {
                 tracing::error!(instance = to, set, %error, "unexpected response from an instance");
                 Miss::Lost
             }),
@@ -297,14 +298,37 @@ fn encode(database: u32, set: SetId, request: &Request) -> Bytes {
 }
 
 /// What is too large to be sent is an answer too: a refused message would say that nothing was done.
-fn encode_answer(response: Response) -> postcard::Result<Bytes> {
-    let bytes = postcard::to_stdvec(&response)?;
+fn encode_answer(mut response: Response) -> postcard::Result<Bytes> {
+    let mut bytes = postcard::to_stdvec(&response)?;
+    for examined in examined_rows(&mut response) {
+        bytes.put_u32(*examined);
+    }
     if bytes.len() <= MESSAGE_BYTES_MAX {
         return Ok(bytes.into());
     }
     let text = format!("a response of {} MiB exceeds the limit of {} MiB", bytes.len() >> 20, MESSAGE_BYTES_MAX >> 20);
     let result = Err(Failure::Refused(Refusal::Limit(text)));
     postcard::to_stdvec(&Response { result, ..response }).map(Bytes::from)
+}
+
+fn decode_answer(bytes: &[u8]) -> postcard::Result<Response> {
+    let (mut response, mut rest) = postcard::take_from_bytes(bytes)?;
+    for examined in examined_rows(&mut response) {
+        *examined = rest.try_get_u32().unwrap_or(0);
+    }
+    Ok(response)
+}
+
+/// The row counts of pushed-down scans. They follow the encoded response, where older binaries ignore them.
+fn examined_rows(response: &mut Response) -> impl Iterator<Item = &mut u32> {
+    let results = match &mut response.result {
+        Ok(Reply::Read { results, .. }) => results.as_mut_slice(),
+        _ => &mut [],
+    };
+    results.iter_mut().filter_map(|result| match result {
+        ReadResult::Output { examined, .. } => Some(examined),
+        _ => None,
+    })
 }
 
 /// Receives requests for this instance's elements.
@@ -414,6 +438,20 @@ mod tests {
         assert_eq!(with(vec![key.clone(); BRIEF_KEYS + 1]), [false; 3]);
         assert_eq!(with(vec![key, Span::range(Bytes::from_static(b"b"), Bytes::from_static(b"c"))]), [false; 3]);
         assert!(!is_brief(&prepare(Vec::new(), 1)), "its staged writes are a range");
+    }
+
+    #[test]
+    fn row_counts_arrive_and_older_binaries_neither_send_nor_need_them() {
+        let response = |examined| {
+            let output = ReadResult::Output { result: Ok(Bytes::from_static(b"x")), resume: None, examined };
+            let results = vec![ReadResult::Value(None), output];
+            let result = Ok(Reply::Read { snapshot: Timestamp::ZERO, index: 1, results });
+            Response { clock: Timestamp::ZERO, term: Some(1), result }
+        };
+        let (new, old) = (encode_answer(response(700)).unwrap(), postcard::to_stdvec(&response(700)).unwrap());
+        assert_eq!(decode_answer(&new), Ok(response(700)));
+        assert_eq!(postcard::from_bytes(&new), Ok(response(0)));
+        assert_eq!(decode_answer(&old), Ok(response(0)));
     }
 
     #[test]

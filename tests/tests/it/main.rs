@@ -46,6 +46,7 @@ mod losses;
 mod management;
 mod memory;
 mod package;
+mod parallel_reads;
 mod partial;
 mod pgbench;
 mod probes;

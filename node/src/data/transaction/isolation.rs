@@ -142,20 +142,36 @@ impl SessionTransaction {
 
     /// Reads keys of a set in the view, together with the catalog rows that are still to be compared there.
     pub(super) async fn get_in_view(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
-        let Some(weak) = &mut self.weak else { return Err(Error::internal("a serializable transaction has no view")) };
         self.read_from.get_or_insert(set);
-        let tables: Vec<u32> =
-            weak.sight.unseen.iter().copied().filter(|table| !self.txn.writes(set, &table_key(*table))).collect();
+        let tables = self.unseen_tables(set);
+        let Some(weak) = &mut self.weak else { return Err(Error::internal("a serializable transaction has no view")) };
         let all: Vec<Bytes> = tables.iter().copied().map(table_key).chain(keys.iter().cloned()).collect();
         let mut rows = self.txn.get_in(&mut weak.sight.view, set, &all).await.map_err(self.fail())?;
         let values = rows.split_off(tables.len());
+        self.compare_in_view(set, &tables, &rows).await?;
+        Ok(values)
+    }
+
+    /// The tables whose catalog rows the next read of `set` in the view must compare.
+    pub(super) fn unseen_tables(&self, set: SetId) -> Vec<u32> {
+        let unseen = self.weak.iter().flat_map(|weak| &weak.sight.unseen).copied();
+        unseen.filter(|table| !self.txn.writes(set, &table_key(*table))).collect()
+    }
+
+    /// Compares the catalog rows of [`Self::unseen_tables`] with those that the statement was planned with.
+    pub(super) async fn compare_in_view(
+        &mut self,
+        set: SetId,
+        tables: &[u32],
+        rows: &[Option<Bytes>],
+    ) -> Result<(), Error> {
         if let Some((table, _)) =
-            tables.iter().zip(&rows).find(|(table, row)| row.as_ref() != self.known.rows.get(table))
+            tables.iter().zip(rows).find(|(table, row)| row.as_ref() != self.known.rows.get(table))
         {
             return Err(Box::pin(self.outdated(set, *table)).await);
         }
         self.weak.iter_mut().for_each(|weak| weak.sight.unseen.clear());
-        Ok(values)
+        Ok(())
     }
 
     /// The statement locks, checks or writes: the commit relies on its tables.
@@ -169,12 +185,10 @@ impl SessionTransaction {
 
     /// Before a range is read that the commit relies on: it must not be older than the statement.
     pub(super) async fn catch_up(&mut self, sets: &[SetId]) -> Result<(), Error> {
-        for set in sets {
-            if self.weak.as_ref().is_some_and(|weak| !weak.caught_up.contains(set)) {
-                self.txn.catch_up(*set).await.map_err(self.fail())?;
-                self.weak.iter_mut().for_each(|weak| weak.caught_up.push(*set));
-            }
-        }
+        let Some(weak) = &self.weak else { return Ok(()) };
+        let behind: Vec<SetId> = sets.iter().copied().filter(|set| !weak.caught_up.contains(set)).collect();
+        Box::pin(self.txn.catch_up_with(&behind)).await.map_err(self.fail())?;
+        self.weak.iter_mut().for_each(|weak| weak.caught_up.extend(&behind));
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use quorate_sql::error::Error;
 use quorate_sql::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock};
-use quorate_txn::coordinator::{Locked, Locking, TxnError};
+use quorate_txn::coordinator::{Locked, Locking, SetReads, TxnError};
 use quorate_txn::protocol::{LockMode, SetId, is_system_key};
 
 use super::SessionTransaction;
@@ -52,8 +52,21 @@ impl SessionTransaction {
             return self.get_in(self.known.map.owner(*slot), std::slice::from_ref(key)).await;
         }
         let mut values = vec![None; keys.len()];
-        for (set, places) in self.by_set(keys, false).await? {
-            let wanted: Vec<Bytes> = places.iter().map(|at| keys[*at].1.clone()).collect();
+        let by_set = self.by_set(keys, false).await?;
+        let keys_at = |places: &[usize]| -> Vec<Bytes> { places.iter().map(|at| keys[*at].1.clone()).collect() };
+        // Below serializable, keys that the commit relies on are read through the lock table, one set at a time.
+        if by_set.len() > 1 && (in_view || self.weak.is_none()) {
+            let reads =
+                |(set, places): &(SetId, Vec<usize>)| SetReads { set: *set, keys: keys_at(places), ranges: Vec::new() };
+            let batch = by_set.iter().map(reads).collect();
+            let results = Box::pin(self.read_batch(batch, in_view)).await?;
+            for ((_, places), results) in by_set.into_iter().zip(results) {
+                places.into_iter().zip(results.values).for_each(|(at, value)| values[at] = value);
+            }
+            return Ok(values);
+        }
+        for (set, places) in by_set {
+            let wanted = keys_at(&places);
             let found = if in_view {
                 Box::pin(self.get_in_view(set, &wanted)).await?
             } else {

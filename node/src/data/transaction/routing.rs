@@ -2,6 +2,8 @@
 //!
 //! The map is never taken on trust: every table's row changes with it, and a transaction that compares none of those compares the map's own.
 
+mod batch;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

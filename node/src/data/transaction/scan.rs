@@ -1,11 +1,13 @@
-//! Scans over replica sets, a page at a time: one set after the other, or all at once and merged.
+//! Scans over replica sets, a page at a time: one set after the other, or all in parallel and merged.
+
+mod ranges;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_sql::error::Error;
 use quorate_sql::program;
 use quorate_sql::storage::{Placement, Scan, ScanCursor, ScanPage, StoredRow};
 use quorate_txn::apply::next_key;
-use quorate_txn::coordinator::{self, ScanProgram, ScanRange};
+use quorate_txn::coordinator::{self, ScanProgram, ScanRange, SetReads};
 use quorate_txn::protocol::SetId;
 
 use super::SessionTransaction;
@@ -20,40 +22,52 @@ const PROGRAM_BYTES: u32 = 16 << 20;
 const SIFTED_ROWS: u32 = 64;
 
 impl SessionTransaction {
-    async fn scan_set(
+    /// Reads a page of `[start, end)` in each of the sets, in parallel.
+    async fn scan_sets(
         &mut self,
-        set: SetId,
-        start: Bytes,
-        end: Bytes,
+        sets: &[SetId],
+        (start, end): (Bytes, Bytes),
         scan: &Scan,
-    ) -> Result<coordinator::Page, Error> {
+    ) -> Result<Vec<coordinator::Page>, Error> {
         let wanted = scan.limit.and_then(|limit| u32::try_from(limit).ok()).unwrap_or(PAGE_ROWS);
-        let sifts = scan.placement != Placement::Duplicate && self.hides_rows(set);
-        let range = ScanRange {
-            start,
-            end,
-            reverse: scan.reverse,
-            rows_max: wanted.clamp(if sifts { SIFTED_ROWS } else { 1 }, PAGE_ROWS),
-            bytes_max: PAGE_BYTES,
-            program: scan.program.clone().filter(|_| !sifts).map(|code| ScanProgram {
-                code,
-                rows_max: PROGRAM_ROWS,
-                bytes_max: PROGRAM_BYTES,
-            }),
-            condition: scan.condition.clone(),
+        let reads = |&set: &SetId| {
+            let sifts = self.sifts(set, scan.placement);
+            let range = ScanRange {
+                start: start.clone(),
+                end: end.clone(),
+                reverse: scan.reverse,
+                rows_max: wanted.clamp(if sifts { SIFTED_ROWS } else { 1 }, PAGE_ROWS),
+                bytes_max: PAGE_BYTES,
+                program: scan.program.clone().filter(|_| !sifts).map(|code| ScanProgram {
+                    code,
+                    rows_max: PROGRAM_ROWS,
+                    bytes_max: PROGRAM_BYTES,
+                }),
+                condition: scan.condition.clone(),
+            };
+            SetReads { set, keys: Vec::new(), ranges: vec![range] }
         };
-        let page = match self.weak.as_mut().filter(|_| scan.client) {
-            Some(weak) => self.txn.scan_in(&mut weak.sight.view, set, &range).await,
-            None => self.txn.scan(set, &range).await,
-        };
-        let mut page = page.map_err(self.fail())?;
-        if sifts {
-            page.rows = self.served_by(set, page.rows)?;
+        let batch = sets.iter().map(reads).collect();
+        let results = self.read_batch(batch, scan.client && self.weak.is_some()).await?;
+        let mut pages = Vec::with_capacity(sets.len());
+        for (&set, mut results) in sets.iter().zip(results) {
+            let mut page = results.pages.pop().ok_or_else(|| Error::internal("a scan returned no page"))?;
+            if self.sifts(set, scan.placement) {
+                page.rows = self.served_by(set, page.rows)?;
+            }
+            pages.push(page);
         }
-        Ok(page)
+        Ok(pages)
     }
 
-    /// One set after the other. The cursor names the map's routing (8 bytes), the set (4) and where its scan goes on. One from a transaction with
+    /// Whether a scan of the set may find rows that must be dropped, because their slots are moving or closed.
+    fn sifts(&self, set: SetId, placement: Placement) -> bool {
+        placement != Placement::Duplicate && self.hides_rows(set)
+    }
+
+    /// An unordered scan: one set after the other, unless it is short.
+    ///
+    /// The cursor names the map's routing (8 bytes), the set (4) and where its scan goes on. One from a transaction with
     /// another map begins anew, as rows that it has not seen may have moved behind it.
     pub(super) async fn scan_in_turn(
         &mut self,
@@ -61,6 +75,10 @@ impl SessionTransaction {
         scan: &Scan,
         from: Option<ScanCursor>,
     ) -> Result<ScanPage, Error> {
+        if scan.short && sets.len() > 1 {
+            // The outputs of an unordered program cannot be merged, and a few rows are cheap to send as they are.
+            return self.scan_merged(sets, &Scan { program: None, ..scan.clone() }, from).await;
+        }
         let (routing, mut at, mut position) = (self.known.map.routing, 0, None);
         if let Some(ScanCursor(mut cursor)) = from
             && cursor.try_get_u64() == Ok(routing)
@@ -72,8 +90,7 @@ impl SessionTransaction {
             position = (!cursor.is_empty() && (is_anywhere || sets.get(at) == Some(&set))).then_some(cursor);
         }
         let Some(set) = sets.get(at).copied() else { return Ok(ScanPage::default()) };
-        let (start, end) = bounds(scan, position);
-        let page = self.scan_set(set, start, end, scan).await?;
+        let page = self.scan_sets(&[set], bounds(scan, position), scan).await?.remove(0);
         let (page, output) = match page {
             // Rows that were not gone through where they were read, in an order: the first wrong one ends those before it, as it does there.
             page if scan.ordered && scan.program.is_some() && page.output.is_none() => {
@@ -104,12 +121,10 @@ impl SessionTransaction {
         scan: &Scan,
         from: Option<ScanCursor>,
     ) -> Result<ScanPage, Error> {
-        let (start, end) = bounds(scan, from.map(|cursor| cursor.0));
         let mut merged: Vec<(Bytes, Bytes)> = Vec::new();
         let mut edge: Option<Bytes> = None;
         let mut failed: Option<(Bytes, Error)> = None;
-        for set in sets {
-            let page = self.scan_set(*set, start.clone(), end.clone(), scan).await?;
+        for page in self.scan_sets(sets, bounds(scan, from.map(|cursor| cursor.0)), scan).await? {
             let mut part = Part::new(page, scan)?;
             merged.append(&mut part.rows);
             if let Some(resume) = part.resume {

@@ -24,7 +24,8 @@ pub struct RangeScan {
 /// The first rows of one range, in key order and without gaps.
 #[derive(Clone, Debug, Default)]
 pub struct RangeRows {
-    /// Possibly fewer than were asked for, or none, if the response grew too large; possibly more.
+    /// Possibly fewer than were asked for, or none, if the response grew too large; possibly more. The first range of
+    /// a call always has a row or is complete.
     pub rows: Vec<StoredRow>,
     /// The range has no further rows.
     pub complete: bool,
@@ -57,7 +58,10 @@ impl RangeScan {
                 short: self.short,
                 client: true,
             };
-            let page = transaction.scan(&scan, None).await?;
+            let mut page = transaction.scan(&scan, None).await?;
+            while page.rows.is_empty() && page.next.is_some() {
+                page = transaction.scan(&scan, page.next).await?;
+            }
             results.push(RangeRows { rows: page.rows, complete: page.next.is_none() });
         }
         Ok(results)
