@@ -67,8 +67,8 @@ impl SessionTransaction {
 
     /// An unordered scan: one set after the other, unless it is short.
     ///
-    /// The cursor names the map's routing (8 bytes), the set (4) and where its scan goes on. One from a transaction with
-    /// another map begins anew, as rows that it has not seen may have moved behind it.
+    /// The cursor names the map's routing (8 bytes), the set (4) and the position in it. A cursor from a transaction
+    /// with another map starts over, since unseen rows may have moved behind it.
     pub(super) async fn scan_in_turn(
         &mut self,
         sets: &[SetId],
