@@ -47,6 +47,7 @@ mod losses;
 mod management;
 mod memory;
 mod package;
+mod parallel_reads;
 mod partial;
 mod pgbench;
 mod probes;
