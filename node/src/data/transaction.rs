@@ -22,8 +22,8 @@ use bytes::Bytes;
 use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::storage::{
-    DetachedView, Durability, Extents, Isolation, Placement, ReadExtent, ReadMode, Scan, ScanCursor, ScanPage,
-    StatementOptions, Transaction,
+    DetachedView, Durability, Extents, Isolation, Placement, RangeRows, RangeScan, ReadCounters, ReadExtent, ReadMode,
+    Scan, ScanCursor, ScanPage, StatementOptions, Transaction,
 };
 use quorate_txn::coordinator::{self, LockLimit, RetryCause, TxnError};
 use quorate_txn::protocol::{Epoch, SetId};
@@ -543,26 +543,27 @@ impl Transaction for SessionTransaction {
         }
         let sets = self.sets(scan.placement).await?;
         let is_long = sets.len() > 1 && !scan.short;
-        match sets.first().copied() {
-            None => {}
-            Some(set) if in_view => {
-                self.take_view_cut(is_long).await?;
-                self.get_in_view(set, &[]).await?;
-            }
-            Some(set) => {
-                self.take_cut(is_long).await?;
-                self.catch_up(&sets).await?;
-                if !self.pending.is_empty() {
-                    self.read_from.get_or_insert(set);
-                    let rows = self.txn.get(set, &self.pending_keys()).await.map_err(self.fail())?;
-                    self.compare(set, rows).await?;
-                }
-            }
+        if sets.is_empty() {
+            return Ok(ScanPage::default());
+        }
+        if in_view {
+            self.take_view_cut(is_long).await?;
+        } else {
+            self.take_cut(is_long).await?;
+            self.catch_up(&sets).await?;
         }
         if sets.len() > 1 && (scan.ordered || scan.reverse) {
             return self.scan_merged(&sets, scan, from).await;
         }
         self.scan_in_turn(&sets, scan, from).await
+    }
+
+    async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
+        self.scan_many(scan).await
+    }
+
+    fn take_read_counters(&mut self) -> ReadCounters {
+        self.read_counters()
     }
 
     async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
