@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use tokio_postgres::Client;
 
-use crate::tables::{Table, quoted};
+use crate::tables::Table;
 use crate::{Error, Reading};
 
 /// What spreadsheets put at the beginning of a file in UTF-8.
@@ -18,7 +18,7 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const PIECE_BYTES: usize = 1 << 18;
 
 pub(crate) async fn write(client: &Client, table: &Table, file: File) -> Result<u64, Error> {
-    let copy = format!("COPY {} TO STDOUT (FORMAT csv, HEADER)", quoted(&table.name));
+    let copy = format!("COPY {} TO STDOUT (FORMAT csv, HEADER)", table.sql_name);
     let (mut lines, mut file) = (pin!(client.copy_out(&copy).await?), BufWriter::with_capacity(PIECE_BYTES, file));
     let mut count = 0_u64;
     // Each comes in a message of its own, and so does the header.

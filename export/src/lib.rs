@@ -136,7 +136,7 @@ async fn copy_in(client: &Client, table: &Table, path: &Path, format: Format) ->
         Format::Parquet => parquet::read(path, table).map(|(columns, reading)| (columns, reading, "(FORMAT text)"))?,
     };
     let columns = Vec::from_iter(columns.iter().map(|name| quoted(table.spelling_of(name)))).join(", ");
-    let copy = format!("COPY {} ({columns}) FROM STDIN {options}", quoted(&table.name));
+    let copy = format!("COPY {} ({columns}) FROM STDIN {options}", table.sql_name);
     let (mut sink, (sender, mut pieces)) = (Box::pin(client.copy_in(&copy).await?), mpsc::channel(2));
     let reader = tokio::task::spawn_blocking(move || reading(&|piece| sender.blocking_send(piece).is_ok()));
     while let Some(piece) = pieces.recv().await {

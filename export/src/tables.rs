@@ -19,7 +19,10 @@ pub(crate) struct Column {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
     oid: u32,
+    /// As operators and file names spell it: `schema.table`, or the table alone in `public`.
     pub(crate) name: String,
+    /// Qualified and quoted, so that the search path does not matter.
+    pub(crate) sql_name: String,
     pub(crate) columns: Vec<Column>,
     /// Those that its foreign keys refer to.
     parents: Vec<u32>,
@@ -32,13 +35,16 @@ pub(crate) fn quoted(name: &str) -> String {
 
 /// The tables that are named, or all; by name.
 pub(crate) async fn read(client: &Client, named: &[String]) -> Result<Vec<Table>, Error> {
-    let columns = "SELECT c.oid, c.relname::text, a.attname::text, a.atttypid, a.atttypmod
+    let columns = "SELECT c.oid, c.relname::text, a.attname::text, a.atttypid, a.atttypmod, n.nspname::text
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_attribute a ON a.attrelid = c.oid
-        WHERE n.nspname = 'public' AND c.relkind = 'r' AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated <> 's' ORDER BY a.attnum";
+        WHERE n.nspname NOT IN ('pg_catalog', 'information_schema') AND c.relkind = 'r'
+        AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated <> 's' ORDER BY a.attnum";
     let mut tables = BTreeMap::<u32, Table>::new();
     for row in client.query(columns, &[]).await? {
         let table = tables.entry(row.try_get(0)?).or_default();
-        (table.oid, table.name) = (row.try_get(0)?, row.try_get(1)?);
+        let (schema, name): (&str, &str) = (row.try_get(5)?, row.try_get(1)?);
+        (table.oid, table.sql_name) = (row.try_get(0)?, format!("{}.{}", quoted(schema), quoted(name)));
+        table.name = if schema == "public" { name.to_owned() } else { format!("{schema}.{name}") };
         table.columns.push(Column { name: row.try_get(2)?, type_oid: row.try_get(3)?, modifier: row.try_get(4)? });
     }
     for row in client.query("SELECT conrelid, confrelid FROM pg_constraint WHERE contype = 'f'", &[]).await? {
@@ -48,6 +54,10 @@ pub(crate) async fn read(client: &Client, named: &[String]) -> Result<Vec<Table>
     let mut tables =
         Vec::from_iter(tables.into_values().filter(|table| named.is_empty() || named.contains(&table.name)));
     tables.sort_by(|one, other| one.name.cmp(&other.name));
+    if let Some([one, other]) = tables.windows(2).find(|pair| pair[0].name == pair[1].name) {
+        let (name, one, other) = (&one.name, &one.sql_name, &other.sql_name);
+        return Err(Error::Invalid(format!("{name:?} means both table {one} and table {other}; rename one of them")));
+    }
     match named.iter().find(|name| tables.iter().all(|table| table.name != **name)) {
         Some(missing) => Err(Error::Invalid(format!("the database has no table {missing:?}"))),
         None => Ok(tables),
@@ -88,7 +98,7 @@ impl Table {
         for row in client.query(owned, &[&self.oid]).await? {
             let (sequence, column): (&str, _) = (row.try_get(0)?, quoted(row.try_get(1)?));
             let (furthest, beyond) = if row.try_get(2)? { ("max", "greatest") } else { ("min", "least") };
-            let (table, least, most): (_, i64, i64) = (quoted(&self.name), row.try_get(3)?, row.try_get(4)?);
+            let (table, least, most): (_, i64, i64) = (&self.sql_name, row.try_get(3)?, row.try_get(4)?);
             let taken =
                 format!("SELECT {furthest}({column}) AS n FROM {table} WHERE {column} BETWEEN {least} AND {most}");
             // Also if it is beyond already: the numbers that gateways hold may not be.

@@ -185,7 +185,8 @@ pub const DATABASES: &str = "SELECT datname AS \"Name\" FROM pg_catalog.pg_datab
 
 /// The query for a table of `\d`: schema, primary key, distribution.
 pub fn table_query(schema: Option<&str>, table: &str) -> String {
-    let schema = schema.map(|schema| format!(" AND schemaname = {}", literal(schema))).unwrap_or_default();
+    let schema = schema
+        .map_or(" AND pg_table_is_visible(oid)".to_owned(), |schema| format!(" AND schemaname = {}", literal(schema)));
     format!(
         "SELECT schemaname, primary_key, distribution FROM pg_catalog.quorate_tables WHERE tablename = {}{schema} ORDER BY schemaname",
         literal(table)

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use crate::board::{Board, locked as lock};
-use crate::catalog::{Catalog, GridRole, Roles, RolesChange, Sequence, Table};
+use crate::catalog::{Catalog, Description, GridRole, Roles, RolesChange, Sequence, Table};
 use crate::error::Error;
 use crate::storage::{
     Database, DetachedView, Epoch, Gateways, IfLocked, Isolation, Moment, Past, Placement, ReadMode, RowLock, Scan,
@@ -161,6 +161,7 @@ impl MemoryDatabase {
             ranges_read: Vec::new(),
             tables_used: HashMap::new(),
             sequences_used: Vec::new(),
+            rows_used: HashMap::new(),
             expected: Vec::new(),
             writes: BTreeMap::new(),
             inserts: BTreeSet::new(),
@@ -289,6 +290,8 @@ struct MemoryTransaction {
     /// Versions of the tables used, by their ids.
     tables_used: HashMap<u32, u32>,
     sequences_used: Vec<Sequence>,
+    /// Other catalog rows that it relies on, by their ids.
+    rows_used: HashMap<u32, Option<Description>>,
     expected: Vec<(Bytes, Option<Bytes>)>,
     writes: BTreeMap<(usize, Bytes), Option<Bytes>>,
     inserts: BTreeSet<(usize, Bytes)>,
@@ -365,7 +368,8 @@ impl MemoryTransaction {
         let sequences =
             self.sequences_used.iter().all(|used| catalog.sequence_by_id(used.id).is_some_and(|now| **now == *used));
         let expected = self.expected.iter().all(|(key, value)| state.at(0, key, state.clock) == *value);
-        tables && sequences && expected && whole && keys && self.ranges_read.iter().all(unchanged)
+        let rows = self.rows_used.iter().all(|(id, row)| catalog.description(*id) == *row);
+        tables && sequences && rows && expected && whole && keys && self.ranges_read.iter().all(unchanged)
     }
 
     /// Moves the snapshot up to now, if all that was read is unchanged; whether it is.
@@ -527,6 +531,14 @@ impl Transaction for MemoryTransaction {
         self.snapshot(&lock(&database.state));
         if self.altered.is_none() && !self.sequences_used.contains(sequence) {
             self.sequences_used.push(sequence.clone());
+        }
+    }
+
+    fn uses_catalog_row(&mut self, id: u32) {
+        let database = self.database.clone();
+        self.snapshot(&lock(&database.state));
+        if let (None, Some(catalog)) = (&self.altered, &self.catalog) {
+            self.rows_used.entry(id).or_insert_with(|| catalog.description(id));
         }
     }
 

@@ -51,6 +51,7 @@ use savepoints::Savepoint;
 use statement::End;
 use transaction::{Block, Open};
 
+use crate::catalog::SearchPath;
 use crate::context::EvalContext;
 use crate::coordination::Coordination;
 use crate::error::{Error, SqlState};
@@ -169,7 +170,8 @@ impl Session {
                 .as_ref()
                 .and_then(|open| open.catalog.clone())
                 .unwrap_or_else(|| self.database.cached_catalog());
-            if prepared.fits(&catalog) {
+            let settings = self.settings.view();
+            if prepared.fits(&catalog, &SearchPath { setting: settings.search_path(), rights: self.rights()? }) {
                 return Ok(prepared);
             }
         }

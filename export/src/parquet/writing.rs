@@ -165,7 +165,7 @@ pub(crate) async fn write(client: &Client, table: &Table, file: File) -> Result<
     let schema = Field::group_type_builder("schema").with_fields(fields.clone()).build()?;
     let properties = WriterProperties::builder().set_compression(Compression::ZSTD(ZstdLevel::default())).build();
     let mut writer = SerializedFileWriter::new(file, Arc::new(schema), Arc::new(properties))?;
-    let query = format!("SELECT {} FROM {}", selected.join(", "), quoted(&table.name));
+    let query = format!("SELECT {} FROM {}", selected.join(", "), table.sql_name);
     let mut rows = pin!(client.query_raw(&query, [0; 0]).await?);
     let (mut columns, mut bytes, mut count) = (Vec::from_iter(fields.iter().map(|_| Gathered::default())), 0, 0);
     while let Some(row) = rows.try_next().await? {

@@ -2,9 +2,10 @@
 //!
 //! Storage ids below [`FIRST_STORAGE_ID`] are the system's. Id 1 holds one row: the catalog's version and the next free storage id; every DDL
 //! writes it, so that two never race. Id 2 holds a row a table or sequence, by its id: what a statement relies on, and what its transaction validates in
-//! one of its sets. Among those, under [`MAP`], is the distribution map once it has changed. Id 3 holds records of transactions that asked for their own id, id 4 how far a restore has come. Ids from 16 are the SQL engine's own.
+//! one of its sets. Among those, under [`MAP`], is the distribution map once it has changed. Id 3 holds records of transactions that asked for their own id, id 4 how far a restore has come.
+//! Id 5 holds the [`ChangeRow`]s. Ids from 16 are the SQL engine's own.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -13,6 +14,7 @@ use quorate_sql::error::Error;
 use quorate_sql::storage::Extents;
 use quorate_txn::distribution::{Map, Slot};
 use quorate_txn::protocol::{GatewayId, SetId, TxnId};
+use rpds::HashTrieMapSync;
 
 /// First storage id of users' tables.
 pub const FIRST_STORAGE_ID: u32 = 1000;
@@ -25,6 +27,7 @@ const TABLES: u32 = 2;
 /// The storage id of the records of transactions.
 pub const TRANSACTIONS: u32 = 3;
 const RESTORED: u32 = 4;
+const CHANGES: u32 = 5;
 
 /// The row that every change of the catalog writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +62,36 @@ impl VersionRow {
             return Err(Error::corrupted("the catalog's version row has a wrong length"));
         }
         Ok(Self { version: value.get_u64(), next_storage_id: value.get_u32() })
+    }
+}
+
+/// The ids of the catalog rows that the commit of one version wrote, so that gateways fetch only those.
+///
+/// The rows form a ring, indexed by version. They are only a shortcut: moves, restores and commits below feature
+/// level 3 write none, and a gateway that misses one version reads the whole catalog.
+pub struct ChangeRow;
+
+impl ChangeRow {
+    /// The size of the ring.
+    pub const KEPT: u64 = 64;
+    /// With more changed rows than this, reading the whole catalog in pages is as good.
+    pub const IDS_MAX: usize = 1000;
+
+    /// The key of a version's row.
+    pub fn key(version: u64) -> Bytes {
+        [&CHANGES.to_be_bytes()[..], &[(version % Self::KEPT) as u8]].concat().into()
+    }
+
+    /// The row's value; `None` for too many ids.
+    pub fn encode(version: u64, ids: &BTreeSet<u32>) -> Option<Bytes> {
+        let ids = (ids.len() <= Self::IDS_MAX).then(|| ids.iter().flat_map(|id| id.to_be_bytes()))?;
+        Some(version.to_be_bytes().into_iter().chain(ids).collect())
+    }
+
+    /// The ids in a row; `None` unless it is the row of this version.
+    pub fn decode(version: u64, row: &[u8]) -> Option<Vec<u32>> {
+        let (ids, rest) = row.strip_prefix(&version.to_be_bytes())?.as_chunks();
+        rest.is_empty().then(|| ids.iter().copied().map(u32::from_be_bytes).collect())
     }
 }
 
@@ -119,7 +152,7 @@ pub struct Known {
     /// The version row.
     pub version: VersionRow,
     /// The rows as stored, by table id: what a replica set must still hold when a statement relies on it.
-    pub rows: HashMap<u32, Bytes>,
+    pub rows: HashTrieMapSync<u32, Bytes>,
     /// Where rows are. Every table's row changes with it, so whoever compares one of them has compared this.
     pub map: Map,
     /// The sets that are read, ascending, each with its slots.
@@ -143,6 +176,23 @@ impl Known {
         let sets = map.complete().map(|set| (set, slots_of(set))).collect();
         let catalog = Arc::new(Catalog::new(version.version, tables));
         Ok(Self { catalog, version, rows: rows.into_iter().collect(), map, sets, extents: OnceLock::new() })
+    }
+
+    /// The catalog at a later `version`, given the rows that were written or deleted since. The map must be unchanged.
+    pub fn updated(&self, version: VersionRow, written: BTreeMap<u32, Option<Bytes>>) -> Result<Self, Error> {
+        let (mut rows, mut changed) = (self.rows.clone(), BTreeSet::new());
+        for (id, row) in written.into_iter().filter(|(id, row)| row.as_ref() != self.rows.get(id)) {
+            changed.extend(Description::companion(id).into_iter().chain([id]));
+            match row {
+                Some(row) => rows.insert_mut(id, row),
+                None => drop(rows.remove_mut(&id)),
+            }
+        }
+        let changed = Vec::from_iter(changed);
+        let descriptions = changed.iter().filter_map(|id| rows.get(id)).map(|row| Description::decode(row));
+        let catalog = self.catalog.refreshed(version.version, &changed, descriptions.collect::<Result<Vec<_>, _>>()?);
+        let (map, sets) = (self.map.clone(), self.sets.clone());
+        Ok(Self { catalog: Arc::new(catalog), version, rows, map, sets, extents: OnceLock::new() })
     }
 
     /// Those of its catalog.
@@ -171,9 +221,20 @@ mod tests {
     }
 
     #[test]
+    fn a_change_row_counts_only_for_its_own_version() {
+        let row = ChangeRow::encode(7, &BTreeSet::from([1, 16_384])).expect("there are few ids");
+        assert_eq!(ChangeRow::decode(7, &row), Some(vec![1, 16_384]));
+        assert_eq!(ChangeRow::key(7), ChangeRow::key(7 + ChangeRow::KEPT));
+        assert_eq!(ChangeRow::decode(7 + ChangeRow::KEPT, &row), None);
+        assert_eq!(ChangeRow::decode(7, &row[..row.len() - 1]), None);
+        assert_eq!(ChangeRow::encode(7, &(0..5000).collect()), None);
+    }
+
+    #[test]
     fn system_rows_lie_below_all_users_rows() {
         let user = quorate_sql::key::storage_prefix(FIRST_STORAGE_ID);
-        for key in [VersionRow::key(), table_key(u32::MAX), transaction_key(TxnId(u64::MAX >> 1)).0] {
+        for key in [VersionRow::key(), ChangeRow::key(63), table_key(u32::MAX), transaction_key(TxnId(u64::MAX >> 1)).0]
+        {
             assert!(key.as_ref() < user.as_slice());
             assert!(is_system_key(&key) && !is_system_key(&user));
         }

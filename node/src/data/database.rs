@@ -1,5 +1,6 @@
 //! One database as this instance's SQL sessions see it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use quorate_management::FeatureLevel;
 use quorate_management::model::{DistributionMap, Isolation};
 use quorate_management::orders::DatabaseDirectory;
 use quorate_sql::board::Board;
-use quorate_sql::catalog::{Catalog, Description, Roles, RolesChange};
+use quorate_sql::catalog::{Catalog, DESCRIPTOR_LEVEL, Description, Roles, RolesChange};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::exec::IndexReport;
 use quorate_sql::storage;
@@ -22,7 +23,7 @@ use quorate_txn::protocol::{GatewayId, SetId, TxnId};
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::catalog::{Known, VersionRow, table_range};
+use super::catalog::{ChangeRow, Known, VersionRow, table_key, table_range};
 use super::durability::Durability;
 use super::errors::session_error;
 use super::held_tables::HeldTables;
@@ -97,6 +98,13 @@ pub(super) enum Access {
     Open,
     /// All: it mends what a loss has torn.
     Mending,
+}
+
+fn level_too_low(feature: &str, needed: FeatureLevel, level: FeatureLevel) -> Error {
+    let message = format!(
+        "{feature} needs feature level {needed}, and this grid works at level {level} until its upgrade is finalized"
+    );
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("quorate-admin gridUpgrade")
 }
 
 fn sets_of(directory: &DatabaseDirectory) -> Vec<SetId> {
@@ -205,19 +213,17 @@ impl Inner {
     /// A row of the catalog, unless an instance of the grid may be unable to read it (0A000).
     pub(super) fn encode(&self, description: &Description) -> Result<bytes::Bytes, Error> {
         description.feature_of_level_2().map_or(Ok(()), |feature| self.require_level_2(feature))?;
-        Ok(description.encode().into())
+        let level = self.feature_level();
+        if let Some(feature) = description.feature_of_level_3().filter(|_| level < DESCRIPTOR_LEVEL) {
+            return Err(level_too_low(feature, DESCRIPTOR_LEVEL, level));
+        }
+        Ok(description.encode(level).into())
     }
 
     /// 0A000 while an instance of the grid may not know a feature.
     pub(super) fn require_level_2(&self, feature: &str) -> Result<(), Error> {
         let level = self.level.load(Ordering::Relaxed);
-        if level >= LEVEL_2 {
-            return Ok(());
-        }
-        let message = format!(
-            "{feature} needs feature level {LEVEL_2}, and this grid works at level {level} until its upgrade is finalized"
-        );
-        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("quorate-admin gridUpgrade"))
+        if level >= LEVEL_2 { Ok(()) } else { Err(level_too_low(feature, LEVEL_2, level)) }
     }
 
     pub(super) fn known(&self) -> Arc<Known> {
@@ -277,7 +283,10 @@ impl Inner {
         if version == before.version {
             return Ok(before);
         }
-        let known = Arc::new(self.read_tables(txn, set, version).await?);
+        let known = Arc::new(match self.read_changes(txn, set, &before, version).await? {
+            Some(updated) => updated,
+            None => self.read_tables(txn, set, version).await?,
+        });
         let mut cached = self.known.write();
         if known.version.version > cached.version.version {
             self.held.retain(|table| known.catalog.table_by_id(*table).is_some());
@@ -289,6 +298,32 @@ impl Inner {
     pub(super) async fn read_version(&self, txn: &mut Transaction, set: SetId) -> Result<VersionRow, Error> {
         let rows = txn.get(set, &[VersionRow::key()]).await;
         VersionRow::decode(rows.map_err(|error| self.error(error))?.pop().flatten())
+    }
+
+    /// Derives the catalog at `version` from an older one by reading only the changed rows. `None` if the changes of
+    /// some version between them are not recorded.
+    async fn read_changes(
+        &self,
+        txn: &mut Transaction,
+        set: SetId,
+        older: &Known,
+        version: VersionRow,
+    ) -> Result<Option<Known>, Error> {
+        let missed = version.version.saturating_sub(older.version.version);
+        if !(1..=ChangeRow::KEPT).contains(&missed) || self.feature_level() < DESCRIPTOR_LEVEL {
+            return Ok(None);
+        }
+        let versions = older.version.version + 1..=version.version;
+        let keys = Vec::from_iter(versions.clone().map(ChangeRow::key));
+        let changes = txn.get(set, &keys).await.map_err(|error| self.error(error))?;
+        let ids: Option<Vec<_>> =
+            versions.zip(changes).map(|(version, row)| ChangeRow::decode(version, &row?)).collect();
+        let ids = ids.map(|ids| BTreeSet::from_iter(ids.into_iter().flatten()));
+        let Some(ids) = ids.filter(|ids| ids.len() <= ChangeRow::IDS_MAX) else { return Ok(None) };
+        let keys = Vec::from_iter(ids.iter().copied().map(table_key));
+        let rows =
+            if keys.is_empty() { Vec::new() } else { txn.get(set, &keys).await.map_err(|error| self.error(error))? };
+        older.updated(version, ids.into_iter().zip(rows).collect()).map(Some)
     }
 
     /// The catalog whose `version` the transaction has read.

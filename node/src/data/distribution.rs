@@ -67,7 +67,7 @@ impl Schema for Database {
             catalog.iter_mut().filter(|(key, _)| versions > 0 && table_of_key(key).is_some_and(|id| id != MAP))
         {
             if let Some(table) = Description::decode(row).map_err(failed)?.renewed(versions) {
-                *row = table.encode().into();
+                *row = table.encode(Description::feature_level_of(row)).into();
             }
         }
         Ok(())
@@ -126,7 +126,7 @@ impl Database {
         let (known, until) = (self.inner.refresh_catalog(set).await?, Instant::now() + CENSUS_MAX);
         let mut tables: Vec<_> =
             known.catalog.tables().filter(|table| table.distribution != Distribution::Duplicate).collect();
-        tables.sort_by_key(|table| &table.name);
+        tables.sort_by_cached_key(|table| table.display_name());
         let mut counted = Vec::new();
         for (done, table) in tables.iter().enumerate() {
             let share = until.saturating_duration_since(Instant::now())
@@ -136,7 +136,7 @@ impl Database {
                 .await
                 .map_err(|error| self.inner.error(error))?;
             counted.push(pb::TableRows {
-                table: table.name.clone(),
+                table: table.display_name(),
                 rows,
                 at_least,
                 referenced_by: known.catalog.referrers(table),

@@ -108,8 +108,8 @@ pub fn recovering() -> Error {
 /// `table "t" (id)=(7)` where the key can be read, else as much as is known of it.
 fn describe(key: &[u8], catalog: &Catalog) -> String {
     if let Some(table) = catalog.table_of_key(key) {
-        let shown = |key| format!("table \"{}\" {key}", table.name);
-        return table.show_key(key).map_or_else(|| format!("rows of table \"{}\"", table.name), shown);
+        let shown = |key| format!("table \"{}\" {key}", table.display_name());
+        return table.show_key(key).map_or_else(|| format!("rows of table \"{}\"", table.display_name()), shown);
     }
     match table_of_key(key).and_then(|id| catalog.relation_name(id)) {
         Some(name) => format!("the definition of \"{name}\""),

@@ -12,7 +12,7 @@ use quorate_management::orders::ElementOrder;
 use quorate_management::{ElementNumber, Millis};
 use quorate_raft::log::GroupLog;
 use quorate_raft::{Committed, GroupId, Unapplied, first_state};
-use quorate_sql::catalog::{Description, Table};
+use quorate_sql::catalog::Description;
 use quorate_txn::AppliedEntry;
 use quorate_txn::clock::Timestamp;
 use quorate_txn::distribution::Map;
@@ -63,8 +63,9 @@ fn remains_of(
     let map = has.rows.remove(&table_key(MAP)).map(|row| Map::decode(&row)).transpose()?;
     let mut tables = BTreeMap::new();
     for row in has.rows.values() {
-        if let Description::Table(Table { id, name, version, storage_id, .. }) = Description::decode(row)? {
-            tables.insert(id, StoredTable { name, version, storage_id });
+        if let Description::Table(table) = Description::decode(row)? {
+            let (name, version, storage_id) = (table.display_name(), table.version, table.storage_id);
+            tables.insert(table.id, StoredTable { name, version, storage_id });
         }
     }
     Ok(Remains {

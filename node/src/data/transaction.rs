@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_sql::catalog::{Catalog, Sequence, Table};
+use quorate_sql::catalog::{Catalog, DESCRIPTOR_LEVEL, Sequence, Table, oids};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::storage::{
     DetachedView, Durability, Extents, Isolation, Placement, ReadExtent, ReadMode, Scan, ScanCursor, ScanPage,
@@ -28,7 +28,7 @@ use quorate_sql::storage::{
 use quorate_txn::coordinator::{self, LockLimit, RetryCause, TxnError};
 use quorate_txn::protocol::{Epoch, SetId};
 
-use super::catalog::{Known, MAP, VersionRow, table_key, transaction_key};
+use super::catalog::{ChangeRow, Known, MAP, VersionRow, table_key, transaction_key};
 use super::database::{Access, Inner};
 use super::errors::{moved, session_error};
 use isolation::{Weak, changed_catalog};
@@ -46,6 +46,8 @@ pub struct SessionTransaction {
     known: Arc<Known>,
     /// A row is compared that changes with the map, or will be.
     compares_map: bool,
+    /// The running statement uses a table.
+    statement_has_table: bool,
     partial: Partial,
     /// Of all that its own DDL has made while some set had rows to be passed over.
     own_extents: Extents,
@@ -115,6 +117,7 @@ impl SessionTransaction {
             txn,
             known,
             compares_map: false,
+            statement_has_table: false,
             partial: Partial::default(),
             own_extents: Extents::default(),
             altered: None,
@@ -221,6 +224,10 @@ impl SessionTransaction {
         match self.database.refresh_catalog(set).await {
             Err(error) => error,
             Ok(newest) if newest.map.routing != self.known.map.routing || table == MAP => moved(),
+            Ok(_) if name.is_empty() => {
+                Error::retry("a schema on the search path was changed by a concurrent transaction")
+                    .with_hint("The transaction might succeed if retried.")
+            }
             Ok(_) => Error::retry(format!("table \"{name}\" was changed by a concurrent transaction"))
                 .with_detail("TT005: the statement was planned with the table's earlier definition.")
                 .with_hint("The transaction might succeed if retried."),
@@ -258,6 +265,18 @@ impl SessionTransaction {
         }
         self.holding.extend(ids);
         Ok(!keys.is_empty())
+    }
+
+    /// Tells other gateways which catalog rows this commit writes. A row that was changed and changed back counts,
+    /// because its format may differ now.
+    async fn record_changes(&mut self, ids: &BTreeSet<u32>) -> Result<(), Error> {
+        let version = self.known.version.version + 1;
+        let row = ChangeRow::encode(version, ids).filter(|_| self.database.feature_level() >= DESCRIPTOR_LEVEL);
+        let Some(row) = row else { return Ok(()) };
+        for set in self.known.map.participants() {
+            self.txn.put(set, ChangeRow::key(version), Some(row.clone()), false).await.map_err(self.fail())?;
+        }
+        Ok(())
     }
 
     /// The set is locked or written in.
@@ -307,6 +326,7 @@ impl SessionTransaction {
 impl Transaction for SessionTransaction {
     fn begin_statement(&mut self, options: StatementOptions) {
         self.begin_view(options);
+        self.statement_has_table = false;
         if options.alone && options.repeated {
             self.database.optimism.note_loss();
         }
@@ -442,10 +462,14 @@ impl Transaction for SessionTransaction {
             }
         }
         let version = VersionRow { version: self.known.version.version + 1, next_storage_id: self.free_storage_id() };
+        let has_name_rows = self.database.feature_level() >= DESCRIPTOR_LEVEL;
+        let mut rows = Vec::new();
+        for id in new.changed_since(&old).filter(|id| has_name_rows || !oids::is_name_row(*id)) {
+            rows.push((id, new.description(id).map(|description| self.database.encode(&description)).transpose()?));
+        }
         for set in sets {
-            for id in new.changed_since(&old) {
-                let row = new.description(id).map(|description| self.database.encode(&description)).transpose()?;
-                self.txn.put(set, table_key(id), row, false).await.map_err(self.fail())?;
+            for (id, row) in &rows {
+                self.txn.put(set, table_key(*id), row.clone(), false).await.map_err(self.fail())?;
             }
             self.txn.put(set, VersionRow::key(), Some(version.encode()), false).await.map_err(self.fail())?;
         }
@@ -457,13 +481,15 @@ impl Transaction for SessionTransaction {
     }
 
     async fn new_storage_id(&mut self) -> Result<u32, Error> {
-        let id = self.free_storage_id();
+        let first = if self.database.feature_level() >= DESCRIPTOR_LEVEL { oids::FIRST_USER_OBJECT } else { 0 };
+        let id = self.free_storage_id().max(first);
         self.next_storage_id = Some(id + 1);
         Ok(id)
     }
 
     fn uses_table(&mut self, table: &Table) {
         self.partial.told.clear();
+        self.statement_has_table = true;
         if let Some(weak) = &mut self.weak {
             return weak.sight.uses(table.id);
         }
@@ -473,6 +499,14 @@ impl Transaction for SessionTransaction {
 
     fn uses_sequence(&mut self, sequence: &Sequence) {
         self.uses(sequence.id);
+    }
+
+    fn uses_catalog_row(&mut self, id: u32) {
+        match &mut self.weak {
+            // A view's rows stand for the map as well, so one of them must be a table's.
+            Some(weak) if self.statement_has_table => weak.sight.uses(id),
+            _ => self.uses(id),
+        }
     }
 
     fn expects(&mut self, key: Bytes, value: Option<Bytes>) {
@@ -645,8 +679,10 @@ impl Transaction for SessionTransaction {
         }
         self.compare_pending().await?;
         if let Some(altered) = &self.altered {
-            let changed = altered.changed_since(&self.known.catalog).collect();
+            let (changed, edited) =
+                (altered.changed_since(&self.known.catalog).collect(), altered.edited_since(&self.known.catalog));
             Box::pin(self.lock_descriptions(changed)).await?;
+            Box::pin(self.record_changes(&edited)).await?;
         }
         let (catalog, mut this) = (self.own_catalog(), *self);
         let fail = |error| session_error(error, &catalog, &this.database.router);

@@ -246,6 +246,10 @@ impl Transaction for Shaken {
         self.inner.uses_sequence(sequence);
     }
 
+    fn uses_catalog_row(&mut self, id: u32) {
+        self.inner.uses_catalog_row(id);
+    }
+
     fn new_row_id(&mut self) -> [u8; 16] {
         self.inner.new_row_id()
     }

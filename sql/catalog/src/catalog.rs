@@ -1,7 +1,7 @@
-//! Tables, their indexes and constraints, and sequences, as one immutable value a version.
+//! The schemas, tables and sequences of a database, as one immutable value per version.
 //!
-//! A [`Catalog`] is shared by `Arc` and never changes; DDL copies it, edits the copy and hands that to the transaction. The server
-//! stores one row a table or sequence ([`Description`]), and puts the catalog together again with [`Catalog::new`].
+//! A [`Catalog`] is shared by `Arc` and never changes. DDL derives a new one, which shares all unchanged parts, and
+//! hands it to the transaction. The server stores one row per object ([`Description`]).
 //!
 //! A table keeps its `id` for life. Its `storage_id`, with which its keys begin, is replaced by DROP, TRUNCATE and rewrites, so that
 //! these cost nothing and old rows can be collected later. Columns have ids that are never used again in their table.
@@ -9,34 +9,42 @@
 mod acl;
 mod constraint;
 pub mod definition;
+mod dependency;
 mod description;
 mod edit;
 mod index;
 mod keys;
+mod lookup;
+mod object;
 pub mod oids;
 mod outdated;
 mod roles;
+mod schema;
+mod search_path;
 mod sequence;
 mod successor;
 pub mod testing;
+mod versions;
 
-use std::borrow::Cow;
-use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
+use rpds::{ListSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 use serde::{Deserialize, Serialize};
 
 pub use acl::DatabaseAcl;
 pub use acl::{Acl, Granted, system_table_acl};
 pub use constraint::{Check, Constraint, ForeignKey, Link, Reference};
-pub use description::{Description, TableStatistics};
+pub use dependency::{Dependency, DependencyKind};
+pub use description::{DESCRIPTOR_LEVEL, Description, NameRow, TableStatistics};
 pub use edit::admit_key;
 pub use index::{Index, IndexKey, Role, Statistics, entry_value, split_entry_value};
 pub use keys::show_values;
+pub use object::{Address, Comments, Object, Part};
 pub use outdated::{OutdatedKind, OutdatedObject};
 pub use roles::{GridRole, Rights, Roles, RolesChange};
 pub use roles::{denied, no_role};
+pub use schema::{SYSTEM_SCHEMAS, Schema, SchemaName, no_schema, system_schema};
+pub use search_path::SearchPath;
 pub use sequence::Sequence;
 pub use sequence::Steps;
 pub use successor::Successor;
@@ -48,27 +56,41 @@ use crate::parse::stored;
 use crate::types::Type;
 use crate::value::{Row, Value};
 
-/// The schema in which all tables are.
+/// The name of the schema that a database starts with.
 pub const PUBLIC: &str = "public";
 /// Slots of a distribution map.
 pub use crate::key::SLOTS;
 /// Most columns of a table.
 pub const MAX_COLUMNS: usize = 1600;
 
-/// All tables of a database at one moment.
+/// All objects of a database at one moment. Cloning takes constant time.
 #[derive(Clone, Debug)]
 pub struct Catalog {
     version: u64,
     /// Differs between any two catalogs of this process whose content may differ.
     stamp: u64,
-    tables: BTreeMap<u32, Arc<Table>>,
-    sequences: BTreeMap<u32, Arc<Sequence>>,
-    /// Of tables and sequences.
-    names: HashMap<String, u32>,
+    objects: RedBlackTreeMapSync<u32, Object>,
     acl: Arc<DatabaseAcl>,
+    /// The initial schema has no row of its own, and takes its privileges from `acl`.
+    has_implicit_schema: bool,
+    schema_ids: RedBlackTreeMapSync<String, u32>,
+    /// By schema, name and OID. The OID is part of the key because primary keys may share a name.
+    relations: RedBlackTreeMapSync<(u32, String, u32), RelationKind>,
+    /// The table of each constraint, by schema, name and id.
+    constraints: RedBlackTreeMapSync<(u32, String, u32), u32>,
+    /// The table of each index and constraint, by OID.
+    parts: RedBlackTreeMapSync<u32, u32>,
+    /// Pairs of a [`NameRow`]'s id and an object that it lists.
+    name_rows: RedBlackTreeSetSync<(u32, u32)>,
+    /// Pairs of a dependent object and the object that it depends on.
+    references: RedBlackTreeSetSync<(u32, u32)>,
+    /// The same pairs, reversed.
+    referrers: RedBlackTreeSetSync<(u32, u32)>,
+    /// The edits since it was read from storage, the newest first.
+    edits: ListSync<versions::Edit>,
 }
 
-/// A table.
+/// A table. Its serde form, and that of its parts, is the frozen format of feature levels 1 and 2: skip new fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Table {
     /// The table's id for life, its `oid`.
@@ -77,7 +99,7 @@ pub struct Table {
     pub storage_id: u32,
     /// Counts the changes of its description, TRUNCATE included.
     pub version: u32,
-    /// Its name in the schema `public`.
+    /// Its name within its schema.
     pub name: String,
     /// In the order of `SELECT *`.
     pub columns: Vec<Column>,
@@ -99,6 +121,11 @@ pub struct Table {
     pub successor: Option<Successor>,
     #[serde(skip)]
     pub acl: Acl,
+    #[serde(skip)]
+    pub schema: SchemaName,
+    /// On the table and on its columns, indexes and constraints.
+    #[serde(skip)]
+    pub comments: Comments,
 }
 
 /// A primary key.
@@ -143,147 +170,12 @@ pub enum Distribution {
     Duplicate,
 }
 
-static STAMPS: AtomicU64 = AtomicU64::new(1);
-
-impl Catalog {
-    /// Puts a catalog together from its stored rows, in the order of their ids.
-    pub fn new(version: u64, descriptions: impl IntoIterator<Item = Description>) -> Catalog {
-        let stamp = STAMPS.fetch_add(1, Ordering::Relaxed);
-        let mut catalog = Catalog {
-            version,
-            stamp,
-            tables: BTreeMap::new(),
-            sequences: BTreeMap::new(),
-            names: HashMap::new(),
-            acl: Arc::default(),
-        };
-        descriptions.into_iter().for_each(|description| catalog.insert(description));
-        catalog
-    }
-
-    /// Counts the committed changes. DDL raises it by one.
-    pub fn version(&self) -> u64 {
-        self.version
-    }
-
-    /// A number that differs between any two catalogs of this process that were made separately; for caches.
-    pub fn stamp(&self) -> u64 {
-        self.stamp
-    }
-
-    /// The table of this name, in the schema `public`.
-    pub fn table(&self, name: &str) -> Option<&Arc<Table>> {
-        self.names.get(name).and_then(|id| self.tables.get(id))
-    }
-
-    /// The table of this id.
-    pub fn table_by_id(&self, id: u32) -> Option<&Arc<Table>> {
-        self.tables.get(&id)
-    }
-
-    /// All tables in the order of their ids.
-    pub fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
-        self.tables.values()
-    }
-
-    /// The foreign keys that refer to a table, as `table.constraint`.
-    pub fn referrers(&self, parent: &Table) -> Vec<String> {
-        let links = self.links_to(parent).unwrap_or_default();
-        links.iter().map(|link| format!("{}.{}", link.child.name, link.key.name)).collect()
-    }
-
-    /// The sequence of this id.
-    pub fn sequence_by_id(&self, id: u32) -> Option<&Arc<Sequence>> {
-        self.sequences.get(&id)
-    }
-
-    pub fn sequence(&self, name: &str) -> Option<&Arc<Sequence>> {
-        self.sequences.get(self.names.get(name)?)
-    }
-
-    pub fn sequences(&self) -> impl Iterator<Item = &Arc<Sequence>> {
-        self.sequences.values()
-    }
-
-    /// The sequence that a column owns; of several, the one that it draws from.
-    pub fn sequence_of(&self, table: &Table, column: &Column) -> Option<&Arc<Sequence>> {
-        let owned = self.sequences().filter(|sequence| sequence.owner == Some((table.id, column.id)));
-        owned.max_by_key(|sequence| column.draws_from(sequence))
-    }
-
-    /// Table and column whose identity a sequence is.
-    pub fn identity_of(&self, sequence: &Sequence) -> Option<(&Table, &Column)> {
-        let (table, column) = sequence.owner?;
-        let table = self.table_by_id(table)?;
-        let column = table.column_by_id(column);
-        (column.is_identity() && column.draws_from(sequence)).then_some((table, column))
-    }
-
-    /// All indexes that users know of, with their tables.
-    pub fn indexes(&self) -> impl Iterator<Item = (&Table, Cow<'_, Index>)> {
-        self.tables().flat_map(|table| table.visible_indexes().map(move |index| (&**table, index)))
-    }
-
-    /// An index that users know of, by its OID.
-    pub fn index(&self, oid: u32) -> Option<(&Table, Cow<'_, Index>)> {
-        let table = match oids::table_of_index(oid) {
-            Some(id) => self.table_by_id(id)?,
-            None => self.tables().find(|table| table.index(oid).is_some())?,
-        };
-        Some((table, table.visible_indexes().find(|index| index.id == oid)?))
-    }
-
-    /// Kind and OID of whatever has this name.
-    pub fn relation(&self, name: &str) -> Option<(RelationKind, u32)> {
-        match self.names.get(name) {
-            Some(id) if self.tables.contains_key(id) => Some((RelationKind::Table, *id)),
-            Some(id) => Some((RelationKind::Sequence, *id)),
-            None => {
-                self.indexes().find(|(_, index)| index.name == name).map(|(_, index)| (RelationKind::Index, index.id))
-            }
-        }
-    }
-
-    /// The name of a table, a sequence or an index.
-    pub fn relation_name(&self, oid: u32) -> Option<String> {
-        let name = self.tables.get(&oid).map(|table| &table.name).or_else(|| Some(&self.sequences.get(&oid)?.name));
-        name.cloned().or_else(|| Some(self.index(oid)?.1.name.clone()))
-    }
-
-    /// The privileges that are not about single relations.
-    pub fn acl(&self) -> &DatabaseAcl {
-        &self.acl
-    }
-
-    /// Those on a table or a sequence; for an index those of its table.
-    pub fn acl_of(&self, oid: u32) -> Option<&Acl> {
-        let own = self.tables.get(&oid).map(|table| &table.acl).or_else(|| Some(&self.sequences.get(&oid)?.acl));
-        own.or_else(|| Some(&self.index(oid)?.0.acl))
-    }
-
-    pub fn acls(&self) -> impl Iterator<Item = &Acl> {
-        self.tables()
-            .map(|table| &table.acl)
-            .chain(self.sequences().map(|sequence| &sequence.acl))
-            .chain(self.acl.all())
-    }
-
-    /// The ids of the stored rows that differ from those of `older`: for the server, which writes only those.
-    pub fn changed_since<'a>(&'a self, older: &'a Catalog) -> impl Iterator<Item = u32> + 'a {
-        fn changed<'m, T: Eq>(new: &'m BTreeMap<u32, T>, old: &'m BTreeMap<u32, T>) -> impl Iterator<Item = u32> + 'm {
-            let altered = new.keys().filter(|id| old.get(id) != new.get(id));
-            altered.chain(old.keys().filter(|id| !new.contains_key(id))).copied()
-        }
-        let stored = |catalog: &Catalog, id| catalog.description(id).map(|description| description.encode());
-        let of_tables = changed(&self.tables, &older.tables).flat_map(|id| [id, oids::index(id)]);
-        of_tables
-            .filter(move |id| stored(self, *id) != stored(older, *id))
-            .chain(changed(&self.sequences, &older.sequences))
-            .chain((self.acl != older.acl).then_some(DatabaseAcl::ID))
-    }
-}
-
 impl Column {
+    /// Its `attnum`, which dropping other columns does not change.
+    pub fn number(&self) -> i16 {
+        i16::try_from(self.id + 1).unwrap_or(i16::MAX)
+    }
+
     pub fn is_identity(&self) -> bool {
         matches!(self.generated, Some(Generated::IdentityAlways | Generated::IdentityByDefault))
     }
@@ -300,11 +192,17 @@ impl Column {
     }
 
     pub fn draws_from(&self, sequence: &Sequence) -> bool {
-        self.default.as_ref().is_some_and(|default| stored::names_sequence(default, &sequence.name))
+        let is_named = |(schema, name): &(String, String)| *schema == *sequence.schema.name && *name == sequence.name;
+        self.default.as_ref().is_some_and(|default| stored::relations(default).iter().any(is_named))
     }
 }
 
 impl Table {
+    /// Its name in reports for operators: qualified unless it is in `public`.
+    pub fn display_name(&self) -> String {
+        if *self.schema.name == *PUBLIC { self.name.clone() } else { format!("{}.{}", self.schema.name, self.name) }
+    }
+
     /// The position of a column by its id.
     pub fn position(&self, id: usize) -> usize {
         self.columns.binary_search_by_key(&id, |column| column.id).expect("what names a column is dropped before it")
@@ -390,8 +288,9 @@ mod tests {
         corrected.columns[1].semantics = Semantics::CURRENT;
         for (form, table) in [(1, plain), (2, constrained), (6, corrected)] {
             let table = Description::Table(table);
-            assert_eq!(table.encode()[0], form);
-            assert_eq!(Description::decode(&table.encode()), Ok(table));
+            assert_eq!(table.encode(2)[0], form);
+            assert_eq!(Description::decode(&table.encode(3)).as_ref(), Ok(&table));
+            assert_eq!(Description::decode(&table.encode(2)), Ok(table));
         }
     }
 
@@ -400,20 +299,10 @@ mod tests {
         let mut bad = table(7, "t");
         bad.distribution = Distribution::Hash(vec![1]);
         assert_eq!(
-            Description::decode(&Description::Table(bad).encode()).map_err(|error| error.code.as_str().to_owned()),
+            Description::decode(&Description::Table(bad).encode(3)).map_err(|error| error.code.as_str().to_owned()),
             Err("XX001".to_owned())
         );
         assert!(Description::decode(&[]).is_err());
         assert!(Description::decode(&[9, 9]).is_err());
-    }
-
-    #[test]
-    fn changes_are_the_new_the_altered_and_the_dropped() {
-        let old = Catalog::new(1, [table(1, "same"), table(2, "altered"), table(3, "dropped")].map(Description::Table));
-        let mut altered = table(2, "altered");
-        altered.version = 2;
-        let new = Catalog::new(2, [table(1, "same"), altered, table(4, "new")].map(Description::Table));
-        assert_eq!(new.changed_since(&old).collect::<Vec<_>>(), [2, 4, 3]);
-        assert_ne!(new.stamp(), old.stamp());
     }
 }

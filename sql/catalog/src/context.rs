@@ -3,10 +3,11 @@
 pub mod testing;
 
 use crate::board::{AdvisoryLock, Signal};
-use crate::catalog::{Catalog, OutdatedObject, Rights, Table};
+use crate::catalog::{Catalog, OutdatedObject, Rights, SearchPath, Table};
 use crate::corrections::Semantics;
 use crate::error::Error;
 use crate::format::FormatSettings;
+use crate::settings::DEFAULT_SEARCH_PATH;
 use crate::types::Type;
 use crate::value::Value;
 
@@ -89,9 +90,12 @@ pub trait EvalContext: Send + Sync {
     fn database_oid(&self) -> u32 {
         crate::catalog::oids::DATABASE
     }
-    /// The schema in which new tables are made; `None` if the search path names none that exists.
-    fn schema(&self) -> Option<String> {
-        Some("public".to_owned())
+    /// The session's search path.
+    ///
+    /// # Errors
+    /// As [`EvalContext::rights`].
+    fn search_path(&self) -> Result<SearchPath<'_>, Error> {
+        Ok(SearchPath { setting: DEFAULT_SEARCH_PATH, rights: self.rights()? })
     }
     /// The process id that was reported to the client.
     fn backend_pid(&self) -> i32;
@@ -137,7 +141,7 @@ pub trait EvalContext: Send + Sync {
     /// The OID of a relation by its name as written (perhaps quoted, perhaps with a schema): `'t'::regclass`.
     ///
     /// # Errors
-    /// 0A000 for a name in another database, 42601 for one with too many parts.
+    /// 0A000 for a name in another database, 42601 for one with too many parts, 42501 without USAGE on its schema.
     fn relation_oid(&self, name: &str) -> Result<Option<u32>, Error> {
         let _ = name;
         Ok(None)

@@ -93,6 +93,9 @@ struct Values {
     durable_commit: bool,
 }
 
+/// The default of `search_path`.
+pub const DEFAULT_SEARCH_PATH: &str = "\"$user\", public";
+
 /// The settings at one moment; cheap to copy.
 #[derive(Clone, Debug, Default)]
 pub struct View(Arc<Values>);
@@ -115,6 +118,11 @@ impl View {
     /// How values are read and printed.
     pub fn format(&self) -> &FormatSettings {
         &self.0.format
+    }
+
+    /// The text of `search_path`.
+    pub fn search_path(&self) -> &str {
+        self.0.texts.get("search_path").map_or(DEFAULT_SEARCH_PATH, String::as_str)
     }
 
     /// What SET ROLE has chosen.
@@ -154,7 +162,11 @@ impl View {
                 error
             });
         }
-        self.changed(name, &join(name, parts))
+        match parts {
+            // FROM CURRENT: a list is quoted already.
+            [current] if self.get(name).as_ref() == Some(current) => self.changed(name, current),
+            parts => self.changed(name, &join(name, parts)),
+        }
     }
 
     /// What a setting would be after a change, as SHOW prints it.
@@ -255,9 +267,17 @@ impl Settings {
     /// # Errors
     /// 42704 for an unknown name, 22023 for a value that makes no sense, 55P02 for what cannot be changed.
     pub fn set(&mut self, scope: SetScope, name: &str, value: &SetValue) -> Result<(), Error> {
-        let change = |values: &mut Arc<Values>, initial: &Values| match value {
-            SetValue::Default => Arc::make_mut(values).reset(name, initial),
-            SetValue::Values(parts) => Arc::make_mut(values).set(name, &join(name, parts)),
+        match value {
+            SetValue::Default => self.set_text(scope, name, None),
+            SetValue::Values(parts) => self.set_text(scope, name, Some(&join(name, parts))),
+        }
+    }
+
+    /// `None` restores the session's initial value.
+    fn set_text(&mut self, scope: SetScope, name: &str, text: Option<&str>) -> Result<(), Error> {
+        let change = |values: &mut Arc<Values>, initial: &Values| match text {
+            None => Arc::make_mut(values).reset(name, initial),
+            Some(text) => Arc::make_mut(values).set(name, text),
         };
         change(&mut self.current, &self.initial)?;
         if scope == SetScope::Session && !OF_TRANSACTION.contains(&name) {
@@ -271,10 +291,7 @@ impl Settings {
     /// # Errors
     /// As [`Settings::set`]; not expected, as each was tried when it was asked for.
     pub fn fulfil(&mut self, wishes: &Wishes) -> Result<(), Error> {
-        wishes
-            .take()
-            .into_iter()
-            .try_for_each(|wish| self.set(wish.scope, &wish.name, &SetValue::Values(vec![wish.value])))
+        wishes.take().into_iter().try_for_each(|wish| self.set_text(wish.scope, &wish.name, Some(&wish.value)))
     }
 
     /// RESET, or RESET ALL with `None`.
@@ -464,14 +481,8 @@ fn on_off(value: bool) -> &'static str {
 
 /// The values of a list setting as one text; names that need it are quoted.
 fn join(name: &str, parts: &[String]) -> String {
-    let quote = |part: &String| {
-        let plain = !part.is_empty() && part.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
-        if plain || name != "search_path" { part.clone() } else { format!("\"{}\"", part.replace('"', "\"\"")) }
-    };
-    match parts {
-        [single] => single.clone(),
-        several => several.iter().map(quote).collect::<Vec<_>>().join(", "),
-    }
+    let quote = |part: &String| if name == "search_path" { crate::keywords::quote_ident(part) } else { part.clone() };
+    parts.iter().map(quote).collect::<Vec<_>>().join(", ")
 }
 
 impl Values {

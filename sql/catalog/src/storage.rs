@@ -301,6 +301,8 @@ pub trait Transaction: Send {
     fn uses_table(&mut self, table: &Table);
     /// As [`Self::uses_table`].
     fn uses_sequence(&mut self, sequence: &Sequence);
+    /// As [`Self::uses_table`], for a catalog row that decided how a name was resolved. The row may be absent.
+    fn uses_catalog_row(&mut self, id: u32);
     /// As [`Self::uses_table`], for another row that every replica set has: the statement relies on its having this value.
     fn expects(&mut self, key: Bytes, value: Option<Bytes>);
     /// From now until the end of this transaction no other that uses the table commits a change, and all that did are seen. For DDL that goes through

@@ -14,6 +14,7 @@ pub mod level;
 pub mod locking;
 pub mod lookup;
 pub mod name_scope;
+pub mod names;
 pub mod needs;
 pub mod past;
 pub mod portable;
@@ -56,7 +57,7 @@ use select::SelectPlan;
 use write::{ChangePlan, CopyInPlan, InsertPlan};
 
 use crate::answer::Column;
-use crate::catalog::{Catalog, Sequence, Table};
+use crate::catalog::{Catalog, SearchPath, Sequence, Table};
 use crate::context::EvalContext;
 use crate::error::Error;
 use crate::parse::privileges::Privileges;
@@ -79,6 +80,8 @@ pub struct Plan {
     pub tables: Vec<Arc<Table>>,
     /// Sequences that it is known to draw from.
     pub sequences: Vec<Arc<Sequence>>,
+    /// The name resolution that it relies on.
+    pub names: names::NameLookups,
     /// The catalog's stamp with which it was made.
     pub stamp: u64,
     /// Whether its answer shows what is in the catalog, so that an outdated one will not do.
@@ -149,6 +152,7 @@ impl Plan {
                 let plan = Plan::new(&inner, catalog, context, parameters, pasts)?;
                 binder.parameters = plan.parameters.iter().cloned().map(Some).collect();
                 binder.tables.clone_from(&plan.tables);
+                binder.names.clone_from(&plan.names);
                 binder.needs.clone_from(&plan.needs);
                 Body::Explain(explain::lines(&plan, explain.verbose, context.grid_semantics()))
             }
@@ -186,6 +190,7 @@ impl Plan {
             prerequisites: std::mem::take(&mut binder.prerequisites),
             tables: std::mem::take(&mut binder.tables),
             sequences: std::mem::take(&mut binder.sequences),
+            names: std::mem::take(&mut binder.names),
             stamp: catalog.stamp(),
             shows_catalog: binder.shows_catalog,
             locks: binder.locking > 0,
@@ -195,12 +200,14 @@ impl Plan {
         })
     }
 
-    /// Whether the plan holds under `catalog`: all tables it used are there unchanged.
-    pub fn fits(&self, catalog: &Catalog) -> bool {
-        self.stamp == catalog.stamp()
-            || (!self.uses_catalog()
-                && self.sequences.iter().all(|used| catalog.sequence_by_id(used.id) == Some(used))
-                && self.tables.iter().all(|used| catalog.table_by_id(used.id).is_some_and(|table| **table == **used)))
+    /// Whether the plan holds under `catalog` and `path`: its names mean the same objects, and those are unchanged.
+    pub fn fits(&self, catalog: &Catalog, path: &SearchPath<'_>) -> bool {
+        let is_unchanged = || {
+            self.sequences.iter().all(|used| catalog.sequence_by_id(used.id) == Some(used))
+                && self.tables.iter().all(|used| catalog.table_by_id(used.id) == Some(used))
+                && self.names.fit_catalog(catalog, path)
+        };
+        self.names.fit_session(path) && (self.stamp == catalog.stamp() || (!self.uses_catalog() && is_unchanged()))
     }
 
     /// Whether the plan depends on the catalog as a whole.

@@ -12,7 +12,9 @@ mod indexes;
 mod information_schema;
 mod procedures;
 mod relations;
+mod resolve;
 mod roles;
+mod schemas;
 mod sequences;
 mod server;
 mod types;
@@ -20,10 +22,11 @@ mod types;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use resolve::{Resolved, relation_name, resolve, search};
 pub use server::operator_class_name;
 
 use crate::board::Lock;
-use crate::catalog::{Acl, Catalog, Column, DatabaseAcl, PUBLIC, Rights, Table, oids};
+use crate::catalog::{Acl, Catalog, Column, DatabaseAcl, PUBLIC, Rights, Table};
 use crate::context::EvalContext;
 use crate::error::Error;
 use crate::parse::privileges::ObjectKind;
@@ -107,12 +110,7 @@ impl Sources<'_> {
         items.map_or(Value::Null, |items| array(Type::Text, items.into_iter().map(Value::from)))
     }
 
-    /// `None` as long as it is as in any database.
-    fn schema_acl(&self, oid: u32) -> Option<&Acl> {
-        Some(&self.catalog.acl().schema).filter(|acl| oid == oids::PUBLIC && **acl != DatabaseAcl::default().schema)
-    }
-
-    /// The same; that of another one is not known here.
+    /// `None` as long as it is as in any database; that of another one is not known here.
     fn database_acl(&self, name: &str) -> Option<&Acl> {
         Some(&self.catalog.acl().database)
             .filter(|acl| name == self.database && **acl != DatabaseAcl::default().database)
@@ -157,6 +155,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         dependencies::TABLES,
         types::TABLES,
         procedures::TABLES,
+        schemas::TABLES,
         server::TABLES,
         activity::TABLES,
         roles::TABLES,
@@ -210,25 +209,6 @@ impl VirtualTable {
     /// All rows.
     pub fn rows(&self, sources: &Sources<'_>) -> Result<Vec<Row>, Error> {
         self.0.rows.map_or(Ok(Vec::new()), |rows| rows(sources))
-    }
-}
-
-/// The OID of a relation: a table, an index, a sequence, or a table of the system.
-pub fn relation_oid(catalog: &Catalog, schema: Option<&str>, name: &str) -> Option<u32> {
-    if let Some(VirtualTable(table)) = VirtualTable::find(schema, name) {
-        return Some(oids::system_table(table.oid));
-    }
-    if !matches!(schema, None | Some(PUBLIC)) {
-        return None;
-    }
-    catalog.relation(name).map(|(_, oid)| oid)
-}
-
-/// The schema and name of a relation by its OID.
-pub fn relation_name(catalog: &Catalog, oid: u32) -> Option<(&'static str, String)> {
-    match definitions().find(|table| oids::system_table(table.oid) == oid) {
-        Some(table) => Some((table.schema, table.name.to_owned())),
-        None => catalog.relation_name(oid).map(|name| (PUBLIC, name)),
     }
 }
 
@@ -326,6 +306,9 @@ mod tests {
     #[test]
     fn relations_are_found_by_name_and_named_by_oid() {
         let catalog = Catalog::new(1, [Description::Table(table(7, "t"))]);
+        let context = test_context();
+        let path = context.search_path().expect("the grid is open");
+        let relation_oid = |catalog, schema, name| resolve(catalog, &path, schema, name).map(Resolved::oid);
         assert_eq!(relation_oid(&catalog, None, "t"), Some(7));
         for (schema, name) in [("public", "t"), ("public", "t_pkey"), ("pg_catalog", "pg_class")] {
             let oid = relation_oid(&catalog, Some(schema), name).expect(name);

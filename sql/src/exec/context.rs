@@ -9,7 +9,8 @@ use super::Build;
 use super::deferred::Deferred;
 use crate::board::Lock;
 use crate::cancel::CancelHandle;
-use crate::catalog::{Catalog, OutdatedObject, PUBLIC, Rights, Table, oids};
+use crate::catalog::definition::qualified_name;
+use crate::catalog::{Catalog, OutdatedObject, Rights, SearchPath, Table, oids};
 use crate::context::{EvalContext, SequenceCall, SessionCall};
 use crate::coordination::{Coordination, Mark};
 use crate::corrections::Semantics;
@@ -26,7 +27,7 @@ use crate::statistics::{Shown, StatementUse, TableUse};
 use crate::storage::{Database, blocking, repeated};
 use crate::types::Type;
 use crate::value::Value;
-use crate::virtual_tables::{self, Progress, VirtualTable};
+use crate::virtual_tables::{self, Progress, Resolved, VirtualTable};
 
 /// The session as one statement sees it. Cheap to make: it shares what it can.
 #[derive(Clone)]
@@ -159,9 +160,8 @@ impl EvalContext for StatementContext {
         self.identity.rights(&*self.database, self.settings.role())
     }
 
-    fn schema(&self) -> Option<String> {
-        let path = self.settings.get("search_path")?;
-        path.split(',').any(|schema| schema.trim().trim_matches('"') == PUBLIC).then(|| PUBLIC.to_owned())
+    fn search_path(&self) -> Result<SearchPath<'_>, Error> {
+        Ok(SearchPath { setting: self.settings.search_path(), rights: self.rights()? })
     }
 
     fn backend_pid(&self) -> i32 {
@@ -174,18 +174,22 @@ impl EvalContext for StatementContext {
 
     fn relation_oid(&self, name: &str) -> Result<Option<u32>, Error> {
         let mut parts = stored::name_parts(without_database(name, self.database())?);
-        let relation = parts.pop().unwrap_or_default();
-        Ok(virtual_tables::relation_oid(&self.catalog, parts.pop().as_deref(), &relation))
+        let (relation, schema, path) = (parts.pop().unwrap_or_default(), parts.pop(), self.search_path()?);
+        path.require_usage(&self.catalog, schema.as_deref())?;
+        Ok(virtual_tables::resolve(&self.catalog, &path, schema.as_deref(), &relation).map(Resolved::oid))
     }
 
     fn relation_name(&self, oid: u32) -> Option<String> {
         let (schema, name) = virtual_tables::relation_name(&self.catalog, oid)?;
-        let name = quote_ident(&name);
-        Some(if self.relation_is_visible(oid)? { name } else { format!("{schema}.{name}") })
+        Some(if self.relation_is_visible(oid)? { quote_ident(&name) } else { qualified_name(schema, &name) })
     }
 
     fn relation_is_visible(&self, oid: u32) -> Option<bool> {
-        virtual_tables::relation_name(&self.catalog, oid).map(|(schema, _)| schema != "information_schema")
+        let (schema, name) = virtual_tables::relation_name(&self.catalog, oid)?;
+        let found = virtual_tables::resolve(&self.catalog, &self.search_path().ok()?, None, &name);
+        // Primary keys of one schema may share a name, so the schema decides.
+        let found = found.and_then(|found| virtual_tables::relation_name(&self.catalog, found.oid()));
+        Some(found.is_some_and(|(found, _)| found == schema))
     }
 
     fn sequence(&self, call: SequenceCall) -> Result<Value, Error> {
@@ -219,7 +223,8 @@ impl EvalContext for StatementContext {
     }
 
     fn deparse(&self, table: &Table, text: &str, ty: Option<&Type>, pretty: bool) -> String {
-        self.binder().deparse(table, text, ty, pretty).unwrap_or_else(|| text.to_owned())
+        let text = self.binder().with_visible_names(text);
+        self.binder().deparse(table, &text, ty, pretty).unwrap_or(text)
     }
 
     fn grid_semantics(&self) -> Semantics {

@@ -7,12 +7,14 @@
 
 mod analyze;
 mod columns;
+mod comments;
 mod constraints;
 mod drop;
 mod indexes;
 mod names;
 mod privileges;
 mod rewrite;
+mod schemas;
 mod sequences;
 mod tables;
 mod types;
@@ -22,7 +24,7 @@ use std::sync::Arc;
 use super::source::TableRows;
 use super::{Build, StatementContext};
 use crate::answer::Notice;
-use crate::catalog::{Catalog, Description, Rights, Sequence, Table};
+use crate::catalog::{Catalog, DESCRIPTOR_LEVEL, Description, Rights, Sequence, Table};
 use crate::context::EvalContext as _;
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
@@ -73,6 +75,13 @@ pub(crate) async fn run(
         Change::Grant(grant) => editor.grant(grant)?,
         Change::Owner(owned, to) => editor.change_owner(owned, to)?,
         Change::DropOwned { roles, cascade } => editor.drop_owned_by(roles, *cascade)?,
+        Change::CreateSchema { name, if_not_exists, owner } => {
+            editor.create_schema(name.as_deref(), *if_not_exists, owner.as_ref()).await?
+        }
+        Change::RenameSchema { name, to } => editor.rename_schema(name, to)?,
+        Change::DropSchemas { names, if_exists, cascade } => editor.drop_schemas(names, *if_exists, *cascade)?,
+        Change::SetSchema { kind, name, if_exists, to } => editor.set_schema(*kind, name, *if_exists, to)?,
+        Change::Comment(target, text) => editor.comment(target, text.as_deref())?,
     }
     editor.publish().await?;
     Ok(editor.build)
@@ -118,7 +127,8 @@ impl Editor<'_> {
         }
         table.version += 1;
         table.check()?;
-        self.context.catalog = Arc::new(self.context.catalog.with(Description::Table(table)));
+        table.prune_comments();
+        self.store(Description::Table(table));
         Ok(())
     }
 
@@ -129,7 +139,36 @@ impl Editor<'_> {
     }
 
     fn save_sequence(&mut self, sequence: Sequence) {
-        self.context.catalog = Arc::new(self.context.catalog.with(Description::Sequence(sequence)));
+        self.store(Description::Sequence(sequence));
+    }
+
+    fn edit_sequence(&mut self, id: u32, change: impl FnOnce(&mut Sequence)) {
+        let mut sequence = self.sequence(id);
+        change(&mut sequence);
+        sequence.version += 1;
+        self.save_sequence(sequence);
+    }
+
+    fn store(&mut self, description: Description) {
+        self.context.catalog = Arc::new(self.context.catalog.with(description));
+    }
+
+    /// Whether every instance of the grid can read schemas and comments.
+    fn has_descriptors(&self) -> bool {
+        self.context.database.feature_level() >= DESCRIPTOR_LEVEL
+    }
+
+    /// 0A000 unless every instance of the grid can read schemas and comments.
+    fn require_descriptors(&self, feature: &str) -> Result<(), Error> {
+        if self.has_descriptors() {
+            return Ok(());
+        }
+        let level = self.context.database.feature_level();
+        let message = format!(
+            "{feature} needs feature level {DESCRIPTOR_LEVEL}, and this grid works at level {level} until its upgrade \
+             is finalized"
+        );
+        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("quorate-admin gridUpgrade"))
     }
 
     /// Hands the catalog to the transaction.
@@ -163,7 +202,7 @@ impl Editor<'_> {
     /// IF EXISTS, if it was `written`: what is missing is a notice.
     fn if_exists<T>(&mut self, written: bool, found: Result<T, Error>) -> Result<Option<T>, Error> {
         match found {
-            Err(error) if written => {
+            Err(error) if written && error.code != SqlState::INSUFFICIENT_PRIVILEGE => {
                 self.notice("00000", format!("{}, skipping", error.message));
                 Ok(None)
             }

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::StatementContext;
 use super::integrity::{Doubt, admit_kept};
 use crate::catalog::Catalog;
+use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
+use crate::parse::TableName;
 use crate::parse::ddl::Timing;
 use crate::storage::Transaction;
 
@@ -82,7 +84,7 @@ impl Deferred {
 
 /// SET CONSTRAINTS; no names are ALL. Errors: 42704, 42809, and what does not hold of the constraints that may not wait any more.
 pub(crate) async fn set_constraints(
-    names: &[String],
+    names: &[TableName],
     deferred: bool,
     context: &StatementContext,
     transaction: &mut dyn Transaction,
@@ -90,15 +92,20 @@ pub(crate) async fn set_constraints(
     if names.is_empty() {
         context.deferred().modes = Modes { all: Some(deferred), by_id: BTreeMap::new() };
     }
-    for name in names {
-        let named: Vec<_> = context.catalog.constraints().filter(|(_, constraint)| constraint.name() == name).collect();
+    let (catalog, path) = (&context.catalog, context.search_path()?);
+    for TableName { schema, name, .. } in names {
+        path.require_usage(catalog, schema.as_deref())?;
+        let schemas = schema.clone().map_or_else(|| path.effective(catalog, false), |schema| vec![schema]);
+        let mut found =
+            schemas.iter().filter_map(|schema| Some(catalog.constraints_named(catalog.schema(schema)?.id, name)));
+        let named = found.find(|named| !named.is_empty()).unwrap_or_default();
         if named.is_empty() {
             return Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("constraint \"{name}\" does not exist")));
         }
-        if deferred && named.iter().any(|(_, constraint)| constraint.timing() == Timing::NotDeferrable) {
+        if deferred && named.iter().any(|constraint| constraint.timing() == Timing::NotDeferrable) {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("constraint \"{name}\" is not deferrable")));
         }
-        context.deferred().modes.by_id.extend(named.iter().map(|(_, constraint)| (constraint.id(), deferred)));
+        context.deferred().modes.by_id.extend(named.iter().map(|constraint| (constraint.id(), deferred)));
     }
     clear_doubts(false, context, transaction).await
 }

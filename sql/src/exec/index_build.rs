@@ -79,7 +79,7 @@ impl Build {
         }
         let id = transaction.new_storage_id().await?;
         let mut names = (id..).map(|number| format!("quorate_rebuild_{number}"));
-        let name = names.find(|name| catalog.relation(name).is_none()).unwrap_or_default();
+        let name = names.find(|name| catalog.relation(table.schema.id, name).is_none()).unwrap_or_default();
         let mut new = Index { id, name, building: true, statistics: None, replaces: Some(index), ..old.into_owned() };
         new.renew_storage(id, semantics);
         let mut table = Table { version: table.version + 1, ..table.clone() };

@@ -11,8 +11,8 @@ use crate::error::{Error, SqlState};
 use crate::key;
 use crate::parse::{LockTables, TableLock};
 use crate::plan::access::Access;
-use crate::plan::binder::find_table;
 use crate::plan::locking::LockedRows;
+use crate::plan::names::find_table;
 use crate::storage::system_rows::SystemRow;
 use crate::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock, Transaction};
 use crate::value::{Row, Value};
@@ -92,7 +92,7 @@ pub(crate) async fn lock_tables(
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
     for name in &statement.tables {
-        let table = find_table(&run.context.catalog, name)?;
+        let table = find_table(&run.context.catalog, &run.context, name)?;
         lock_table(table, statement.mode, statement.waits, transaction).await.map_err(|mut error| {
             if error.code == SqlState::LOCK_NOT_AVAILABLE && !statement.waits {
                 error.message = format!("could not obtain lock on relation \"{}\"", table.name);

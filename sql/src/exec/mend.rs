@@ -37,7 +37,7 @@ pub(crate) async fn indexes(context: &StatementContext) -> Result<Vec<String>, E
         for (index, what) in building.chain(changing) {
             let build = Build { table: table.id, index, process_id: 0, rows_done: 0, from: None };
             repeated(|| build.end(false, database)).await?;
-            notes.push(format!("Table \"{}\": {what} was rolled back; run the statement again", table.name));
+            notes.push(format!("Table \"{}\": {what} was rolled back; run the statement again", table.display_name()));
         }
     }
     for id in catalog.tables().map(|table| table.id).collect::<Vec<_>>() {
@@ -63,7 +63,7 @@ async fn indexes_of(id: u32, context: &StatementContext) -> Result<Vec<String>, 
             1 => Some(named),
             all => Some(format!("each of {all} unique keys, such as {named}")),
         };
-        let name = &table.name;
+        let name = &table.display_name();
         notes.extend(keys.map(|keys| {
             format!("Table \"{name}\" has several rows with {keys}: delete all but one of each, then REINDEX TABLE")
         }));
@@ -103,8 +103,9 @@ async fn violations(table: &Arc<Table>, context: &StatementContext) -> Result<Ve
     }
     let required = required.into_iter().map(|(_, name, count)| (format!("NOT NULL of column \"{name}\""), count));
     let checks = checks.into_iter().map(|(_, name, count)| (format!("constraint \"{name}\""), count));
-    let note =
-        |(what, count)| format!("Table \"{}\": {what} is violated by {count} of its rows; correct them", table.name);
+    let note = |(what, count)| {
+        format!("Table \"{}\": {what} is violated by {count} of its rows; correct them", table.display_name())
+    };
     Ok(required.chain(checks).filter(|(_, count)| *count > 0).map(note).collect())
 }
 

@@ -1,11 +1,11 @@
 //! Errors about rows that were there before a change of their table, which PostgreSQL words otherwise than those about new ones.
 
-use crate::catalog::{PUBLIC, Table};
+use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 
 pub(super) fn contains_nulls(table: &Table, column: &str) -> Error {
     let message = format!("column \"{column}\" of relation \"{}\" contains null values", table.name);
-    Error::new(SqlState::NOT_NULL_VIOLATION, message).with_table(PUBLIC, &table.name).with_column(column)
+    Error::new(SqlState::NOT_NULL_VIOLATION, message).with_table(&*table.schema.name, &table.name).with_column(column)
 }
 
 pub(super) fn violated_by_some_row(table: &Table, check: &str) -> Error {

@@ -80,10 +80,10 @@ async fn among(link: Link<'_>, mut rows: Vec<Found>, transaction: &mut dyn Trans
 }
 
 fn note(link: Link<'_>, orphans: &[Found], reports: &mut Vec<OrphanReport>) {
-    let (table, constraint) = (&link.child.name, &link.key.name);
+    let (table, constraint) = (&link.child.display_name(), &link.key.name);
     let at = reports.iter().position(|known| (&known.table, &known.constraint) == (table, constraint)).unwrap_or_else(
         || {
-            let (table, constraint, parent) = (table.clone(), constraint.clone(), link.parent.name.clone());
+            let (table, constraint, parent) = (table.clone(), constraint.clone(), link.parent.display_name());
             reports.push(OrphanReport { table, constraint, parent, ..OrphanReport::default() });
             reports.len() - 1
         },

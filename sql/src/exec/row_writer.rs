@@ -16,7 +16,7 @@ use bytes::Bytes;
 use super::StatementContext;
 use super::integrity::Obligations;
 use super::source::{Found, KEYS_AT_ONCE};
-use crate::catalog::{Index, PUBLIC, Role, Table, show_values};
+use crate::catalog::{Index, Role, Table, show_values};
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::parse::ddl::Timing;
@@ -384,7 +384,9 @@ pub(super) fn complete(target: &Target, scope: &Scope<'_>, row: &mut [Value]) ->
             column.name, table.name
         );
         return failing(
-            Error::new(SqlState::NOT_NULL_VIOLATION, message).with_table(PUBLIC, &table.name).with_column(&column.name),
+            Error::new(SqlState::NOT_NULL_VIOLATION, message)
+                .with_table(&*table.schema.name, &table.name)
+                .with_column(&column.name),
         );
     }
     for (check, condition) in table.checks.iter().zip(&target.checks) {

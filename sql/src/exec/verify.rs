@@ -65,7 +65,7 @@ async fn compare(
     let key = table.primary_key.as_ref().filter(|_| index.role == Role::Anchor);
     let name = key.map_or(&index.name, |key| &key.name).clone();
     Ok(IndexReport {
-        table: table.name.clone(),
+        table: table.display_name(),
         index: name,
         entries,
         missing: expected - right,

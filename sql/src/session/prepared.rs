@@ -7,7 +7,7 @@ use quorate_budget::Kept;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::answer::Column;
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, SearchPath};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::parse::{Parsed, Statement, parse_in};
@@ -74,10 +74,10 @@ impl Compiled {
         }
     }
 
-    /// The plan at hand, if it holds under `catalog`.
-    fn fitting(&self, catalog: &Catalog) -> Option<Arc<Plan>> {
+    /// The plan at hand, if it holds under `catalog` and `path`.
+    fn fitting(&self, catalog: &Catalog, path: &SearchPath<'_>) -> Option<Arc<Plan>> {
         let kept = self.plan.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.as_ref().map(|(plan, _)| plan).filter(|plan| plan.fits(catalog)).cloned()
+        kept.as_ref().map(|(plan, _)| plan).filter(|plan| plan.fits(catalog, path)).cloned()
     }
 
     /// The plan under `catalog`: the one at hand if it fits, else a new one.
@@ -90,7 +90,8 @@ impl Compiled {
         context: &dyn EvalContext,
         pasts: &[Arc<dyn Past>],
     ) -> Result<Arc<Plan>, Error> {
-        if let Some(plan) = self.fitting(catalog) {
+        // A session whose role was dropped has no path, and must still be able to prepare RESET ROLE.
+        if let Some(plan) = context.search_path().ok().and_then(|path| self.fitting(catalog, &path)) {
             return Ok(plan);
         }
         let (plan, kept) = Kept::of(|| Plan::new(&self.parsed, catalog, context, &self.explicit, pasts).map(Arc::new));
@@ -123,8 +124,8 @@ impl Prepared {
     }
 
     /// Whether its plan holds under `catalog`, and gives what was described. (A plan made since may give other columns.)
-    pub(super) fn fits(&self, catalog: &Catalog) -> bool {
-        let plan = self.compiled.as_ref().and_then(|compiled| compiled.fitting(catalog));
+    pub(super) fn fits(&self, catalog: &Catalog, path: &SearchPath<'_>) -> bool {
+        let plan = self.compiled.as_ref().and_then(|compiled| compiled.fitting(catalog, path));
         plan.is_some_and(|plan| match (&plan.columns, &self.columns) {
             (Some(columns), Some(_)) => self.described(columns),
             (columns, described) => columns.is_none() && described.is_none(),

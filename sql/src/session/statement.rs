@@ -473,6 +473,9 @@ pub(super) async fn plan(
             for table in &plan.tables {
                 open.transaction.uses_table(table);
             }
+            for row in &plan.names.rows {
+                open.transaction.uses_catalog_row(*row);
+            }
             open.catalog = Some(catalog);
             open.transaction.allow_partial(surroundings.settings.partial_results() && only_reads(&plan));
             if surroundings.commits && only_reads(&plan) {

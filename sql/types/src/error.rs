@@ -153,6 +153,7 @@ states! {
     DUPLICATE_SCHEMA = "42P06", "duplicate schema";
     DUPLICATE_TABLE = "42P07", "duplicate table";
     AMBIGUOUS_PARAMETER = "42P08", "ambiguous parameter";
+    AMBIGUOUS_ALIAS = "42P09", "ambiguous alias";
     INVALID_COLUMN_REFERENCE = "42P10", "invalid column reference";
     INVALID_TABLE_DEFINITION = "42P16", "invalid table definition";
     INVALID_OBJECT_DEFINITION = "42P17", "invalid object definition";

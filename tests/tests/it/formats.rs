@@ -137,13 +137,27 @@ impl Reopened {
 
     /// Finalizes the upgrade, builds an index on old rows, and checks that a crash loses nothing.
     async fn finalize(mut self) {
+        for statement in ["CREATE SCHEMA moved", "COMMENT ON TABLE typed IS 'x'", "ALTER SCHEMA public RENAME TO moved"]
+        {
+            assert_eq!(self.session.refused(statement).await, "0A000", "{statement}");
+        }
+        let oids = "SELECT oid, relname FROM pg_class WHERE relnamespace = 2200 AND relkind <> 'i' ORDER BY oid";
+        let old_oids = self.session.rows(oids).await.unwrap();
         assert_eq!(self.level("gridUpgrade -finalize").await, NEWEST_LEVEL);
         let gateways = Gateways { ports: vec![self.instance.sql_port], database: DATABASE.to_owned() };
         eventually("the gateway knows the level", SETTLE, async || {
             Ok(gateways.only(0).batch("CREATE INDEX ON typed (bounded, exact, day)").await?)
         })
         .await;
+        // Every old row is rewritten as a descriptor.
+        for (from, to) in [("public", "moved"), ("moved", "public")] {
+            eventually("the schema is renamed", SETTLE, async || {
+                Ok(gateways.only(0).batch(&format!("ALTER SCHEMA {from} RENAME TO {to}")).await?)
+            })
+            .await;
+        }
         self.restart().await;
+        assert_eq!(self.session.rows(oids).await.unwrap(), old_oids);
         assert_eq!(self.level("gridUpgrade").await, NEWEST_LEVEL);
         assert_eq!(self.session.number("SELECT id FROM typed WHERE bounded = 'Grüße'").await.unwrap(), 1);
         assert_eq!(self.session.number("SELECT balance FROM account WHERE id = 12").await.unwrap(), 5);

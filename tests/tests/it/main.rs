@@ -58,6 +58,7 @@ mod released;
 mod rest;
 mod savepoints;
 mod schema_races;
+mod schemas;
 mod screens;
 mod searches;
 mod shortcuts;

@@ -104,7 +104,7 @@ pub fn system_table_acl(name: &str) -> Acl {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseAcl {
     pub database: Acl,
-    /// Its owner is that of the database.
+    /// The privileges on the initial schema while that has no row of its own. The owner is that of the database.
     pub schema: Acl,
     /// What new tables and sequences begin with, by their owners.
     pub defaults: Vec<(ObjectKind, Acl)>,
@@ -129,9 +129,5 @@ impl DatabaseAcl {
     pub fn of_new(&self, kind: ObjectKind, owner: Option<String>) -> Acl {
         let default = self.defaults.iter().find(|(of, acl)| *of == kind && acl.owner == owner);
         default.map_or(Acl { owner, grants: Vec::new() }, |(_, acl)| acl.clone())
-    }
-
-    pub fn all(&self) -> impl Iterator<Item = &Acl> {
-        [&self.database, &self.schema].into_iter().chain(self.defaults.iter().map(|(_, acl)| acl))
     }
 }

@@ -1,6 +1,6 @@
 //! What is in the catalog as SQL text, in the words of PostgreSQL's `pg_get_*def` functions.
 
-use super::{Catalog, Constraint, Index, PUBLIC, Table};
+use super::{Catalog, Constraint, Index, Table};
 use crate::keywords::quote_ident;
 use crate::parse::ddl::{Action, Indexed, Timing};
 use crate::parse::stored;
@@ -32,8 +32,18 @@ fn listed(before: &str, table: &Table, ids: &[usize]) -> String {
     if ids.is_empty() { String::new() } else { format!("{before} ({})", column_list(table, ids)) }
 }
 
-/// `CREATE INDEX …`; `pretty` leaves the schema out.
-pub fn index_definition(table: &Table, index: &Index, pretty: bool, show: Show<'_>) -> String {
+/// `schema.name`, quoted where needed.
+pub fn qualified_name(schema: &str, name: &str) -> String {
+    format!("{}.{}", quote_ident(schema), quote_ident(name))
+}
+
+/// The table's name, with its schema unless the session finds it without.
+fn table_name(table: &Table, is_visible: bool) -> String {
+    if is_visible { quote_ident(&table.name) } else { qualified_name(&table.schema.name, &table.name) }
+}
+
+/// `CREATE INDEX …`
+pub fn index_definition(table: &Table, index: &Index, omits_schema: bool, show: Show<'_>) -> String {
     let parts = index.keys.iter().zip(index_columns(table, index, show)).map(|(part, shown)| {
         let class = part.class.as_ref().map(|class| format!(" {class}")).unwrap_or_default();
         let order = match (part.descending, part.nulls_first) {
@@ -45,12 +55,11 @@ pub fn index_definition(table: &Table, index: &Index, pretty: bool, show: Show<'
         format!("{shown}{class}{order}")
     });
     format!(
-        "CREATE {}{}INDEX {} ON {}{} USING btree ({}){}{}{}",
+        "CREATE {}{}INDEX {} ON {} USING btree ({}){}{}{}",
         word(index.global, "GLOBAL "),
         word(index.unique, "UNIQUE "),
         quote_ident(&index.name),
-        word(!pretty, &format!("{PUBLIC}.")),
-        quote_ident(&table.name),
+        table_name(table, omits_schema),
         parts.collect::<Vec<_>>().join(", "),
         listed(" INCLUDE", table, &index.include),
         word(index.nulls_not_distinct, " NULLS NOT DISTINCT"),
@@ -58,8 +67,14 @@ pub fn index_definition(table: &Table, index: &Index, pretty: bool, show: Show<'
     )
 }
 
-/// What follows a constraint's name.
-pub fn constraint_definition(catalog: &Catalog, table: &Table, constraint: &Constraint<'_>, show: Show<'_>) -> String {
+/// The text after a constraint's name. `is_visible` tells whether a table's unqualified name means that table.
+pub fn constraint_definition(
+    catalog: &Catalog,
+    table: &Table,
+    constraint: &Constraint<'_>,
+    show: Show<'_>,
+    is_visible: &dyn Fn(u32) -> bool,
+) -> String {
     let mut text = constraint.kind().to_owned();
     match constraint {
         Constraint::Key(index) => {
@@ -70,7 +85,8 @@ pub fn constraint_definition(catalog: &Catalog, table: &Table, constraint: &Cons
         Constraint::Foreign(key) => {
             text += &listed("", table, &key.columns);
             if let Some(parent) = catalog.table_by_id(key.parent) {
-                text += &format!(" REFERENCES {}({})", quote_ident(&parent.name), column_list(parent, &key.referenced));
+                let name = table_name(parent, is_visible(parent.id));
+                text += &format!(" REFERENCES {name}({})", column_list(parent, &key.referenced));
             }
             text += word(key.match_full, " MATCH FULL");
             for (event, action) in [("UPDATE", key.on_update), ("DELETE", key.on_delete)] {

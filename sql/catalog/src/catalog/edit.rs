@@ -1,9 +1,6 @@
-//! Changes of a catalog: each takes the old one and gives a new one, or PostgreSQL's error.
+//! Changes of one table's definition, with PostgreSQL's errors.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-
-use super::{Catalog, Column, Description, Distribution, MAX_COLUMNS, PrimaryKey, STAMPS, Table, TableStatistics};
+use super::{Column, Distribution, MAX_COLUMNS, PrimaryKey, Table};
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::parse::ddl::{ColumnDefinition, Indexed, Names};
@@ -11,48 +8,6 @@ use crate::types::Type;
 
 /// Most columns of a key or an index.
 const KEY_COLUMNS_MAX: usize = 32;
-
-impl Catalog {
-    /// The catalog with a table or sequence added or replaced.
-    pub fn with(&self, description: Description) -> Catalog {
-        let mut new = self.without(description.id());
-        new.insert(description);
-        new
-    }
-
-    /// The catalog without a table or sequence.
-    pub fn without(&self, id: u32) -> Catalog {
-        let mut new = self.next();
-        new.tables.remove(&id);
-        new.sequences.remove(&id);
-        new.names.retain(|_, named| *named != id);
-        new
-    }
-
-    pub(super) fn insert(&mut self, description: Description) {
-        match description {
-            Description::Table(table) => {
-                self.names.insert(table.name.clone(), table.id);
-                self.tables.insert(table.id, Arc::new(table));
-            }
-            Description::Statistics(TableStatistics { table, by_index }) => {
-                for index in self.tables.get_mut(&table).into_iter().flat_map(|table| &mut Arc::make_mut(table).indexes)
-                {
-                    index.statistics = by_index.iter().find(|(id, _)| *id == index.id).map(|(_, found)| found.clone());
-                }
-            }
-            Description::Acl(acl) => self.acl = Arc::new(acl),
-            Description::Sequence(sequence) => {
-                self.names.insert(sequence.name.clone(), sequence.id);
-                self.sequences.insert(sequence.id, Arc::new(sequence));
-            }
-        }
-    }
-
-    fn next(&self) -> Catalog {
-        Catalog { version: self.version + 1, stamp: STAMPS.fetch_add(1, Ordering::Relaxed), ..self.clone() }
-    }
-}
 
 impl Table {
     /// Without columns; `id` is its storage id too.
@@ -72,6 +27,8 @@ impl Table {
             references: Vec::new(),
             successor: None,
             acl: Default::default(),
+            schema: Default::default(),
+            comments: Default::default(),
         }
     }
 

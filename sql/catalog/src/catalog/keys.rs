@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::definition::index_columns;
-use super::{Catalog, Index, PUBLIC, Table};
+use super::{Catalog, Index, Table};
 use crate::error::{Error, SqlState};
 use crate::format::{FormatSettings, to_text};
 use crate::key;
@@ -71,7 +71,7 @@ impl Table {
 
     /// An error that names one of its constraints.
     pub fn violation(&self, code: SqlState, constraint: &str, message: String) -> Error {
-        Error::new(code, message).with_table(PUBLIC, &self.name).with_constraint(constraint)
+        Error::new(code, message).with_table(&*self.schema.name, &self.name).with_constraint(constraint)
     }
 }
 

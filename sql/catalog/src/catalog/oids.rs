@@ -27,10 +27,14 @@ pub const DEFAULT_COLLATION: u32 = 100;
 /// The collation `C`.
 pub const C_COLLATION: u32 = 950;
 
+/// The first id of new objects from feature level 3 on. PostgreSQL's tools take lower OIDs for built-in objects.
+pub const FIRST_USER_OBJECT: u32 = 16_384;
+
 const INDEXES: u32 = 0x1000_0000;
 const CONSTRAINTS: u32 = 0x2000_0000;
 const FUNCTIONS: u32 = 0x3000_0000;
 const SYSTEM_TABLES: u32 = 0x4000_0000;
+const NAME_ROWS: u32 = 0x5000_0000;
 const DEFAULTS: u32 = 0x8000_0000;
 const RANGE: u32 = 0xF000_0000;
 
@@ -67,4 +71,15 @@ pub fn place_of_function(oid: u32) -> Option<usize> {
 /// A table of the system, by its OID in PostgreSQL.
 pub fn system_table(oid: u32) -> u32 {
     SYSTEM_TABLES | oid
+}
+
+/// The id of the [`NameRow`](super::NameRow) for a schema's name, or for the name of a relation in that schema.
+pub fn name_row(schema: &str, relation: Option<&str>) -> u32 {
+    let hash = xxhash_rust::xxh3::xxh3_64(format!("{schema}\0{}", relation.unwrap_or_default()).as_bytes());
+    NAME_ROWS | (hash as u32 & !RANGE)
+}
+
+/// Whether an id is that of a [`NameRow`](super::NameRow).
+pub fn is_name_row(id: u32) -> bool {
+    id & RANGE == NAME_ROWS
 }

@@ -6,7 +6,7 @@ use crate::error::{Error, SqlState};
 use crate::parse::ddl::SequenceOptions;
 use crate::types::Type;
 
-/// A sequence.
+/// A sequence. Its serde form is the frozen format of feature level 2: skip new fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sequence {
     /// For life, its `oid`.
@@ -26,6 +26,10 @@ pub struct Sequence {
     pub first: (i64, bool),
     #[serde(skip)]
     pub acl: super::Acl,
+    #[serde(skip)]
+    pub schema: super::SchemaName,
+    #[serde(skip)]
+    pub comments: super::Comments,
 }
 
 /// How one number follows another.
@@ -67,6 +71,8 @@ impl Sequence {
             counter: 0,
             first: (1, false),
             acl: Default::default(),
+            schema: Default::default(),
+            comments: Default::default(),
         };
         let (min, max) = (options.min.flatten(), options.max.flatten());
         let end = if options.increment.unwrap_or(1) > 0 { min.unwrap_or(1) } else { max.unwrap_or(-1) };

@@ -138,9 +138,9 @@ pub(super) static KNOWN: &[Known] = &[
     known("row_security", "on", Kind::Bool, ACCEPTED),
     known(
         "search_path",
-        "\"$user\", public",
+        super::DEFAULT_SEARCH_PATH,
         Kind::Text,
-        "The schema search order; only public and the system schemas exist.",
+        "The schemas in which unqualified names are looked up, in order.",
     ),
     reported("server_encoding", "UTF8", Kind::Fixed, "The server's character set."),
     reported(

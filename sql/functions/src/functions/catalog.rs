@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::catalog::{PUBLIC, Table, definition, oids};
+use crate::catalog::{Address, Catalog, Part, Table, definition, no_schema, oids};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::parse_type_name;
 use crate::functions::listed;
 use crate::functions::procedure::Procedure;
+use crate::keywords::quote_ident;
 use crate::parse::qualified::without_database;
+use crate::parse::stored;
 use crate::types::Type;
 use crate::value::{Array, Value};
 
@@ -51,7 +53,11 @@ fn is_pretty(argument: Option<&Value>) -> bool {
 /// `pg_get_expr(expression, relation [, pretty])`: tables of the system have expressions as text already.
 pub(super) fn expression(context: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(match (table(context, Some(oid(&a[1]))), a[0].as_str()) {
-        (Some(table), Some(text)) if is_pretty(a.get(2)) => context.deparse(table, text, None, true).into(),
+        (Some(table), Some(text)) if is_pretty(a.get(2)) => {
+            // The text names relations as the search path finds them, which stored text must not.
+            let stored_name = |shown: &str| context.catalog()?.stored_name(context.relation_oid(shown).ok()??);
+            context.deparse(table, &stored::with_relations(text, stored_name), None, true).into()
+        }
         _ => a[0].clone(),
     })
 }
@@ -59,6 +65,10 @@ pub(super) fn expression(context: Context<'_>, a: &[Value]) -> Result<Value> {
 /// `pg_table_is_visible(relation)`: whether its name alone means it, as the search path is.
 pub(super) fn table_is_visible(context: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(context.relation_is_visible(oid(&a[0])).into())
+}
+
+fn is_visible(context: Context<'_>, relation: u32) -> bool {
+    context.relation_is_visible(relation) == Some(true)
 }
 
 /// `pg_get_indexdef(index [, column, pretty])`: column 0 is the whole.
@@ -70,7 +80,7 @@ pub(super) fn index_definition(context: Context<'_>, a: &[Value]) -> Result<Valu
     let show = |text: &str| context.deparse(table, text, None, pretty);
     let column = a.get(1).and_then(Value::as_i64).unwrap_or(0);
     Ok(match usize::try_from(column) {
-        Ok(0) => definition::index_definition(table, &index, pretty, &show).into(),
+        Ok(0) => definition::index_definition(table, &index, pretty && is_visible(context, table.id), &show).into(),
         // As in PostgreSQL, a column that is not there has an empty definition.
         Ok(number) => {
             definition::index_columns(table, &index, &show).into_iter().nth(number - 1).unwrap_or_default().into()
@@ -82,10 +92,34 @@ pub(super) fn index_definition(context: Context<'_>, a: &[Value]) -> Result<Valu
 /// `pg_get_constraintdef(constraint [, pretty])`
 pub(super) fn constraint_definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let Some(catalog) = context.catalog() else { return Ok(Value::Null) };
-    let found = catalog.constraints().find(|(_, constraint)| oids::constraint(constraint.id()) == oid(&a[0]));
-    let Some((table, constraint)) = found else { return Ok(Value::Null) };
+    let Some((table, constraint)) = catalog.constraint(oid(&a[0])) else { return Ok(Value::Null) };
     let show = |text: &str| context.deparse(table, text, None, is_pretty(a.get(1)));
-    Ok(definition::constraint_definition(catalog, table, &constraint, &show).into())
+    Ok(definition::constraint_definition(catalog, table, &constraint, &show, &|id| is_visible(context, id)).into())
+}
+
+/// `obj_description(oid [, system table])`
+pub(super) fn object_comment(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    let (oid, listed_in) = (oid(&a[0]), a.get(1).and_then(Value::as_str));
+    let comment = |catalog: &Catalog| {
+        let constraint = catalog.constraint(oid).map(|(table, found)| (table.id, Part::Constraint(found.id())));
+        let candidates = [
+            ("pg_class", catalog.relation_address(oid)),
+            ("pg_namespace", catalog.schema_by_oid(oid).map(|schema| Address::whole(schema.id))),
+            ("pg_constraint", constraint.map(|(object, part)| Address { object, part })),
+        ];
+        let mut asked = candidates.into_iter().filter(|(table, _)| listed_in.is_none_or(|name| name == *table));
+        asked.find_map(|(_, address)| catalog.comment(address?)).map(Value::text)
+    };
+    Ok(context.catalog().and_then(comment).unwrap_or(Value::Null))
+}
+
+/// `col_description(table, attnum)`. As in PostgreSQL, column 0 is the table itself.
+pub(super) fn column_comment(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    let comment = || {
+        let number = usize::try_from(a[1].as_i64()?).ok()?;
+        table(context, Some(oid(&a[0])))?.comments.get(&number.checked_sub(1).map_or(Part::Whole, Part::Column))
+    };
+    Ok(comment().map(String::as_str).into())
 }
 
 fn procedure(value: &Value) -> Option<Procedure> {
@@ -134,21 +168,25 @@ fn pretty(size: i64) -> String {
     format!("{size} bytes")
 }
 
-/// `current_schemas(with those that are searched unasked)`
+/// The schemas of the search path that exist and that the role may use.
+pub(super) fn effective_path(context: Context<'_>, with_implicit: bool) -> Result<Vec<String>> {
+    let path = context.search_path()?;
+    Ok(context.catalog().map(|catalog| path.effective(catalog, with_implicit)).unwrap_or_default())
+}
+
+/// `current_schemas(include_implicit)`
 pub(super) fn current_schemas(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    let implicit = (a[0] == Value::Bool(true)).then(|| Value::text("pg_catalog"));
-    let schemas = implicit.into_iter().chain(context.schema().map(Value::from)).collect();
+    let schemas = effective_path(context, a[0] == Value::Bool(true))?.into_iter().map(Value::from).collect();
     Ok(Value::Array(Arc::new(Array::new(Type::Text, schemas))))
 }
 
 /// The schema of this OID: `oid::regnamespace`.
-pub(super) fn schema_name(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(match oid(&a[0]) {
-        oids::PUBLIC => Value::text(PUBLIC),
-        oids::PG_CATALOG => Value::text("pg_catalog"),
-        oids::INFORMATION_SCHEMA => Value::text("information_schema"),
-        0 => Value::text("-"),
-        other => Value::text(other.to_string()),
+pub(super) fn schema_name(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    let oid = oid(&a[0]);
+    Ok(match context.catalog().and_then(|catalog| catalog.schema_name(oid)) {
+        Some(name) => Value::text(quote_ident(name)),
+        None if oid == 0 => Value::text("-"),
+        None => Value::text(oid.to_string()),
     })
 }
 
@@ -161,22 +199,14 @@ fn unquoted(value: &Value) -> String {
 }
 
 /// `to_regnamespace(name)`
-pub(super) fn to_schema(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(match unquoted(&a[0]).as_str() {
-        PUBLIC => Value::Oid(oids::PUBLIC),
-        "pg_catalog" => Value::Oid(oids::PG_CATALOG),
-        "information_schema" => Value::Oid(oids::INFORMATION_SCHEMA),
-        _ => Value::Null,
-    })
+pub(super) fn to_schema(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    Ok(context.catalog().and_then(|catalog| catalog.schema_oid(&unquoted(&a[0]))).map_or(Value::Null, Value::Oid))
 }
 
 /// `name::regnamespace`
 pub(super) fn schema_oid(context: Context<'_>, a: &[Value]) -> Result<Value> {
     match to_schema(context, a)? {
-        Value::Null => {
-            let name = unquoted(&a[0]);
-            Err(Error::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist")))
-        }
+        Value::Null => Err(no_schema(&unquoted(&a[0]))),
         found => Ok(found),
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::catalog::oid;
-use crate::catalog::{Acl, Catalog, PUBLIC, Rights, oids, system_table_acl};
+use crate::catalog::{Acl, Catalog, Rights, no_schema, system_table_acl};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::undefined_relation;
@@ -95,7 +95,7 @@ pub(super) fn on_column(context: Context<'_>, a: &[Value]) -> Result<Value, Erro
     ask(context, a, |rights, catalog, [relation, column, list]| {
         let id = match (catalog.table_by_id(relation_oid(context, relation)?), column.as_str()) {
             (Some(table), Some(name)) => Some(table.columns[table.find_column(name)?].id),
-            (Some(table), None) => table.columns.get((oid(column) as usize).wrapping_sub(1)).map(|column| column.id),
+            (Some(table), None) => table.columns.iter().map(|own| own.id).find(|id| id + 1 == oid(column) as usize),
             (None, _) => None,
         };
         on_relation((context, rights, catalog), (ObjectKind::Column, relation), list, |granted| Some(granted) == id)
@@ -104,13 +104,11 @@ pub(super) fn on_column(context: Context<'_>, a: &[Value]) -> Result<Value, Erro
 
 pub(super) fn on_schema(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
     ask(context, a, |rights, catalog, [schema, list]| {
-        if let Some(name) = schema.as_str().filter(|name| ![PUBLIC, "pg_catalog", "information_schema"].contains(name))
-        {
-            return Err(Error::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist")));
-        }
-        let (is_public, of_system) =
-            (schema.as_str() == Some(PUBLIC) || oid(schema) == oids::PUBLIC, Acl::for_all(Privileges::USAGE));
-        has(rights, if is_public { &catalog.acl().schema } else { &of_system }, ObjectKind::Schema, list, |_| false)
+        let oid =
+            schema.as_str().map_or(Ok(oid(schema)), |name| catalog.schema_oid(name).ok_or_else(|| no_schema(name)))?;
+        let of_system = Acl::for_all(Privileges::USAGE);
+        let acl = catalog.schema_by_oid(oid).map_or(&of_system, |schema| &schema.acl);
+        catalog.schema_name(oid).map_or(Ok(None), |_| has(rights, acl, ObjectKind::Schema, list, |_| false))
     })
 }
 

@@ -393,9 +393,9 @@ const TABLE: &[Entry] = functions! {
     fixed "pg_size_pretty"(INT8) -> TEXT, catalog::size_pretty;
     fixed "pg_size_pretty"(NUMERIC) -> TEXT, catalog::size_pretty;
     stable "pg_tablespace_location"(OID) -> TEXT, catalog::empty;
-    stable "obj_description"(OID) -> TEXT, catalog::nothing;
-    stable "obj_description"(OID, NAME) -> TEXT, catalog::nothing;
-    stable "col_description"(OID, INT4) -> TEXT, catalog::nothing;
+    stable "obj_description"(OID) -> TEXT, catalog::object_comment;
+    stable "obj_description"(OID, NAME) -> TEXT, catalog::object_comment;
+    stable "col_description"(OID, INT4) -> TEXT, catalog::column_comment;
     stable "shobj_description"(OID, NAME) -> TEXT, catalog::nothing;
     stable "pg_my_temp_schema"() -> OID, catalog::no_oid;
     stable "pg_is_other_temp_schema"(OID) -> BOOL, system::always_false;

@@ -1,10 +1,9 @@
 //! `nextval` and its kin. The session does the work.
 
-use crate::catalog::PUBLIC;
+use crate::catalog::definition::qualified_name;
 use crate::context::{EvalContext, SequenceCall};
 use crate::error::Error;
 use crate::format::undefined_relation;
-use crate::keywords::quote_ident;
 use crate::value::Value;
 
 use super::catalog::oid;
@@ -39,5 +38,5 @@ pub(super) fn of_column(context: &dyn EvalContext, a: &[Value]) -> Result<Value,
         return Ok(Value::Null);
     };
     let sequence = catalog.sequence_of(table, &table.columns[table.find_column(column)?]);
-    Ok(sequence.map(|sequence| format!("{PUBLIC}.{}", quote_ident(&sequence.name))).into())
+    Ok(sequence.map(|sequence| qualified_name(&sequence.schema.name, &sequence.name)).into())
 }

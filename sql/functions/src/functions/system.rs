@@ -75,7 +75,7 @@ pub(super) fn current_database(context: Context<'_>, _: &[Value]) -> Result<Valu
 }
 
 pub(super) fn current_schema(context: Context<'_>, _: &[Value]) -> Result<Value> {
-    Ok(context.schema().into())
+    Ok(super::catalog::effective_path(context, false)?.into_iter().next().into())
 }
 
 pub(super) fn current_user(context: Context<'_>, _: &[Value]) -> Result<Value> {

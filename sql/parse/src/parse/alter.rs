@@ -26,6 +26,9 @@ impl Reader<'_> {
         if self.words(&["OWNER", "TO"]) {
             return Ok(Change::Owner(Owned::Relation { name, if_exists }, self.role_name()?));
         }
+        if kind != RelationKind::Index && self.words(&["SET", "SCHEMA"]) {
+            return Ok(Change::SetSchema { kind, name, if_exists, to: self.identifier()? });
+        }
         match kind {
             RelationKind::Table => {
                 Ok(Change::AlterTable { name, if_exists, operations: self.list(Self::alter_operation)? })

@@ -1,5 +1,8 @@
 //! Statements that change the catalog, as they were written. Expressions are the text that the catalog keeps ([`super::stored`]).
 
+mod comment;
+mod schema;
+
 use serde::{Deserialize, Serialize};
 
 use super::TableName;
@@ -69,6 +72,38 @@ pub enum Change {
         roles: Vec<RoleName>,
         cascade: bool,
     },
+    /// Without a name, the schema is named after its owner.
+    CreateSchema {
+        name: Option<String>,
+        if_not_exists: bool,
+        owner: Option<RoleName>,
+    },
+    RenameSchema {
+        name: String,
+        to: String,
+    },
+    DropSchemas {
+        names: Vec<String>,
+        if_exists: bool,
+        cascade: bool,
+    },
+    SetSchema {
+        kind: RelationKind,
+        name: TableName,
+        if_exists: bool,
+        to: String,
+    },
+    /// `None` removes the comment.
+    Comment(CommentTarget, Option<String>),
+}
+
+/// The object of COMMENT ON.
+#[derive(Clone, Debug)]
+pub enum CommentTarget {
+    Relation(RelationKind, TableName),
+    Column(TableName, String),
+    Constraint(TableName, String),
+    Schema(String),
 }
 
 /// What shares the names of a schema.

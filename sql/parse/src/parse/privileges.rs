@@ -137,10 +137,10 @@ pub enum Objects {
     /// Tables or sequences.
     Relations(Vec<TableName>),
     /// ALL … IN SCHEMA.
-    All(ObjectKind),
-    /// Those that these roles will make.
-    Future(ObjectKind, Vec<RoleName>),
-    Schema,
+    All(ObjectKind, Vec<String>),
+    /// The objects that these roles will create in these schemas, or anywhere if no schema is named.
+    Future(ObjectKind, Vec<RoleName>, Vec<String>),
+    Schemas(Vec<String>),
     Database(String),
     /// All functions or types: users have none, and scripts name them.
     Nothing,
@@ -154,6 +154,7 @@ pub enum Owned {
         if_exists: bool,
     },
     Database(String),
+    Schema(String),
     /// All that these roles own.
     By(Vec<RoleName>),
 }
@@ -175,12 +176,12 @@ impl Reader<'_> {
 
     /// What follows ALTER DEFAULT PRIVILEGES.
     pub(super) fn default_privileges(&mut self) -> Result<Statement, Stop> {
-        let mut of = vec![RoleName::Current];
+        let (mut of, mut schemas) = (vec![RoleName::Current], Vec::new());
         loop {
             if self.words(&["FOR", "ROLE"]) || self.words(&["FOR", "USER"]) {
                 of = self.list(Self::role_name)?;
             } else if self.words(&["IN", "SCHEMA"]) {
-                self.public_schema()?;
+                schemas = self.list(Self::identifier)?;
             } else {
                 break;
             }
@@ -190,7 +191,14 @@ impl Reader<'_> {
             self.expect_word("REVOKE")?;
         }
         let grant = self.privileges_on(gives, |reader| {
-            Ok(reader.plural_kind()?.map_or(Objects::Nothing, |kind| Objects::Future(kind, of)))
+            if !reader.word("SCHEMAS") {
+                return Ok(reader.plural_kind()?.map_or(Objects::Nothing, |kind| Objects::Future(kind, of, schemas)));
+            }
+            if !schemas.is_empty() {
+                let message = "cannot use IN SCHEMA clause when using GRANT/REVOKE ON SCHEMAS";
+                return Err(Error::new(SqlState::INVALID_GRANT_OPERATION, message).into());
+            }
+            Ok(Objects::Future(ObjectKind::Schema, of, schemas))
         })?;
         Ok(ddl("ALTER DEFAULT PRIVILEGES", Change::Grant(grant)))
     }
@@ -262,9 +270,10 @@ impl Reader<'_> {
         if is_kind && self.word("ALL") {
             let kind = self.plural_kind()?;
             ["IN", "SCHEMA"].iter().try_for_each(|word| self.expect_word(word))?;
-            self.public_schema().map(|()| kind.map_or(Objects::Nothing, Objects::All))
+            let schemas = self.list(Self::identifier)?;
+            Ok(kind.map_or(Objects::Nothing, |kind| Objects::All(kind, schemas)))
         } else if is_kind && self.word("SCHEMA") {
-            self.public_schema().map(|()| Objects::Schema)
+            self.list(Self::identifier).map(Objects::Schemas)
         } else if is_kind && self.word("DATABASE") {
             self.identifier().map(Objects::Database)
         } else if let Some(other) = OTHERS.iter().find(|word| is_kind && self.sees(word)) {
@@ -284,17 +293,10 @@ impl Reader<'_> {
             Ok(Some(ObjectKind::Table))
         } else if self.word("SEQUENCES") {
             Ok(Some(ObjectKind::Sequence))
-        } else if ["FUNCTIONS", "PROCEDURES", "ROUTINES", "TYPES", "SCHEMAS"].iter().any(|word| self.word(word)) {
+        } else if ["FUNCTIONS", "PROCEDURES", "ROUTINES", "TYPES"].iter().any(|word| self.word(word)) {
             Ok(None)
         } else {
             self.unexpected()
-        }
-    }
-
-    fn public_schema(&mut self) -> Result<(), Stop> {
-        match self.identifier()? {
-            name if name == "public" => Ok(()),
-            name => Err(Error::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist")).into()),
         }
     }
 }

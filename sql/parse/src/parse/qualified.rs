@@ -5,27 +5,33 @@
 //! it out of stored expressions: a backup may be restored under another name. A name that still has a database when it
 //! is resolved refers to another one.
 
-use sqlparser::tokenizer::{Token, TokenWithSpan};
+use sqlparser::ast::Ident;
+use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
 
 use super::{fold, is_word};
 use crate::error::{Error, SqlState};
 
 /// Removes `database.` from the start of each name with three or more parts.
 ///
-/// In `schema.table.column` a schema that is named like the database is removed too, which leaves a valid reference to
-/// the same column.
+/// In `schema.table.column` a schema that is named like the database is removed too. The binder restores it with
+/// [`follows_database`].
 pub(super) fn remove_database(tokens: &mut Vec<TokenWithSpan>, database: &str) {
     let starts: Vec<usize> = (0..tokens.len()).filter(|at| starts_with_database(tokens, *at, database)).collect();
     if starts.is_empty() {
         return;
     }
     for &at in &starts {
-        // Errors point at the start of the name as it was written.
-        tokens[at + 2].span.start = tokens[at].span.start;
+        // Errors point at the start of the name as it was written. The empty span records the removal.
+        tokens[at + 2].span = Span::new(tokens[at].span.start, tokens[at].span.start);
     }
     let mut removed = starts.into_iter().flat_map(|at| [at, at + 1]).peekable();
     let mut indexes = 0..;
     tokens.retain(|_| indexes.next().is_none_or(|index| removed.next_if_eq(&index).is_none()));
+}
+
+/// Whether the name of the session's database was written before this identifier.
+pub fn follows_database(ident: &Ident) -> bool {
+    ident.span.start == ident.span.end && ident.span != Span::empty()
 }
 
 /// Whether [`remove_database`] would change `tokens`.

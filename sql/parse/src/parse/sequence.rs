@@ -77,7 +77,7 @@ impl Reader<'_> {
         }
         let mut table = self.parser.parse_object_name(false)?;
         match table.0.pop().and_then(|column| column.as_ident().map(fold)) {
-            Some(column) if !table.0.is_empty() => Ok(Some((TableName::new(&table, self.positions)?, column))),
+            Some(column) if !table.0.is_empty() => Ok(Some((TableName::of_column(&table, self.positions)?, column))),
             _ => Err(Error::syntax("invalid OWNED BY option")
                 .with_hint("Specify OWNED BY table.column or OWNED BY NONE.")
                 .into()),

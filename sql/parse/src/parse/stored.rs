@@ -1,4 +1,7 @@
-//! Expressions as the catalog keeps them: SQL text that names columns and sequences, and is rewritten when those are renamed.
+//! Expressions as the catalog keeps them: SQL text that names columns and relations, and is rewritten when those are
+//! renamed.
+//!
+//! A relation in stored text never depends on the search path: a name without a schema is in `public`.
 //!
 //! Every such text was parsed before it was stored. One that cannot be parsed names nothing here; binding it reports the damage.
 
@@ -9,6 +12,9 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments, Visi
 use super::{Positions, fold, parse_expression};
 use crate::keywords::quote_ident;
 use crate::types::Type;
+
+/// The schema of a relation that stored text names without one.
+const IMPLIED_SCHEMA: &str = "public";
 
 /// The text that is kept of an expression.
 pub fn text(mut expr: ast::Expr) -> String {
@@ -145,76 +151,106 @@ fn function_name(call: &ast::Function) -> Option<String> {
     call.name.0.last()?.as_ident().map(fold)
 }
 
+/// The string by which stored text names a relation.
+pub fn relation_literal(schema: &str, name: &str) -> String {
+    if schema == IMPLIED_SCHEMA { quote_ident(name) } else { format!("{}.{}", quote_ident(schema), quote_ident(name)) }
+}
+
+/// The schema and name that such a string means.
+pub fn relation_in(literal: &str) -> (String, String) {
+    let mut parts = name_parts(literal);
+    let name = parts.pop().unwrap_or_default();
+    (parts.pop().unwrap_or_else(|| IMPLIED_SCHEMA.to_owned()), name)
+}
+
 /// The default that draws from a sequence.
-pub fn next_value_of(sequence: &str) -> String {
-    format!("nextval('{}'::regclass)", quote_ident(sequence).replace('\'', "''"))
+pub fn next_value_of(schema: &str, sequence: &str) -> String {
+    format!("nextval('{}'::regclass)", relation_literal(schema, sequence).replace('\'', "''"))
 }
 
-/// The constant by which a call names a sequence.
-fn naming(part: &mut ast::Expr) -> Option<&mut String> {
-    let ast::Expr::Function(call) = part else { return None };
-    function_name(call).filter(|name| matches!(name.as_str(), "nextval" | "currval" | "setval"))?;
-    let FunctionArguments::List(list) = &mut call.args else { return None };
-    let FunctionArg::Unnamed(FunctionArgExpr::Expr(argument)) = list.args.first_mut()? else { return None };
-    let mut argument = argument;
-    while let ast::Expr::Cast { expr, .. } | ast::Expr::Nested(expr) = argument {
-        argument = expr;
+fn is_regclass(ty: &ast::DataType) -> bool {
+    super::data_type(ty) == Ok(Type::Regclass)
+}
+
+fn string_of(literal: &mut ast::ValueWithSpan) -> Option<&mut String> {
+    match &mut literal.value {
+        ast::Value::SingleQuotedString(text) | ast::Value::EscapedStringLiteral(text) => Some(text),
+        _ => None,
     }
-    let ast::Expr::Value(literal) = argument else { return None };
-    let (ast::Value::SingleQuotedString(name) | ast::Value::EscapedStringLiteral(name)) = &mut literal.value else {
-        return None;
-    };
-    Some(name)
 }
 
-/// The sequences that it names.
-pub fn sequences(stored: &str) -> Vec<String> {
-    let mut names = Vec::new();
-    rewritten(stored, &mut |part| names.extend(naming(part).and_then(|name| name_parts(name).pop())));
-    names
-}
-
-pub fn names_sequence(stored: &str, sequence: &str) -> bool {
-    sequences(stored).iter().any(|name| name == sequence)
-}
-
-pub fn with_sequence_renamed(stored: &str, from: &str, to: &str) -> String {
-    rewritten(stored, &mut |part| {
-        if let Some(name) = naming(part).filter(|name| name_parts(name).last().is_some_and(|name| name == from)) {
-            *name = quote_ident(to);
+/// The string by which a cast to `regclass` or a call of a sequence function names a relation. Each string belongs to
+/// one node only, so a visit of all nodes rewrites it once.
+fn relation_string(part: &mut ast::Expr) -> Option<&mut String> {
+    let mut operand = match part {
+        ast::Expr::TypedString(typed) if is_regclass(&typed.data_type) => return string_of(&mut typed.value),
+        ast::Expr::Cast { expr, data_type, .. } if is_regclass(data_type) => &mut **expr,
+        ast::Expr::Function(call) => {
+            function_name(call).filter(|name| matches!(name.as_str(), "nextval" | "currval" | "setval"))?;
+            let FunctionArguments::List(list) = &mut call.args else { return None };
+            let FunctionArg::Unnamed(FunctionArgExpr::Expr(argument)) = list.args.first_mut()? else { return None };
+            argument
         }
-    })
-}
-
-/// Without `database` in the strings that name a relation, so that the expression works under another database name.
-pub fn without_database(stored: &str, database: &str) -> String {
-    let remove = |name: &mut String| {
-        if let Ok(local) = super::qualified::without_database(name, database) {
-            *name = local.to_owned();
-        }
+        _ => return None,
     };
-    rewritten(stored, &mut |part| match part {
-        ast::Expr::Cast { expr, data_type, .. } if super::data_type(data_type) == Ok(Type::Regclass) => {
-            if let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(name), .. }) =
-                &mut **expr
-            {
-                remove(name);
+    loop {
+        operand = match operand {
+            ast::Expr::Cast { data_type, .. } if !super::data_type(data_type).is_ok_and(|ty| ty.is_string()) => {
+                return None;
             }
+            ast::Expr::Cast { expr, .. } | ast::Expr::Nested(expr) => expr,
+            ast::Expr::Value(literal) => return string_of(literal),
+            _ => return None,
+        };
+    }
+}
+
+/// Replaces each string that names a relation, where `replacement` has one for it. Returns whether any changed.
+pub fn replace_relations(expr: &mut ast::Expr, mut replacement: impl FnMut(&str) -> Option<String>) -> bool {
+    let mut has_changed = false;
+    let _ = ast::visit_expressions_mut(expr, |part| {
+        if let Some(name) = relation_string(part)
+            && let Some(new) = replacement(name).filter(|new| new != name)
+        {
+            (*name, has_changed) = (new, true);
         }
-        _ => naming(part).into_iter().for_each(remove),
-    })
+        ControlFlow::<()>::Continue(())
+    });
+    has_changed
+}
+
+/// As [`replace_relations`], for text.
+pub fn with_relations(stored: &str, replacement: impl FnMut(&str) -> Option<String>) -> String {
+    // Most expressions contain no string, and need not be parsed.
+    let Some(Ok(mut expr)) = stored.contains('\'').then(|| parse_expression(stored)) else { return stored.to_owned() };
+    if replace_relations(&mut expr, replacement) { text(expr) } else { stored.to_owned() }
+}
+
+/// The schema and name of each relation that it names.
+pub fn relations(stored: &str) -> Vec<(String, String)> {
+    let mut names = Vec::new();
+    with_relations(stored, |literal| {
+        names.push(relation_in(literal));
+        None
+    });
+    names
 }
 
 /// The parts of a relation's name within a string, as `regclass` reads it: `public."A.b"` has two.
 pub fn name_parts(written: &str) -> Vec<String> {
+    identifiers(written, '.')
+}
+
+/// Splits a list of identifiers. Each is unquoted, or else folded to lower case.
+pub fn identifiers(written: &str, separator: char) -> Vec<String> {
     let mut quoted = false;
     let parts = written.split(|character| {
         quoted ^= character == '"';
-        character == '.' && !quoted
+        character == separator && !quoted
     });
     let folded = |part: &str| match part.strip_prefix('"').and_then(|part| part.strip_suffix('"')) {
-        Some(quoted) => quoted.replace("\"\"", "\""),
-        None => part.to_lowercase(),
+        Some(quoted) => fold(&ast::Ident::with_quote('"', quoted.replace("\"\"", "\""))),
+        None => fold(&ast::Ident::new(part)),
     };
     parts.map(str::trim).map(folded).collect()
 }
@@ -249,9 +285,11 @@ mod tests {
             let check = with_column_renamed("x > y AND 'x''''' <> x", "x", &name);
             let check = with_column_renamed(&check, "y", "z");
             assert_eq!(columns(&check), [name.as_str(), "z"], "{check}");
-            assert!(names_sequence(&next_value_of(&name), &name), "{name}");
-            let default = with_sequence_renamed("1 + nextval('public.s')", "s", &name);
-            assert!(names_sequence(&default, &name) && !names_sequence(&default, "s"), "{default}");
+            assert_eq!(relations(&next_value_of("public", &name)), [("public".to_owned(), name.clone())]);
+            let default = with_relations("nextval('s') + currval('public.s'::regclass)", |_| {
+                Some(relation_literal(&name, &name))
+            });
+            assert_eq!(relations(&default), vec![(name.clone(), name); 2], "{default}");
         }
     }
 }

@@ -4,7 +4,7 @@ use sqlparser::ast;
 use sqlparser::tokenizer::Token;
 
 use super::ddl::{Change, CreateTable, Ddl, DistributeBy, Names, RelationKind};
-use super::qualified::check_parts;
+use super::qualified::{check_parts, follows_database};
 use super::statement::TableName;
 use super::{Positions, Reader, Stop, fold};
 use crate::error::{Error, SqlState};
@@ -41,6 +41,8 @@ impl Reader<'_> {
     pub(super) fn ddl(&mut self, first: &str) -> Result<Ddl, Stop> {
         let mut concurrently = false;
         let (tag, change) = match first {
+            "CREATE" | "ALTER" | "DROP" if self.word("SCHEMA") => self.schema_statement(first)?,
+            "COMMENT" => ("COMMENT", self.comment()?),
             "CREATE" if self.word("TABLE") => ("CREATE TABLE", Change::CreateTable(self.create_table()?)),
             "CREATE" if self.word("SEQUENCE") => {
                 let (if_not_exists, name) = (self.words(&["IF", "NOT", "EXISTS"]), self.table_name()?);
@@ -160,6 +162,28 @@ impl Reader<'_> {
 }
 
 impl TableName {
+    /// Stands for the schema that is named like the session's database, which the parser does not know here. No
+    /// identifier contains this character.
+    pub const SCHEMA_OF_DATABASE: &str = "\0";
+
+    /// The table in `[schema.]table.column` or `[schema.]table.*`, given without the last part.
+    ///
+    /// # Errors
+    /// As [`TableName::new`].
+    pub fn of_column(table: &ast::ObjectName, positions: &Positions) -> Result<TableName, Error> {
+        let mut name = TableName::new(table, positions)?;
+        if matches!(&table.0[..], [only] if only.as_ident().is_some_and(follows_database)) {
+            name.schema = Some(TableName::SCHEMA_OF_DATABASE.to_owned());
+        }
+        Ok(name)
+    }
+
+    /// The name with [`TableName::SCHEMA_OF_DATABASE`] replaced.
+    pub fn in_database(&self, database: &str) -> TableName {
+        let known = |schema: &str| if schema == TableName::SCHEMA_OF_DATABASE { database } else { schema }.to_owned();
+        TableName { schema: self.schema.as_deref().map(known), ..self.clone() }
+    }
+
     /// # Errors
     /// 0A000 for a name in another database, 42601 for what is no name.
     pub fn new(name: &ast::ObjectName, positions: &Positions) -> Result<TableName, Error> {

@@ -12,6 +12,7 @@ use super::corrections::is_read_alike;
 use super::expression::Expr;
 use super::level::Level;
 use super::name_scope::{Clause, NameScope};
+use super::names::{NameLookups, as_table};
 use super::select::SelectPlan;
 use super::similar::column_hint;
 use super::target::is_unambiguous;
@@ -21,7 +22,7 @@ use crate::catalog::{Catalog, Sequence, Table};
 use crate::context::EvalContext;
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
-use crate::parse::qualified::check_parts;
+use crate::parse::qualified::{check_parts, follows_database};
 use crate::parse::{Positions, TableName, fold};
 use crate::storage::Past;
 use crate::types::{Category, Type};
@@ -90,6 +91,7 @@ pub struct Binder<'a> {
     pub tables: Vec<Arc<Table>>,
     /// Sequences drawn from.
     pub sequences: Vec<Arc<Sequence>>,
+    pub(super) names: NameLookups,
     /// Whether the answer shows what is in the catalog.
     pub shows_catalog: bool,
     /// Relations that FOR UPDATE or FOR SHARE locks so far.
@@ -133,6 +135,7 @@ impl<'a> Binder<'a> {
             prerequisites: Vec::new(),
             tables: Vec::new(),
             sequences: Vec::new(),
+            names: NameLookups::default(),
             shows_catalog: false,
             locking: 0,
             may_wait: false,
@@ -201,7 +204,7 @@ impl<'a> Binder<'a> {
     /// # Errors
     /// 42P01.
     pub fn table(&mut self, name: &TableName) -> Result<Arc<Table>, Error> {
-        let table = find_table(self.catalog, name)?.clone();
+        let table = as_table(self.catalog, self.resolve(name)?, name)?.clone();
         if !self.tables.iter().any(|used| used.id == table.id) {
             self.tables.push(table.clone());
         }
@@ -245,7 +248,10 @@ impl<'a> Binder<'a> {
     /// 42703, 42P01 for an unknown qualifier, 0A000 for a column of an outer query.
     pub fn column(&mut self, parts: &[ast::Ident]) -> Result<Typed, Error> {
         let position = parts.first().and_then(|first| self.place_of(first));
-        let names: Vec<String> = parts.iter().map(fold).collect();
+        let mut names: Vec<String> = parts.iter().map(fold).collect();
+        if matches!(parts, [table, _] if follows_database(table)) {
+            names.insert(0, self.context.database().to_owned());
+        }
         check_parts(&names, 3).map_err(|error| error.located(position))?;
         let (qualifier, name) = match &names[..] {
             [name] => (None, name),
@@ -264,13 +270,7 @@ impl<'a> Binder<'a> {
             return Ok(Typed::new(found, ty));
         }
         let refusal = match qualifier {
-            Some((_, table)) if !self.level.relations.iter().any(|relation| relation.alias == *table) => {
-                Error::new(SqlState::UNDEFINED_TABLE, format!("missing FROM-clause entry for table \"{table}\""))
-            }
-            Some((_, table)) if !self.level.is_visible(table) => Error::new(
-                SqlState::UNDEFINED_TABLE,
-                format!("invalid reference to FROM-clause entry for table \"{table}\""),
-            ),
+            Some((schema, table)) if !self.level.is_visible(schema, table) => self.no_from_entry(table),
             Some((_, table)) => Error::new(SqlState::UNDEFINED_COLUMN, format!("column {table}.{name} does not exist")),
             None => Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")),
         };
@@ -485,35 +485,5 @@ fn start_of(mut expr: &ast::Expr) -> Option<Location> {
             ast::Expr::GroupingSets(sets) | ast::Expr::Cube(sets) | ast::Expr::Rollup(sets) => sets.first()?.first()?,
             _ => return None,
         };
-    }
-}
-
-/// The table that a statement names.
-///
-/// # Errors
-/// 42P01 with its position.
-pub fn find_table<'c>(catalog: &'c Catalog, name: &TableName) -> Result<&'c Arc<Table>, Error> {
-    let found = match name.schema.as_deref() {
-        None | Some(crate::catalog::PUBLIC) => catalog.table(&name.name),
-        Some(_) => None,
-    };
-    found.ok_or_else(|| match catalog.relation(&name.name) {
-        Some(_) if name.schema.is_none() => {
-            Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", name.name)).located(name.position)
-        }
-        _ => no_table(name),
-    })
-}
-
-/// `relation "t" does not exist`.
-pub fn no_table(name: &TableName) -> Error {
-    let written = match &name.schema {
-        Some(schema) => format!("{schema}.{}", name.name),
-        None => name.name.clone(),
-    };
-    let error = Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{written}\" does not exist"));
-    match name.position {
-        Some(position) => error.at(position),
-        None => error,
     }
 }

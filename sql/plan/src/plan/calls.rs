@@ -290,7 +290,21 @@ impl Binder<'_> {
                 self.signals = true;
                 self.call(name, arguments)
             }
-            ("lastval" | "to_regclass" | "pg_get_serial_sequence" | "pg_get_indexdef" | "pg_get_constraintdef", _) => {
+            (
+                "lastval"
+                | "to_regclass"
+                | "pg_get_serial_sequence"
+                | "pg_get_indexdef"
+                | "pg_get_constraintdef"
+                | "current_schema"
+                | "current_schemas"
+                | "to_regnamespace"
+                | "has_schema_privilege"
+                | "obj_description"
+                | "col_description"
+                | "pg_table_is_visible",
+                _,
+            ) => {
                 self.shows_catalog = true;
                 self.call(name, arguments)
             }
@@ -363,18 +377,14 @@ impl Binder<'_> {
 
     /// A column that is NULL only where an outer join found no row: what `count(t.*)` counts.
     fn always_there(&mut self, name: &ast::ObjectName) -> Result<Typed, Error> {
-        let wanted = self.table_name(name)?;
-        let Some(place) = self.level.relations.iter().position(|relation| relation.alias == wanted.name) else {
-            let message = format!("missing FROM-clause entry for table \"{}\"", wanted.name);
-            return Err(self.locate_at(Error::new(SqlState::UNDEFINED_TABLE, message), wanted.position));
-        };
+        let (wanted, place) = (self.table_name(name)?, self.relation_of_wildcard(name)?);
         let relation = &self.level.relations[place];
         // A whole row takes the privilege on every column.
         relation.named.iter().for_each(|named| named.note(0..relation.columns.len()));
         let table = self.catalog.table_by_id(relation.table);
         let column = table.and_then(|table| {
             let not_null: Vec<i16> =
-                (1..).zip(&table.columns).filter(|(_, column)| column.not_null).map(|(n, _)| n).collect();
+                table.columns.iter().filter(|column| column.not_null).map(|column| column.number()).collect();
             relation.columns.iter().position(|column| not_null.contains(&column.number))
         });
         let Some(column) = column else {

@@ -213,8 +213,12 @@ impl Binder<'_> {
         let mut objects = Vec::new();
         for table in self.catalog.tables() {
             let mut note = |kind, name: &str, correction: Option<Correction>| {
-                let object =
-                    |correction| OutdatedObject { table: table.name.clone(), kind, name: name.to_owned(), correction };
+                let object = |correction| OutdatedObject {
+                    table: table.display_name(),
+                    kind,
+                    name: name.to_owned(),
+                    correction,
+                };
                 objects.extend(correction.map(object));
             };
             // An expression that cannot be bound is reported by every write to its table.

@@ -15,7 +15,7 @@ use super::select::{SelectPlan, Source};
 use super::series::SeriesPlan;
 use crate::answer::Column;
 use crate::cast::{CastContext, common_type};
-use crate::catalog::{PUBLIC, Table};
+use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 use crate::functions::{BinaryOp, is_aggregate, resolve_binary};
 use crate::keywords;
@@ -23,21 +23,21 @@ use crate::parse::qualified::check_parts;
 use crate::parse::{TableName, fold};
 use crate::types::Type;
 use crate::value::{Array, Value};
-use crate::virtual_tables::VirtualTable;
+use crate::virtual_tables::Resolved;
 
 impl Relation {
     /// The relation that a stored table is.
     pub fn of_table(table: &Table, alias: Option<String>) -> Relation {
-        let column = |(n, column): (usize, &crate::catalog::Column)| RelationColumn {
+        let column = |column: &crate::catalog::Column| RelationColumn {
             name: column.name.clone(),
             ty: column.ty.clone(),
-            number: i16::try_from(n + 1).unwrap_or(0),
+            number: column.number(),
         };
         Relation {
-            schema: alias.is_none().then(|| PUBLIC.to_owned()),
+            schema: alias.is_none().then(|| table.schema.name.to_string()),
             alias: alias.unwrap_or_else(|| table.name.clone()),
             table: table.id,
-            columns: table.columns.iter().enumerate().map(column).collect(),
+            columns: table.columns.iter().map(column).collect(),
             named: None,
         }
     }
@@ -96,8 +96,8 @@ impl Binder<'_> {
         if let Some(found) = self.past_source(name, alias.as_ref())? {
             return Ok(found);
         }
-        // As PostgreSQL's search path has it, pg_catalog comes before public.
-        if let Some(system) = VirtualTable::find(name.schema.as_deref(), &name.name) {
+        let found = self.resolve(name)?;
+        if let Some(Resolved::System(system)) = found {
             self.shows_catalog = true;
             self.need_system_table(&name.name);
             let columns = system.columns().into_iter().map(|(name, ty)| (name.to_owned(), ty));
@@ -105,8 +105,8 @@ impl Binder<'_> {
             relation.schema = if alias.is_none() { Some(system.schema().to_owned()) } else { None };
             return Ok((Source::Virtual(system, Vec::new()), relation));
         }
-        if let Some(found) = self.sequence_source(name, alias.as_deref())? {
-            return Ok(found);
+        if let Some(sequence) = found.and_then(|found| self.catalog.sequence_by_id(found.oid())) {
+            return self.sequence_source(sequence, alias);
         }
         let table = self.table(name)?;
         let relation = self.reading(&table, alias, super::needs::On::Columns);

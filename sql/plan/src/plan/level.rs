@@ -175,6 +175,11 @@ impl Level {
                 relation.alias == *table && schema.is_none_or(|schema| relation.schema.as_ref() == Some(schema))
             })
         };
+        if let Some((_, table)) = qualifier
+            && self.visible().filter(|relation| named(&self.relations[*relation])).count() > 1
+        {
+            return Err(super::names::ambiguous_table(table));
+        }
         let mut found: Vec<(usize, usize)> = Vec::new();
         for relation in self.visible() {
             let candidate = &self.relations[relation];
@@ -209,8 +214,10 @@ impl Level {
         self.scope.relations.clone().unwrap_or(0..self.relations.len())
     }
 
-    pub(super) fn is_visible(&self, alias: &str) -> bool {
-        self.visible().any(|relation| self.relations[relation].alias == alias)
+    pub(super) fn is_visible(&self, schema: Option<&String>, alias: &str) -> bool {
+        self.visible()
+            .map(|place| &self.relations[place])
+            .any(|relation| relation.alias == alias && (schema.is_none() || relation.schema.as_ref() == schema))
     }
 
     /// The place of a column in the rows, which is made if there is none yet.

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use super::binder::Binder;
 use super::level::Relation;
 use crate::board::locked;
-use crate::catalog::{Acl, Catalog, PUBLIC, Rights, Table, system_table_acl};
+use crate::catalog::{Acl, Catalog, Rights, Table, system_table_acl};
 use crate::error::Error;
 use crate::parse::privileges::{ObjectKind, Privileges};
 
@@ -53,7 +53,10 @@ impl Need {
                 return rights.require(&system_table_acl(name), Privileges::SELECT, ObjectKind::Table, name);
             }
         };
-        rights.require(&present.acl().schema, Privileges::USAGE, ObjectKind::Schema, PUBLIC)?;
+        let schema = present.relation_schema(table.id).unwrap_or(&table.schema);
+        if let Some(schema) = present.schema_by_id(schema.id) {
+            rights.require(&schema.acl, Privileges::USAGE, ObjectKind::Schema, &schema.name)?;
+        }
         let of_dropped;
         let acl = match present.table_by_id(table.id) {
             Some(table) => &table.acl,

@@ -83,15 +83,7 @@ impl Binder<'_> {
             }
             SelectItem::QualifiedWildcard(ast::SelectItemQualifiedWildcardKind::ObjectName(name), options) => {
                 refuse_wildcard_options(options)?;
-                let wanted = self.table_name(name)?;
-                let Some(relation) = self.level.relations.iter().position(|relation| relation.alias == wanted.name)
-                else {
-                    let error = Error::new(
-                        SqlState::UNDEFINED_TABLE,
-                        format!("missing FROM-clause entry for table \"{}\"", wanted.name),
-                    );
-                    return Err(self.locate_at(error, wanted.position));
-                };
+                let relation = self.relation_of_wildcard(name)?;
                 for column in 0..self.level.relations[relation].columns.len() {
                     self.whole_column(relation, column, output);
                 }

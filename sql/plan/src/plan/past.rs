@@ -7,19 +7,21 @@ use std::sync::Arc;
 use sqlparser::ast;
 
 use super::access::Access;
-use super::binder::{Binder, find_table};
+use super::binder::Binder;
 use super::expression::{Expr, Scope};
 use super::level::Relation;
 use super::name_scope::Clause;
+use super::names::as_table;
 use super::select::Source;
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
 use crate::format::{FormatSettings, parse_interval, parse_timestamptz};
 use crate::parse::TableName;
+use crate::parse::ddl::RelationKind;
 use crate::storage::{Moment, Past};
 use crate::types::{Category, Type};
 use crate::value::{Interval, USECS_PER_SEC, Value};
-use crate::virtual_tables::VirtualTable;
+use crate::virtual_tables::{Resolved, resolve};
 
 /// So far a client's clock may be ahead. A time beyond is most likely one of another zone, and must not quietly mean the newest epoch.
 const AHEAD_MAX: i64 = 5 * USECS_PER_SEC;
@@ -63,12 +65,13 @@ impl Binder<'_> {
     ) -> Result<Option<(Source, Relation)>, Error> {
         let Some(past) = self.past_at(name.position).cloned() else { return Ok(None) };
         let catalog = past.catalog();
-        if VirtualTable::find(name.schema.as_deref(), &name.name).is_some() || catalog.sequence(&name.name).is_some() {
+        let found = resolve(&catalog, &self.context.search_path()?, name.schema.as_deref(), &name.name);
+        if matches!(found, Some(Resolved::System(_) | Resolved::Stored(RelationKind::Sequence, _))) {
             let hint = "Use BEGIN AS OF SYSTEM TIME to query the historical catalog.";
             let refusal = Error::unsupported("AS OF SYSTEM TIME for a system table or a sequence", hint);
             return Err(self.locate_at(refusal, name.position));
         }
-        let table = find_table(&catalog, name)
+        let table = as_table(&catalog, found, name)
             .map_err(|error| error.with_detail("The name was looked up at the epoch selected by AS OF SYSTEM TIME."))?;
         let mut relation = self.reading(table, alias.cloned(), super::needs::On::Columns);
         // What is concluded from its id is looked up in the present.

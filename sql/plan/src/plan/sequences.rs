@@ -4,9 +4,10 @@ use super::binder::{Binder, Typed};
 use super::expression::Expr;
 use super::level::Relation;
 use super::select::Source;
-use crate::catalog::PUBLIC;
+use crate::catalog::Sequence;
 use crate::error::Error;
-use crate::parse::{TableName, parse_expression};
+use crate::parse::qualified::without_database;
+use crate::parse::{TableName, parse_expression, stored};
 use crate::value::Value;
 
 impl Binder<'_> {
@@ -17,7 +18,7 @@ impl Binder<'_> {
         if let Expr::Function(_, arguments) = &mut call.expr
             && let Expr::Cast(cast) = &arguments[0]
             && let Expr::Constant(Value::Text(name)) = &cast.1
-            && let Some(sequence) = self.context.relation_oid(name)?.and_then(|oid| self.catalog.sequence_by_id(oid))
+            && let Some(sequence) = self.regclass(name)?.and_then(|oid| self.catalog.sequence_by_id(oid))
         {
             arguments[0] = Expr::Constant(Value::Oid(sequence.id));
             self.shows_catalog = showed_catalog;
@@ -28,15 +29,26 @@ impl Binder<'_> {
         Ok(call)
     }
 
-    /// The one row of a sequence, if `name` is one.
+    /// The OID that a `regclass` constant means; the plan relies on the result.
+    fn regclass(&mut self, text: &str) -> Result<Option<u32>, Error> {
+        if let Ok(oid) = text.parse() {
+            return Ok(Some(oid));
+        }
+        let mut parts = stored::name_parts(without_database(text, self.context.database())?);
+        let name = TableName { name: parts.pop().unwrap_or_default(), schema: parts.pop(), position: None };
+        self.context.search_path()?.require_usage(self.catalog, name.schema.as_deref())?;
+        Ok(self.resolve(&name)?.map(|found| found.oid()))
+    }
+
+    /// The one row of a sequence.
     pub(super) fn sequence_source(
         &mut self,
-        name: &TableName,
-        alias: Option<&str>,
-    ) -> Result<Option<(Source, Relation)>, Error> {
-        let sequence =
-            self.catalog.sequence(&name.name).filter(|_| name.schema.as_deref().is_none_or(|schema| schema == PUBLIC));
-        let Some(id) = sequence.map(|sequence| sequence.id) else { return Ok(None) };
+        sequence: &Sequence,
+        alias: Option<String>,
+    ) -> Result<(Source, Relation), Error> {
+        self.context.search_path()?.require_usage(self.catalog, Some(&sequence.schema.name))?;
+        self.shows_catalog = true;
+        let id = sequence.id;
         let text = format!(
             "(SELECT pg_sequence_last_value({id}, true) AS last_value, 0::bigint AS log_cnt, pg_sequence_last_value({id}) IS NOT NULL AS is_called)"
         );
@@ -45,7 +57,8 @@ impl Binder<'_> {
         };
         let plan = self.nested(|binder| binder.query(&query))?;
         let columns = plan.columns.iter().map(|column| (column.name.clone(), column.ty.clone()));
-        let relation = Relation::of_columns(alias.unwrap_or(&name.name).to_owned(), columns);
-        Ok(Some((plan.into_source(), relation)))
+        let schema = alias.is_none().then(|| sequence.schema.name.to_string());
+        let relation = Relation::of_columns(alias.unwrap_or_else(|| sequence.name.clone()), columns);
+        Ok((plan.into_source(), Relation { schema, ..relation }))
     }
 }

@@ -156,12 +156,14 @@ impl<'a> Binder<'a> {
                 .find(|(at, _)| *at == place)
                 .map(|(_, value)| to_text(value, &FormatSettings::default()))
         };
-        Ok(stored::without_database(&stored::with_constants(text, &reading), self.context.database()))
+        Ok(self.with_stored_names(&stored::with_constants(text, &reading)))
     }
 
     /// Binds stored text, in a binder from [`Binder::over`].
     pub fn stored(&mut self, text: &str) -> Result<Typed, Error> {
-        let typed = self.expression(&parse_expression(text)?)?;
+        let mut parsed = parse_expression(text)?;
+        self.pin_relations(&mut parsed);
+        let typed = self.expression(&parsed)?;
         if typed.expr.is_relational() || !self.prerequisites.is_empty() || !self.parameters.is_empty() {
             let message = format!("cannot use subquery or parameter in {}", self.level.scope.clause.name());
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));

@@ -30,7 +30,7 @@ use crate::parse::privileges::Privileges;
 use crate::parse::{Insert, TableName, fold, parse_expression};
 use crate::storage::RowLock;
 use crate::types::Type;
-use crate::virtual_tables::VirtualTable;
+use crate::virtual_tables::Resolved;
 
 /// RETURNING.
 #[derive(Clone, Debug)]
@@ -304,7 +304,8 @@ impl Binder<'_> {
     /// # Errors
     /// 0A000 for subqueries, 42703 for columns, 42804 for a type that does not fit.
     pub fn default_expression(&mut self, text: &str, name: &str, ty: &Type) -> Result<Expr, Error> {
-        let parsed = parse_expression(text)?;
+        let mut parsed = parse_expression(text)?;
+        self.pin_relations(&mut parsed);
         let before = self.prerequisites.len();
         let typed = self.within(Clause::Default.seeing(0..0), |binder| binder.expression(&parsed));
         let bound = typed.and_then(|typed| {
@@ -337,7 +338,7 @@ impl Binder<'_> {
     }
 
     fn writable(&mut self, name: &TableName) -> Result<Arc<Table>, Error> {
-        if VirtualTable::find(name.schema.as_deref(), &name.name).is_some() {
+        if let Some(Resolved::System(_)) = self.resolve(name)? {
             let message = format!("permission denied: \"{}\" is a system catalog", name.name);
             return Err(self.locate_at(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message), name.position));
         }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::{Definition, Sources, system_table};
 use crate::board::{Lock, LockTarget};
-use crate::catalog::PUBLIC;
 use crate::error::Error;
 use crate::statistics::{Shown, State, TableUse};
 use crate::value::Value;
@@ -145,7 +144,7 @@ fn used<'a>(sources: &Sources<'a>) -> Result<Vec<Used<'a>>, Error> {
 system_table! {
     USER_TABLES = "pg_catalog"."pg_stat_user_tables"(12161), |sources| used(sources)?, |(oid, name, used, rows)| {
         "relid" "oid" = Value::Oid(oid);
-        "schemaname" "name" = PUBLIC;
+        "schemaname" "name" = sources.catalog.relation_schema(oid).map(|schema| &*schema.name);
         "relname" "name" = name;
         "seq_scan" "int8" = count(used.scans);
         "seq_tup_read" "int8" = Value::Null;

@@ -3,7 +3,7 @@
 use super::information_schema::yes;
 use super::relations::number;
 use super::{Definition, Sources, array, system_table};
-use crate::catalog::{Catalog, Check, Constraint, Link, PUBLIC, Role, Table, oids};
+use crate::catalog::{Catalog, Check, Constraint, Link, Role, Table, oids};
 use crate::parse::ddl::{Action, Timing};
 use crate::types::Type;
 use crate::value::Value;
@@ -11,7 +11,7 @@ use crate::value::Value;
 pub(super) const TABLES: &[&Definition] =
     &[&CONSTRAINT, &TABLE_CONSTRAINTS, &KEY_COLUMNS, &CONSTRAINT_COLUMNS, &CONSTRAINT_TABLES, &REFERENTIAL, &CHECKS];
 
-pub(super) fn link_of<'c>(catalog: &'c Catalog, table: &Table, constraint: &Constraint<'_>) -> Option<Link<'c>> {
+fn link_of<'c>(catalog: &'c Catalog, table: &Table, constraint: &Constraint<'_>) -> Option<Link<'c>> {
     if let Constraint::Foreign(key) = constraint { catalog.link(table.id, key.id).ok() } else { None }
 }
 
@@ -31,8 +31,8 @@ fn keys<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Option<Link<'a>>,
 }
 
 /// NULL for none.
-fn column_numbers(table: &Table, ids: &[usize]) -> Value {
-    (!ids.is_empty()).then(|| array(Type::Int16, ids.iter().map(|id| number(table.position(*id) + 1)))).into()
+fn column_numbers(ids: &[usize]) -> Value {
+    (!ids.is_empty()).then(|| array(Type::Int16, ids.iter().map(|id| number(id + 1)))).into()
 }
 
 fn letter(action: Action) -> &'static str {
@@ -51,7 +51,7 @@ system_table! {
     |(link, table, constraint)| {
         "oid" "oid" = Value::Oid(oids::constraint(constraint.id()));
         "conname" "name" = constraint.name();
-        "connamespace" "oid" = Value::Oid(oids::PUBLIC);
+        "connamespace" "oid" = Value::Oid(table.schema.oid());
         "contype" "char" = constraint.kind()[..1].to_lowercase();
         "condeferrable" "bool" = constraint.timing() != Timing::NotDeferrable;
         "condeferred" "bool" = constraint.timing() == Timing::InitiallyDeferred;
@@ -70,12 +70,12 @@ system_table! {
         "conislocal" "bool" = true;
         "coninhcount" "int4" = 0;
         "connoinherit" "bool" = check_of(&constraint).is_none();
-        "conkey" "int2[]" = column_numbers(table, &constraint.columns(table));
-        "confkey" "int2[]" = link.map(|link| column_numbers(link.parent, &link.key.referenced));
+        "conkey" "int2[]" = column_numbers(&constraint.columns(table));
+        "confkey" "int2[]" = link.map(|link| column_numbers(&link.key.referenced));
         "conpfeqop" "oid[]" = Value::Null;
         "conppeqop" "oid[]" = Value::Null;
         "conffeqop" "oid[]" = Value::Null;
-        "confdelsetcols" "int2[]" = link.map(|link| column_numbers(table, &link.key.set_on_delete));
+        "confdelsetcols" "int2[]" = link.map(|link| column_numbers(&link.key.set_on_delete));
         "conexclop" "oid[]" = Value::Null;
         "conbin" "text" = check_of(&constraint).map(|check| sources.show(table, &check.expression));
     }
@@ -86,10 +86,10 @@ system_table! {
     |sources| sources.catalog.constraints(),
     |(table, constraint)| {
         "constraint_catalog" "name" = sources.database;
-        "constraint_schema" "name" = PUBLIC;
+        "constraint_schema" "name" = &*table.schema.name;
         "constraint_name" "name" = constraint.name();
         "table_catalog" "name" = sources.database;
-        "table_schema" "name" = PUBLIC;
+        "table_schema" "name" = &*table.schema.name;
         "table_name" "name" = table.name.as_str();
         "constraint_type" "varchar" = constraint.kind();
         "is_deferrable" "varchar" = yes(constraint.timing() != Timing::NotDeferrable);
@@ -109,10 +109,10 @@ system_table! {
     }),
     |(link, table, name, (at, id))| {
         "constraint_catalog" "name" = sources.database;
-        "constraint_schema" "name" = PUBLIC;
+        "constraint_schema" "name" = &*table.schema.name;
         "constraint_name" "name" = name;
         "table_catalog" "name" = sources.database;
-        "table_schema" "name" = PUBLIC;
+        "table_schema" "name" = &*table.schema.name;
         "table_name" "name" = table.name.as_str();
         "column_name" "name" = table.column_by_id(id).name.as_str();
         "ordinal_position" "int4" = at as i32 + 1;
@@ -123,16 +123,17 @@ system_table! {
 system_table! {
     CONSTRAINT_COLUMNS = "information_schema"."constraint_column_usage"(13106),
     |sources| all(sources).flat_map(|(link, table, constraint)| {
+        let schema = &*table.schema.name;
         let (table, ids) = link.map_or((table, constraint.columns(table)), |link| (link.parent, link.key.referenced.clone()));
-        ids.into_iter().map(move |id| (table, id, constraint.name().to_owned()))
+        ids.into_iter().map(move |id| (table, id, schema, constraint.name().to_owned()))
     }),
-    |(table, id, name)| {
+    |(table, id, schema, name)| {
         "table_catalog" "name" = sources.database;
-        "table_schema" "name" = PUBLIC;
+        "table_schema" "name" = &*table.schema.name;
         "table_name" "name" = table.name.as_str();
         "column_name" "name" = table.column_by_id(id).name.as_str();
         "constraint_catalog" "name" = sources.database;
-        "constraint_schema" "name" = PUBLIC;
+        "constraint_schema" "name" = schema;
         "constraint_name" "name" = name;
     }
 }
@@ -142,10 +143,10 @@ system_table! {
     |sources| keys(sources),
     |(link, table, key)| {
         "table_catalog" "name" = sources.database;
-        "table_schema" "name" = PUBLIC;
+        "table_schema" "name" = &*link.map_or(table, |link| link.parent).schema.name;
         "table_name" "name" = link.map_or(table, |link| link.parent).name.as_str();
         "constraint_catalog" "name" = sources.database;
-        "constraint_schema" "name" = PUBLIC;
+        "constraint_schema" "name" = &*table.schema.name;
         "constraint_name" "name" = key.name();
     }
 }
@@ -155,10 +156,10 @@ system_table! {
     |sources| all(sources).filter_map(|(link, ..)| link).map(|link| (link, link.index.role != Role::Plain)),
     |(link, to_constraint)| {
         "constraint_catalog" "name" = sources.database;
-        "constraint_schema" "name" = PUBLIC;
+        "constraint_schema" "name" = &*link.child.schema.name;
         "constraint_name" "name" = link.key.name.as_str();
         "unique_constraint_catalog" "name" = to_constraint.then_some(sources.database);
-        "unique_constraint_schema" "name" = to_constraint.then_some(PUBLIC);
+        "unique_constraint_schema" "name" = to_constraint.then_some(&*link.parent.schema.name);
         "unique_constraint_name" "name" = to_constraint.then_some(link.visible_index().1);
         "match_option" "varchar" = if link.key.match_full { "FULL" } else { "NONE" };
         "update_rule" "varchar" = link.key.on_update.words();
@@ -171,7 +172,7 @@ system_table! {
     |sources| all(sources).filter_map(|(_, table, constraint)| Some((table, check_of(&constraint)?))),
     |(table, check)| {
         "constraint_catalog" "name" = sources.database;
-        "constraint_schema" "name" = PUBLIC;
+        "constraint_schema" "name" = &*table.schema.name;
         "constraint_name" "name" = check.name.as_str();
         "check_clause" "varchar" = format!("({})", sources.show(table, &check.expression));
     }

@@ -1,69 +1,75 @@
-//! `pg_depend`: what goes with what. Tools find the sequence of a column by it.
+//! `pg_depend` and `pg_description`, which identify objects and their parts in the same way.
 
-use super::constraints::{CONSTRAINT, link_of};
+use super::constraints::CONSTRAINT;
 use super::relations::{CLASS, DEFAULTS};
+use super::schemas::NAMESPACE;
 use super::{Definition, system_table};
-use crate::catalog::{Catalog, Constraint, Table, oids};
+use crate::catalog::{Address, Catalog, Dependency, DependencyKind, Part, oids};
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] = &[&DEPEND];
+pub(super) const TABLES: &[&Definition] = &[&DEPEND, &DESCRIPTION];
 
-/// The table of the system that lists it, its OID, and the number of a column of it or 0.
-type Object = (&'static Definition, u32, i32);
-
-fn column(table: &Table, id: usize) -> Object {
-    (&CLASS, table.id, table.position(id) as i32 + 1)
+/// An address in PostgreSQL's terms.
+struct Identity {
+    /// The OID of the system table that lists it.
+    class: u32,
+    oid: u32,
+    /// The number of a column, or 0.
+    column: i32,
 }
 
-/// What depends, on what, and how: `n`ormally, `a`utomatically dropped with it, or as an `i`nternal part.
-fn dependencies(catalog: &Catalog) -> Vec<(Object, Object, &'static str)> {
-    let relation = |oid| (&CLASS, oid, 0);
-    let mut all = Vec::new();
-    for sequence in catalog.sequences() {
-        let how = if catalog.identity_of(sequence).is_some() { "i" } else { "a" };
-        all.extend(
-            sequence
-                .owner
-                .and_then(|(table, id)| Some((relation(sequence.id), column(catalog.table_by_id(table)?, id), how))),
-        );
-    }
-    for table in catalog.tables() {
-        for (number, own) in (1..).zip(&table.columns).filter(|(_, own)| !own.is_identity()) {
-            let Some(text) = &own.default else { continue };
-            let default = (&DEFAULTS, oids::default(table.id, number), 0);
-            all.push((default, column(table, own.id), if own.generated.is_some() { "i" } else { "a" }));
-            let drawn = crate::parse::stored::sequences(text).into_iter().filter_map(|name| catalog.sequence(&name));
-            all.extend(drawn.map(|sequence| (default, relation(sequence.id), "n")));
-        }
-    }
-    for (table, index) in catalog.indexes().filter(|(_, index)| !index.is_constraint()) {
-        let used = table.columns.iter().enumerate().filter(|(position, _)| index.uses(table, *position));
-        all.extend(used.map(|(_, used)| (relation(index.id), column(table, used.id), "a")));
-    }
-    for (table, constraint) in catalog.constraints() {
-        let own = (&CONSTRAINT, oids::constraint(constraint.id()), 0);
-        all.extend(constraint.columns(table).into_iter().map(|id| (own, column(table, id), "a")));
-        if let Constraint::Key(index) = &constraint {
-            all.push((relation(index.id), own, "i"));
-        }
-        if let Some(link) = link_of(catalog, table, &constraint) {
-            all.push((own, relation(link.visible_index().0), "n"));
-            all.extend(link.key.referenced.iter().map(|id| (own, column(link.parent, *id), "n")));
-        }
-    }
-    all
+fn identity(catalog: &Catalog, Address { object, part }: Address) -> Identity {
+    let (table, oid, column) = match (part, catalog.schema_by_id(object)) {
+        (_, Some(schema)) => (&NAMESPACE, schema.oid(), 0),
+        (Part::Whole, _) => (&CLASS, object, 0),
+        (Part::Column(id), _) => (&CLASS, object, id as i32 + 1),
+        (Part::Default(id), _) => (&DEFAULTS, oids::default(object, id as u32 + 1), 0),
+        (Part::Index(oid), _) => (&CLASS, oid, 0),
+        (Part::Constraint(id), _) => (&CONSTRAINT, oids::constraint(id), 0),
+    };
+    Identity { class: oids::system_table(table.oid), oid, column }
+}
+
+fn dependencies(catalog: &Catalog) -> impl Iterator<Item = (Identity, Identity, DependencyKind)> {
+    // PostgreSQL's identity columns have no default.
+    let is_shown = |edge: &Dependency| match (edge.dependent.part, catalog.table_by_id(edge.dependent.object)) {
+        (Part::Default(id), Some(table)) => !table.column_by_id(id).is_identity(),
+        _ => true,
+    };
+    let edges = catalog.objects().flat_map(|object| catalog.dependencies(object)).filter(is_shown);
+    edges.map(|edge| (identity(catalog, edge.dependent), identity(catalog, edge.referenced), edge.kind))
 }
 
 system_table! {
     DEPEND = "pg_catalog"."pg_depend"(2608),
     |sources| dependencies(sources.catalog),
-    |(object, referenced, how)| {
-        "classid" "oid" = Value::Oid(oids::system_table(object.0.oid));
-        "objid" "oid" = Value::Oid(object.1);
-        "objsubid" "int4" = object.2;
-        "refclassid" "oid" = Value::Oid(oids::system_table(referenced.0.oid));
-        "refobjid" "oid" = Value::Oid(referenced.1);
-        "refobjsubid" "int4" = referenced.2;
-        "deptype" "char" = how;
+    |(object, referenced, kind)| {
+        "classid" "oid" = Value::Oid(object.class);
+        "objid" "oid" = Value::Oid(object.oid);
+        "objsubid" "int4" = object.column;
+        "refclassid" "oid" = Value::Oid(referenced.class);
+        "refobjid" "oid" = Value::Oid(referenced.oid);
+        "refobjsubid" "int4" = referenced.column;
+        "deptype" "char" = match kind {
+            DependencyKind::Normal => "n",
+            DependencyKind::Automatic => "a",
+            DependencyKind::Internal => "i",
+        };
+    }
+}
+
+fn comments(catalog: &Catalog) -> impl Iterator<Item = (Identity, &str)> {
+    catalog.objects().flat_map(move |object| {
+        let address = |part: &Part| Address { object: object.id(), part: *part };
+        object.comments().iter().map(move |(part, text)| (identity(catalog, address(part)), text.as_str()))
+    })
+}
+
+system_table! {
+    DESCRIPTION = "pg_catalog"."pg_description"(2609), |sources| comments(sources.catalog), |(object, text)| {
+        "objoid" "oid" = Value::Oid(object.oid);
+        "classoid" "oid" = Value::Oid(object.class);
+        "objsubid" "int4" = object.column;
+        "description" "text" = text;
     }
 }

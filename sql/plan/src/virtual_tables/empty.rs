@@ -19,7 +19,6 @@ const fn standard(name: &'static str, oid: u32, columns: &'static str) -> Defini
 pub(super) static TABLES: &[Definition] = &[
     catalog("pg_available_extensions", 12081, "name name, default_version text, installed_version text, comment text"),
     catalog("pg_db_role_setting", 2964, "setdatabase oid, setrole oid, setconfig text[]"),
-    catalog("pg_description", 2609, "objoid oid, classoid oid, objsubid int4, description text"),
     catalog("pg_enum", 3501, "oid oid, enumtypid oid, enumsortorder float4, enumlabel name"),
     catalog(
         "pg_event_trigger",

@@ -3,7 +3,7 @@
 use super::relations::number;
 use super::{Definition, Sources, array, server, system_table, types};
 use crate::catalog::definition::index_definition;
-use crate::catalog::{Index, IndexKey, PUBLIC, Role, Table, oids};
+use crate::catalog::{Index, IndexKey, Role, Table, oids};
 use crate::parse::ddl::Timing;
 use crate::types::Type;
 use crate::value::Value;
@@ -11,9 +11,9 @@ use crate::value::Value;
 pub(super) const TABLES: &[&Definition] = &[&INDEX, &PG_INDEXES, &PROGRESS];
 
 /// 0 for an expression.
-fn column_numbers(table: &Table, index: &Index) -> Value {
+fn column_numbers(index: &Index) -> Value {
     let ids = index.keys.iter().map(IndexKey::column).chain(index.include.iter().copied().map(Some));
-    array(Type::Int16, ids.map(|id| number(id.map_or(0, |id| table.position(id) + 1))))
+    array(Type::Int16, ids.map(|id| number(id.map_or(0, |id| id + 1))))
 }
 
 fn expressions(sources: &Sources<'_>, table: &Table, index: &Index) -> Option<String> {
@@ -45,7 +45,7 @@ system_table! {
         "indisready" "bool" = true;
         "indislive" "bool" = true;
         "indisreplident" "bool" = false;
-        "indkey" "int2[]" = column_numbers(table, &index);
+        "indkey" "int2[]" = column_numbers(&index);
         "indcollation" "oid[]" = array(Type::Oid, index.keys.iter().map(|part| Value::Oid(types::collation(&part.ty))));
         "indclass" "oid[]" = array(Type::Oid, index.keys.iter().map(|part| Value::Oid(server::operator_class(part))));
         "indoption" "int2[]" = array(Type::Int16, index.keys.iter().map(options));
@@ -58,7 +58,7 @@ system_table! {
     PG_INDEXES = "pg_catalog"."pg_indexes"(12043),
     |sources| sources.catalog.indexes(),
     |(table, index)| {
-        "schemaname" "name" = PUBLIC;
+        "schemaname" "name" = &*table.schema.name;
         "tablename" "name" = table.name.as_str();
         "indexname" "name" = index.name.as_str();
         "tablespace" "name" = Value::Null;

@@ -1,13 +1,13 @@
 //! The standard's `information_schema`, as far as tables and columns have something to say in it.
 
 use super::relations::kind_of;
-use super::{Definition, Sources, definitions, server, system_table};
-use crate::catalog::{PUBLIC, Sequence};
+use super::{Definition, Sources, definitions, system_table};
+use crate::catalog::{Sequence, system_schema};
 use crate::parse::ddl::Generated;
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] = &[&SCHEMATA, &TABLES_VIEW, &COLUMNS, &CATALOG_NAME];
+pub(super) const TABLES: &[&Definition] = &[&TABLES_VIEW, &COLUMNS, &CATALOG_NAME];
 
 pub(super) fn yes(value: bool) -> &'static str {
     if value { "YES" } else { "NO" }
@@ -19,22 +19,10 @@ system_table! {
     }
 }
 
-system_table! {
-    SCHEMATA = "information_schema"."schemata"(13101),
-    |sources| server::SCHEMAS.map(|(oid, name)| (name, sources.database, sources.owner(sources.schema_acl(oid)).1)), |(name, database, user)| {
-        "catalog_name" "name" = database;
-        "schema_name" "name" = name;
-        "schema_owner" "name" = user;
-        "default_character_set_catalog" "name" = Value::Null;
-        "default_character_set_schema" "name" = Value::Null;
-        "default_character_set_name" "name" = Value::Null;
-        "sql_path" "varchar" = Value::Null;
-    }
-}
-
 /// Schema, name, and whether rows can be put in.
 fn tables<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'a str, &'a str, &'a str, bool)> {
-    let stored = sources.catalog.tables().map(|table| (sources.database, PUBLIC, table.name.as_str(), true));
+    let stored =
+        sources.catalog.tables().map(|table| (sources.database, &*table.schema.name, table.name.as_str(), true));
     stored.chain(definitions().map(|table| (sources.database, table.schema, table.name, false)))
 }
 
@@ -58,7 +46,7 @@ system_table! {
 /// A row of `columns`.
 struct Place<'a> {
     database: &'a str,
-    schema: &'static str,
+    schema: &'a str,
     table: &'a str,
     number: i32,
     name: &'a str,
@@ -72,11 +60,11 @@ struct Place<'a> {
 fn columns<'a>(sources: &'a Sources<'_>) -> Vec<Place<'a>> {
     let mut found: Vec<Place<'a>> = Vec::new();
     for table in sources.catalog.tables() {
-        found.extend((1..).zip(&table.columns).map(|(number, column)| Place {
+        found.extend(table.columns.iter().map(|column| Place {
             database: sources.database,
-            schema: PUBLIC,
+            schema: &table.schema.name,
             table: &table.name,
-            number,
+            number: column.number().into(),
             name: &column.name,
             ty: column.ty.clone(),
             not_null: column.not_null,
@@ -183,7 +171,7 @@ system_table! {
         "identity_cycle" "varchar" = yes(column.identity.is_some_and(|sequence| sequence.steps.cycle));
         "is_generated" "varchar" = if column.generated == Some(Generated::Stored) { "ALWAYS" } else { "NEVER" };
         "generation_expression" "varchar" = column.default.as_deref().filter(|_| column.generated.is_some());
-        "is_updatable" "varchar" = yes(column.schema == PUBLIC);
+        "is_updatable" "varchar" = yes(system_schema(column.schema).is_none());
         "formatted_type" "text" = column.ty.to_string();
     }
 }

@@ -1,7 +1,7 @@
 //! Relations and their columns: `pg_class`, `pg_attribute` and their kin.
 
 use super::{Definition, Sources, definitions, system_table, types};
-use crate::catalog::{Column, Distribution, PUBLIC, Table, oids};
+use crate::catalog::{Column, Distribution, SchemaName, Table, oids, system_schema};
 use crate::parse::ddl::Generated;
 use crate::parse::privileges::ObjectKind;
 use crate::types::Type;
@@ -43,24 +43,16 @@ impl Relation<'_> {
     }
 }
 
-pub(super) fn schema_oid(name: &str) -> u32 {
-    match name {
-        PUBLIC => oids::PUBLIC,
-        "information_schema" => oids::INFORMATION_SCHEMA,
-        _ => oids::PG_CATALOG,
-    }
-}
-
 /// Tables of `pg_catalog` count as tables, those of `information_schema` as views.
 pub(super) fn kind_of(schema: &str) -> &'static str {
     if schema == "information_schema" { "v" } else { "r" }
 }
 
 fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
-    let public = |oid, name: &str, kind, columns, storage| Relation {
+    let stored = |schema: &SchemaName, oid, name: &str, kind, columns, storage| Relation {
         oid,
         name: name.to_owned(),
-        schema: oids::PUBLIC,
+        schema: schema.oid(),
         kind,
         columns,
         storage,
@@ -72,21 +64,28 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
         found.push(Relation {
             table: Some(table),
             acl: Some(&table.acl),
-            ..public(table.id, &table.name, "r", table.columns.len(), table.storage_id)
+            ..stored(&table.schema, table.id, &table.name, "r", table.layout.len(), table.storage_id)
         });
         found.extend(table.visible_indexes().map(|index| Relation {
             acl: Some(&table.acl),
-            ..public(index.id, &index.name, "i", index.keys.len() + index.include.len(), oids::index(index.storage_id))
+            ..stored(
+                &table.schema,
+                index.id,
+                &index.name,
+                "i",
+                index.keys.len() + index.include.len(),
+                oids::index(index.storage_id),
+            )
         }));
     }
     found.extend(sources.catalog.sequences().map(|sequence| Relation {
         acl: Some(&sequence.acl),
-        ..public(sequence.id, &sequence.name, "S", SEQUENCE_COLUMNS.len(), sequence.id)
+        ..stored(&sequence.schema, sequence.id, &sequence.name, "S", SEQUENCE_COLUMNS.len(), sequence.id)
     }));
     found.extend(definitions().map(|table| Relation {
         oid: oids::system_table(table.oid),
         name: table.name.to_owned(),
-        schema: schema_oid(table.schema),
+        schema: system_schema(table.schema).unwrap_or(oids::PG_CATALOG),
         kind: kind_of(table.schema),
         columns: table.columns().count(),
         storage: 0,
@@ -123,7 +122,7 @@ system_table! {
         "relrowsecurity" "bool" = false;
         "relforcerowsecurity" "bool" = false;
         "relispopulated" "bool" = true;
-        "relreplident" "char" = if relation.schema == oids::PUBLIC && relation.kind == "r" { "d" } else { "n" };
+        "relreplident" "char" = if relation.table.is_some() { "d" } else { "n" };
         "relispartition" "bool" = false;
         "relrewrite" "oid" = Value::Oid(0);
         "relfrozenxid" "oid" = Value::Oid(0);
@@ -146,6 +145,7 @@ struct Attribute<'a> {
     ty: Type,
     /// Of a stored table.
     column: Option<&'a Column>,
+    is_dropped: bool,
 }
 
 fn numbered<'a>(
@@ -158,15 +158,19 @@ fn numbered<'a>(
         number,
         ty,
         column: None,
+        is_dropped: false,
     })
 }
 
 fn attributes<'a>(sources: &'a Sources<'_>) -> Vec<Attribute<'a>> {
     let mut found = Vec::new();
     for table in sources.catalog.tables() {
-        let own = numbered(table.id, table.columns.iter().map(|column| (&column.name, column.ty.clone())));
-        found
-            .extend(own.zip(&table.columns).map(|(attribute, column)| Attribute { column: Some(column), ..attribute }));
+        let mut columns = table.columns.iter().peekable();
+        found.extend((1..).zip(&table.layout).map(|(number, ty)| {
+            let column = columns.next_if(|column| column.id + 1 == number);
+            let name = column.map_or_else(|| format!("........pg.dropped.{number}........"), |own| own.name.clone());
+            Attribute { relation: table.id, name, number, ty: ty.clone(), column, is_dropped: column.is_none() }
+        }));
         found.extend(table.visible_indexes().flat_map(|index| numbered(index.id, index.attributes(table))));
     }
     found.extend(sources.catalog.sequences().flat_map(|sequence| numbered(sequence.id, SEQUENCE_COLUMNS)));
@@ -178,7 +182,7 @@ system_table! {
     ATTRIBUTE = "pg_catalog"."pg_attribute"(1249), |sources| attributes(sources), |attribute| {
         "attrelid" "oid" = Value::Oid(attribute.relation);
         "attname" "name" = attribute.name;
-        "atttypid" "oid" = Value::Oid(attribute.ty.oid());
+        "atttypid" "oid" = Value::Oid(if attribute.is_dropped { 0 } else { attribute.ty.oid() });
         "attstattarget" "int4" = -1;
         "attlen" "int2" = attribute.ty.length();
         "attnum" "int2" = number(attribute.number);
@@ -198,12 +202,12 @@ system_table! {
             _ => "",
         };
         "attgenerated" "char" = attribute.column.and_then(Column::generation).map_or("", |_| "s");
-        "attisdropped" "bool" = false;
+        "attisdropped" "bool" = attribute.is_dropped;
         "attislocal" "bool" = true;
         "attinhcount" "int4" = 0;
         "attcollation" "oid" = Value::Oid(types::collation(&attribute.ty));
         "attacl" "text[]" = sources.catalog.table_by_id(attribute.relation).map(|table| {
-            sources.acl_items(Some(&table.acl), Err(table.columns[attribute.number - 1].id))
+            sources.acl_items(Some(&table.acl), Err(attribute.number - 1))
         });
         "attoptions" "text[]" = Value::Null;
         "attfdwoptions" "text[]" = Value::Null;
@@ -213,8 +217,7 @@ system_table! {
 
 fn defaults<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (u32, usize, String)> + 'a {
     sources.catalog.tables().flat_map(|table| {
-        let numbered = (1..).zip(&table.columns);
-        numbered.filter_map(|(number, column)| Some((table.id, number, sources.default_of(table, column)?)))
+        table.columns.iter().filter_map(|column| Some((table.id, column.id + 1, sources.default_of(table, column)?)))
     })
 }
 
@@ -230,7 +233,7 @@ system_table! {
 system_table! {
     PG_TABLES = "pg_catalog"."pg_tables"(12033),
     |sources| sources.catalog.tables(), |table| {
-        "schemaname" "name" = PUBLIC;
+        "schemaname" "name" = &*table.schema.name;
         "tablename" "name" = table.name.as_str();
         "tableowner" "name" = sources.owner(Some(&table.acl)).1;
         "tablespace" "name" = Value::Null;
@@ -243,7 +246,7 @@ system_table! {
 
 system_table! {
     QUORATE_TABLES = "pg_catalog"."quorate_tables"(19999), |sources| sources.catalog.tables(), |table| {
-        "schemaname" "name" = PUBLIC;
+        "schemaname" "name" = &*table.schema.name;
         "tablename" "name" = table.name.as_str();
         "oid" "oid" = Value::Oid(table.id);
         "storage_id" "oid" = Value::Oid(table.storage_id);

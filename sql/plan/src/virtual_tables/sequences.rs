@@ -2,7 +2,7 @@
 
 use super::information_schema::{precision, yes};
 use super::{Definition, Sources, system_table};
-use crate::catalog::{PUBLIC, Sequence};
+use crate::catalog::Sequence;
 use crate::context::SequenceCall;
 use crate::error::{Error, SqlState};
 use crate::value::Value;
@@ -36,7 +36,7 @@ system_table! {
     PG_SEQUENCES = "pg_catalog"."pg_sequences"(12048),
     |sources| sources.catalog.sequences(),
     |sequence| {
-        "schemaname" "name" = PUBLIC;
+        "schemaname" "name" = &*sequence.schema.name;
         "sequencename" "name" = sequence.name.as_str();
         "sequenceowner" "name" = sources.owner(Some(&sequence.acl)).1;
         "data_type" "regtype" = Value::Oid(sequence.ty.oid());
@@ -55,7 +55,7 @@ system_table! {
     |sources| sources.catalog.sequences().filter(|sequence| sources.catalog.identity_of(sequence).is_none()),
     |sequence| {
         "sequence_catalog" "name" = sources.database;
-        "sequence_schema" "name" = PUBLIC;
+        "sequence_schema" "name" = &*sequence.schema.name;
         "sequence_name" "name" = sequence.name.as_str();
         "data_type" "varchar" = sequence.ty.plain_name();
         "numeric_precision" "int4" = precision(&sequence.ty).0;

@@ -161,7 +161,7 @@ impl Editor<'_> {
                 let Some(sequence) = self.if_exists(*if_exists, identity)? else { return Ok(()) };
                 (column.default, column.generated) = (None, None);
                 self.save(table)?;
-                return self.drop_sequence(sequence, false);
+                return self.drop_objects(&[sequence], false);
             }
             ColumnChange::DropExpression { if_exists } => {
                 if self

@@ -45,7 +45,7 @@ impl Editor<'_> {
         if let Some(name) = name {
             // Primary keys may share their names, as they could before there were other indexes.
             if let Rule::Unique(_) = definition.rule {
-                self.is_free(name, false)?;
+                self.is_free(&table.schema, name, false)?;
             }
             admit_constraint(&table, name)?;
         }
@@ -74,8 +74,8 @@ impl Editor<'_> {
             }
             Rule::UniqueUsingIndex(index) => self.adopt_index(table, index, name),
             Rule::Check(text) => {
-                self.context.binder().over(&table, Clause::Check).stored_condition(text)?;
                 let expression = self.context.binder().to_store(&table, Clause::Check, text)?;
+                self.context.binder().over(&table, Clause::Check).stored_condition(&expression)?;
                 let columns =
                     Some(stored::columns(&expression)).filter(|columns| columns.len() == 1).unwrap_or_default();
                 let name = named(self, &table, &columns, "check");

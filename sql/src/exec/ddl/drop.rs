@@ -1,27 +1,15 @@
-//! Dropping relations, columns and constraints. What is part of a thing goes with it; what else depends on it goes by CASCADE, or is 2BP01.
+//! Drops schemas, relations, columns and constraints. Parts go with their object; other dependents need CASCADE.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Editor;
 use super::names::of_kind;
-use crate::catalog::{Constraint, Distribution, Link, Role};
+use crate::catalog::{Address, Constraint, DependencyKind, Distribution, Object, Part, Role, oids};
+use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
-use crate::keywords::quote_ident;
 use crate::parse::ddl::RelationKind;
 use crate::parse::{TableName, stored};
-
-/// A relation as messages about dependencies name it: as it has to be written in the statement that drops it.
-fn named(kind: &str, name: &str) -> String {
-    format!("{kind} {}", quote_ident(name))
-}
-
-fn constraint(name: &str, table: &str) -> String {
-    format!("constraint {name} on {}", named("table", table))
-}
-
-fn column_of(name: &str, table: &str) -> String {
-    format!("column {name} of {}", named("table", table))
-}
 
 fn required(dropped: &str, by: &str) -> Error {
     Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, format!("cannot drop {dropped} because {by} requires it"))
@@ -29,8 +17,32 @@ fn required(dropped: &str, by: &str) -> Error {
 }
 
 impl Editor<'_> {
+    /// An object or a part as messages about dependencies name it.
+    fn describe(&self, Address { object, part }: Address) -> String {
+        let catalog = &self.context.catalog;
+        let relation = |kind: &str, oid| format!("{kind} {}", self.context.relation_name(oid).unwrap_or_default());
+        let column = |id| {
+            let name = catalog.table_by_id(object).map_or("", |table| &table.column_by_id(id).name);
+            format!("column {name} of {}", relation("table", object))
+        };
+        match (part, catalog.object(object)) {
+            (_, None) => String::new(),
+            (_, Some(Object::Schema(schema))) => format!("schema {}", schema.name),
+            (Part::Whole, Some(whole)) => relation(whole.kind().word(), object),
+            (Part::Column(id), _) => column(id),
+            (Part::Default(id), _) => format!("default value for {}", column(id)),
+            (Part::Index(oid), _) => relation("index", oid),
+            (Part::Constraint(id), _) => {
+                let found = catalog.constraint(oids::constraint(id));
+                let name = found.as_ref().map_or("", |(_, constraint)| constraint.name());
+                format!("constraint {name} on {}", relation("table", object))
+            }
+        }
+    }
+
     /// Before something is dropped because it depends on what the statement drops.
-    fn cascade_to(&mut self, dependent: &str, dropped: &str, cascade: bool) -> Result<(), Error> {
+    fn cascade_to(&mut self, dependent: Address, dropped: &str, cascade: bool) -> Result<(), Error> {
+        let dependent = self.describe(dependent);
         if cascade {
             self.notice("00000", format!("drop cascades to {dependent}"));
             return Ok(());
@@ -43,10 +55,6 @@ impl Editor<'_> {
         .with_hint("Use DROP ... CASCADE to drop the dependent objects too."))
     }
 
-    fn remove(&mut self, id: u32) {
-        self.context.catalog = Arc::new(self.context.catalog.without(id));
-    }
-
     pub(super) fn drop_relations(
         &mut self,
         kind: RelationKind,
@@ -57,65 +65,92 @@ impl Editor<'_> {
         let code = if kind == RelationKind::Index { SqlState::UNDEFINED_OBJECT } else { SqlState::UNDEFINED_TABLE };
         let mut ids = Vec::new();
         for name in names {
-            let found = self
-                .find(name)
-                .map_err(|_| Error::new(code, format!("{} \"{}\" does not exist", kind.word(), name.name)));
+            let found = self.find(name).map_err(|error| match error.code == SqlState::UNDEFINED_TABLE {
+                true => Error::new(code, format!("{} \"{}\" does not exist", kind.word(), name.name)),
+                false => error,
+            });
             let id = self.if_exists(if_exists, found)?.map(|found| of_kind(kind, name, found)).transpose()?;
             ids.extend(id.filter(|id| !ids.contains(id)));
         }
         let catalog = self.catalog();
-        match kind {
-            RelationKind::Table => self.drop_tables(&ids, cascade),
-            RelationKind::Index => ids.iter().filter_map(|id| catalog.index(*id)).try_for_each(|(table, index)| {
-                let dropped = named("index", &index.name);
-                if index.is_constraint() {
-                    return Err(required(&dropped, &constraint(&index.name, &table.name)));
+        if kind != RelationKind::Index {
+            return self.drop_objects(&ids, cascade);
+        }
+        ids.iter().filter_map(|id| catalog.index(*id)).try_for_each(|(table, index)| {
+            let dropped = self.describe(Address { object: table.id, part: Part::Index(index.id) });
+            if index.is_constraint() {
+                let part = Part::Constraint(Constraint::Key(index).id());
+                return Err(required(&dropped, &self.describe(Address { object: table.id, part })));
+            }
+            self.drop_index(table.id, index.id, &dropped, cascade)
+        })
+    }
+
+    /// Drops objects of any kind, and follows the dependency graph to everything that depends on them.
+    pub(super) fn drop_objects(&mut self, named: &[u32], cascade: bool) -> Result<(), Error> {
+        let (catalog, dropped) = (self.catalog(), self.objects_to_drop(named, cascade)?);
+        let mut parts = BTreeSet::new();
+        for id in &dropped {
+            for edge in catalog.dependents(*id) {
+                if !dropped.contains(&edge.dependent.object) && parts.insert(edge.dependent) {
+                    self.cascade_to(edge.dependent, &self.describe(Address::whole(*id)), cascade)?;
                 }
-                self.drop_index(table.id, index.id, &dropped, cascade)
-            }),
-            RelationKind::Sequence => ids.iter().try_for_each(|id| {
-                let sequence = self.sequence(*id);
-                let Some((table, column)) = catalog.identity_of(&sequence) else {
-                    return self.drop_sequence(*id, cascade);
-                };
-                Err(required(&named("sequence", &sequence.name), &column_of(&column.name, &table.name)))
-            }),
-        }
-    }
-
-    fn drop_tables(&mut self, ids: &[u32], cascade: bool) -> Result<(), Error> {
-        for id in ids {
-            self.table(*id).foreign_keys.iter().try_for_each(|key| self.drop_foreign_key(*id, key.id))?;
-        }
-        for id in ids {
-            self.drop_references(*id, |_| true, &named("table", &self.table(*id).name), cascade)?;
-            self.remove(*id);
-        }
-        self.drop_owned(|(table, _)| ids.contains(&table), cascade)
-    }
-
-    /// Drops the sequences of owners that are `gone`.
-    fn drop_owned(&mut self, gone: impl Fn((u32, usize)) -> bool, cascade: bool) -> Result<(), Error> {
-        let catalog = self.catalog();
-        catalog
-            .sequences()
-            .filter(|sequence| sequence.owner.is_some_and(&gone))
-            .try_for_each(|sequence| self.drop_sequence(sequence.id, cascade))
-    }
-
-    pub(super) fn drop_sequence(&mut self, id: u32, cascade: bool) -> Result<(), Error> {
-        let sequence = self.sequence(id);
-        for table in self.catalog().tables() {
-            for (position, column) in
-                table.columns.iter().enumerate().filter(|(_, column)| column.draws_from(&sequence))
-            {
-                let dependent = format!("default value for {}", column_of(&column.name, &table.name));
-                self.cascade_to(&dependent, &named("sequence", &sequence.name), cascade)?;
-                self.edit(table.id, |table| table.columns[position].default = None)?;
             }
         }
-        self.remove(id);
+        parts.into_iter().try_for_each(|part| self.drop_dependent_part(part))?;
+        for table in dropped.iter().filter_map(|id| catalog.table_by_id(*id)) {
+            for key in table.foreign_keys.iter().filter(|key| !dropped.contains(&key.parent)) {
+                self.edit(key.parent, |parent| parent.references.retain(|known| known.foreign_key != key.id))?;
+            }
+        }
+        for id in dropped {
+            self.context.catalog = Arc::new(self.context.catalog.without(id));
+        }
         Ok(())
+    }
+
+    /// The named objects, and all that depend on them as a whole.
+    fn objects_to_drop(&mut self, named: &[u32], cascade: bool) -> Result<BTreeSet<u32>, Error> {
+        let catalog = self.catalog();
+        let (mut dropped, mut unvisited) = (BTreeSet::from_iter(named.iter().copied()), named.to_vec());
+        let mut cascades = Vec::new();
+        while let Some(id) = unvisited.pop() {
+            for edge in catalog.dependents(id).into_iter().filter(|edge| edge.dependent.part == Part::Whole) {
+                if dropped.insert(edge.dependent.object) {
+                    unvisited.push(edge.dependent.object);
+                    cascades.push(edge);
+                }
+            }
+        }
+        let owner_of = |id: u32| {
+            let edges = catalog.dependencies(catalog.object(id)?).into_iter();
+            edges.filter(|edge| edge.kind != DependencyKind::Normal).find(|edge| edge.dependent == Address::whole(id))
+        };
+        for edge in named.iter().filter_map(|id| owner_of(*id)) {
+            if edge.kind == DependencyKind::Internal && !dropped.contains(&edge.referenced.object) {
+                return Err(required(&self.describe(edge.dependent), &self.describe(edge.referenced)));
+            }
+        }
+        for edge in cascades {
+            // An object that goes with its owner needs no CASCADE of its own.
+            if owner_of(edge.dependent.object).is_none_or(|owner| !dropped.contains(&owner.referenced.object)) {
+                self.cascade_to(edge.dependent, &self.describe(edge.referenced), cascade)?;
+            }
+        }
+        Ok(dropped)
+    }
+
+    /// Drops a default, a check or a foreign key: the parts that can depend on other objects.
+    fn drop_dependent_part(&mut self, Address { object, part }: Address) -> Result<(), Error> {
+        match part {
+            Part::Default(id) => self.edit(object, |table| {
+                let position = table.position(id);
+                (table.columns[position].default, table.columns[position].generated) = (None, None);
+            }),
+            Part::Constraint(id) if self.context.catalog.link(object, id).is_ok() => self.drop_foreign_key(object, id),
+            Part::Constraint(id) => self.edit(object, |table| table.checks.retain(|check| check.id != id)),
+            _ => Err(Error::internal(format!("{part:?} of object {object} depends on another object"))),
+        }
     }
 
     fn drop_foreign_key(&mut self, child: u32, id: u32) -> Result<(), Error> {
@@ -124,23 +159,22 @@ impl Editor<'_> {
         self.edit(child, |child| child.foreign_keys.retain(|key| key.id != id))
     }
 
-    /// Drops the foreign keys to `parent` that `depend` on what is dropped.
-    fn drop_references(
-        &mut self,
-        parent: u32,
-        depend: impl Fn(&Link<'_>) -> bool,
-        dropped: &str,
-        cascade: bool,
-    ) -> Result<(), Error> {
-        for link in self.catalog().links_to(&self.table(parent))?.into_iter().filter(depend) {
-            self.cascade_to(&constraint(&link.key.name, &link.child.name), dropped, cascade)?;
-            self.drop_foreign_key(link.child.id, link.key.id)?;
+    /// Drops the parts of any table, this one included, that depend on an index.
+    fn drop_dependents_of_index(&mut self, table: u32, oid: u32, dropped: &str, cascade: bool) -> Result<(), Error> {
+        let (catalog, index) = (self.catalog(), Address { object: table, part: Part::Index(oid) });
+        let own = catalog.object(table).map(|table| catalog.dependencies(table)).unwrap_or_default();
+        let edges = own.into_iter().chain(catalog.dependents(table)).filter(|edge| edge.referenced == index);
+        for dependent in BTreeSet::from_iter(edges.map(|edge| edge.dependent)) {
+            self.cascade_to(dependent, dropped, cascade)?;
+            self.drop_dependent_part(dependent)?;
         }
         Ok(())
     }
 
     fn drop_index(&mut self, table: u32, id: u32, dropped: &str, cascade: bool) -> Result<(), Error> {
-        self.drop_references(table, |link| link.index.id == id, dropped, cascade)?;
+        // Users and the dependency graph know an anchor as the index of the primary key.
+        let is_anchor = self.table(table).index(id).is_some_and(|index| index.role == Role::Anchor);
+        self.drop_dependents_of_index(table, if is_anchor { oids::index(table) } else { id }, dropped, cascade)?;
         self.edit(table, |table| table.indexes.retain(|index| index.id != id))
     }
 
@@ -167,15 +201,13 @@ impl Editor<'_> {
         cascade: bool,
     ) -> Result<(), Error> {
         let table = self.table(id);
-        let dropped = constraint(name, &table.name);
-        match self.if_exists(if_exists, table.find_constraint(name))? {
-            None => Ok(()),
-            Some(Constraint::Key(index)) if index.role == Role::Primary => {
-                self.drop_primary_key(id, &dropped, cascade).await
-            }
-            Some(Constraint::Key(index)) => self.drop_index(id, index.id, &dropped, cascade),
-            Some(Constraint::Check(_)) => self.edit(id, |table| table.checks.retain(|check| check.name != name)),
-            Some(Constraint::Foreign(key)) => self.drop_foreign_key(id, key.id),
+        let Some(constraint) = self.if_exists(if_exists, table.find_constraint(name))? else { return Ok(()) };
+        let dropped = self.describe(Address { object: id, part: Part::Constraint(constraint.id()) });
+        match constraint {
+            Constraint::Key(index) if index.role == Role::Primary => self.drop_primary_key(id, &dropped, cascade).await,
+            Constraint::Key(index) => self.drop_index(id, index.id, &dropped, cascade),
+            Constraint::Check(_) => self.edit(id, |table| table.checks.retain(|check| check.name != name)),
+            Constraint::Foreign(key) => self.drop_foreign_key(id, key.id),
         }
     }
 
@@ -183,8 +215,10 @@ impl Editor<'_> {
         let table = self.table(id);
         for generated in &table.columns {
             if generated.generation().is_some_and(|text| stored::columns(text).iter().any(|used| used == name)) {
-                let [dependent, dropped] = [&generated.name, name].map(|name| column_of(name, &table.name));
-                self.cascade_to(&dependent, &dropped, cascade)?;
+                let used = table.columns[table.find_column(name)?].id;
+                let [dependent, dropped] =
+                    [generated.id, used].map(|column| Address { object: id, part: Part::Column(column) });
+                self.cascade_to(dependent, &self.describe(dropped), cascade)?;
                 self.drop_one_column(id, &generated.name, cascade).await?;
             }
         }
@@ -194,7 +228,8 @@ impl Editor<'_> {
     async fn drop_one_column(&mut self, id: u32, name: &str, cascade: bool) -> Result<(), Error> {
         let table = self.table(id);
         let position = table.find_column(name)?;
-        let (column, dropped) = (table.columns[position].id, column_of(name, &table.name));
+        let column = table.columns[position].id;
+        let dropped = self.describe(Address { object: id, part: Part::Column(column) });
         table
             .foreign_keys
             .iter()
@@ -215,6 +250,8 @@ impl Editor<'_> {
             table.checks.retain(|check| stored::columns(&check.expression).iter().all(|used| used != name));
             table.drop_column(position);
         })?;
-        self.drop_owned(|owner| owner == (id, column), cascade)
+        let catalog = self.catalog();
+        let owned = catalog.owned_sequences(id).filter(|sequence| sequence.owner == Some((id, column)));
+        self.drop_objects(&Vec::from_iter(owned.map(|sequence| sequence.id)), cascade)
     }
 }

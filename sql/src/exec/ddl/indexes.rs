@@ -25,7 +25,11 @@ impl Editor<'_> {
     ) -> Result<(), Error> {
         let table = self.table(self.find_table(table)?);
         let index = self.new_index(&table, name, Role::Plain, definition).await?;
-        if self.is_free(&index.name, if_not_exists)? { self.add_index(table, index).await } else { Ok(()) }
+        if self.is_free(&table.schema, &index.name, if_not_exists)? {
+            self.add_index(table, index).await
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) async fn new_index(

@@ -1,12 +1,15 @@
 //! Names of relations and constraints: finding them, making them up as PostgreSQL does, and changing them.
 
+use std::collections::BTreeSet;
+
 use super::Editor;
-use crate::catalog::{Constraint, PUBLIC, Role, Table};
+use crate::catalog::{Catalog, Constraint, Object, Role, SchemaName, Table, no_schema};
+use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::RelationKind;
 use crate::parse::{MAX_NAME_BYTES, TableName, stored};
-use crate::plan::binder::no_table;
-use crate::virtual_tables::VirtualTable;
+use crate::plan::names::no_table;
+use crate::virtual_tables::{Resolved, VirtualTable, resolve};
 
 /// The OID of a relation that was `found`, or 42809 if it is of another kind.
 pub(super) fn of_kind(kind: RelationKind, name: &TableName, found: (RelationKind, u32)) -> Result<u32, Error> {
@@ -22,18 +25,27 @@ pub(super) fn admit_constraint(table: &Table, name: &str) -> Result<(), Error> {
 }
 
 impl Editor<'_> {
+    /// The kind and OID of a stored relation. Errors: 42P01; 3F000 and 42501 for the schema.
     pub(super) fn find(&self, name: &TableName) -> Result<(RelationKind, u32), Error> {
-        let found = self.context.catalog.relation(&name.name);
-        found.filter(|_| name.schema.as_deref().is_none_or(|schema| schema == PUBLIC)).ok_or_else(|| no_table(name))
+        let (name, path) = (name.in_database(self.context.database()), self.context.search_path()?);
+        let (catalog, schema) = (&self.context.catalog, name.schema.as_deref());
+        if let Some(missing) = schema.filter(|schema| catalog.schema_oid(schema).is_none()) {
+            return Err(no_schema(missing));
+        }
+        path.require_usage(catalog, schema)?;
+        match resolve(catalog, &path, schema, &name.name) {
+            Some(Resolved::Stored(kind, oid)) => Ok((kind, oid)),
+            _ => Err(no_table(&name)),
+        }
     }
 
     pub(super) fn find_table(&self, name: &TableName) -> Result<u32, Error> {
         of_kind(RelationKind::Table, name, self.find(name)?)
     }
 
-    /// Whether no relation has this name; if one has, that is 42P07 but for IF NOT EXISTS.
-    pub(super) fn is_free(&mut self, name: &str, if_not_exists: bool) -> Result<bool, Error> {
-        if self.context.catalog.relation(name).is_none() {
+    /// Whether no relation in the schema has this name; if one has, that is 42P07 but for IF NOT EXISTS.
+    pub(super) fn is_free(&mut self, schema: &SchemaName, name: &str, if_not_exists: bool) -> Result<bool, Error> {
+        if self.context.catalog.relation(schema.id, name).is_none() {
             return Ok(true);
         }
         let message = format!("relation \"{name}\" already exists");
@@ -44,28 +56,20 @@ impl Editor<'_> {
         Ok(false)
     }
 
-    /// As [`Editor::is_free`], for what can stand in FROM.
-    pub(super) fn may_create(&mut self, name: &TableName, if_not_exists: bool) -> Result<bool, Error> {
-        let refusal = match name.schema.as_deref() {
-            Some("pg_catalog" | "information_schema") => Error::new(
-                SqlState::INSUFFICIENT_PRIVILEGE,
-                "permission denied to create a table in a schema of the system",
-            ),
-            Some(schema) if schema != PUBLIC => {
-                Error::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist"))
-            }
-            _ if VirtualTable::find(None, &name.name).is_some() || name.name.starts_with("pg_") => {
-                Error::new(SqlState::RESERVED_NAME, format!("unacceptable table name \"{}\"", name.name))
-                    .with_detail("The prefix \"pg_\" is reserved for system catalogs.")
-            }
-            _ => return self.is_free(&name.name, if_not_exists),
-        };
-        Err(refusal.located(name.position))
+    /// The schema for a new table or sequence; `None` if IF NOT EXISTS skips it.
+    pub(super) fn may_create(&mut self, name: &TableName, if_not_exists: bool) -> Result<Option<SchemaName>, Error> {
+        let schema = self.creation_schema(name.schema.as_deref()).map_err(|error| error.located(name.position))?;
+        if VirtualTable::find(None, &name.name).is_some() || name.name.starts_with("pg_") {
+            return Err(Error::new(SqlState::RESERVED_NAME, format!("unacceptable table name \"{}\"", name.name))
+                .with_detail("The prefix \"pg_\" is reserved for system catalogs.")
+                .located(name.position));
+        }
+        Ok(self.is_free(&schema, &name.name, if_not_exists)?.then_some(schema))
     }
 
     /// `table_columns_label`, cut to fit, with the first number that makes it new.
     pub(super) fn made_up_name(&self, table: &Table, columns: &[String], label: &str) -> String {
-        let catalog = &self.context.catalog;
+        let (catalog, schema) = (&self.context.catalog, table.schema.id);
         let mut number = 0;
         loop {
             let label = if number == 0 { label.to_owned() } else { format!("{label}{number}") };
@@ -79,7 +83,7 @@ impl Editor<'_> {
             }
             let name =
                 if columns.is_empty() { format!("{first}_{label}") } else { format!("{first}_{second}_{label}") };
-            if catalog.relation(&name).is_none() && catalog.constraints().all(|(_, other)| other.name() != name) {
+            if catalog.relation(schema, &name).is_none() && catalog.constraints_named(schema, &name).is_empty() {
                 return name;
             }
             number += 1;
@@ -88,32 +92,43 @@ impl Editor<'_> {
 
     pub(super) fn rename(&mut self, name: &TableName, if_exists: bool, to: &str) -> Result<(), Error> {
         let Some((kind, id)) = self.if_exists(if_exists, self.find(name))? else { return Ok(()) };
-        self.is_free(to, false)?;
-        match kind {
-            RelationKind::Table => self.edit(id, |table| table.name = to.to_owned()),
-            RelationKind::Index => self.rename_index(id, to),
-            RelationKind::Sequence => {
-                let mut sequence = self.sequence(id);
-                for table in self.catalog().tables() {
-                    let mut renamed = (**table).clone();
-                    for text in renamed.expressions_mut().filter(|text| stored::names_sequence(text, &sequence.name)) {
-                        *text = stored::with_sequence_renamed(text, &sequence.name, to);
-                    }
-                    if renamed != **table {
-                        self.save(renamed)?;
-                    }
-                }
-                sequence.name = to.to_owned();
-                self.save_sequence(sequence);
-                Ok(())
+        if kind == RelationKind::Index {
+            return self.rename_index(id, to);
+        }
+        let before = self.catalog();
+        before.relation_schema(id).map(|schema| self.is_free(schema, to, false)).transpose()?;
+        if kind == RelationKind::Table {
+            self.edit(id, |table| table.name = to.to_owned())?;
+        } else {
+            self.edit_sequence(id, |sequence| sequence.name = to.to_owned());
+        }
+        self.follow_new_names(&before, [id])
+    }
+
+    /// Rewrites the stored expressions that name objects which were `renamed` or moved since `before`.
+    pub(super) fn follow_new_names(
+        &mut self,
+        before: &Catalog,
+        renamed: impl IntoIterator<Item = u32>,
+    ) -> Result<(), Error> {
+        let affected = renamed.into_iter().flat_map(|id| before.dependent_objects(id).map(Object::id).chain([id]));
+        let after = self.catalog();
+        for old in BTreeSet::from_iter(affected).into_iter().filter_map(|id| after.table_by_id(id)) {
+            let mut table = Table::clone(old);
+            for text in table.expressions_mut() {
+                *text = stored::with_relations(text, |literal| after.stored_name(before.stored_relation(literal)?));
+            }
+            if table != **old {
+                self.save(table)?;
             }
         }
+        Ok(())
     }
 
     pub(super) fn rename_index(&mut self, oid: u32, to: &str) -> Result<(), Error> {
         let catalog = self.catalog();
         let Some((table, index)) = catalog.index(oid) else { return Ok(()) };
-        self.is_free(to, false)?;
+        self.is_free(&table.schema, to, false)?;
         if index.is_constraint() {
             admit_constraint(table, to)?;
         }
@@ -121,7 +136,8 @@ impl Editor<'_> {
             let of_key = table.primary_key.iter_mut().filter(|_| index.role == Role::Primary).map(|key| &mut key.name);
             let own = table.indexes.iter_mut().filter(|index| index.id == oid).map(|index| &mut index.name);
             of_key.chain(own).for_each(|name| *name = to.to_owned());
-        })
+        })?;
+        self.follow_new_names(&catalog, [table.id])
     }
 
     pub(super) fn rename_constraint(&mut self, id: u32, from: &str, to: &str) -> Result<(), Error> {

@@ -1,50 +1,75 @@
 //! Who may change the catalog, and the statements that change that: GRANT, REVOKE, owners.
 
-use std::sync::Arc;
-
 use super::Editor;
-use crate::catalog::{Acl, DatabaseAcl, Description, Granted, PUBLIC, Table};
+use crate::catalog::{Acl, DatabaseAcl, Description, Granted, Object, Schema, SchemaName, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
-use crate::parse::ddl::{Change, RelationKind};
+use crate::parse::ddl::{Change, CommentTarget, RelationKind};
 use crate::parse::privileges::{Grant, ObjectKind, Objects, Owned, Privileges};
 use crate::parse::roles::RoleName;
+
+/// Changes the default privileges of one owner for one kind of object.
+fn edit_default(
+    defaults: &mut Vec<(ObjectKind, Acl)>,
+    kind: ObjectKind,
+    owner: &Option<String>,
+    change: impl FnOnce(&mut Acl),
+) {
+    let at = defaults.iter().position(|(of, known)| *of == kind && known.owner == *owner);
+    let mut acl = at.map_or(Acl { owner: owner.clone(), grants: Vec::new() }, |at| defaults.remove(at).1);
+    change(&mut acl);
+    defaults.insert(at.unwrap_or(defaults.len()), (kind, acl));
+}
 
 impl Editor<'_> {
     /// Before anything is done. What is missing is left to the statement to complain of; what it reaches by way of others is checked there.
     pub(super) fn authorize(&self, change: &Change) -> Result<(), Error> {
-        let in_schema =
-            |privilege| self.rights.require(&self.context.catalog.acl().schema, privilege, ObjectKind::Schema, PUBLIC);
         let owns = |name: &TableName| self.find(name).map_or(Ok(()), |found| self.require_owner(found, &name.name));
         match change {
-            Change::CreateTable(_) | Change::CreateSequence { .. } => in_schema(Privileges::CREATE),
             Change::CreateIndex { table: name, .. }
             | Change::AlterTable { name, .. }
             | Change::AlterSequence { name, .. }
             | Change::Rename { name, .. }
+            | Change::SetSchema { name, .. }
             | Change::Owner(Owned::Relation { name, .. }, _)
-            | Change::Reindex(name) => in_schema(Privileges::USAGE).and_then(|()| owns(name)),
-            Change::Drop { names, .. } | Change::Grant(Grant { on: Objects::Relations(names), .. }) => {
-                in_schema(Privileges::USAGE).and_then(|()| names.iter().try_for_each(owns))
-            }
-            Change::Truncate { .. } | Change::Analyze(_) => in_schema(Privileges::USAGE),
-            Change::Grant(Grant { on: Objects::Nothing, .. }) => Ok(()),
-            Change::Grant(Grant { on: Objects::Schema, .. }) => {
-                self.rights.require_owner(&self.context.catalog.acl().schema, "schema", PUBLIC)
-            }
+            | Change::Comment(
+                CommentTarget::Relation(_, name) | CommentTarget::Column(name, _) | CommentTarget::Constraint(name, _),
+                _,
+            )
+            | Change::Reindex(name) => owns(name),
+            Change::Grant(Grant { on: Objects::Relations(names), .. }) => names.iter().try_for_each(owns),
+            // The owner of a schema may drop everything in it.
+            Change::Drop { names, .. } => names.iter().filter(|name| !self.owns_schema_of(name)).try_for_each(owns),
+            // These check each object when they look it up.
+            Change::CreateTable(_)
+            | Change::CreateSequence { .. }
+            | Change::Truncate { .. }
+            | Change::Analyze(_)
+            | Change::CreateSchema { .. }
+            | Change::RenameSchema { .. }
+            | Change::DropSchemas { .. }
+            | Change::Owner(Owned::Schema(_), _)
+            | Change::Comment(CommentTarget::Schema(_), _)
+            | Change::Grant(Grant { on: Objects::Nothing | Objects::Schemas(_), .. }) => Ok(()),
             Change::Grant(Grant { on: Objects::Database(name), .. }) | Change::Owner(Owned::Database(name), _) => {
                 self.context.require_own_database(name)?;
                 self.rights.require_owner(&self.context.catalog.acl().database, "database", name)
             }
-            Change::Grant(Grant { on: Objects::All(kind), .. }) => {
-                self.all_of(*kind).into_iter().try_for_each(|found| {
+            Change::Grant(Grant { on: Objects::All(kind, schemas), .. }) => {
+                self.all_of(*kind, schemas)?.into_iter().try_for_each(|found| {
                     self.require_owner(found, &self.context.catalog.relation_name(found.1).unwrap_or_default())
                 })
             }
-            Change::Grant(Grant { on: Objects::Future(_, roles), .. })
+            Change::Grant(Grant { on: Objects::Future(_, roles, _), .. })
             | Change::Owner(Owned::By(roles), _)
             | Change::DropOwned { roles, .. } => roles.iter().try_for_each(|role| self.rights.as_owner(role).map(drop)),
         }
+    }
+
+    fn owns_schema_of(&self, name: &TableName) -> bool {
+        let catalog = &self.context.catalog;
+        let schema = self.find(name).ok().and_then(|(_, oid)| catalog.schema_by_id(catalog.relation_schema(oid)?.id));
+        schema.is_some_and(|schema| self.rights.owns(&schema.acl))
     }
 
     fn require_owner(&self, (kind, id): (RelationKind, u32), name: &str) -> Result<(), Error> {
@@ -60,62 +85,69 @@ impl Editor<'_> {
         self.rights.require(&parent.acl, Privileges::REFERENCES, ObjectKind::Table, &parent.name)
     }
 
-    /// That of a relation which the current user makes.
-    pub(super) fn new_acl(&self, kind: ObjectKind) -> Acl {
-        let defaults = self.context.catalog.acl();
-        let mut acl = defaults.of_new(kind, self.rights.existing(&RoleName::Current).ok());
-        // Those that were set while the grid was open.
+    /// The privileges of an object that the current user creates.
+    pub(super) fn new_acl(&self, kind: ObjectKind, schema: Option<&SchemaName>) -> Acl {
+        let mut acl = self.default_acl(kind, schema, self.rights.existing(&RoleName::Current).ok());
+        // Defaults that were set while the grid was open apply to every superuser.
         if self.rights.is_superuser {
-            defaults.of_new(kind, None).grants.into_iter().for_each(|granted| acl.grant(granted));
+            self.default_acl(kind, schema, None).grants.into_iter().for_each(|granted| acl.grant(granted));
         }
         acl
     }
 
-    fn all_of(&self, kind: ObjectKind) -> Vec<(RelationKind, u32)> {
+    /// An owner's default privileges in the database, plus those in the schema.
+    pub(super) fn default_acl(&self, kind: ObjectKind, schema: Option<&SchemaName>, owner: Option<String>) -> Acl {
         let catalog = &self.context.catalog;
-        match kind {
-            ObjectKind::Table => catalog.tables().map(|table| (RelationKind::Table, table.id)).collect(),
-            _ => catalog.sequences().map(|sequence| (RelationKind::Sequence, sequence.id)).collect(),
+        let mut acl = catalog.acl().of_new(kind, owner);
+        let defaults = schema.and_then(|schema| catalog.schema_by_id(schema.id)).map(|schema| &schema.defaults);
+        let own = defaults.into_iter().flatten().find(|(of, default)| *of == kind && default.owner == acl.owner);
+        own.into_iter().flat_map(|(_, default)| &default.grants).for_each(|granted| acl.grant(granted.clone()));
+        acl
+    }
+
+    /// ALL TABLES or ALL SEQUENCES IN SCHEMA.
+    fn all_of(&self, kind: ObjectKind, schemas: &[String]) -> Result<Vec<(RelationKind, u32)>, Error> {
+        let relation = if kind == ObjectKind::Table { RelationKind::Table } else { RelationKind::Sequence };
+        let mut all = Vec::new();
+        for name in schemas {
+            let schema = self.find_schema(name)?;
+            self.rights.require(&schema.acl, Privileges::USAGE, ObjectKind::Schema, name)?;
+            let contents = self.context.catalog.dependent_objects(schema.id).filter(|object| object.kind() == kind);
+            all.extend(contents.map(|object| (relation, object.id())));
         }
+        Ok(all)
     }
 
-    fn relations(&self) -> Vec<(RelationKind, u32)> {
-        [self.all_of(ObjectKind::Table), self.all_of(ObjectKind::Sequence)].concat()
-    }
-
-    /// A relation whose privileges stay as they are is not touched: that would end the transactions that use it.
-    fn edit_acl(&mut self, (kind, id): (RelationKind, u32), change: impl FnOnce(&mut Acl)) -> Result<(), Error> {
-        let old = self.context.catalog.acl_of(id).cloned().unwrap_or_default();
+    /// An object whose privileges stay the same is not written: that would abort the transactions that use it.
+    fn edit_acl(&mut self, id: u32, change: impl FnOnce(&mut Acl)) -> Result<(), Error> {
+        let old = self.context.catalog.object(id).map(Object::acl).or_else(|| self.context.catalog.acl_of(id));
+        let old = old.cloned().unwrap_or_default();
         let mut acl = old.clone();
         change(&mut acl);
-        match kind {
-            _ if acl == old => Ok(()),
-            RelationKind::Table => self.edit(id, |table| table.acl = acl),
-            RelationKind::Sequence => {
-                let mut sequence = self.sequence(id);
-                (sequence.acl, sequence.version) = (acl, sequence.version + 1);
-                self.save_sequence(sequence);
-                Ok(())
+        match self.catalog().object(id) {
+            _ if acl == old => {}
+            Some(Object::Schema(_)) => self.edit_schema(id, |schema| schema.acl = acl)?,
+            Some(Object::Table(_)) => self.edit(id, |table| table.acl = acl)?,
+            Some(Object::Sequence(_)) => self.edit_sequence(id, |sequence| sequence.acl = acl),
+            None => {
+                let message = "an index has no owner or privileges of its own; change those of its table";
+                return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
             }
-            RelationKind::Index => Err(Error::new(
-                SqlState::WRONG_OBJECT_TYPE,
-                "an index has no owner or privileges of its own; change those of its table",
-            )),
         }
+        Ok(())
     }
 
-    fn edit_database(&mut self, change: impl FnOnce(&mut DatabaseAcl)) -> Result<(), Error> {
+    pub(super) fn edit_database(&mut self, change: impl FnOnce(&mut DatabaseAcl)) -> Result<(), Error> {
         let old = self.catalog();
         let mut acl = old.acl().clone();
         change(&mut acl);
         acl.schema.owner.clone_from(&acl.database.owner);
         acl.defaults.retain(|(_, default)| !default.grants.is_empty());
-        // A statement checks only the rows of its tables against a gateway's copy of the catalog.
-        if old.acl().schema.gives_more(&acl.schema, Privileges::USAGE) {
-            old.tables().try_for_each(|table| self.edit(table.id, |_| {}))?;
+        if old.has_implicit_schema() && old.acl().schema.gives_more(&acl.schema, Privileges::USAGE) {
+            self.edit_contents(Schema::INITIAL, None)?;
         }
         if acl != *old.acl() {
-            self.context.catalog = Arc::new(self.context.catalog.with(Description::Acl(acl)));
+            self.store(Description::Acl(acl));
         }
         Ok(())
     }
@@ -159,17 +191,21 @@ impl Editor<'_> {
         };
         let relations = match &grant.on {
             Objects::Relations(names) => names.iter().map(|name| self.find(name)).collect::<Result<_, _>>()?,
-            Objects::All(kind) => self.all_of(*kind),
+            Objects::All(kind, schemas) => self.all_of(*kind, schemas)?,
             Objects::Nothing => Vec::new(),
-            Objects::Schema => {
+            Objects::Schemas(names) => {
                 let all = self.granted(grant, ObjectKind::Schema, None)?;
-                return self.edit_database(|acl| apply(&mut acl.schema, &all));
+                return names
+                    .iter()
+                    .try_for_each(|name| self.edit_acl(self.own_schema(name)?.id, |acl| apply(acl, &all)));
             }
             Objects::Database(_) => {
                 let all = self.granted(grant, ObjectKind::Database, None)?;
                 return self.edit_database(|acl| apply(&mut acl.database, &all));
             }
-            Objects::Future(kind, owners) => {
+            // Earlier releases accept this, and have no schemas for it to apply to.
+            Objects::Future(ObjectKind::Schema, ..) if !self.has_descriptors() => Vec::new(),
+            Objects::Future(kind, owners, schemas) => {
                 let all = self.granted(grant, *kind, None)?;
                 let mut owners =
                     owners.iter().map(|owner| self.rights.as_owner(owner)).collect::<Result<Vec<_>, _>>()?;
@@ -178,21 +214,38 @@ impl Editor<'_> {
                 if !grant.gives && self.rights.is_superuser && owners.iter().flatten().any(is_superuser) {
                     owners.push(None);
                 }
-                for owner in owners {
-                    self.edit_database(|acl| {
-                        let mut default = acl.of_new(*kind, owner.clone());
-                        apply(&mut default, &all);
-                        acl.defaults.retain(|(of, known)| (of, &known.owner) != (kind, &owner));
-                        acl.defaults.push((*kind, default));
-                    })?;
-                }
-                return Ok(());
+                return self.edit_defaults(schemas, grant.gives, |defaults| {
+                    owners.iter().for_each(|owner| edit_default(defaults, *kind, owner, |acl| apply(acl, &all)));
+                });
             }
         };
-        for found @ (kind, id) in relations {
+        for (kind, id) in relations {
             let kind = if kind == RelationKind::Sequence { ObjectKind::Sequence } else { ObjectKind::Table };
             let all = self.granted(grant, kind, self.context.catalog.table_by_id(id).map(|table| &**table))?;
-            self.edit_acl(found, |acl| apply(acl, &all))?;
+            self.edit_acl(id, |acl| apply(acl, &all))?;
+        }
+        Ok(())
+    }
+
+    /// Changes the default privileges in these schemas, or those of the database if none is named.
+    fn edit_defaults(
+        &mut self,
+        schemas: &[String],
+        gives: bool,
+        change: impl Fn(&mut Vec<(ObjectKind, Acl)>),
+    ) -> Result<(), Error> {
+        if schemas.is_empty() {
+            return self.edit_database(|acl| change(&mut acl.defaults));
+        }
+        for name in schemas {
+            let id = self.find_schema(name)?.id;
+            // Below feature level 3, IN SCHEMA public is stored with the database, so REVOKE has to look there too.
+            if id == Schema::INITIAL && !(gives && self.has_descriptors()) {
+                self.edit_database(|acl| change(&mut acl.defaults))?;
+            }
+            if self.has_descriptors() {
+                self.edit_schema(id, |schema| change(&mut schema.defaults))?;
+            }
         }
         Ok(())
     }
@@ -200,13 +253,16 @@ impl Editor<'_> {
     /// OWNER TO and REASSIGN OWNED. The sequences of a table's columns go with it.
     pub(super) fn change_owner(&mut self, owned: &Owned, to: &RoleName) -> Result<(), Error> {
         let (owner, catalog) = (self.rights.as_owner(to)?, self.catalog());
-        let (relations, database) = match owned {
+        let (objects, database) = match owned {
             Owned::Database(_) => (Vec::new(), true),
+            Owned::Schema(name) => {
+                let id = self.own_schema(name)?.id;
+                self.require_schema_creation()?;
+                (vec![id], false)
+            }
             Owned::Relation { name, if_exists } => {
-                let Some(found) = self.if_exists(*if_exists, self.find(name))? else { return Ok(()) };
-                let its =
-                    catalog.sequences().filter(|sequence| sequence.owner.is_some_and(|(table, _)| table == found.1));
-                (its.map(|sequence| (RelationKind::Sequence, sequence.id)).chain([found]).collect(), false)
+                let Some((_, id)) = self.if_exists(*if_exists, self.find(name))? else { return Ok(()) };
+                (catalog.owned_sequences(id).map(|sequence| sequence.id).chain([id]).collect(), false)
             }
             Owned::By(roles) => {
                 let roles = roles.iter().map(|role| self.rights.existing(role)).collect::<Result<Vec<_>, _>>()?;
@@ -214,37 +270,43 @@ impl Editor<'_> {
             }
         };
         if database {
+            if self.database_owns_initial_schema() && !catalog.has_implicit_schema() {
+                self.edit_acl(Schema::INITIAL, |acl| acl.give_to(owner.clone()))?;
+            }
             self.edit_database(|acl| acl.database.give_to(owner.clone()))?;
         }
-        relations.into_iter().try_for_each(|found| self.edit_acl(found, |acl| acl.give_to(owner.clone())))
+        objects.into_iter().try_for_each(|id| self.edit_acl(id, |acl| acl.give_to(owner.clone())))
     }
 
-    fn owned_by(&self, roles: &[String]) -> Vec<(RelationKind, u32)> {
-        let is_owned =
-            |(_, id): &(RelationKind, u32)| self.context.catalog.acl_of(*id).is_some_and(|acl| acl.is_owned_by(roles));
-        self.relations().into_iter().filter(is_owned).collect()
+    /// Whether the initial schema has the database's owner. It then belongs to the database, not to that role.
+    fn database_owns_initial_schema(&self) -> bool {
+        let catalog = &self.context.catalog;
+        catalog.schema_by_id(Schema::INITIAL).is_some_and(|schema| schema.acl.owner == catalog.acl().database.owner)
     }
 
-    /// DROP OWNED: their relations, and all that they were granted.
+    fn owned_by(&self, roles: &[String]) -> Vec<u32> {
+        let owned = self.context.catalog.objects().filter(|object| object.acl().is_owned_by(roles)).map(Object::id);
+        owned.filter(|id| *id != Schema::INITIAL || !self.database_owns_initial_schema()).collect()
+    }
+
+    /// DROP OWNED: their objects, and all that they were granted.
     pub(super) fn drop_owned_by(&mut self, roles: &[RoleName], cascade: bool) -> Result<(), Error> {
         let roles = roles.iter().map(|role| self.rights.existing(role)).collect::<Result<Vec<_>, _>>()?;
-        for kind in [RelationKind::Table, RelationKind::Sequence] {
-            let owned = self.owned_by(&roles).into_iter().filter(|(is, _)| *is == kind);
-            let names = owned.filter_map(|(_, id)| self.context.catalog.relation_name(id));
-            let names: Vec<_> = names.map(|name| TableName { schema: None, name, position: None }).collect();
-            self.drop_relations(kind, &names, false, cascade)?;
+        self.drop_objects(&self.owned_by(&roles), cascade)?;
+        let (catalog, rights) = (self.catalog(), self.rights.clone());
+        for object in catalog.objects().filter(|object| rights.owns(object.acl())) {
+            self.edit_acl(object.id(), |acl| acl.revoke_all(&roles))?;
         }
-        for found in self.relations() {
-            if self.context.catalog.acl_of(found.1).is_some_and(|acl| self.rights.owns(acl)) {
-                self.edit_acl(found, |acl| acl.revoke_all(&roles))?;
-            }
-        }
-        let rights = self.rights.clone();
+        let forget = |defaults: &mut Vec<(ObjectKind, Acl)>| {
+            defaults.retain(|(_, default)| !default.is_owned_by(&roles));
+            defaults.iter_mut().filter(|(_, acl)| rights.owns(acl)).for_each(|(_, acl)| acl.revoke_all(&roles));
+        };
+        catalog.schemas().try_for_each(|schema| self.edit_schema(schema.id, |schema| forget(&mut schema.defaults)))?;
         self.edit_database(|acl| {
-            acl.defaults.retain(|(_, default)| !default.is_owned_by(&roles));
-            let all =
-                [&mut acl.database, &mut acl.schema].into_iter().chain(acl.defaults.iter_mut().map(|(_, acl)| acl));
-            all.filter(|acl| rights.owns(acl)).for_each(|acl| acl.revoke_all(&roles));
+            forget(&mut acl.defaults);
+            if rights.owns(&acl.database) {
+                acl.database.revoke_all(&roles);
+            }
         })
     }
 }

@@ -9,6 +9,10 @@ use crate::parse::privileges::ObjectKind;
 use crate::parse::{TableName, stored};
 use crate::sequences::position;
 
+fn other_schema() -> Error {
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "sequence must be in same schema as table it is linked to")
+}
+
 impl Editor<'_> {
     pub(super) async fn create_sequence(
         &mut self,
@@ -16,11 +20,10 @@ impl Editor<'_> {
         if_not_exists: bool,
         options: &SequenceOptions,
     ) -> Result<(), Error> {
-        if !self.may_create(name, if_not_exists)? {
-            return Ok(());
-        }
+        let Some(schema) = self.may_create(name, if_not_exists)? else { return Ok(()) };
         let sequence = Sequence::new(self.transaction.new_storage_id().await?, name.name.clone(), options)?;
-        self.save_with_owner(Sequence { acl: self.new_acl(ObjectKind::Sequence), ..sequence }, options)
+        let acl = self.new_acl(ObjectKind::Sequence, Some(&schema));
+        self.save_with_owner(Sequence { acl, schema, ..sequence }, options)
     }
 
     /// Makes a column draw from a new sequence of its own.
@@ -44,15 +47,26 @@ impl Editor<'_> {
                     format!("relation \"{}\" already exists", name.name),
                 ));
             }
-            Some(name) => self.may_create(name, false).map(|_| name.name.clone())?,
+            Some(name) if name.schema.as_ref().is_some_and(|schema| **schema != *table.schema.name) => {
+                return Err(other_schema());
+            }
+            Some(name) => {
+                let qualified = TableName { schema: Some(table.schema.name.to_string()), ..name.clone() };
+                self.may_create(&qualified, false).map(|_| qualified.name)?
+            }
             None => self.made_up_name(table, std::slice::from_ref(&column.name), "seq"),
         };
         let options = SequenceOptions { ty: Some(column.ty.clone()), ..options.clone() };
         let sequence = Sequence::new(self.transaction.new_storage_id().await?, name, &options)?;
         let column = &mut table.columns[position];
-        (column.default, column.not_null) = (Some(stored::next_value_of(&sequence.name)), true);
-        let acl = self.context.catalog.acl().of_new(ObjectKind::Sequence, table.acl.owner.clone());
-        self.save_sequence(Sequence { owner: Some((table.id, column.id)), acl, ..sequence });
+        (column.default, column.not_null) = (Some(stored::next_value_of(&table.schema.name, &sequence.name)), true);
+        let acl = self.default_acl(ObjectKind::Sequence, Some(&table.schema), table.acl.owner.clone());
+        self.save_sequence(Sequence {
+            owner: Some((table.id, column.id)),
+            acl,
+            schema: table.schema.clone(),
+            ..sequence
+        });
         Ok(())
     }
 
@@ -96,6 +110,9 @@ impl Editor<'_> {
             Some(Some((table, column))) => {
                 let table = self.table(self.find_table(table)?);
                 self.rights.require_owner(&table.acl, "table", &table.name)?;
+                if table.schema != sequence.schema {
+                    return Err(other_schema());
+                }
                 sequence.owner = Some((table.id, table.columns[table.find_column(column)?].id));
             }
         }

@@ -22,12 +22,11 @@ fn turn(constraint: &ConstraintDefinition) -> u8 {
 
 impl Editor<'_> {
     pub(super) async fn create_table(&mut self, create: &CreateTable) -> Result<(), Error> {
-        if !self.may_create(&create.name, create.if_not_exists)? {
-            return Ok(());
-        }
+        let Some(schema) = self.may_create(&create.name, create.if_not_exists)? else { return Ok(()) };
         let id = self.transaction.new_storage_id().await?;
         (self.created, self.alone) = (Some(id), false);
-        let mut table = Table { acl: self.new_acl(ObjectKind::Table), ..Table::new(id, &create.name.name) };
+        let acl = self.new_acl(ObjectKind::Table, Some(&schema));
+        let mut table = Table { acl, schema, ..Table::new(id, &create.name.name) };
         create.columns.iter().try_for_each(|column| table.add_column(column))?;
         // A default may name the sequence of a later column.
         let mut columns: Vec<_> = create.columns.iter().enumerate().collect();
@@ -202,8 +201,9 @@ impl Editor<'_> {
             self.save(table)?;
             done += 1;
         }
-        for sequence in catalog.sequences() {
-            if restart_identity && sequence.owner.is_some_and(|(table, _)| ids.contains(&table)) {
+        if restart_identity {
+            let owned: Vec<_> = ids.iter().flat_map(|id| catalog.owned_sequences(*id)).collect();
+            for sequence in owned {
                 self.rights.require_owner(&sequence.acl, "sequence", &sequence.name)?;
                 self.alter_sequence(sequence.id, &SequenceOptions { restart: Some(None), ..Default::default() })
                     .await?;

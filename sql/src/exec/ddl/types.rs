@@ -132,7 +132,7 @@ impl Editor<'_> {
             .context
             .binder()
             .over(old, Clause::Generation)
-            .stored_value(&conversion(change), &table.columns[position])
+            .stored_value(&self.context.binder().with_stored_names(&conversion(change)), &table.columns[position])
         {
             Err(error) if using.is_none() => {
                 Err(Error::new(error.code, format!("column \"{name}\" cannot be cast automatically to type {ty}"))
@@ -153,7 +153,9 @@ impl Editor<'_> {
         };
         let (Column { name, ty, .. }, old) = (&*column, was.ty.base());
         let text = if stored::is_bare_literal(text) { format!("{text}::{old}") } else { text.clone() };
-        match self.context.binder().default_expression(&text, name, ty) {
+        let pinned =
+            stored::with_relations(&text, |name| Some(self.context.catalog.stored_relation(name)?.to_string()));
+        match self.context.binder().default_expression(&pinned, name, ty) {
             Err(error) if error.code == SqlState::DATATYPE_MISMATCH => {
                 let message = format!("default for column \"{name}\" cannot be cast automatically to type {ty}");
                 return Err(

@@ -1,0 +1,117 @@
+//! The dependency graph, which decides RESTRICT and CASCADE and is shown as `pg_depend`.
+//!
+//! The edges of an object follow from its definition, so they cannot disagree with it, and rows of earlier releases
+//! have them too. The catalog indexes the edges between different objects in both directions.
+
+use super::{Address, Catalog, Constraint, Object, Part, Table};
+use crate::parse::stored;
+
+/// An edge of the graph.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Dependency {
+    pub dependent: Address,
+    pub referenced: Address,
+    pub kind: DependencyKind,
+}
+
+/// The effect on the dependent when the referenced object is dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DependencyKind {
+    /// Dropping needs CASCADE.
+    Normal,
+    /// The dependent is dropped too, and can also be dropped alone.
+    Automatic,
+    /// The dependent is dropped too, and cannot be dropped alone.
+    Internal,
+}
+
+use DependencyKind::{Automatic, Internal, Normal};
+
+impl Catalog {
+    /// All edges that start at an object or one of its parts.
+    pub fn dependencies(&self, object: &Object) -> Vec<Dependency> {
+        let mut edges = self.references_of(object);
+        if let Object::Table(table) = object {
+            edges.extend(edges_to_own_parts(table));
+        }
+        edges
+    }
+
+    /// The edges that lead from other objects to this object or one of its parts.
+    pub fn dependents(&self, id: u32) -> Vec<Dependency> {
+        let edges = self.dependent_objects(id).flat_map(|object| self.references_of(object));
+        edges.filter(|edge| edge.referenced.object == id).collect()
+    }
+
+    /// The other objects that depend on this one, in the order of their ids. For a schema, these are its contents.
+    pub fn dependent_objects(&self, id: u32) -> impl Iterator<Item = &Object> {
+        self.referrers.range((id, 0)..=(id, u32::MAX)).filter_map(|(_, dependent)| self.object(*dependent))
+    }
+
+    /// The edges of an object that may lead to other objects.
+    pub(super) fn references_of(&self, object: &Object) -> Vec<Dependency> {
+        let mut edges = Vec::new();
+        let mut add = |part, referenced, kind| {
+            edges.push(Dependency { dependent: Address { object: object.id(), part }, referenced, kind });
+        };
+        if let Some(schema) = object.schema() {
+            add(Part::Whole, Address::whole(schema.id), Normal);
+        }
+        match object {
+            Object::Schema(_) => {}
+            Object::Sequence(sequence) => {
+                if let Some((table, column)) = sequence.owner {
+                    let kind = if self.identity_of(sequence).is_some() { Internal } else { Automatic };
+                    add(Part::Whole, Address { object: table, part: Part::Column(column) }, kind);
+                }
+            }
+            Object::Table(table) => {
+                let defaults = table
+                    .columns
+                    .iter()
+                    .filter_map(|column| Some((Part::Default(column.id), column.default.as_ref()?)));
+                let checks = table.checks.iter().map(|check| (Part::Constraint(check.id), &check.expression));
+                for (part, text) in defaults.chain(checks) {
+                    self.relations_in(text).for_each(|relation| add(part, relation, Normal));
+                }
+                for key in &table.foreign_keys {
+                    let index = self.link(table.id, key.id).ok().map(|link| Part::Index(link.visible_index().0));
+                    for part in index.into_iter().chain(key.referenced.iter().copied().map(Part::Column)) {
+                        add(Part::Constraint(key.id), Address { object: key.parent, part }, Normal);
+                    }
+                }
+            }
+        }
+        edges
+    }
+
+    /// The existing relations that a stored expression names.
+    fn relations_in(&self, text: &str) -> impl Iterator<Item = Address> + use<'_> {
+        let address =
+            |(schema, name): (String, String)| self.relation_address(self.relation(self.schema(&schema)?.id, &name)?.1);
+        stored::relations(text).into_iter().filter_map(address)
+    }
+}
+
+fn edges_to_own_parts(table: &Table) -> Vec<Dependency> {
+    let mut edges = Vec::new();
+    let address = |part| Address { object: table.id, part };
+    let mut add = |from, to, kind| edges.push(Dependency { dependent: address(from), referenced: address(to), kind });
+    for column in table.columns.iter().filter(|column| column.default.is_some()) {
+        let kind = if column.generated.is_some() { Internal } else { Automatic };
+        add(Part::Default(column.id), Part::Column(column.id), kind);
+    }
+    for index in table.visible_indexes().filter(|index| !index.is_constraint()) {
+        for (_, column) in table.columns.iter().enumerate().filter(|(position, _)| index.uses(table, *position)) {
+            add(Part::Index(index.id), Part::Column(column.id), Automatic);
+        }
+    }
+    for constraint in table.constraints() {
+        let own = Part::Constraint(constraint.id());
+        constraint.columns(table).into_iter().for_each(|id| add(own, Part::Column(id), Automatic));
+        if let Constraint::Key(index) = &constraint {
+            add(Part::Index(index.id), own, Internal);
+        }
+    }
+    edges
+}

@@ -1,0 +1,375 @@
+//! The descriptor: the extensible stored form of every kind of object, from feature level 3 on.
+
+mod messages;
+
+use prost::Message as _;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::positional::take;
+use super::{DESCRIPTOR, Description};
+use crate::catalog::{
+    Acl, Check, Column, Comments, Distribution, ForeignKey, Granted, Index, IndexKey, Part, PrimaryKey, Reference,
+    Schema, SchemaName, Sequence, Steps, Successor, Table,
+};
+use crate::error::Error;
+use crate::parse::ddl::Indexed;
+use crate::types::Type;
+use messages::Body;
+
+pub(super) fn encode_schema(schema: &Schema) -> Vec<u8> {
+    let default = |(kind, acl): &(_, Acl)| messages::DefaultAcl { kind: pack(kind), acl: Some(acl_message(acl)) };
+    let body = Body::Schema(messages::Schema { defaults: schema.defaults.iter().map(default).collect() });
+    encode(schema.id, None, &schema.name, &schema.acl, &schema.comments, body)
+}
+
+pub(super) fn encode_table(table: &Table) -> Vec<u8> {
+    let body = Body::Table(Box::new(table_message(table)));
+    encode(table.id, Some(&table.schema), &table.name, &table.acl, &table.comments, body)
+}
+
+pub(super) fn encode_sequence(sequence: &Sequence) -> Vec<u8> {
+    let Steps { increment, min, max, cycle, cache } = sequence.steps;
+    let body = Body::Sequence(messages::Sequence {
+        ty: pack(&sequence.ty),
+        start: sequence.start,
+        increment,
+        min,
+        max,
+        cycle,
+        cache,
+        version: sequence.version,
+        owner_table: sequence.owner.map(|(table, _)| table),
+        owner_column: sequence.owner.map_or(0, |(_, column)| narrow(column)),
+        counter_high: (sequence.counter >> 64) as u64,
+        counter_low: sequence.counter as u64,
+        first: sequence.first.0,
+        first_is_taken: sequence.first.1,
+    });
+    encode(sequence.id, Some(&sequence.schema), &sequence.name, &sequence.acl, &sequence.comments, body)
+}
+
+fn encode(id: u32, schema: Option<&SchemaName>, name: &str, acl: &Acl, comments: &Comments, body: Body) -> Vec<u8> {
+    let descriptor = messages::Descriptor {
+        id,
+        schema: schema.map_or(0, |schema| schema.id),
+        schema_name: schema.map(|schema| schema.name.to_string()).unwrap_or_default(),
+        name: name.to_owned(),
+        acl: Some(acl_message(acl)),
+        comments: comments.iter().map(comment_message).collect(),
+        body: Some(body),
+    };
+    [vec![DESCRIPTOR], descriptor.encode_to_vec()].concat()
+}
+
+/// Reads the bytes after the format byte. Errors: XX001.
+pub(super) fn decode(bytes: &[u8]) -> Result<Description, Error> {
+    let messages::Descriptor { id, schema, schema_name, name, acl, comments, body } =
+        messages::Descriptor::decode(bytes).map_err(|error| damaged(&error.to_string()))?;
+    let schema = SchemaName { id: schema, name: schema_name.into() };
+    let (acl, comments) = (read_acl(acl)?, comments.into_iter().map(read_comment).collect::<Result<_, _>>()?);
+    Ok(match body.ok_or_else(|| damaged("the kind of object is unknown"))? {
+        Body::Schema(stored) => {
+            let defaults = read_all(stored.defaults, |default| Ok((unpack(&default.kind)?, read_acl(default.acl)?)))?;
+            Description::Schema(Schema { id, name: name.into(), acl, defaults, comments })
+        }
+        Body::Table(stored) => Description::Table(Table { id, name, acl, schema, comments, ..read_table(*stored)? }),
+        Body::Sequence(stored) => {
+            let messages::Sequence { increment, min, max, cycle, cache, .. } = stored;
+            Description::Sequence(Sequence {
+                id,
+                name,
+                ty: unpack(&stored.ty)?,
+                start: stored.start,
+                steps: Steps { increment, min, max, cycle, cache },
+                version: stored.version,
+                owner: stored.owner_table.map(|table| (table, stored.owner_column as usize)),
+                counter: u128::from(stored.counter_high) << 64 | u128::from(stored.counter_low),
+                first: (stored.first, stored.first_is_taken),
+                acl,
+                schema,
+                comments,
+            })
+        }
+    })
+}
+
+fn damaged(cause: &str) -> Error {
+    Error::corrupted(format!("could not decode a catalog row: {cause}"))
+}
+
+fn pack(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_extend(value, Vec::new()).expect("enums and types always serialize")
+}
+
+fn unpack<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, Error> {
+    take(&mut bytes)
+}
+
+/// Column ids and positions are below [`crate::catalog::MAX_COLUMNS`].
+fn narrow(column: usize) -> u32 {
+    column as u32
+}
+
+fn narrow_all(columns: &[usize]) -> Vec<u32> {
+    columns.iter().copied().map(narrow).collect()
+}
+
+fn widen_all(columns: &[u32]) -> Vec<usize> {
+    columns.iter().map(|column| *column as usize).collect()
+}
+
+fn read_all<M, T>(stored: Vec<M>, read: impl Fn(M) -> Result<T, Error>) -> Result<Vec<T>, Error> {
+    stored.into_iter().map(read).collect()
+}
+
+fn acl_message(acl: &Acl) -> messages::Acl {
+    let grant = |granted: &Granted| messages::Grant {
+        to: granted.to.clone(),
+        column: granted.column.map(narrow),
+        privileges: pack(&granted.privileges),
+    };
+    messages::Acl { owner: acl.owner.clone(), grants: acl.grants.iter().map(grant).collect() }
+}
+
+fn read_acl(stored: Option<messages::Acl>) -> Result<Acl, Error> {
+    let messages::Acl { owner, grants } = stored.unwrap_or_default();
+    let grants = read_all(grants, |messages::Grant { to, column, privileges }| {
+        Ok(Granted { to, column: column.map(|column| column as usize), privileges: unpack(&privileges)? })
+    })?;
+    Ok(Acl { owner, grants })
+}
+
+fn comment_message((part, text): (&Part, &String)) -> messages::Comment {
+    let (part_kind, part_id) = match *part {
+        Part::Whole => (0, 0),
+        Part::Column(id) => (1, narrow(id)),
+        Part::Default(id) => (2, narrow(id)),
+        Part::Index(id) => (3, id),
+        Part::Constraint(id) => (4, id),
+    };
+    messages::Comment { part_kind, part_id, text: text.clone() }
+}
+
+fn read_comment(stored: messages::Comment) -> Result<(Part, String), Error> {
+    let part = match stored.part_kind {
+        0 => Part::Whole,
+        1 => Part::Column(stored.part_id as usize),
+        2 => Part::Default(stored.part_id as usize),
+        3 => Part::Index(stored.part_id),
+        4 => Part::Constraint(stored.part_id),
+        _ => return Err(damaged("a comment belongs to an unknown part")),
+    };
+    Ok((part, stored.text))
+}
+
+fn table_message(table: &Table) -> messages::Table {
+    let column = |column: &Column| messages::Column {
+        id: narrow(column.id),
+        name: column.name.clone(),
+        not_null: column.not_null,
+        default_text: column.default.clone(),
+        missing: column.missing.clone(),
+        generated: pack(&column.generated),
+        semantics: pack(&column.semantics),
+    };
+    let reference = |Reference { child, foreign_key, referenced }: &Reference| messages::Reference {
+        child: *child,
+        foreign_key: *foreign_key,
+        referenced: narrow_all(referenced),
+    };
+    messages::Table {
+        storage_id: table.storage_id,
+        version: table.version,
+        columns: table.columns.iter().map(column).collect(),
+        layout: table.layout.iter().map(pack).collect(),
+        key_name: table.primary_key.as_ref().map(|key| key.name.clone()),
+        key_columns: narrow_all(table.key_columns()),
+        hash_columns: narrow_all(table.hash_columns()),
+        is_duplicated: table.distribution == Distribution::Duplicate,
+        indexes: table.indexes.iter().map(index_message).collect(),
+        checks: table.checks.iter().map(check_message).collect(),
+        foreign_keys: table.foreign_keys.iter().map(foreign_key_message).collect(),
+        references: table.references.iter().map(reference).collect(),
+        successor: table.successor.as_ref().map(successor_message),
+    }
+}
+
+/// Without the properties that every object has.
+fn read_table(stored: messages::Table) -> Result<Table, Error> {
+    let layout: Vec<Type> = read_all(stored.layout, |ty| unpack(&ty))?;
+    let columns = read_all(stored.columns, |column| {
+        Ok(Column {
+            id: column.id as usize,
+            name: column.name,
+            ty: layout.get(column.id as usize).cloned().ok_or_else(|| damaged("a column has no type"))?,
+            not_null: column.not_null,
+            default: column.default_text,
+            missing: column.missing,
+            generated: unpack(&column.generated)?,
+            semantics: unpack(&column.semantics)?,
+        })
+    })?;
+    let reference = |messages::Reference { child, foreign_key, referenced }| Reference {
+        child,
+        foreign_key,
+        referenced: widen_all(&referenced),
+    };
+    Ok(Table {
+        storage_id: stored.storage_id,
+        version: stored.version,
+        columns,
+        layout,
+        primary_key: stored.key_name.map(|name| PrimaryKey { name, columns: widen_all(&stored.key_columns) }),
+        distribution: match &stored.hash_columns[..] {
+            _ if stored.is_duplicated => Distribution::Duplicate,
+            [] => Distribution::RowId,
+            columns => Distribution::Hash(widen_all(columns)),
+        },
+        indexes: read_all(stored.indexes, read_index)?,
+        checks: read_all(stored.checks, read_check)?,
+        foreign_keys: read_all(stored.foreign_keys, read_foreign_key)?,
+        references: stored.references.into_iter().map(reference).collect(),
+        successor: stored.successor.map(read_successor).transpose()?,
+        ..Table::new(0, "")
+    })
+}
+
+fn index_message(index: &Index) -> messages::Index {
+    messages::Index {
+        id: index.id,
+        storage_id: index.storage_id,
+        name: index.name.clone(),
+        role: pack(&index.role),
+        unique: index.unique,
+        nulls_not_distinct: index.nulls_not_distinct,
+        timing: pack(&index.timing),
+        global: index.global,
+        include: narrow_all(&index.include),
+        predicate: index.predicate.clone(),
+        building: index.building,
+        semantics: pack(&index.semantics),
+        replaces: index.replaces,
+        keys: index.keys.iter().map(key_message).collect(),
+    }
+}
+
+fn read_index(stored: messages::Index) -> Result<Index, Error> {
+    Ok(Index {
+        id: stored.id,
+        storage_id: stored.storage_id,
+        name: stored.name,
+        role: unpack(&stored.role)?,
+        unique: stored.unique,
+        nulls_not_distinct: stored.nulls_not_distinct,
+        timing: unpack(&stored.timing)?,
+        global: stored.global,
+        include: widen_all(&stored.include),
+        predicate: stored.predicate,
+        building: stored.building,
+        semantics: unpack(&stored.semantics)?,
+        replaces: stored.replaces,
+        keys: read_all(stored.keys, read_key)?,
+        statistics: None,
+    })
+}
+
+fn key_message(key: &IndexKey) -> messages::IndexKey {
+    messages::IndexKey {
+        ty: pack(&key.ty),
+        descending: key.descending,
+        nulls_first: key.nulls_first,
+        class: key.class.clone(),
+        column: key.column().map_or(0, narrow),
+        expression: key.expression().map(str::to_owned),
+    }
+}
+
+fn read_key(stored: messages::IndexKey) -> Result<IndexKey, Error> {
+    Ok(IndexKey {
+        ty: unpack(&stored.ty)?,
+        descending: stored.descending,
+        nulls_first: stored.nulls_first,
+        class: stored.class,
+        indexed: stored.expression.map_or(Indexed::Column(stored.column as usize), Indexed::Expression),
+    })
+}
+
+fn check_message(check: &Check) -> messages::Check {
+    messages::Check {
+        id: check.id,
+        name: check.name.clone(),
+        expression: check.expression.clone(),
+        valid: check.valid,
+        semantics: pack(&check.semantics),
+    }
+}
+
+fn read_check(stored: messages::Check) -> Result<Check, Error> {
+    Ok(Check {
+        id: stored.id,
+        name: stored.name,
+        expression: stored.expression,
+        valid: stored.valid,
+        semantics: unpack(&stored.semantics)?,
+    })
+}
+
+fn foreign_key_message(foreign_key: &ForeignKey) -> messages::ForeignKey {
+    messages::ForeignKey {
+        id: foreign_key.id,
+        name: foreign_key.name.clone(),
+        columns: narrow_all(&foreign_key.columns),
+        parent: foreign_key.parent,
+        referenced: narrow_all(&foreign_key.referenced),
+        index: foreign_key.index,
+        match_full: foreign_key.match_full,
+        on_update: pack(&foreign_key.on_update),
+        on_delete: pack(&foreign_key.on_delete),
+        set_on_delete: narrow_all(&foreign_key.set_on_delete),
+        timing: pack(&foreign_key.timing),
+        valid: foreign_key.valid,
+    }
+}
+
+fn read_foreign_key(stored: messages::ForeignKey) -> Result<ForeignKey, Error> {
+    Ok(ForeignKey {
+        id: stored.id,
+        name: stored.name,
+        columns: widen_all(&stored.columns),
+        parent: stored.parent,
+        referenced: widen_all(&stored.referenced),
+        index: stored.index,
+        match_full: stored.match_full,
+        on_update: unpack(&stored.on_update)?,
+        on_delete: unpack(&stored.on_delete)?,
+        set_on_delete: widen_all(&stored.set_on_delete),
+        timing: unpack(&stored.timing)?,
+        valid: stored.valid,
+    })
+}
+
+fn successor_message(successor: &Successor) -> messages::Successor {
+    messages::Successor {
+        storage_id: successor.storage_id,
+        column: narrow(successor.column),
+        ty: pack(&successor.ty),
+        using: successor.using.clone(),
+        semantics: pack(&successor.semantics),
+        indexes: successor.indexes.iter().map(index_message).collect(),
+    }
+}
+
+fn read_successor(stored: messages::Successor) -> Result<Successor, Error> {
+    Ok(Successor {
+        storage_id: stored.storage_id,
+        column: stored.column as usize,
+        ty: unpack(&stored.ty)?,
+        using: stored.using,
+        semantics: unpack(&stored.semantics)?,
+        indexes: read_all(stored.indexes, read_index)?,
+    })
+}
+
+#[cfg(test)]
+mod tests;

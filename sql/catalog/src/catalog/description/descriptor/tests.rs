@@ -1,0 +1,133 @@
+//! Round trips of random descriptors, and their behaviour on unknown fields and damage.
+
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+
+use super::*;
+use crate::catalog::Role;
+use crate::catalog::testing::table;
+use crate::corrections::Semantics;
+use crate::parse::ddl::{Action, Generated, SequenceOptions, Timing};
+use crate::parse::privileges::{ObjectKind, Privileges};
+
+fn text(rng: &mut StdRng) -> String {
+    (0..rng.random_range(0..4)).map(|_| ['a', 'ä', '"'][rng.random_range(0..3)]).collect()
+}
+
+fn optional_text(rng: &mut StdRng) -> Option<String> {
+    rng.random_bool(0.5).then(|| text(rng))
+}
+
+fn semantics(rng: &mut StdRng) -> Semantics {
+    if rng.random() { Semantics::CURRENT } else { Semantics::default() }
+}
+
+fn acl(rng: &mut StdRng) -> Acl {
+    let column = rng.random_bool(0.5).then_some(0);
+    let grants = vec![Granted { to: optional_text(rng), column, privileges: Privileges::SELECT | Privileges::USAGE }];
+    Acl { owner: optional_text(rng), grants }
+}
+
+fn index(rng: &mut StdRng) -> Index {
+    let key = IndexKey {
+        indexed: optional_text(rng).map_or(Indexed::Column(1), Indexed::Expression),
+        ty: Type::Numeric(Some((10, -2))),
+        descending: rng.random(),
+        nulls_first: rng.random(),
+        class: optional_text(rng),
+    };
+    Index {
+        id: rng.random(),
+        storage_id: rng.random(),
+        name: text(rng),
+        role: Role::Unique,
+        unique: rng.random(),
+        nulls_not_distinct: rng.random(),
+        timing: Timing::InitiallyDeferred,
+        global: rng.random(),
+        keys: vec![key],
+        include: vec![1, 0],
+        predicate: optional_text(rng),
+        building: rng.random(),
+        statistics: None,
+        semantics: semantics(rng),
+        replaces: rng.random_bool(0.5).then_some(0),
+    }
+}
+
+fn random_table(rng: &mut StdRng) -> Table {
+    let mut new = table(rng.random(), &text(rng));
+    (new.storage_id, new.version, new.acl) = (rng.random(), rng.random(), acl(rng));
+    new.distribution = [new.distribution, Distribution::RowId, Distribution::Duplicate][rng.random_range(0..3)].clone();
+    let column = &mut new.columns[1];
+    (column.default, column.missing, column.semantics) = (optional_text(rng), optional_text(rng), semantics(rng));
+    column.generated = rng.random_bool(0.5).then_some(Generated::IdentityAlways);
+    new.indexes.push(index(rng));
+    let (name, expression) = (text(rng), text(rng));
+    new.checks.push(Check { id: rng.random(), name, expression, valid: rng.random(), semantics: semantics(rng) });
+    new.foreign_keys.push(ForeignKey {
+        id: rng.random(),
+        name: text(rng),
+        columns: vec![1, 0],
+        parent: rng.random(),
+        referenced: vec![4, 2],
+        index: rng.random(),
+        match_full: rng.random(),
+        on_update: Action::Cascade,
+        on_delete: Action::SetNull,
+        set_on_delete: vec![1],
+        timing: Timing::InitiallyImmediate,
+        valid: rng.random(),
+    });
+    new.references.push(Reference { child: rng.random(), foreign_key: rng.random(), referenced: vec![0] });
+    new.successor = optional_text(rng).map(|using| Successor {
+        storage_id: rng.random(),
+        column: 1,
+        ty: Type::Int64,
+        using,
+        indexes: vec![index(rng)],
+        semantics: semantics(rng),
+    });
+    new
+}
+
+fn random_objects(rng: &mut StdRng) -> [Description; 3] {
+    let parts = [Part::Whole, Part::Column(0), Part::Index(rng.random()), Part::Constraint(rng.random())];
+    let comments = Comments::from(parts.map(|part| (part, text(rng))));
+    let defaults = vec![(ObjectKind::Sequence, acl(rng))];
+    let schema = Schema { id: rng.random(), name: text(rng).into(), acl: acl(rng), defaults, comments };
+    let steps = Steps { increment: -3, min: i64::MIN, max: rng.random(), cycle: rng.random(), cache: rng.random() };
+    let sequence = Sequence {
+        start: rng.random(),
+        steps,
+        owner: rng.random_bool(0.5).then_some((1000, 3)),
+        counter: rng.random(),
+        first: rng.random(),
+        acl: acl(rng),
+        schema: schema.reference(),
+        ..Sequence::new(rng.random(), text(rng), &SequenceOptions::default()).unwrap()
+    };
+    let table = Table { schema: schema.reference(), comments: schema.comments.clone(), ..random_table(rng) };
+    [Description::Schema(schema), Description::Sequence(sequence), Description::Table(table)]
+}
+
+#[test]
+fn every_kind_of_object_survives_its_descriptor_and_unknown_fields() {
+    let mut rng = StdRng::seed_from_u64(3);
+    for object in (0..300).flat_map(|_| random_objects(&mut rng)) {
+        let mut row = object.encode(2);
+        assert_eq!(Description::feature_level_of(&row), 3);
+        assert_eq!(Description::decode(&row).as_ref(), Ok(&object));
+        // Field 15, a varint.
+        row.extend([15 << 3, 1]);
+        assert_eq!(Description::decode(&row), Ok(object));
+    }
+}
+
+#[test]
+fn a_truncated_descriptor_is_refused() {
+    for object in random_objects(&mut StdRng::seed_from_u64(4)) {
+        let row = object.encode(3);
+        assert!((0..row.len()).all(|length| Description::decode(&row[..length]).is_err()));
+    }
+}

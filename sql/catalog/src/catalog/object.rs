@@ -1,0 +1,120 @@
+//! The properties that all kinds of catalog objects share, and addresses for objects and their parts.
+//!
+//! An *object* has an id and a stored row of its own. Columns, defaults, indexes and constraints are *parts* of their
+//! table, and are stored in its row.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Acl, Description, Schema, SchemaName, Sequence, Table};
+use crate::parse::privileges::ObjectKind;
+
+/// An object of any kind.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Object {
+    Schema(Arc<Schema>),
+    Table(Arc<Table>),
+    Sequence(Arc<Sequence>),
+}
+
+/// An object as a whole, or one of its parts by that part's id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Part {
+    Whole,
+    Column(usize),
+    /// The default or generation expression of a column.
+    Default(usize),
+    Index(u32),
+    Constraint(u32),
+}
+
+/// Identifies anything that can have a comment or a dependency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Address {
+    pub object: u32,
+    pub part: Part,
+}
+
+/// The comments on an object and its parts.
+pub type Comments = BTreeMap<Part, String>;
+
+impl Address {
+    pub fn whole(object: u32) -> Address {
+        Address { object, part: Part::Whole }
+    }
+}
+
+impl Object {
+    pub fn id(&self) -> u32 {
+        match self {
+            Object::Schema(schema) => schema.id,
+            Object::Table(table) => table.id,
+            Object::Sequence(sequence) => sequence.id,
+        }
+    }
+
+    pub fn kind(&self) -> ObjectKind {
+        match self {
+            Object::Schema(_) => ObjectKind::Schema,
+            Object::Table(_) => ObjectKind::Table,
+            Object::Sequence(_) => ObjectKind::Sequence,
+        }
+    }
+
+    pub fn name(&self) -> &str {
+        match self {
+            Object::Schema(schema) => &schema.name,
+            Object::Table(table) => &table.name,
+            Object::Sequence(sequence) => &sequence.name,
+        }
+    }
+
+    /// The schema that contains it; `None` for a schema.
+    pub fn schema(&self) -> Option<&SchemaName> {
+        match self {
+            Object::Schema(_) => None,
+            Object::Table(table) => Some(&table.schema),
+            Object::Sequence(sequence) => Some(&sequence.schema),
+        }
+    }
+
+    /// Its owner and privileges.
+    pub fn acl(&self) -> &Acl {
+        match self {
+            Object::Schema(schema) => &schema.acl,
+            Object::Table(table) => &table.acl,
+            Object::Sequence(sequence) => &sequence.acl,
+        }
+    }
+
+    pub fn comments(&self) -> &Comments {
+        match self {
+            Object::Schema(schema) => &schema.comments,
+            Object::Table(table) => &table.comments,
+            Object::Sequence(sequence) => &sequence.comments,
+        }
+    }
+
+    /// A copy to edit or to store.
+    pub fn description(&self) -> Description {
+        match self {
+            Object::Schema(schema) => Description::Schema((**schema).clone()),
+            Object::Table(table) => Description::Table((**table).clone()),
+            Object::Sequence(sequence) => Description::Sequence((**sequence).clone()),
+        }
+    }
+}
+
+impl Table {
+    /// Removes the comments on parts that no longer exist.
+    pub fn prune_comments(&mut self) {
+        let mut comments = std::mem::take(&mut self.comments);
+        comments.retain(|part, _| match *part {
+            Part::Whole => true,
+            Part::Column(id) | Part::Default(id) => self.columns.iter().any(|column| column.id == id),
+            Part::Index(oid) => self.visible_indexes().any(|index| index.id == oid),
+            Part::Constraint(id) => self.constraints().any(|constraint| constraint.id() == id),
+        });
+        self.comments = comments;
+    }
+}

@@ -1,0 +1,341 @@
+//! Derives one catalog from another, by an edit or from changed rows, and tells which rows differ.
+//!
+//! The cost of each operation depends on the changed objects only. All maps of a catalog are maintained here.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::{
+    Catalog, DESCRIPTOR_LEVEL, DatabaseAcl, Description, NameRow, Object, Schema, Table, TableStatistics, oids,
+};
+use crate::parse::ddl::RelationKind;
+
+static STAMPS: AtomicU64 = AtomicU64::new(1);
+
+fn new_stamp() -> u64 {
+    STAMPS.fetch_add(1, Ordering::Relaxed)
+}
+
+/// One call of [`Catalog::with`] or [`Catalog::without`].
+#[derive(Debug)]
+pub(super) struct Edit {
+    /// The stamp of the catalog that was edited.
+    base: u64,
+    /// The ids of the rows that may have changed.
+    rows: Vec<u32>,
+}
+
+fn name_row_of(object: &Object) -> u32 {
+    match object.schema() {
+        Some(schema) => oids::name_row(&schema.name, Some(object.name())),
+        None => oids::name_row(object.name(), None),
+    }
+}
+
+/// The ids of the rows that store an object or follow from it.
+fn rows_of(object: &Object) -> impl Iterator<Item = u32> + use<> {
+    let statistics = matches!(object, Object::Table(_)).then(|| oids::index(object.id()));
+    [object.id(), name_row_of(object)].into_iter().chain(statistics)
+}
+
+impl Catalog {
+    /// Builds a catalog from all its stored rows, in the order of their ids.
+    pub fn new(version: u64, descriptions: impl IntoIterator<Item = Description>) -> Catalog {
+        let mut empty = Catalog {
+            version,
+            stamp: 0,
+            objects: Default::default(),
+            acl: Arc::default(),
+            has_implicit_schema: true,
+            schema_ids: Default::default(),
+            relations: Default::default(),
+            constraints: Default::default(),
+            parts: Default::default(),
+            name_rows: Default::default(),
+            references: Default::default(),
+            referrers: Default::default(),
+            edits: Default::default(),
+        };
+        empty.set_acl(DatabaseAcl::default());
+        empty.refreshed(version, &[], descriptions)
+    }
+
+    /// The catalog after committed changes. `changed` has the ids of the rows that were written or deleted, and
+    /// `descriptions` those of them that still exist, in the order of their ids. Both must include the
+    /// [companion](Description::companion) of each row.
+    pub fn refreshed(
+        &self,
+        version: u64,
+        changed: &[u32],
+        descriptions: impl IntoIterator<Item = Description>,
+    ) -> Catalog {
+        let mut new = Catalog { version, stamp: new_stamp(), edits: Default::default(), ..self.clone() };
+        changed.iter().for_each(|id| new.remove(*id));
+        let mut inserted = Vec::new();
+        for description in descriptions {
+            inserted.push(description.id());
+            new.insert(description);
+        }
+        // Expressions name other objects, which must all be there first.
+        inserted.into_iter().for_each(|id| new.link_dependencies(id));
+        new
+    }
+
+    /// Counts the committed changes. DDL raises it by one.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// A number that differs between any two catalogs of this process that were made separately; for caches.
+    pub fn stamp(&self) -> u64 {
+        self.stamp
+    }
+
+    /// The catalog with a row added or replaced. The objects that it depends on must exist under their final names.
+    pub fn with(&self, description: Description) -> Catalog {
+        let id = description.id();
+        self.edited(id, |new| {
+            new.insert(description);
+            new.link_dependencies(id);
+        })
+    }
+
+    /// The catalog without an object.
+    pub fn without(&self, id: u32) -> Catalog {
+        self.edited(id, |new| {
+            new.has_implicit_schema &= id != Schema::INITIAL;
+            new.remove(id);
+        })
+    }
+
+    fn edited(&self, id: u32, change: impl FnOnce(&mut Catalog)) -> Catalog {
+        let mut new = Catalog { version: self.version + 1, stamp: new_stamp(), ..self.clone() };
+        change(&mut new);
+        let rows = self.object(id).into_iter().chain(new.object(id)).flat_map(rows_of).chain([id]).collect();
+        new.edits.push_front_mut(Edit { base: self.stamp, rows });
+        new
+    }
+
+    /// The ids of the rows that the edits since `older` have touched, even if a later edit undid the change.
+    pub fn edited_since(&self, older: &Catalog) -> BTreeSet<u32> {
+        let mut rows = BTreeSet::new();
+        if self.stamp == older.stamp {
+            return rows;
+        }
+        for edit in &self.edits {
+            rows.extend(&edit.rows);
+            if edit.base == older.stamp {
+                return rows;
+            }
+        }
+        // `older` is no ancestor, so any row may differ.
+        rows.extend(self.objects().chain(older.objects()).flat_map(rows_of).chain([DatabaseAcl::ID]));
+        rows
+    }
+
+    /// The ids of the stored rows that differ from those of `older`.
+    pub fn changed_since<'a>(&'a self, older: &'a Catalog) -> impl Iterator<Item = u32> + 'a {
+        let stored = |catalog: &Catalog, id| catalog.description(id).map(|row| row.encode(DESCRIPTOR_LEVEL));
+        self.edited_since(older).into_iter().filter(move |id| stored(self, *id) != stored(older, *id))
+    }
+
+    /// The row that is stored under an id.
+    pub fn description(&self, id: u32) -> Option<Description> {
+        if let Some(table) = oids::table_of_index(id) {
+            let indexes = self.table_by_id(table)?.indexes.iter();
+            let by_index: Vec<_> = indexes.filter_map(|index| Some((index.id, index.statistics.clone()?))).collect();
+            return (!by_index.is_empty()).then_some(Description::Statistics(TableStatistics { table, by_index }));
+        }
+        if oids::is_name_row(id) {
+            let objects: Vec<_> = self.name_rows.range((id, 0)..=(id, u32::MAX)).map(|(_, object)| *object).collect();
+            return (!objects.is_empty()).then_some(Description::Names(NameRow { id, objects }));
+        }
+        match (id, self.object(id)) {
+            (DatabaseAcl::ID, _) => (*self.acl != DatabaseAcl::default()).then(|| Description::Acl(self.acl().clone())),
+            (Schema::INITIAL, None) => Some(Description::InitialSchemaDropped),
+            (Schema::INITIAL, _) if self.has_implicit_schema => None,
+            (_, object) => object.map(Object::description),
+        }
+    }
+
+    fn insert(&mut self, description: Description) {
+        self.has_implicit_schema &= description.id() != Schema::INITIAL;
+        match description {
+            Description::Schema(schema) => self.insert_object(Object::Schema(Arc::new(schema))),
+            Description::Table(table) => self.insert_object(Object::Table(Arc::new(table))),
+            Description::Sequence(sequence) => self.insert_object(Object::Sequence(Arc::new(sequence))),
+            Description::Statistics(TableStatistics { table, by_index }) => {
+                let Some(mut table) = self.table_by_id(table).map(|table| Table::clone(table)) else { return };
+                for index in &mut table.indexes {
+                    index.statistics = by_index.iter().find(|(id, _)| *id == index.id).map(|(_, found)| found.clone());
+                }
+                self.objects.insert_mut(table.id, Object::Table(Arc::new(table)));
+            }
+            Description::Acl(acl) => self.set_acl(acl),
+            Description::InitialSchemaDropped => self.remove_object(Schema::INITIAL),
+            // Their content follows from the objects.
+            Description::Names(_) => {}
+        }
+    }
+
+    fn remove(&mut self, id: u32) {
+        match id {
+            DatabaseAcl::ID => self.set_acl(DatabaseAcl::default()),
+            Schema::INITIAL if self.has_implicit_schema => {}
+            _ => self.remove_object(id),
+        }
+    }
+
+    fn set_acl(&mut self, acl: DatabaseAcl) {
+        if self.has_implicit_schema {
+            self.insert_object(Object::Schema(Arc::new(Schema::implicit(acl.schema.clone()))));
+        }
+        self.acl = Arc::new(acl);
+    }
+
+    fn insert_object(&mut self, object: Object) {
+        let id = object.id();
+        self.remove_object(id);
+        self.name_rows.insert_mut((name_row_of(&object), id));
+        match &object {
+            Object::Schema(schema) => self.schema_ids.insert_mut(schema.name.to_string(), id),
+            Object::Sequence(sequence) => {
+                self.relations.insert_mut((sequence.schema.id, sequence.name.clone(), id), RelationKind::Sequence);
+            }
+            Object::Table(table) => {
+                let schema = table.schema.id;
+                self.relations.insert_mut((schema, table.name.clone(), id), RelationKind::Table);
+                for index in table.visible_indexes() {
+                    self.relations.insert_mut((schema, index.name.clone(), index.id), RelationKind::Index);
+                    self.parts.insert_mut(index.id, id);
+                }
+                for constraint in table.constraints() {
+                    self.constraints.insert_mut((schema, constraint.name().to_owned(), constraint.id()), id);
+                    self.parts.insert_mut(oids::constraint(constraint.id()), id);
+                }
+            }
+        }
+        self.objects.insert_mut(id, object);
+    }
+
+    /// Keeps the edges that lead to the object, which stay valid if it is inserted again.
+    fn remove_object(&mut self, id: u32) {
+        let Some(object) = self.object(id).cloned() else { return };
+        self.objects.remove_mut(&id);
+        self.name_rows.remove_mut(&(name_row_of(&object), id));
+        match object.schema() {
+            Some(schema) => self.relations.remove_mut(&(schema.id, object.name().to_owned(), id)),
+            None => self.schema_ids.remove_mut(object.name()),
+        };
+        if let Object::Table(table) = &object {
+            for index in table.visible_indexes() {
+                self.relations.remove_mut(&(table.schema.id, index.name.clone(), index.id));
+                self.parts.remove_mut(&index.id);
+            }
+            for constraint in table.constraints() {
+                self.constraints.remove_mut(&(table.schema.id, constraint.name().to_owned(), constraint.id()));
+                self.parts.remove_mut(&oids::constraint(constraint.id()));
+            }
+        }
+        let edges: Vec<(u32, u32)> = self.references.range((id, 0)..=(id, u32::MAX)).copied().collect();
+        for (_, referenced) in edges {
+            self.references.remove_mut(&(id, referenced));
+            self.referrers.remove_mut(&(referenced, id));
+        }
+    }
+
+    fn link_dependencies(&mut self, id: u32) {
+        let edges = self.object(id).map(|object| self.references_of(object)).unwrap_or_default();
+        for referenced in edges.into_iter().map(|edge| edge.referenced.object).filter(|other| *other != id) {
+            self.references.insert_mut((id, referenced));
+            self.referrers.insert_mut((referenced, id));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, SeedableRng as _};
+
+    use super::*;
+    use crate::catalog::testing::table;
+    use crate::catalog::{Index, Role, Statistics};
+
+    fn random_table(id: u32, rng: &mut StdRng) -> Table {
+        let mut new = table(id, &format!("t{id}_{}", rng.random_range(0..3)));
+        if let Some(index) = new.row_index().filter(|_| rng.random()) {
+            let entries = rng.random_range(0..3);
+            let statistics =
+                (entries > 0).then(|| Arc::new(Statistics { entries, distinct: vec![1], quantiles: Vec::new() }));
+            new.indexes.push(Index { id: id + 100, name: format!("i{id}"), role: Role::Plain, statistics, ..index });
+        }
+        new
+    }
+
+    /// Everything but the stamp and the edits.
+    fn content(catalog: &Catalog) -> String {
+        let Catalog { objects, schema_ids, relations, constraints, parts, name_rows, references, referrers, .. } =
+            catalog;
+        format!(
+            "{:?}",
+            (
+                Vec::from_iter(objects),
+                (Vec::from_iter(schema_ids), Vec::from_iter(relations), Vec::from_iter(constraints)),
+                (
+                    Vec::from_iter(parts),
+                    Vec::from_iter(name_rows),
+                    Vec::from_iter(references),
+                    Vec::from_iter(referrers)
+                ),
+                (&catalog.acl, catalog.has_implicit_schema),
+            )
+        )
+    }
+
+    #[test]
+    fn editing_refreshing_and_reloading_give_the_same_catalog() {
+        let mut rng = StdRng::seed_from_u64(46);
+        let (mut gateway, mut rows) = (Catalog::new(0, []), BTreeMap::<u32, Vec<u8>>::new());
+        for version in 1..300 {
+            let mut edited = gateway.clone();
+            for _ in 0..rng.random_range(1..4) {
+                let (id, mut acl) = (rng.random_range(1000..1008), DatabaseAcl::default());
+                acl.schema.owner = rng.random_bool(0.5).then(|| "ann".to_owned());
+                edited = match rng.random_range(0..100) {
+                    0..20 => edited.without(id),
+                    20..35 => edited.with(Description::Acl(acl)),
+                    35..40 if version > 200 => edited.without(Schema::INITIAL),
+                    40..45 if version > 150 => edited.with(Description::Schema(Schema::implicit(acl.schema))),
+                    _ => edited.with(Description::Table(random_table(id, &mut rng))),
+                };
+            }
+            for id in edited.changed_since(&gateway) {
+                match edited.description(id) {
+                    Some(row) => rows.insert(id, row.encode(DESCRIPTOR_LEVEL)),
+                    None => rows.remove(&id),
+                };
+            }
+            let mut changed = edited.edited_since(&gateway);
+            changed.extend(changed.clone().into_iter().filter_map(Description::companion));
+            let decode = |row: &Vec<u8>| Description::decode(row).unwrap();
+            let changed = Vec::from_iter(changed);
+            gateway = gateway.refreshed(version, &changed, changed.iter().filter_map(|id| rows.get(id)).map(decode));
+            assert_eq!(content(&gateway), content(&edited), "version {version}");
+            assert_eq!(content(&gateway), content(&Catalog::new(version, rows.values().map(decode))));
+        }
+    }
+
+    #[test]
+    fn an_edit_touches_only_its_own_rows_and_shares_the_other_tables() {
+        let old = Catalog::new(1, (1000..1500).map(|id| Description::Table(table(id, &format!("t{id}")))));
+        let new = old.with(Description::Table(table(2000, "new"))).without(1001);
+        let names = ["new", "t1001"].map(|name| oids::name_row("public", Some(name)));
+        assert_eq!(BTreeSet::from_iter(new.changed_since(&old)), BTreeSet::from([1001, 2000, names[0], names[1]]));
+        assert_eq!(new.edited_since(&old).len(), 6);
+        assert!(Arc::ptr_eq(new.table("public", "t1002").unwrap(), old.table_by_id(1002).unwrap()));
+    }
+}

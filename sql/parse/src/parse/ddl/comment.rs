@@ -1,0 +1,50 @@
+//! COMMENT ON.
+
+use sqlparser::tokenizer::Token;
+
+use super::{Change, CommentTarget, RelationKind};
+use crate::error::Error;
+use crate::parse::strings::text_of;
+use crate::parse::{Reader, Stop, TableName, fold};
+
+impl Reader<'_> {
+    /// The rest of a statement that begins with COMMENT.
+    pub(in crate::parse) fn comment(&mut self) -> Result<Change, Stop> {
+        self.expect_word("ON")?;
+        let target = self.comment_target()?;
+        self.expect_word("IS")?;
+        if self.word("NULL") {
+            return Ok(Change::Comment(target, None));
+        }
+        let Some(text) = text_of(&self.parser.peek_token_ref().token).map(str::to_owned) else {
+            return self.unexpected();
+        };
+        self.parser.next_token();
+        Ok(Change::Comment(target, Some(text).filter(|text| !text.is_empty())))
+    }
+
+    fn comment_target(&mut self) -> Result<CommentTarget, Stop> {
+        let kinds = [RelationKind::Table, RelationKind::Index, RelationKind::Sequence];
+        if let Some(kind) = kinds.into_iter().find(|kind| self.word(kind.word())) {
+            Ok(CommentTarget::Relation(kind, self.table_name()?))
+        } else if self.word("SCHEMA") {
+            Ok(CommentTarget::Schema(self.identifier()?))
+        } else if self.word("COLUMN") {
+            let mut table = self.parser.parse_object_name(false)?;
+            let Some(column) = table.0.pop().filter(|_| !table.0.is_empty()).and_then(|part| part.as_ident().map(fold))
+            else {
+                return Err(Error::syntax("column name must be qualified").into());
+            };
+            Ok(CommentTarget::Column(TableName::of_column(&table, self.positions)?, column))
+        } else if self.word("CONSTRAINT") {
+            let name = self.identifier()?;
+            self.expect_word("ON")?;
+            Ok(CommentTarget::Constraint(self.table_name()?, name))
+        } else if let Token::Word(kind) = &self.parser.peek_token_ref().token {
+            let hint = "Tables, columns, indexes, sequences, constraints and schemas can have comments.";
+            Err(Error::unsupported(format_args!("COMMENT ON {}", kind.value.to_uppercase()), hint).into())
+        } else {
+            self.unexpected()
+        }
+    }
+}

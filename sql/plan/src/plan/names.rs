@@ -1,0 +1,159 @@
+//! Resolves the names of relations while a statement is bound, and decides whether they still mean the same later.
+//!
+//! A cached plan depends on the search path, on the role, and on the absence of its names earlier on the path.
+
+use std::sync::Arc;
+
+use sqlparser::ast;
+
+use super::binder::Binder;
+use crate::catalog::{Catalog, Rights, SearchPath, Table};
+use crate::context::EvalContext;
+use crate::error::{Error, SqlState};
+use crate::parse::{TableName, stored};
+use crate::virtual_tables::{Resolved, relation_name, resolve, search};
+
+/// The name resolution that a plan relies on.
+#[derive(Clone, Debug, Default)]
+pub struct NameLookups {
+    /// `None` if no name was resolved.
+    session: Option<Session>,
+    /// The unqualified names, each with the OID that it meant.
+    found: Vec<(String, Option<u32>)>,
+    /// The catalog rows that change if one of those names appears earlier on the path. A gateway's catalog may be
+    /// stale, so the transaction must compare them.
+    pub rows: Vec<u32>,
+}
+
+#[derive(Clone)]
+struct Session {
+    search_path: String,
+    rights: Arc<Rights>,
+}
+
+impl std::fmt::Debug for Session {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} with search_path {}", self.rights.user, self.search_path)
+    }
+}
+
+impl NameLookups {
+    /// Whether the search path and the role's privileges are the same.
+    pub(super) fn fit_session(&self, path: &SearchPath<'_>) -> bool {
+        self.session.as_ref().is_none_or(|Session { search_path, rights }| {
+            let now = &path.rights;
+            let is_alike = || {
+                (&rights.user, rights.is_superuser, &rights.inherited) == (&now.user, now.is_superuser, &now.inherited)
+            };
+            search_path == path.setting && (Arc::ptr_eq(rights, now) || is_alike())
+        })
+    }
+
+    /// Whether the search has the same course in another catalog.
+    pub(super) fn fit_catalog(&self, catalog: &Catalog, path: &SearchPath<'_>) -> bool {
+        let mut rows = Vec::new();
+        self.found.iter().all(|(name, oid)| search(catalog, path, name, &mut rows).map(Resolved::oid) == *oid)
+            && rows == self.rows
+    }
+}
+
+impl Binder<'_> {
+    /// The relation that a name means; the plan relies on the result.
+    pub(super) fn resolve(&mut self, name: &TableName) -> Result<Option<Resolved>, Error> {
+        let (path, lookups) = (self.context.search_path()?, &mut self.names);
+        lookups
+            .session
+            .get_or_insert_with(|| Session { search_path: path.setting.to_owned(), rights: path.rights.clone() });
+        if name.schema.is_some() {
+            return Ok(resolve(self.catalog, &path, name.schema.as_deref(), &name.name));
+        }
+        let found = search(self.catalog, &path, &name.name, &mut lookups.rows);
+        if lookups.found.iter().all(|(known, _)| *known != name.name) {
+            lookups.found.push((name.name.clone(), found.map(Resolved::oid)));
+        }
+        Ok(found)
+    }
+
+    /// The place in FROM of the relation that `name.*` means.
+    ///
+    /// # Errors
+    /// 42P01 if there is none, 42P09 if tables of several schemas have the name.
+    pub(super) fn relation_of_wildcard(&self, name: &ast::ObjectName) -> Result<usize, Error> {
+        let wanted = TableName::of_column(name, self.positions)?.in_database(self.context.database());
+        let mut places = self.level.relations.iter().enumerate().filter(|(_, relation)| {
+            relation.alias == wanted.name && (wanted.schema.is_none() || relation.schema == wanted.schema)
+        });
+        let error = match (places.next(), places.next()) {
+            (Some((place, _)), None) => return Ok(place),
+            (Some(_), Some(_)) => ambiguous_table(&wanted.name),
+            (None, _) => self.no_from_entry(&wanted.name),
+        };
+        Err(error.located(wanted.position))
+    }
+
+    /// 42P01 for a qualifier that means no visible relation.
+    pub(super) fn no_from_entry(&self, table: &str) -> Error {
+        let is_there = self.level.relations.iter().any(|relation| relation.alias == table);
+        let problem = if is_there { "invalid reference to" } else { "missing" };
+        Error::new(SqlState::UNDEFINED_TABLE, format!("{problem} FROM-clause entry for table \"{table}\""))
+    }
+
+    /// Replaces the names of relations in a stored expression by their OIDs, so that neither the search path nor USAGE
+    /// on their schemas matters.
+    pub(super) fn pin_relations(&self, expr: &mut ast::Expr) {
+        if self.binds_stored_text {
+            stored::replace_relations(expr, |literal| Some(self.catalog.stored_relation(literal)?.to_string()));
+        }
+    }
+
+    /// An expression as the session wrote it, with its relations named as stored text names them.
+    pub fn with_stored_names(&self, text: &str) -> String {
+        stored::with_relations(text, |written| {
+            let oid = written.parse().ok().or_else(|| self.context.relation_oid(written).ok()?)?;
+            relation_name(self.catalog, oid).map(|(schema, name)| stored::relation_literal(schema, &name))
+        })
+    }
+
+    /// A stored expression with its relations named as the session would write them.
+    pub fn with_visible_names(&self, text: &str) -> String {
+        stored::with_relations(text, |literal| self.context.relation_name(self.catalog.stored_relation(literal)?))
+    }
+}
+
+/// 42P09.
+pub(super) fn ambiguous_table(name: &str) -> Error {
+    Error::new(SqlState::AMBIGUOUS_ALIAS, format!("table reference \"{name}\" is ambiguous"))
+}
+
+/// The table that a statement names, for callers that make no plan.
+///
+/// # Errors
+/// 42P01 and 42809, with the position.
+pub fn find_table<'c>(
+    catalog: &'c Catalog,
+    context: &dyn EvalContext,
+    name: &TableName,
+) -> Result<&'c Arc<Table>, Error> {
+    as_table(catalog, resolve(catalog, &context.search_path()?, name.schema.as_deref(), &name.name), name)
+}
+
+/// The table that a name was resolved to. Errors: 42P01, 42809.
+pub(super) fn as_table<'c>(
+    catalog: &'c Catalog,
+    found: Option<Resolved>,
+    name: &TableName,
+) -> Result<&'c Arc<Table>, Error> {
+    let Some(Resolved::Stored(_, oid)) = found else { return Err(no_table(name)) };
+    catalog.table_by_id(oid).ok_or_else(|| {
+        Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", name.name)).located(name.position)
+    })
+}
+
+/// `relation "t" does not exist`.
+pub fn no_table(name: &TableName) -> Error {
+    let written = match &name.schema {
+        Some(schema) => format!("{schema}.{}", name.name),
+        None => name.name.clone(),
+    };
+    Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{written}\" does not exist")).located(name.position)
+}

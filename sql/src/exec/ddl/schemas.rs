@@ -1,0 +1,189 @@
+//! CREATE, ALTER and DROP SCHEMA, and moving relations between schemas.
+
+use std::sync::Arc;
+
+use super::Editor;
+use super::names::of_kind;
+use crate::catalog::{Description, Object, Rights, Schema, SchemaName, no_schema, system_schema};
+use crate::context::EvalContext as _;
+use crate::error::{Error, SqlState};
+use crate::parse::TableName;
+use crate::parse::ddl::RelationKind;
+use crate::parse::privileges::{ObjectKind, Privileges};
+use crate::parse::roles::RoleName;
+
+impl Editor<'_> {
+    /// A schema that is to be changed or filled. Errors: 3F000, and 42501 for a system schema.
+    pub(super) fn find_schema(&self, name: &str) -> Result<Arc<Schema>, Error> {
+        if system_schema(name).is_some() {
+            return Err(Rights::refusal(ObjectKind::Schema, name).with_detail("System schemas cannot be changed."));
+        }
+        self.context.catalog.schema(name).cloned().ok_or_else(|| no_schema(name))
+    }
+
+    /// As [`Editor::find_schema`], and 42501 unless the user owns it.
+    pub(super) fn own_schema(&self, name: &str) -> Result<Arc<Schema>, Error> {
+        let schema = self.find_schema(name)?;
+        self.rights.require_owner(&schema.acl, "schema", name).map(|()| schema)
+    }
+
+    /// The schema that was written, else the first on the search path. The user needs CREATE on it.
+    pub(super) fn creation_schema(&self, written: Option<&str>) -> Result<SchemaName, Error> {
+        let path = self.context.search_path()?;
+        let name =
+            written.map(str::to_owned).or_else(|| path.effective(&self.context.catalog, false).into_iter().next());
+        let name = name.ok_or_else(|| {
+            Error::new(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected to create in")
+                .with_hint("Qualify the name, or set search_path to an existing schema on which you have USAGE.")
+        })?;
+        let schema = self.find_schema(&name)?;
+        self.rights.require(&schema.acl, Privileges::CREATE, ObjectKind::Schema, &name)?;
+        Ok(schema.reference())
+    }
+
+    /// A schema whose privileges or comment stay the same is not written.
+    pub(super) fn edit_schema(&mut self, id: u32, change: impl FnOnce(&mut Schema)) -> Result<(), Error> {
+        let catalog = self.catalog();
+        let Some(old) = catalog.schema_by_id(id) else { return Ok(()) };
+        let mut new = Schema::clone(old);
+        change(&mut new);
+        new.defaults.retain(|(_, default)| !default.grants.is_empty());
+        if new == **old {
+            return Ok(());
+        }
+        if catalog.has_implicit_schema() && new.acl.owner == old.acl.owner && new == Schema::implicit(new.acl.clone()) {
+            return self.edit_database(|acl| acl.schema = new.acl);
+        }
+        self.require_descriptors("changing a schema")?;
+        if old.acl.gives_more(&new.acl, Privileges::USAGE) {
+            self.edit_contents(id, None)?;
+        }
+        self.store(Description::Schema(new));
+        Ok(())
+    }
+
+    /// Writes a new version of each relation in a schema, with the schema's `new` name if it has one. Statements
+    /// compare only the rows of their relations with a gateway's catalog, so they notice no other change.
+    pub(super) fn edit_contents(&mut self, schema: u32, new: Option<&SchemaName>) -> Result<(), Error> {
+        let catalog = self.catalog();
+        catalog.dependent_objects(schema).try_for_each(|object| match new.or(object.schema()) {
+            Some(schema) => self.place_in(object, schema),
+            None => Ok(()),
+        })
+    }
+
+    fn place_in(&mut self, object: &Object, schema: &SchemaName) -> Result<(), Error> {
+        match object {
+            Object::Schema(_) => {}
+            Object::Table(table) => self.edit(table.id, |table| table.schema = schema.clone())?,
+            Object::Sequence(sequence) => self.edit_sequence(sequence.id, |sequence| sequence.schema = schema.clone()),
+        }
+        Ok(())
+    }
+
+    /// 42501 unless the user may create schemas.
+    pub(super) fn require_schema_creation(&self) -> Result<(), Error> {
+        let acl = &self.context.catalog.acl().database;
+        self.rights.require(acl, Privileges::CREATE, ObjectKind::Database, self.context.database())
+    }
+
+    /// 42939 or 42P06 unless a schema may take this name.
+    fn admit_schema_name(&self, name: &str) -> Result<(), Error> {
+        if name.starts_with("pg_") {
+            return Err(Error::new(SqlState::RESERVED_NAME, format!("unacceptable schema name \"{name}\""))
+                .with_detail("The prefix \"pg_\" is reserved for system schemas."));
+        }
+        if name.is_empty() {
+            return Err(Error::syntax("zero-length delimited identifier"));
+        }
+        match self.context.catalog.schema_oid(name) {
+            Some(_) => Err(Error::new(SqlState::DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists"))),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) async fn create_schema(
+        &mut self,
+        name: Option<&str>,
+        if_not_exists: bool,
+        owner: Option<&RoleName>,
+    ) -> Result<(), Error> {
+        self.require_schema_creation()?;
+        let name = name.unwrap_or_else(|| self.rights.name(owner.unwrap_or(&RoleName::Current))).to_owned();
+        let acl = match owner {
+            Some(owner) => self.context.catalog.acl().of_new(ObjectKind::Schema, self.rights.as_owner(owner)?),
+            None => self.new_acl(ObjectKind::Schema, None),
+        };
+        match self.admit_schema_name(&name) {
+            Err(error) if if_not_exists && error.code == SqlState::DUPLICATE_SCHEMA => {
+                self.notice("42P06", format!("{}, skipping", error.message));
+                return Ok(());
+            }
+            admitted => admitted?,
+        }
+        self.require_descriptors("CREATE SCHEMA")?;
+        let id = self.transaction.new_storage_id().await?;
+        let schema = Schema { id, name: name.into(), acl, defaults: Vec::new(), comments: Default::default() };
+        self.store(Description::Schema(schema));
+        Ok(())
+    }
+
+    pub(super) fn rename_schema(&mut self, name: &str, to: &str) -> Result<(), Error> {
+        let (before, id) = (self.catalog(), self.own_schema(name)?.id);
+        self.require_schema_creation()?;
+        self.admit_schema_name(to)?;
+        self.edit_schema(id, |schema| schema.name = to.into())?;
+        self.edit_contents(id, Some(&SchemaName { id, name: to.into() }))?;
+        self.follow_new_names(&before, before.dependent_objects(id).map(Object::id))
+    }
+
+    pub(super) fn drop_schemas(&mut self, names: &[String], if_exists: bool, cascade: bool) -> Result<(), Error> {
+        let mut ids = Vec::new();
+        for name in names {
+            if system_schema(name).is_some() {
+                let message = format!("cannot drop schema {name} because it is required by the database system");
+                return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
+            }
+            ids.extend(self.if_exists(if_exists, self.own_schema(name))?.map(|schema| schema.id));
+        }
+        if !ids.is_empty() {
+            self.require_descriptors("DROP SCHEMA")?;
+        }
+        self.drop_objects(&ids, cascade)
+    }
+
+    /// SET SCHEMA. The indexes, constraints and owned sequences of a table move with it; no row moves.
+    pub(super) fn set_schema(
+        &mut self,
+        kind: RelationKind,
+        name: &TableName,
+        if_exists: bool,
+        to: &str,
+    ) -> Result<(), Error> {
+        let Some(found) = self.if_exists(if_exists, self.find(name))? else { return Ok(()) };
+        // ALTER TABLE also accepts a sequence.
+        let id = of_kind(if found.0 == RelationKind::Sequence { found.0 } else { kind }, name, found)?;
+        let (before, schema) = (self.catalog(), self.creation_schema(Some(to))?);
+        let owner = before.sequence_by_id(id).and_then(|sequence| before.table_by_id(sequence.owner?.0));
+        if let Some(table) = owner {
+            return Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "cannot move an owned sequence into another schema",
+            )
+            .with_detail(format!("Sequence \"{}\" is linked to table \"{}\".", name.name, table.name)));
+        }
+        if before.relation_schema(id) == Some(&schema) {
+            return Ok(());
+        }
+        let moved: Vec<u32> = [id].into_iter().chain(before.owned_sequences(id).map(|sequence| sequence.id)).collect();
+        let indexes = before.table_by_id(id).into_iter().flat_map(|table| table.visible_indexes());
+        let mut names =
+            moved.iter().copied().chain(indexes.map(|index| index.id)).filter_map(|oid| before.relation_name(oid));
+        if let Some(taken) = names.find(|name| before.relation(schema.id, name).is_some()) {
+            let message = format!("relation \"{taken}\" already exists in schema \"{to}\"");
+            return Err(Error::new(SqlState::DUPLICATE_TABLE, message));
+        }
+        moved.iter().filter_map(|id| before.object(*id)).try_for_each(|object| self.place_in(object, &schema))?;
+        self.follow_new_names(&before, moved.iter().copied())
+    }
+}
