@@ -171,7 +171,7 @@ fn pretty(size: i64) -> String {
 /// The schemas of the search path that exist and that the role may use.
 pub(super) fn effective_path(context: Context<'_>, with_implicit: bool) -> Result<Vec<String>> {
     let path = context.search_path()?;
-    Ok(context.catalog().map(|catalog| path.effective(catalog, with_implicit)).unwrap_or_default())
+    Ok(path.effective(&context.catalog().cloned().unwrap_or_else(|| Catalog::new(0, [])), with_implicit))
 }
 
 /// `current_schemas(include_implicit)`

@@ -451,7 +451,7 @@ mod tests {
             ("copy t from 'file'", "COPY from or to a server-side file"),
             ("create database d encoding 'UTF8' lc_collate = 'C'", "CREATE DATABASE"),
             ("create function f() returns int language 'sql' as 'select 1'", "CREATE FUNCTION"),
-            ("comment on table t is 'x'", "COMMENT"),
+            ("comment on view v is 'x'", "COMMENT"),
             ("set session authorization 'x'", "SET SESSION AUTHORIZATION"),
         ] {
             let error = parse(text).map(|_| ()).expect_err(text);
