@@ -16,6 +16,7 @@
 mod activity;
 mod api;
 mod cursors;
+mod databases;
 mod epochs;
 mod explain;
 mod indexes;
@@ -52,6 +53,7 @@ use savepoints::Savepoint;
 use statement::End;
 use transaction::{Block, Open};
 
+use crate::catalog::SearchPath;
 use crate::context::EvalContext;
 use crate::coordination::Coordination;
 use crate::error::{Error, SqlState};
@@ -170,7 +172,8 @@ impl Session {
                 .as_ref()
                 .and_then(|open| open.catalog.clone())
                 .unwrap_or_else(|| self.database.cached_catalog());
-            if prepared.fits(&catalog) {
+            let settings = self.settings.view();
+            if prepared.fits(&catalog, &SearchPath { setting: settings.search_path(), rights: self.rights()? }) {
                 return Ok(prepared);
             }
         }

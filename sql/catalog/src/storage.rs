@@ -4,6 +4,7 @@
 //! implementation finds the replica set. Keys are order-preserving and begin with the table's storage id (see `key`).
 
 mod blocks;
+pub mod databases;
 mod extents;
 mod gateways;
 mod isolation;
@@ -168,6 +169,14 @@ pub trait Database: Send + Sync {
     fn all(&self) -> Vec<(u32, String)> {
         Vec::new()
     }
+    /// The databases of the grid; `None` where there is only this one.
+    fn databases(&self) -> Option<Arc<dyn databases::Databases>> {
+        None
+    }
+    /// Its `LC_CTYPE`, which never changes.
+    fn ctype(&self) -> crate::databases::Ctype {
+        crate::databases::Ctype::Unicode
+    }
     /// `committed`, `aborted`, `in progress`, or `None` when it is not known any more.
     async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error>;
     /// Makes an epoch that has all that was committed before the call, and gives its number.
@@ -309,6 +318,8 @@ pub trait Transaction: Send {
     fn uses_table(&mut self, table: &Table);
     /// As [`Self::uses_table`].
     fn uses_sequence(&mut self, sequence: &Sequence);
+    /// As [`Self::uses_table`], for a catalog row that decided how a name was resolved. The row may be absent.
+    fn uses_catalog_row(&mut self, id: u32);
     /// As [`Self::uses_table`], for another row that every replica set has: the statement relies on its having this value.
     fn expects(&mut self, key: Bytes, value: Option<Bytes>);
     /// From now until the end of this transaction no other that uses the table commits a change, and all that did are seen. For DDL that goes through

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::deeper;
 use super::describe::{Describer, Field, direction};
 use super::node::PlanNode;
-use crate::catalog::Table;
+use crate::catalog::{PUBLIC, Table};
 use crate::functions::BinaryOp;
 use crate::keywords::quote_ident;
 use crate::plan::access::{Access, bound, one_of};
@@ -62,7 +62,9 @@ impl TableScan {
         let column =
             |(position, direction): &(usize, &str)| quote_ident(&self.table.columns[*position].name) + direction;
         let columns: Vec<String> = self.suggestion.as_ref()?.columns.iter().map(column).collect();
-        Some(format!("CREATE INDEX ON {} ({})", quote_ident(&self.table.name), columns.join(", ")))
+        let schema = &*self.table.schema.name;
+        let qualifier = if schema == PUBLIC { String::new() } else { quote_ident(schema) + "." };
+        Some(format!("CREATE INDEX ON {qualifier}{} ({})", quote_ident(&self.table.name), columns.join(", ")))
     }
 }
 

@@ -216,6 +216,10 @@ impl Describer<'_> {
                     row.iter().cloned().chain(all(self, inputs).into_iter().map(Field::untyped)).collect();
                 self.show(expr, &row)
             }
+            Computed::Let { input, value } => {
+                let row = [row, &[Field::untyped(self.computed(input, row))]].concat();
+                self.computed(value, &row)
+            }
             Computed::And(parts) if parts.len() == 1 => all(self, parts).concat(),
             Computed::And(parts) => format!("({})", all(self, parts).join(" AND ")),
             Computed::Or(parts) => format!("({})", all(self, parts).join(" OR ")),

@@ -75,7 +75,8 @@ impl Describer<'_> {
                 field.name = format!("{alias}.{}", field.name);
             }
         }
-        (node.with("Relation Name", table.name.as_str()).with("Alias", alias), row)
+        let node = node.with("Relation Name", table.name.as_str()).with("Schema", &*table.schema.name);
+        (node.with("Alias", alias), row)
     }
 
     /// Adds the filter of a plan over a table, and the other work that is done where the rows are read.
