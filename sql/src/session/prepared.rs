@@ -91,7 +91,9 @@ impl Compiled {
         pasts: &[Arc<dyn Past>],
     ) -> Result<Arc<Plan>, Error> {
         // A session whose role was dropped has no path, and must still be able to prepare RESET ROLE.
-        if let Some(plan) = context.search_path().ok().and_then(|path| self.fitting(catalog, &path)) && plan.is_current(context) {
+        if let Some(plan) = context.search_path().ok().and_then(|path| self.fitting(catalog, &path))
+            && plan.is_current(context)
+        {
             return Ok(plan);
         }
         let (plan, kept) = Kept::of(|| Plan::new(&self.parsed, catalog, context, &self.explicit, pasts).map(Arc::new));

@@ -74,7 +74,7 @@ impl Session {
         let Some(name) = error.table.as_ref().filter(|_| error.code.class() == "23") else { return };
         let catalog = self.database.cached_catalog();
         // One that is not known yet is of the user's own transaction.
-        let table = catalog.table(name);
+        let table = error.schema.as_ref().and_then(|schema| catalog.table(schema, name));
         let keys = table
             .iter()
             .flat_map(|table| &table.foreign_keys)

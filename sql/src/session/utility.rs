@@ -146,8 +146,9 @@ impl Session {
         self.refuse_in_block("VACUUM")?;
         if !tables.is_empty() {
             let catalog = self.current_catalog().await?;
+            let context = self.surroundings().context(&catalog, self.now());
             for table in tables {
-                crate::plan::binder::find_table(&catalog, table)?;
+                crate::plan::names::find_table(&catalog, &context, table)?;
             }
         }
         let message = "VACUUM does nothing here: old row versions are removed in the background";

@@ -62,7 +62,9 @@ impl Reader<'_> {
             "DROP" if self.word("DATABASE") => self.drop_database(),
             "ALTER" if self.words(&["DEFAULT", "PRIVILEGES"]) => self.default_privileges(),
             "ALTER" if ["DATABASE", "ROLE", "USER"].iter().any(|word| self.sees(word)) => self.set_default(),
-            "CREATE" | "ALTER" | "DROP" | "TRUNCATE" | "REINDEX" => Ok(Statement::Ddl(Box::new(self.ddl(&first)?))),
+            "CREATE" | "ALTER" | "DROP" | "TRUNCATE" | "REINDEX" | "COMMENT" => {
+                Ok(Statement::Ddl(Box::new(self.ddl(&first)?)))
+            }
             "COPY" => self.copy(),
             "EXPLAIN" => self.explain(tokens),
             "PREPARE" => self.prepare(tokens),
@@ -197,7 +199,7 @@ impl Reader<'_> {
             });
         }
         if self.word("CONSTRAINTS") {
-            let names = if self.word("ALL") { Vec::new() } else { self.list(|reader| Ok(reader.table_name()?.name))? };
+            let names = if self.word("ALL") { Vec::new() } else { self.list(Self::table_name)? };
             let deferred = self.word("DEFERRED");
             if !deferred {
                 self.expect_word("IMMEDIATE")?;

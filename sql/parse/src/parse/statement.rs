@@ -40,7 +40,7 @@ pub enum Statement {
     /// SET CONSTRAINTS.
     SetConstraints {
         /// None for ALL.
-        names: Vec<String>,
+        names: Vec<TableName>,
         /// Until the commit.
         deferred: bool,
     },

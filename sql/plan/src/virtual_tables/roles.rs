@@ -1,7 +1,7 @@
 //! Roles, their members, and privileges. No table shows a verifier.
 
 use super::{Definition, Sources, system_table};
-use crate::catalog::{GridRole, PUBLIC, oids};
+use crate::catalog::{Acl, GridRole, Table, oids};
 use crate::parse::privileges::ObjectKind;
 use crate::value::Value;
 
@@ -92,27 +92,38 @@ system_table! {
     }
 }
 
+/// The default privileges, each with the OID of its schema or 0.
+fn defaults<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (u32, &'a (ObjectKind, Acl))> + use<'a> {
+    let schemas = sources.catalog.schemas();
+    let in_schemas = schemas.flat_map(|schema| schema.defaults.iter().map(|default| (schema.oid(), default)));
+    sources.catalog.acl().defaults.iter().map(|default| (0, default)).chain(in_schemas)
+}
+
 system_table! {
-    DEFAULT_ACL = "pg_catalog"."pg_default_acl"(826), |sources| (1..).zip(&sources.catalog.acl().defaults), |(oid, (kind, acl))| {
+    DEFAULT_ACL = "pg_catalog"."pg_default_acl"(826),
+    |sources| (1..).zip(defaults(sources)),
+    |(oid, (schema, (kind, acl)))| {
         "oid" "oid" = Value::Oid(oid);
         "defaclrole" "oid" = Value::Oid(sources.owner(Some(acl)).0);
-        "defaclnamespace" "oid" = Value::Oid(0);
-        "defaclobjtype" "char" = if *kind == ObjectKind::Table { "r" } else { "S" };
+        "defaclnamespace" "oid" = Value::Oid(schema);
+        "defaclobjtype" "char" = match kind {
+            ObjectKind::Table => "r",
+            ObjectKind::Schema => "n",
+            _ => "S",
+        };
         "defaclacl" "text[]" = sources.acl_items(Some(acl), Ok(*kind));
     }
 }
 
 /// Table, owner, grantee and privilege, of what was granted on whole tables.
-fn granted<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'a str, &'a str, &'a str, &'static str)> {
+fn granted<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'a Table, &'a str, &'a str, &'static str)> {
     sources.catalog.tables().flat_map(|table| {
         let owner = sources.owner(Some(&table.acl)).1;
         let others =
             table.acl.grants.iter().filter(move |known| known.column.is_none() && known.to.as_deref() != Some(owner));
         let others = others.map(|known| (known.to.as_deref().unwrap_or("PUBLIC"), known.privileges));
         let all = [(owner, ObjectKind::Table.privileges())].into_iter().chain(others);
-        all.flat_map(move |(to, privileges)| {
-            privileges.names().map(move |(word, _)| (table.name.as_str(), owner, to, word))
-        })
+        all.flat_map(move |(to, privileges)| privileges.names().map(move |(word, _)| (&**table, owner, to, word)))
     })
 }
 
@@ -124,8 +135,8 @@ macro_rules! grants {
                 "grantor" "name" = owner;
                 "grantee" "name" = to;
                 "table_catalog" "name" = sources.database;
-                "table_schema" "name" = PUBLIC;
-                "table_name" "name" = table;
+                "table_schema" "name" = &*table.schema.name;
+                "table_name" "name" = table.name.as_str();
                 "privilege_type" "varchar" = privilege;
                 "is_grantable" "varchar" = super::information_schema::yes(to == owner);
                 "with_hierarchy" "varchar" = super::information_schema::yes(privilege == "SELECT");

@@ -1,18 +1,13 @@
-//! What is not about single tables: schemas, the database, access methods, tablespaces and settings.
+//! What is not about single tables: the database, access methods, tablespaces and settings.
 
 use super::{Definition, Sources, system_table};
-use crate::catalog::{IndexKey, PUBLIC, oids};
+use crate::catalog::{IndexKey, oids};
 use crate::error::{Error, SqlState};
 use crate::parse::privileges::ObjectKind;
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] =
-    &[&NAMESPACE, &DATABASE, &METHODS, &CLASSES, &TABLESPACE, &SETTINGS, &EPOCHS, &OUTDATED];
-
-/// The schemas with their OIDs.
-pub(super) const SCHEMAS: [(u32, &str); 3] =
-    [(oids::PG_CATALOG, "pg_catalog"), (oids::PUBLIC, PUBLIC), (oids::INFORMATION_SCHEMA, "information_schema")];
+pub(super) const TABLES: &[&Definition] = &[&DATABASE, &METHODS, &CLASSES, &TABLESPACE, &SETTINGS, &EPOCHS, &OUTDATED];
 
 system_table! {
     EPOCHS = "pg_catalog"."quorate_epochs"(19998), |sources| (sources.epochs)()?, |epoch| {
@@ -28,15 +23,6 @@ system_table! {
         "name" "name" = object.name;
         "correction" "text" = object.correction.description();
         "advice" "text" = object.kind.advice();
-    }
-}
-
-system_table! {
-    NAMESPACE = "pg_catalog"."pg_namespace"(2615), |sources| SCHEMAS, |(oid, name)| {
-        "oid" "oid" = Value::Oid(oid);
-        "nspname" "name" = name;
-        "nspowner" "oid" = Value::Oid(sources.owner(sources.schema_acl(oid)).0);
-        "nspacl" "text[]" = sources.acl_items(sources.schema_acl(oid), Ok(ObjectKind::Schema));
     }
 }
 

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::{Definition, Sources, array, system_table};
-use crate::catalog::{Column, Index, PUBLIC, Table};
+use crate::catalog::{Column, Index, Table};
 use crate::format::to_text;
 use crate::parse::privileges::Privileges;
 use crate::table_statistics::{ColumnStatistics, PAGE_BYTES};
@@ -70,7 +70,7 @@ fn n_distinct(distinct: f64, rows: f64) -> f32 {
 
 system_table! {
     STATS = "pg_catalog"."pg_stats"(12053), |sources| readable(sources), |(table, column, estimates, rows)| {
-        "schemaname" "name" = PUBLIC;
+        "schemaname" "name" = &*table.schema.name;
         "tablename" "name" = table.name.as_str();
         "attname" "name" = column.name.as_str();
         "inherited" "bool" = false;
