@@ -3,6 +3,7 @@
 use quorate_query::{Engine, Options};
 use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::session::Session;
+use quorate_sql::value::Value;
 
 use crate::{run, session};
 
@@ -107,6 +108,10 @@ fn statements_read_only_the_rows_that_they_need() {
         run(&mut session, SHOP).await.unwrap();
         let (read, _) = analyze(&mut session, "SELECT * FROM product WHERE id + price < 0").await;
         assert_eq!(read, 2000, "the rows that a pushed-down filter drops are counted");
+        let extremes = "SELECT min(referrer), max(referrer), max(region) FROM (SELECT * FROM customer) c";
+        run(&mut session, "CREATE INDEX ON customer (referrer)").await.unwrap();
+        assert_eq!(run(&mut session, extremes).await.unwrap(), [[1, 666, 500].map(Value::Int32)]);
+        assert!(analyze(&mut session, extremes).await.0 <= 310);
         let mut failures = Vec::new();
         for (most, sql) in STATEMENTS {
             let (read, plan) = analyze(&mut session, sql).await;

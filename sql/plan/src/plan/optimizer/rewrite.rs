@@ -334,11 +334,8 @@ impl Optimizer<'_, '_> {
         }
     }
 
-    /// For a lone `min` or `max`: the input reduced to the one row that decides it.
-    pub(super) fn extreme_row(&self, input: &Rel, grouping: &LogicalGrouping) -> Option<(Rel, Key)> {
-        let ([], [(_, call)], None) = (&grouping.keys[..], &grouping.aggregates[..], &grouping.sets) else {
-            return None;
-        };
+    /// For `min` or `max`: the rows that count, and the order in which the first of them decides it.
+    pub(super) fn extreme_row(&self, input: &Rel, call: &AggregateCall) -> Option<(Rel, Key)> {
         let ([Expr::Column(column)], true) = (&call.arguments[..], is_extreme(call)) else { return None };
         if !input.columns().contains(column) || self.rel_is_volatile(input) {
             return None;

@@ -313,15 +313,36 @@ impl Optimizer<'_, '_> {
             let Some(input) = self.plan(input, &Need { order, goal, ..whole })? else { return Ok(None) };
             return Ok(Some(self.in_segments(input, order, |this, chunk| this.add_grouping(chunk, &grouping))));
         }
-        let mut best = self.plan_unordered(input, &whole)?;
-        if let Some((candidates, key)) = self.extreme_row(input, &grouping).filter(|_| self.explores()) {
-            let order = &[OrderKey { expr: Expr::Column(key.column), descending: key.descending, nulls_first: false }];
-            let first = self.plan(&candidates, &Need { order, goal: Some(1.0), ..whole })?;
-            let one = Some(Expr::Constant(crate::value::Value::Int64(1)));
-            let first = first.map(|first| self.add_limit(first, one, None, Some(1.0)));
-            best = first.filter(|first| first.estimate().total <= best.estimate().total).unwrap_or(best);
-        }
+        let all = self.plan_unordered(input, &whole)?;
+        let extremes = self.plan_extremes(input, &grouping, &whole)?;
+        let best = extremes.filter(|extremes| extremes.estimate().total <= all.estimate().total).unwrap_or(all);
         Ok(Some(self.add_grouping(best, &grouping)))
+    }
+
+    /// If all aggregates are min or max: the rows of `input` that hold their results, each read first in its order.
+    fn plan_extremes(&mut self, input: &Rel, grouping: &LogicalGrouping, whole: &Need<'_>) -> Planned {
+        if !grouping.keys.is_empty() || grouping.sets.is_some() || !self.explores() {
+            return Ok(None);
+        }
+        let layout: Vec<Id> = whole.columns.intersection(&input.columns()).copied().collect();
+        let mut firsts = Vec::new();
+        for (_, call) in &grouping.aggregates {
+            let Some((candidates, key)) = self.extreme_row(input, call) else { return Ok(None) };
+            let order = &[OrderKey { expr: Expr::Column(key.column), descending: key.descending, nulls_first: false }];
+            let Some(sorted) = self.plan(&candidates, &Need { order, goal: Some(1.0), ..whole.clone() })? else {
+                return Ok(None);
+            };
+            let first = self.add_limit(sorted, Some(Expr::Constant(crate::value::Value::Int64(1))), None, Some(1.0));
+            firsts.push(self.arrange(first, &layout));
+        }
+        if firsts.len() <= 1 {
+            return Ok(firsts.pop());
+        }
+        let total = firsts.iter().map(|first| first.estimate().total).sum();
+        let estimate = Estimate { rows: firsts.len() as f64, total, ..firsts[0].estimate() };
+        let held = firsts.iter().map(|first| first.held).sum();
+        let append = Operator::Append(firsts.into_iter().map(|first| first.plan).collect());
+        Ok(Some(self.of_operator(append, layout, estimate, held)))
     }
 
     /// Applies `stage` to chunks of `input`, which is sorted by a prefix of `order`. All keys are columns.
