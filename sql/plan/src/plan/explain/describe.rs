@@ -70,7 +70,7 @@ pub(super) struct Describer<'a> {
     pub context: &'a dyn EvalContext,
     pub verbose: bool,
     /// Columns are named with their tables.
-    pub qualifies: bool,
+    qualifies: bool,
     pub measurements: Option<&'a Measurements>,
     pub scans: Vec<TableScan>,
     /// The name of the outer column behind each argument.
@@ -84,6 +84,7 @@ pub(super) struct Describer<'a> {
     /// The subplans of the expressions shown since a node last [adopted](Describer::adopt) them.
     pub subplans: Vec<Child>,
     subplan_count: usize,
+    relation_count: usize,
 }
 
 /// The tree of a statement.
@@ -106,10 +107,11 @@ pub(super) fn statement(
             outer: Vec::new(),
             subplans: Vec::new(),
             subplan_count: 0,
+            relation_count: 0,
         };
         let mut root = describer.root(plan);
         describer.add_suggestions(&mut root);
-        (root, describer.scans.len() + describer.subplan_count)
+        (root, describer.relation_count + describer.subplan_count)
     };
     match describe(true) {
         (_, 0 | 1) => describe(false).0,
@@ -193,7 +195,9 @@ impl Describer<'_> {
             }
         }
         let is_limited = plan.limit.is_some() || plan.offset.is_some();
-        let blocking = |rows: f64| match is_limited {
+        let limit = if let Some(Expr::Constant(limit)) = &plan.limit { limit.as_i64() } else { None };
+        let is_cut = is_limited && limit.is_none_or(|limit| result.rows >= limit as f64);
+        let blocking = |rows: f64| match is_cut {
             true => Estimate { rows: rows.max(result.rows), startup: result.startup, total: result.startup },
             false => result,
         };
@@ -246,7 +250,7 @@ impl Describer<'_> {
                 return (node, row);
             }
             Source::OneRow => (PlanNode::new("Result", "One row"), Vec::new()),
-            Source::Values(rows) => (values(rows.len()), own_columns(plan)),
+            Source::Values(rows) => (values(rows.len()), self.qualified("values", own_columns(plan))),
             Source::Series(series) => {
                 let [start, stop, step] = [&series.start, &series.stop, &series.step].map(|it| self.show(it, &[]));
                 let node = PlanNode::new("Function Scan", format!("Series from {start} to {stop} by {step}"));
@@ -258,13 +262,17 @@ impl Describer<'_> {
             }
             Source::Kept(slot) => {
                 let name = format!("InitPlan {}", slot + 1);
-                (PlanNode::new("CTE Scan", format!("Rows of {name}")).with("CTE Name", name), own_columns(plan))
+                let row = self.qualified(&format!("({name})"), own_columns(plan));
+                (PlanNode::new("CTE Scan", format!("Rows of {name}")).with("CTE Name", name), row)
             }
             Source::Virtual(table, wanted) => {
                 let node = PlanNode::new("Seq Scan", format!("System table {}.{}", table.schema(), table.name()));
                 let all = table.columns();
                 let row = wanted.iter().map(|column| Field::new(all[*column].0, &all[*column].1)).collect();
-                (node.with("Relation Name", table.name()).with("Schema", table.schema()), row)
+                (
+                    node.with("Relation Name", table.name()).with("Schema", table.schema()),
+                    self.qualified(table.name(), row),
+                )
             }
             Source::Subquery(inner, wanted) => {
                 let (input, row) = self.select(inner);
@@ -295,6 +303,15 @@ impl Describer<'_> {
         };
         self.filter(&mut node, conditions(&plan.filter), &row);
         (node, row)
+    }
+
+    /// The columns of a relation, as the nodes above it name them.
+    pub(super) fn qualified(&mut self, relation: &str, mut row: Vec<Field>) -> Vec<Field> {
+        self.relation_count += 1;
+        for field in row.iter_mut().filter(|_| self.qualifies) {
+            field.name = format!("{relation}.{}", field.name);
+        }
+        row
     }
 
     pub(super) fn filter(&mut self, node: &mut PlanNode, conditions: &[Expr], row: &[Field]) {

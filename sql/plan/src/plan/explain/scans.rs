@@ -71,10 +71,8 @@ impl Describer<'_> {
         let mut row = own_row(access);
         for (field, position) in row.iter_mut().zip(&access.columns) {
             field.origin = Some((number, *position));
-            if self.qualifies {
-                field.name = format!("{alias}.{}", field.name);
-            }
         }
+        let row = self.qualified(&alias, row);
         let node = node.with("Relation Name", table.name.as_str()).with("Schema", &*table.schema.name);
         (node.with("Alias", alias), row)
     }
