@@ -5,6 +5,7 @@ use quorate_tests::grid::{Grid, SETTLE};
 use quorate_tests::sql::Session;
 use quorate_tests::wait::eventually;
 use serde_json::Value;
+use tokio_postgres::types::Type;
 
 const FORUM: &str = include_str!("../../../bench/forum.sql");
 /// The last statements read whole tables on purpose.
@@ -82,5 +83,33 @@ async fn ten_times_the_data_reads_about_the_same_rows() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn explain_analyze_reports_times_and_the_rows_that_replicas_filter() {
+    let grid = Grid::start().await;
+    let mut session = grid.session(1);
+    let setup = "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT g, g FROM generate_series(1, 500) g";
+    session.batch(setup).await.unwrap();
+    let query = "SELECT * FROM t a JOIN t b ON b.id = a.n WHERE a.n % 100 = 0";
+
+    let explain = format!("EXPLAIN (FORMAT JSON) {query}");
+    let prepared = session.client().await.unwrap().prepare(&explain).await.unwrap();
+    assert_eq!(*prepared.columns()[0].type_(), Type::JSON);
+
+    let Reads { rows, plan, .. } = analyze(&mut session, "SELECT * FROM t WHERE n % 100 = 0").await;
+    assert_eq!((rows, &plan["Plan"]["Rows Read"], &plan["Plan"]["Actual Rows"]), (500, &500.into(), &5.into()));
+
+    let Reads { plan, .. } = analyze(&mut session, query).await;
+    let spent = |node: &Value| node["Actual Total Time"].as_f64().unwrap() * node["Actual Loops"].as_f64().unwrap();
+    assert!(0.0 < spent(&plan["Plan"]) && spent(&plan["Plan"]) <= plan["Execution Time"].as_f64().unwrap(), "{plan:#}");
+
+    let lines = session.rows(&format!("EXPLAIN ANALYZE {query}")).await.unwrap();
+    let lines: Vec<String> = lines.into_iter().flatten().flatten().collect();
+    assert!(lines[0].contains("  (cost=") && lines[0].contains(") (actual time="), "{lines:#?}");
+    assert!(lines[0].ends_with(" rows=5 loops=1)"), "{lines:#?}");
+    assert!(lines[lines.len() - 2].starts_with("Planning Time: "), "{lines:#?}");
+    assert!(lines[lines.len() - 1].starts_with("Execution Time: "), "{lines:#?}");
     grid.finish().await;
 }
