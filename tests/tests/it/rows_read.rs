@@ -15,7 +15,9 @@ const SIZES: [i64; 2] = [100, 1000];
 /// A key that exists at both sizes.
 const KEY: &str = "42";
 const GROWTH_MAX: f64 = 1.5;
-const ROUND_TRIPS_MAX: u64 = 8;
+const QUERY_ROUND_TRIPS_MAX: u64 = 5;
+/// Changes also lock rows and follow foreign keys.
+const CHANGE_ROUND_TRIPS_MAX: u64 = 12;
 
 struct Reads {
     rows: u64,
@@ -74,11 +76,13 @@ async fn ten_times_the_data_reads_about_the_same_rows() {
         measured.push(reads);
     }
     let mut failures = Vec::new();
-    for (((name, _), small), large) in statements.iter().zip(&measured[0]).zip(&measured[1]) {
+    for (((name, sql), small), large) in statements.iter().zip(&measured[0]).zip(&measured[1]) {
         let summary = format!("{name}: {} then {} rows, {} round trips", small.rows, large.rows, large.round_trips);
         println!("{summary}");
         let has_grown = large.rows as f64 > GROWTH_MAX * small.rows as f64;
-        if has_grown || large.rows == 0 || !(1..=ROUND_TRIPS_MAX).contains(&large.round_trips) {
+        let is_change = sql.starts_with("UPDATE") || sql.starts_with("DELETE");
+        let most = if is_change { CHANGE_ROUND_TRIPS_MAX } else { QUERY_ROUND_TRIPS_MAX };
+        if has_grown || large.rows == 0 || !(1..=most).contains(&large.round_trips) {
             failures.push(format!("{summary}\n{}", large.plan));
         }
     }
