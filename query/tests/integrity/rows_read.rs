@@ -33,7 +33,8 @@ const STATEMENTS: &[(u64, &str)] = &[
     (5, "SELECT * FROM (SELECT DISTINCT customer, day FROM purchase) s WHERE customer = 7"),
     (
         5,
-        "SELECT * FROM (SELECT customer, rank() OVER (PARTITION BY customer ORDER BY day) FROM purchase) s WHERE customer = 7",
+        "SELECT * FROM (SELECT customer, rank() OVER (PARTITION BY customer ORDER BY day) FROM purchase) s \
+         WHERE customer = 7",
     ),
     (5, "WITH p AS (SELECT * FROM purchase) SELECT * FROM p WHERE id = 7"),
     (
@@ -44,7 +45,8 @@ const STATEMENTS: &[(u64, &str)] = &[
     (120, "SELECT count(*) FROM (SELECT 1 FROM purchase LIMIT 10) s"),
     (
         10,
-        "WITH RECURSIVE up AS (SELECT * FROM customer WHERE id = 1500 UNION ALL SELECT c.* FROM customer c JOIN up ON c.id = up.referrer) SELECT * FROM up",
+        "WITH RECURSIVE up AS (SELECT * FROM customer WHERE id = 1500 UNION ALL SELECT c.* FROM customer c \
+         JOIN up ON c.id = up.referrer) SELECT * FROM up",
     ),
     // Set operations.
     (10, "SELECT id FROM purchase WHERE customer = 7 UNION SELECT id FROM purchase WHERE day = 7 ORDER BY 1 LIMIT 3"),
@@ -73,12 +75,14 @@ const STATEMENTS: &[(u64, &str)] = &[
     (10, "SELECT * FROM customer c, purchase p, product r WHERE c.id = p.customer AND p.customer = r.id AND r.id = 7"),
     (
         25,
-        "SELECT r.sku FROM customer c JOIN purchase p ON p.customer = c.id JOIN line l ON l.purchase = p.id JOIN product r ON r.id = l.product WHERE c.email = 'c7'",
+        "SELECT r.sku FROM customer c JOIN purchase p ON p.customer = c.id JOIN line l ON l.purchase = p.id \
+         JOIN product r ON r.id = l.product WHERE c.email = 'c7'",
     ),
     (20, "SELECT * FROM line a JOIN line b ON (b.purchase, b.number) = (a.purchase + 1, a.number) WHERE a.product = 7"),
     (
         30,
-        "SELECT * FROM customer c JOIN (SELECT customer, sum(total) FROM purchase GROUP BY customer) s ON s.customer = c.id WHERE c.region = 7",
+        "SELECT * FROM customer c JOIN (SELECT customer, sum(total) FROM purchase GROUP BY customer) s ON \
+         s.customer = c.id WHERE c.region = 7",
     ),
     (120, "SELECT * FROM line WHERE (purchase, number) > (3000, 1) ORDER BY purchase, number LIMIT 10"),
     // Extremes.
