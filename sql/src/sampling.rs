@@ -111,11 +111,12 @@ pub(crate) fn recent_statistics(database: &dyn Database, table: &Table) -> Resul
     Ok(Arc::new(estimates))
 }
 
-/// Caches a session's sample. Its values are left out unless the table's storage id and column ids are committed:
-/// after a rollback, other tables and columns can get the same ids.
+/// Caches a session's sample. Other sessions see it, so its values are left out unless the rows, the table's storage
+/// id and its column ids are committed. After a rollback, other tables and columns can get the same ids.
 pub(crate) fn store(database: &dyn Database, table: &Table, estimates: TableStatistics, origin: Origin) {
     let is_same = |other: &Arc<Table>| other.storage_id == table.storage_id && other.layout == table.layout;
-    let is_committed = database.cached_catalog().table_by_id(table.id).is_some_and(is_same);
+    let is_committed = origin != Origin::Manual { uncommitted: true }
+        && database.cached_catalog().table_by_id(table.id).is_some_and(is_same);
     let estimates = if is_committed { estimates } else { estimates.without_values() };
     database.gateways().board().estimates.store(table.storage_id, estimates, origin);
 }

@@ -68,7 +68,9 @@ async fn sample_due(database: &Inner, schedule: &mut Schedule, due: &[(u32, Samp
         let (Some(table), started) = (tables.get(&storage_id), Instant::now()) else { continue };
         // A long list of refreshes must not keep a newly requested table waiting.
         let yields = kind == SampleKind::Refresh && started - pass_began > TICK;
-        if schedule.skip_if_unchanged(storage_id, write_mark, started) || yields || !BUDGET.lock().allows(kind, started)
+        // A rollback writes nothing.
+        let known_mark = write_mark.filter(|_| !database.board.estimates.is_provisional(storage_id));
+        if schedule.skip_if_unchanged(storage_id, known_mark, started) || yields || !BUDGET.lock().allows(kind, started)
         {
             continue;
         }

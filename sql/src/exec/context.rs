@@ -10,7 +10,7 @@ use super::deferred::Deferred;
 use crate::board::Lock;
 use crate::cancel::CancelHandle;
 use crate::catalog::definition::qualified_name;
-use crate::catalog::{Catalog, OutdatedObject, Rights, SearchPath, Table, oids};
+use crate::catalog::{Catalog, DESCRIPTOR_LEVEL, OutdatedObject, Rights, SearchPath, Table, oids};
 use crate::context::{EvalContext, SequenceCall, SessionCall};
 use crate::coordination::{Coordination, Mark};
 use crate::corrections::Semantics;
@@ -23,7 +23,7 @@ use crate::parse::qualified::without_database;
 use crate::parse::{Positions, SetScope, stored};
 use crate::plan::binder::Binder;
 use crate::sequences::{Numbers, position};
-use crate::settings::{SERVER_VERSION, View, Wishes, check_privilege};
+use crate::settings::{DEFAULT_SEARCH_PATH, SERVER_VERSION, View, Wishes, check_privilege};
 use crate::statistics::{Shown, StatementUse, TableUse};
 use crate::storage::{Database, blocking, repeated};
 use crate::table_statistics::{Purpose, TableStatistics};
@@ -175,7 +175,15 @@ impl EvalContext for StatementContext {
     }
 
     fn search_path(&self) -> Result<SearchPath<'_>, Error> {
-        Ok(SearchPath { setting: self.settings.search_path(), rights: self.rights()? })
+        let mut setting = self.settings.search_path();
+        // Earlier releases ignore the setting, and no schema but `public` can exist until the upgrade is finalized.
+        if setting != DEFAULT_SEARCH_PATH && self.database.feature_level() < DESCRIPTOR_LEVEL {
+            let names = crate::parse::stored::identifiers(setting, ',');
+            if names.iter().any(|name| !name.is_empty()) && !names.iter().any(|name| name == "public") {
+                setting = DEFAULT_SEARCH_PATH;
+            }
+        }
+        Ok(SearchPath { setting, rights: self.rights()? })
     }
 
     fn backend_pid(&self) -> i32 {

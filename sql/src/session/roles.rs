@@ -107,6 +107,20 @@ impl Session {
                 {
                     return Err(has_dependents(name).with_detail(format!("owner of database {}", database.name)));
                 }
+                if database.is_builtin || database.name == self.identity.database {
+                    continue;
+                }
+                // A database that is closed or unavailable cannot be asked.
+                let Ok(mut other) = databases.open(&database.name).and_then(|other| other.begin(&Default::default()))
+                else {
+                    continue;
+                };
+                let catalog = crate::storage::current_catalog(&mut *other).await;
+                other.rollback().await;
+                let is_named = |name: &&String| catalog.as_ref().is_ok_and(|it| it.acls().any(|acl| acl.names(name)));
+                if let Some(name) = names.iter().filter(|name| rights.manages(name)).find(is_named) {
+                    return Err(has_dependents(name).with_detail(format!("objects in database {}", database.name)));
+                }
             }
         }
         let catalog = match change {

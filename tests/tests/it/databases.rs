@@ -225,6 +225,9 @@ async fn createdb_and_ownership_decide_who_may_manage_a_database() {
     assert_eq!(psql(&grid, "bob", "shop", "SHOW lock_timeout").await.unwrap(), "7s");
     assert_refused(&grid, "ann", "shop", "SELECT 1", "permission denied for database shop").await;
     assert_refused(&grid, "bob", "postgres", "ALTER DATABASE shop RENAME TO x", "permission denied to rename").await;
+    assert_refused(&grid, "bob", "postgres", "ALTER DATABASE shop OWNER TO bob", "permission denied to change").await;
+    // She owns no database any more, but a table in one.
+    assert_refused(&grid, "quorate", "postgres", "DROP ROLE ann", "2BP01").await;
     psql(&grid, "bob", "postgres", "DROP DATABASE shop").await.unwrap();
     grid.finish().await;
 }

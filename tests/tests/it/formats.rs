@@ -141,6 +141,8 @@ impl Reopened {
         {
             assert_eq!(self.session.refused(statement).await, "0A000", "{statement}");
         }
+        // The releases ignore the search path, and its schema cannot be created yet.
+        self.session.batch("SET search_path = app; SELECT FROM typed; RESET search_path").await.unwrap();
         let oids = "SELECT oid, relname FROM pg_class WHERE relnamespace = 2200 AND relkind <> 'i' ORDER BY oid";
         let old_oids = self.session.rows(oids).await.unwrap();
         let gateways = Gateways { ports: vec![self.instance.sql_port], database: DATABASE.to_owned() };

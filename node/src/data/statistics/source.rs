@@ -35,6 +35,8 @@ pub(super) struct ReplicaSource<'a> {
     /// The sets to read, each with whether this instance has an up-to-date replica.
     sets: Vec<(SetId, bool)>,
     weight: f64,
+    /// False while a replica set does not answer: sessions would queue behind a request to it.
+    asks_leaders: bool,
 }
 
 impl<'a> ReplicaSource<'a> {
@@ -52,7 +54,13 @@ impl<'a> ReplicaSource<'a> {
         sets.truncate(if is_duplicate { 1 } else { SETS_MAX });
         let slots: usize = sets.iter().map(|(_, _, slots)| slots).sum();
         let weight = if is_duplicate { 1.0 } else { f64::from(SLOTS) / slots.max(1) as f64 };
-        ReplicaSource { database, sets: sets.into_iter().map(|(set, is_local, _)| (set, is_local)).collect(), weight }
+        let asks_leaders = last_writes.is_some() || !database.works_at_level_2();
+        ReplicaSource {
+            database,
+            sets: sets.into_iter().map(|(set, is_local, _)| (set, is_local)).collect(),
+            weight,
+            asks_leaders,
+        }
     }
 
     /// `None` if the leader has to be asked: there is no usable replica here, or a prepared write is in the way.
@@ -112,6 +120,7 @@ impl Source for ReplicaSource<'_> {
             reads.push(async move {
                 match rows {
                     Some(rows) => Ok(rows),
+                    None if !source.asks_leaders => Err(Error::retry("a replica set does not answer")),
                     None => Box::pin(source.read_at_leader(probe, rows_max)).await,
                 }
             });

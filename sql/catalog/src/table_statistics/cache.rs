@@ -143,6 +143,11 @@ impl StatisticsCache {
         if changed { Stored::Changed } else { Stored::Similar }
     }
 
+    /// Whether a table's estimates describe rows that may have been rolled back since.
+    pub fn is_provisional(&self, storage_id: u32) -> bool {
+        self.read().get(&storage_id).is_some_and(|entry| entry.has_uncommitted)
+    }
+
     /// Declares that a background sampler maintains this cache.
     pub fn set_automatic(&self) {
         self.is_automatic.store(true, Ordering::Relaxed);

@@ -254,6 +254,12 @@ impl Editor<'_> {
     pub(super) fn change_owner(&mut self, owned: &Owned, to: &RoleName) -> Result<(), Error> {
         let (owner, catalog) = (self.rights.as_owner(to)?, self.catalog());
         let (objects, database) = match owned {
+            Owned::Database(_) if self.has_descriptors() && !self.rights.creates_databases() => {
+                return Err(Error::new(
+                    SqlState::INSUFFICIENT_PRIVILEGE,
+                    "permission denied to change owner of database",
+                ));
+            }
             Owned::Database(_) => (Vec::new(), true),
             Owned::Schema(name) => {
                 let id = self.own_schema(name)?.id;
@@ -262,6 +268,16 @@ impl Editor<'_> {
             }
             Owned::Relation { name, if_exists } => {
                 let Some((_, id)) = self.if_exists(*if_exists, self.find(name))? else { return Ok(()) };
+                let schema = catalog.relation_schema(id).and_then(|schema| catalog.schema_by_id(schema.id));
+                let changes = catalog.acl_of(id).is_some_and(|acl| acl.owner != owner) && !self.rights.is_superuser;
+                if let (Some(schema), Some(owner), true) = (schema, &owner, changes) {
+                    self.rights.of(owner)?.require(
+                        &schema.acl,
+                        Privileges::CREATE,
+                        ObjectKind::Schema,
+                        &schema.name,
+                    )?;
+                }
                 (catalog.owned_sequences(id).map(|sequence| sequence.id).chain([id]).collect(), false)
             }
             Owned::By(roles) => {
