@@ -22,8 +22,9 @@ use crate::board::{Board, locked as lock};
 use crate::catalog::{Catalog, Description, GridRole, Roles, RolesChange, Sequence, Table};
 use crate::error::Error;
 use crate::storage::{
-    Database, DetachedView, Epoch, Gateways, IfLocked, Isolation, Moment, Past, Placement, ReadMode, RowLock, Scan,
-    ScanCursor, ScanPage, SequenceBlocks, StatementOptions, StoredRow, Transaction, TransactionOptions,
+    Database, DetachedView, Epoch, Gateways, IfLocked, Isolation, Moment, Past, Placement, RangeRows, RangeScan,
+    ReadCounters, ReadMode, RowLock, Scan, ScanCursor, ScanPage, SequenceBlocks, StatementOptions, StoredRow,
+    Transaction, TransactionOptions,
 };
 use crate::value::timestamp_from_system;
 use locks::Locks;
@@ -159,6 +160,7 @@ impl MemoryDatabase {
             snapshot: None,
             keys_read: BTreeSet::new(),
             ranges_read: Vec::new(),
+            reads: ReadCounters::default(),
             tables_used: HashMap::new(),
             sequences_used: Vec::new(),
             rows_used: HashMap::new(),
@@ -287,6 +289,7 @@ struct MemoryTransaction {
     past: Option<Arc<Catalog>>,
     keys_read: BTreeSet<(usize, Bytes)>,
     ranges_read: Vec<(usize, Range<Bytes>)>,
+    reads: ReadCounters,
     /// Versions of the tables used, by their ids.
     tables_used: HashMap<u32, u32>,
     sequences_used: Vec<Sequence>,
@@ -550,6 +553,7 @@ impl Transaction for MemoryTransaction {
         let mut found = Vec::with_capacity(keys.len());
         for (placement, key) in keys {
             let set = Self::sets(*placement).start;
+            self.reads.replica_sets.insert(set as u32 + 1);
             let is_there = match mode {
                 ReadMode::Lock(how) => self.lock_key(set, key, how, !key.starts_with(&[0; 3])).await?,
                 ReadMode::Claim if self.view.is_some() => self.lock_key(set, key, RowLock::EXCLUSIVE, false).await?,
@@ -570,7 +574,20 @@ impl Transaction for MemoryTransaction {
                 None => state.at(set, key, snapshot),
             });
         }
+        self.reads.rows += found.iter().flatten().count() as u64;
+        self.reads.round_trips += u64::from(!keys.is_empty());
         Ok(found)
+    }
+
+    async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
+        let before = self.reads.round_trips;
+        let ranges = scan.one_by_one(self).await?;
+        self.reads.round_trips = before + 1;
+        Ok(ranges)
+    }
+
+    fn take_read_counters(&mut self) -> ReadCounters {
+        std::mem::take(&mut self.reads)
     }
 
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
@@ -581,6 +598,7 @@ impl Transaction for MemoryTransaction {
         let mut rows: Vec<(usize, Bytes, Bytes)> = Vec::new();
         let mut wrote = false;
         for set in sets {
+            self.reads.replica_sets.insert(set as u32 + 1);
             self.ranges_read.extend(binds.then(|| (set, scan.range.clone())));
             let mut merged: BTreeMap<Bytes, Option<Bytes>> = BTreeMap::new();
             for (key, versions) in state.sets[set].range(scan.range.clone()) {
@@ -611,6 +629,8 @@ impl Transaction for MemoryTransaction {
             ScanCursor([&[*set as u8][..], key].concat().into())
         });
         rows.truncate(PAGE_ROWS);
+        self.reads.rows += rows.len() as u64;
+        self.reads.round_trips += 1;
         if let Some(program) = scan.program.as_ref().filter(|_| !wrote) {
             let pairs: Vec<(Bytes, Bytes)> = rows.into_iter().map(|(_, key, value)| (key, value)).collect();
             let (output, stopped) = crate::program::over(program, &pairs)?;

@@ -198,6 +198,11 @@ impl VirtualTable {
         self.0.schema
     }
 
+    /// Its name.
+    pub fn name(&self) -> &'static str {
+        self.0.name
+    }
+
     /// Its columns.
     pub fn columns(&self) -> Vec<(&'static str, Type)> {
         self.0.columns().collect()

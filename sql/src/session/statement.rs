@@ -190,6 +190,9 @@ impl Session {
             let Some(inner) = prepared.compiled.clone() else { return Ok(Execution::Empty) };
             return Box::pin(self.run_planned(&inner, values, end)).await;
         }
+        if let Some(explain) = super::explain::of_execute(&statement) {
+            return Box::pin(self.explain_execute(explain, compiled, end)).await;
+        }
         if let Statement::Declare(declare) = &*statement {
             return Box::pin(self.declare(declare, compiled, parameters, end)).await;
         }
@@ -495,6 +498,7 @@ pub(super) async fn plan(
                 work_memory: surroundings.work_memory,
                 engine: surroundings.engine.clone(),
                 materialized: Default::default(),
+                profile: None,
                 commits: surroundings.commits && !repeated && (alone || isolation == Isolation::Serializable),
             }));
         }
@@ -575,6 +579,11 @@ pub(super) async fn perform(
 ) -> Result<Outcome, Error> {
     if !run.plan.sequences.is_empty() || run.plan.shows_catalog {
         Box::pin(prepare_numbers(&run.plan, surroundings, transaction)).await?;
+    }
+    if let Some(explanation) = run.plan.analyze {
+        let rows =
+            Box::pin(crate::exec::explain_analyze(explanation, run, &*surroundings.database, transaction)).await?;
+        return Ok(Outcome::Written(rows, CommandTag::plain("EXPLAIN")));
     }
     if !run.plan.prerequisites.is_empty() {
         Box::pin(run.prepare(&*surroundings.database, transaction)).await?;

@@ -203,6 +203,9 @@ impl Session {
                 columns,
             });
         }
+        if let Some(explain) = super::explain::of_execute(&parsed.statement) {
+            return Ok(super::explain::prepare(explain, &parsed, types));
+        }
         if let Statement::Fetch(fetch) = &*parsed.statement {
             // Of the cursor that there is now; a portal is described anew ([`Session::statement_to_bind`]).
             let columns = self.fetched_columns(fetch);

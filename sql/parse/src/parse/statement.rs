@@ -47,7 +47,7 @@ pub enum Statement {
     /// COPY, in either direction.
     Copy(Box<Copy>),
     /// EXPLAIN.
-    Explain(Explain),
+    Explain(super::Explain),
     /// BEGIN and START TRANSACTION.
     Begin(TransactionModes, &'static str),
     /// COMMIT and END.
@@ -146,6 +146,9 @@ impl Statement {
 
     /// Whether it may change what queries under way are about to read.
     pub fn may_change(&self) -> bool {
+        if let Statement::Explain(explain) = self {
+            return explain.options.analyze && explain.statement.may_change();
+        }
         matches!(
             self,
             Statement::Insert(_)
@@ -179,15 +182,6 @@ pub struct Fetch {
     pub count: Option<u64>,
     /// MOVE: the rows are passed over.
     pub moves: bool,
-}
-
-/// EXPLAIN.
-#[derive(Clone, Debug)]
-pub struct Explain {
-    /// VERBOSE was asked for.
-    pub verbose: bool,
-    /// What to explain.
-    pub statement: Arc<Statement>,
 }
 
 /// Options of BEGIN and SET TRANSACTION; `None` where nothing was said.
