@@ -9,6 +9,7 @@ use quorate_sql_parse::parse;
 use quorate_sql_types::{cancel, corrections, error, format, key, keywords, types, value};
 
 pub mod databases;
+pub mod name_pattern;
 pub mod statistics;
 
 pub mod catalog;

@@ -7,7 +7,9 @@
 
 #![allow(missing_docs, reason = "many fields and accessors are public only for the crates above")]
 
-use quorate_sql_catalog::{board, catalog, context, databases, settings, statistics, storage, table_statistics};
+use quorate_sql_catalog::{
+    board, catalog, context, databases, name_pattern, settings, statistics, storage, table_statistics,
+};
 use quorate_sql_functions::{cast, functions};
 use quorate_sql_parse::parse;
 use quorate_sql_types::{answer, cancel, corrections, error, format, key, keywords, row, types, value};

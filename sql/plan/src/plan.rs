@@ -24,6 +24,7 @@ pub mod recorded;
 pub mod relational;
 pub mod select;
 pub mod series;
+pub mod system_lookup;
 pub mod target;
 pub mod upsert;
 pub mod values;

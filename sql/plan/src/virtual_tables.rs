@@ -3,6 +3,9 @@
 //! Every table is a [`Definition`]: its columns are those of PostgreSQL 15 with types that exist here (`regproc` is `name`, `int2vector` is
 //! `smallint[]`, `oidvector` is `oid[]`, `xid` is `oid`, `aclitem[]` is `text[]`, `pg_node_tree` is `text`). Tables about things that do
 //! not exist here, such as views and triggers, are there without rows, so that the queries of tools get an answer.
+//!
+//! A table that grows with the catalog declares lookup columns, through which a query builds only the rows of a few
+//! objects ([`Selection`]).
 
 mod activity;
 mod constraints;
@@ -15,15 +18,19 @@ mod relations;
 mod resolve;
 mod roles;
 mod schemas;
+mod selection;
 mod sequences;
 mod server;
 mod statistics;
 mod types;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use resolve::{Resolved, relation_name, resolve, search};
+pub(crate) use selection::Key;
+pub use selection::Selection;
 pub use server::operator_class_name;
 
 use crate::board::Lock;
@@ -47,10 +54,36 @@ pub struct Definition {
     /// Names and types: `oid oid, relname name`.
     columns: &'static str,
     /// `None` for tables that never have rows.
-    rows: Option<MakeRows>,
+    rows: Option<Builder>,
 }
 
-type MakeRows = fn(&Sources<'_>) -> Result<Vec<Row>, Error>;
+#[derive(Clone, Copy)]
+struct Builder {
+    /// Gets a flag for each column, and leaves NULL in those that are not wanted.
+    build: fn(&Sources<'_>, &[bool]) -> Result<Vec<Row>, Error>,
+    /// By column: its key if it is a lookup column.
+    keys: &'static [&'static [Key]],
+    /// At most one; none stands for [`Growth::Fixed`].
+    growth: &'static [Growth],
+}
+
+/// How the number of a table's rows depends on the catalog, for estimates.
+#[derive(Clone, Copy)]
+pub(crate) enum Growth {
+    Fixed,
+    PerSchema,
+    /// With the typical number of rows.
+    PerObject(u8),
+}
+
+thread_local! {
+    static ROWS_BUILT: Cell<usize> = const { Cell::new(0) };
+}
+
+/// The number of rows of system tables that this thread has built. Tests measure the work of a query with it.
+pub fn rows_built() -> usize {
+    ROWS_BUILT.get()
+}
 
 /// A table of the system.
 #[derive(Clone, Copy)]
@@ -66,6 +99,8 @@ impl std::fmt::Debug for VirtualTable {
 pub struct Sources<'a> {
     /// The tables.
     pub catalog: &'a Catalog,
+    /// The objects that a lookup has found; `None` for all.
+    pub selection: Option<&'a Selection>,
     /// The session's settings.
     pub settings: &'a View,
     /// The database's name.
@@ -127,10 +162,12 @@ impl Sources<'_> {
 }
 
 /// Defines a table: columns with their types, and beside each what a row has in it.
+///
+/// A [`Growth`] may follow the OID. `by` and a [`Key`] after a type declare a lookup column.
 macro_rules! system_table {
     (
-        $name:ident = $schema:literal . $table:literal ($oid:literal),
-        |$sources:ident| $rows:expr, |$row:pat_param| { $($column:literal $ty:literal = $value:expr;)* }
+        $name:ident = $schema:literal . $table:literal ($oid:literal $(, $growth:ident $(($each:literal))?)?),
+        |$sources:ident| $rows:expr, |$row:pat_param| { $($column:literal $ty:literal $(by $key:ident)? = $value:expr;)* }
     ) => {
         pub(super) static $name: $crate::virtual_tables::Definition =
             $crate::virtual_tables::Definition {
@@ -138,8 +175,19 @@ macro_rules! system_table {
                 name: $table,
                 oid: $oid,
                 columns: concat!($($column, " ", $ty, ",",)*),
-                rows: Some(|$sources| {
-                    $rows.into_iter().map(|$row| Ok(vec![$($crate::value::Value::from($value)),*])).collect()
+                rows: Some($crate::virtual_tables::Builder {
+                    build: |$sources, wanted| {
+                        $rows.into_iter().map(|$row| {
+                            let mut wanted = wanted.iter();
+                            Ok(vec![$(if wanted.next() == Some(&true) {
+                                $crate::value::Value::from($value)
+                            } else {
+                                $crate::value::Value::Null
+                            }),*])
+                        }).collect()
+                    },
+                    keys: &[$(&[$($crate::virtual_tables::Key::$key)?]),*],
+                    growth: &[$($crate::virtual_tables::Growth::$growth $(($each))?)?],
                 }),
             };
     };
@@ -208,9 +256,26 @@ impl VirtualTable {
         self.0.rows.is_none()
     }
 
-    /// All rows.
-    pub fn rows(&self, sources: &Sources<'_>) -> Result<Vec<Row>, Error> {
-        self.0.rows.map_or(Ok(Vec::new()), |rows| rows(sources))
+    /// Whether rows can be found by the column at this position without building the whole table.
+    pub fn is_lookup_column(&self, column: usize) -> bool {
+        self.key(column).is_some()
+    }
+
+    pub(crate) fn key(&self, column: usize) -> Option<Key> {
+        self.0.rows.as_ref()?.keys.get(column)?.first().copied()
+    }
+
+    pub(crate) fn growth(&self) -> Growth {
+        self.0.rows.as_ref().and_then(|rows| rows.growth.first().copied()).unwrap_or(Growth::Fixed)
+    }
+
+    /// The `wanted` columns of the rows of the selected objects.
+    pub fn rows(&self, sources: &Sources<'_>, wanted: &[usize]) -> Result<Vec<Row>, Error> {
+        let Some(builder) = &self.0.rows else { return Ok(Vec::new()) };
+        let flags: Vec<bool> = (0..builder.keys.len()).map(|column| wanted.contains(&column)).collect();
+        let rows = (builder.build)(sources, &flags)?;
+        ROWS_BUILT.set(ROWS_BUILT.get().wrapping_add(rows.len()));
+        Ok(rows.into_iter().map(|row| wanted.iter().map(|column| row[*column].clone()).collect()).collect())
     }
 }
 
@@ -275,6 +340,7 @@ mod tests {
         let settings = View::default();
         let sources = Sources {
             catalog: &catalog,
+            selection: None,
             settings: &settings,
             database: "test",
             databases: &[(1, "other".to_owned()), (2, "test".to_owned())],
@@ -287,7 +353,7 @@ mod tests {
         for table in definitions() {
             let columns: Vec<(&str, Type)> = table.columns().collect();
             assert_eq!(columns.len(), table.columns.split(',').filter(|column| !column.trim().is_empty()).count());
-            for row in VirtualTable(table).rows(&sources).expect(table.name) {
+            for row in VirtualTable(table).rows(&sources, &Vec::from_iter(0..columns.len())).expect(table.name) {
                 assert_eq!(row.len(), columns.len(), "{}", table.name);
                 for (value, (column, ty)) in row.iter().zip(&columns) {
                     assert!(fits(value, ty), "{}.{column} is {ty}, not {value:?}", table.name);

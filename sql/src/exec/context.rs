@@ -29,7 +29,7 @@ use crate::storage::{Database, blocking, repeated};
 use crate::table_statistics::{Purpose, TableStatistics};
 use crate::types::Type;
 use crate::value::Value;
-use crate::virtual_tables::{self, Progress, Resolved, VirtualTable};
+use crate::virtual_tables::{self, Progress, Resolved, Selection, VirtualTable};
 
 /// The session as one statement sees it. Cheap to make: it shares what it can.
 #[derive(Clone)]
@@ -342,8 +342,13 @@ impl StatementContext {
         self.remembered.deferred()
     }
 
-    /// The rows of a table of the system.
-    pub(super) fn virtual_rows(&self, table: &VirtualTable) -> Result<Vec<crate::value::Row>, Error> {
+    /// The `wanted` columns of a system table, for the selected objects or for all.
+    pub(super) fn virtual_rows(
+        &self,
+        table: &VirtualTable,
+        wanted: &[usize],
+        selection: Option<&Selection>,
+    ) -> Result<Vec<crate::value::Row>, Error> {
         let builds = || {
             let all = blocking(&*self.database, repeated(|| Build::all(&*self.database)))?;
             Ok(all
@@ -362,11 +367,12 @@ impl StatementContext {
             others: self,
             epochs: &|| blocking(&*self.database, self.database.epochs()),
             catalog: &self.catalog,
+            selection,
             settings: &self.settings,
             database: &self.identity.database,
             databases: &self.database.all(),
             rights: &*self.rights()?,
         };
-        table.rows(&sources)
+        table.rows(&sources, wanted)
     }
 }

@@ -86,7 +86,7 @@ impl SelectStream {
         // A table needs the limit to decide when to lock its rows.
         let limit = limit.filter(|_| plan.streams() || matches!(plan.source, Source::Table(_)));
         Ok(SelectStream {
-            source: SourceState::new(&plan.source, run, limit, pushed.as_ref())?,
+            source: SourceState::new(plan, run, limit, pushed.as_ref())?,
             pushed,
             ready: None,
             moved: false,

@@ -17,8 +17,9 @@ use crate::error::{Error, SqlState};
 use crate::key;
 use crate::plan::Body;
 use crate::plan::access::{Access, KeyValues, Path, RangePath};
-use crate::plan::select::Source;
+use crate::plan::select::{SelectPlan, Source};
 use crate::plan::series::Series;
+use crate::plan::system_lookup::SystemLookup;
 use crate::statistics::TableUse;
 use crate::storage::{Pages, Placement, ReadMode, Scan, StoredRow, Transaction};
 use crate::value::{Row, Value};
@@ -85,12 +86,12 @@ pub(super) enum SourceState {
 
 impl SourceState {
     pub(super) fn new(
-        source: &Source,
+        plan: &SelectPlan,
         run: &Frame<'_>,
         limit: Option<u64>,
         pushed: Option<&Pushed>,
     ) -> Result<SourceState, Error> {
-        Ok(match source {
+        Ok(match &plan.source {
             Source::OneRow => SourceState::OneRow(true),
             Source::Values(_) => SourceState::Values(0),
             Source::Series(plan) => SourceState::Series(plan.start(&run.scope(), &[])?),
@@ -103,9 +104,9 @@ impl SourceState {
             }
             Source::Table(access) => SourceState::Table(TableReader::new(access, run, limit, pushed)?),
             Source::Virtual(table, wanted) => {
-                let pick = |row: Row| wanted.iter().map(|column| row[*column].clone()).collect();
-                let rows: Vec<Row> = run.context.virtual_rows(table)?.into_iter().map(pick).collect();
-                SourceState::Rows(rows.into_iter())
+                let lookup = plan.filter.as_ref().and_then(|filter| SystemLookup::of(*table, wanted, filter));
+                let selection = lookup.and_then(|lookup| lookup.select(&run.context.catalog, &run.scope()));
+                SourceState::Rows(run.context.virtual_rows(table, wanted, selection.as_ref())?.into_iter())
             }
             Source::Kept(slot) => SourceState::Kept(run.slots[*slot].rows()?, 0),
             Source::Subquery(plan, _) => {

@@ -7,12 +7,19 @@ use super::{
     Acl, Address, Catalog, Column, Constraint, DatabaseAcl, Index, Object, Part, SYSTEM_SCHEMAS, Schema, SchemaName,
     Sequence, Table, oids, system_schema,
 };
+use crate::name_pattern::NamePattern;
 use crate::parse::ddl::RelationKind;
 use crate::parse::stored;
 
 /// The keys of all entries with one name in one schema.
 fn named(schema: u32, name: &str) -> std::ops::RangeInclusive<(u32, String, u32)> {
     (schema, name.to_owned(), 0)..=(schema, name.to_owned(), u32::MAX)
+}
+
+/// The ids, in ascending order, for which [`oids::default`] can give this OID. It keeps only the low 20 bits of an id.
+fn tables_of_default(oid: u32) -> impl Iterator<Item = u32> {
+    let first = oid.checked_sub(oids::default(0, 0)).map(|bits| bits >> 11);
+    std::iter::successors(first, |id| id.checked_add(1 << 20))
 }
 
 impl Catalog {
@@ -23,6 +30,45 @@ impl Catalog {
     /// All objects in the order of their ids.
     pub fn objects(&self) -> impl Iterator<Item = &Object> {
         self.objects.values()
+    }
+
+    /// The number of objects of all kinds.
+    pub fn object_count(&self) -> usize {
+        self.objects.size()
+    }
+
+    /// The number of schemas, without the system's.
+    pub fn schema_count(&self) -> usize {
+        self.schema_ids.size()
+    }
+
+    /// The ids of the objects that have this OID, or may have an index, a constraint or a default with it.
+    pub fn owners_of_oid(&self, oid: u32) -> impl Iterator<Item = u32> {
+        let last = self.objects.last().map_or(0, |(id, _)| *id);
+        let schema = self.schema_by_oid(oid).map(|schema| schema.id);
+        let owners = [self.object(oid).map(Object::id), schema, self.parts.get(&oid).copied()];
+        owners.into_iter().flatten().chain(tables_of_default(oid).take_while(move |id| *id <= last))
+    }
+
+    /// The ids of the tables and sequences, in any schema, that have a matching name or an index with one.
+    pub fn owners_of_relations(&self, pattern: &NamePattern) -> impl Iterator<Item = u32> {
+        pattern.search(&self.relations).into_iter().filter_map(|(oid, kind)| match kind {
+            RelationKind::Index => self.parts.get(&oid).copied(),
+            _ => Some(oid),
+        })
+    }
+
+    /// The ids of the tables, in any schema, that have a constraint with a matching name.
+    pub fn owners_of_constraints(&self, pattern: &NamePattern) -> impl Iterator<Item = u32> {
+        pattern.search(&self.constraints).into_iter().map(|(_, table)| table)
+    }
+
+    /// The ids of the schemas with a matching name, without the system's.
+    pub fn matching_schemas(&self, pattern: &NamePattern) -> Vec<u32> {
+        match pattern.as_exact() {
+            Some(name) => self.schema_ids.get(&name).copied().into_iter().collect(),
+            None => self.schema_ids.iter().filter(|(name, _)| pattern.matches(name)).map(|(_, id)| *id).collect(),
+        }
     }
 
     /// A schema by its name. System schemas are not found.

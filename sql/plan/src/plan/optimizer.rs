@@ -17,6 +17,7 @@ mod physical;
 mod rewrite;
 mod search;
 mod subplans;
+mod system_tables;
 
 use logical::{ColumnInfo, LogicalSubquery};
 use search::Need;
@@ -167,6 +168,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
                 self.query(&mut locked.rows, goal)?;
                 locked.rows.estimates.result
             }
+            Source::Virtual(table, wanted) => self.system_estimate(*table, wanted, plan.filter.as_ref()),
             other => physical::source_estimate(other),
         };
         let mut result = match &plan.grouping {

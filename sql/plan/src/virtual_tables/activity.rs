@@ -138,14 +138,14 @@ fn used<'a>(sources: &Sources<'a>) -> Result<Vec<Used<'a>>, Error> {
         let estimates = sources.context.displayed_statistics(table);
         (table.id, table.name.as_str(), used.get(&table.id).copied().unwrap_or_default(), estimates)
     };
-    Ok(sources.catalog.tables().map(row).collect())
+    Ok(sources.tables().map(row).collect())
 }
 
 system_table! {
-    USER_TABLES = "pg_catalog"."pg_stat_user_tables"(12161), |sources| used(sources)?, |(oid, name, used, stats)| {
-        "relid" "oid" = Value::Oid(oid);
-        "schemaname" "name" = sources.catalog.relation_schema(oid).map(|schema| &*schema.name);
-        "relname" "name" = name;
+    USER_TABLES = "pg_catalog"."pg_stat_user_tables"(12161, PerObject(1)), |sources| used(sources)?, |(oid, name, used, stats)| {
+        "relid" "oid" by Oid = Value::Oid(oid);
+        "schemaname" "name" by SchemaName = sources.catalog.relation_schema(oid).map(|schema| &*schema.name);
+        "relname" "name" by Name = name;
         "seq_scan" "int8" = count(used.scans);
         "seq_tup_read" "int8" = Value::Null;
         "idx_scan" "int8" = count(used.look_ups);

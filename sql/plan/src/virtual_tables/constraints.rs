@@ -19,11 +19,12 @@ fn check_of<'c>(constraint: &Constraint<'c>) -> Option<&'c Check> {
     if let Constraint::Check(check) = constraint { Some(check) } else { None }
 }
 
+fn constraints<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, Constraint<'a>)> + use<'a> {
+    sources.tables().flat_map(|table| table.constraints().map(move |constraint| (&**table, constraint)))
+}
+
 fn all<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {
-    sources
-        .catalog
-        .constraints()
-        .map(|(table, constraint)| (link_of(sources.catalog, table, &constraint), table, constraint))
+    constraints(sources).map(|(table, constraint)| (link_of(sources.catalog, table, &constraint), table, constraint))
 }
 
 fn keys<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {
@@ -46,24 +47,24 @@ fn letter(action: Action) -> &'static str {
 }
 
 system_table! {
-    CONSTRAINT = "pg_catalog"."pg_constraint"(2606),
+    CONSTRAINT = "pg_catalog"."pg_constraint"(2606, PerObject(2)),
     |sources| all(sources),
     |(link, table, constraint)| {
-        "oid" "oid" = Value::Oid(oids::constraint(constraint.id()));
-        "conname" "name" = constraint.name();
-        "connamespace" "oid" = Value::Oid(table.schema.oid());
+        "oid" "oid" by Oid = Value::Oid(oids::constraint(constraint.id()));
+        "conname" "name" by ConstraintName = constraint.name();
+        "connamespace" "oid" by SchemaOid = Value::Oid(table.schema.oid());
         "contype" "char" = constraint.kind()[..1].to_lowercase();
         "condeferrable" "bool" = constraint.timing() != Timing::NotDeferrable;
         "condeferred" "bool" = constraint.timing() == Timing::InitiallyDeferred;
         "convalidated" "bool" = constraint.is_valid();
-        "conrelid" "oid" = Value::Oid(table.id);
+        "conrelid" "oid" by OwnerOid = Value::Oid(table.id);
         "contypid" "oid" = Value::Oid(0);
-        "conindid" "oid" = Value::Oid(match &constraint {
+        "conindid" "oid" by ReferencedOid = Value::Oid(match &constraint {
             Constraint::Key(index) => index.id,
             _ => link.map_or(0, |link| link.visible_index().0),
         });
         "conparentid" "oid" = Value::Oid(0);
-        "confrelid" "oid" = Value::Oid(link.map_or(0, |link| link.parent.id));
+        "confrelid" "oid" by ReferencedOid = Value::Oid(link.map_or(0, |link| link.parent.id));
         "confupdtype" "char" = link.map_or(" ", |link| letter(link.key.on_update));
         "confdeltype" "char" = link.map_or(" ", |link| letter(link.key.on_delete));
         "confmatchtype" "char" = link.map_or(" ", |link| if link.key.match_full { "f" } else { "s" });
@@ -82,15 +83,15 @@ system_table! {
 }
 
 system_table! {
-    TABLE_CONSTRAINTS = "information_schema"."table_constraints"(13104),
-    |sources| sources.catalog.constraints(),
+    TABLE_CONSTRAINTS = "information_schema"."table_constraints"(13104, PerObject(2)),
+    |sources| constraints(sources),
     |(table, constraint)| {
         "constraint_catalog" "name" = sources.database;
-        "constraint_schema" "name" = &*table.schema.name;
-        "constraint_name" "name" = constraint.name();
+        "constraint_schema" "name" by SchemaName = &*table.schema.name;
+        "constraint_name" "name" by ConstraintName = constraint.name();
         "table_catalog" "name" = sources.database;
-        "table_schema" "name" = &*table.schema.name;
-        "table_name" "name" = table.name.as_str();
+        "table_schema" "name" by SchemaName = &*table.schema.name;
+        "table_name" "name" by OwnerName = table.name.as_str();
         "constraint_type" "varchar" = constraint.kind();
         "is_deferrable" "varchar" = yes(constraint.timing() != Timing::NotDeferrable);
         "initially_deferred" "varchar" = yes(constraint.timing() == Timing::InitiallyDeferred);
@@ -103,17 +104,17 @@ system_table! {
 }
 
 system_table! {
-    KEY_COLUMNS = "information_schema"."key_column_usage"(13105),
+    KEY_COLUMNS = "information_schema"."key_column_usage"(13105, PerObject(2)),
     |sources| keys(sources).flat_map(|(link, table, key)| {
         key.columns(table).into_iter().enumerate().map(move |column| (link, table, key.name().to_owned(), column))
     }),
     |(link, table, name, (at, id))| {
         "constraint_catalog" "name" = sources.database;
-        "constraint_schema" "name" = &*table.schema.name;
-        "constraint_name" "name" = name;
+        "constraint_schema" "name" by SchemaName = &*table.schema.name;
+        "constraint_name" "name" by ConstraintName = name;
         "table_catalog" "name" = sources.database;
-        "table_schema" "name" = &*table.schema.name;
-        "table_name" "name" = table.name.as_str();
+        "table_schema" "name" by SchemaName = &*table.schema.name;
+        "table_name" "name" by OwnerName = table.name.as_str();
         "column_name" "name" = table.column_by_id(id).name.as_str();
         "ordinal_position" "int4" = at as i32 + 1;
         "position_in_unique_constraint" "int4" = link.and_then(|link| Some(link.index.part_of(link.key.referenced[at])? as i32 + 1));
@@ -121,7 +122,7 @@ system_table! {
 }
 
 system_table! {
-    CONSTRAINT_COLUMNS = "information_schema"."constraint_column_usage"(13106),
+    CONSTRAINT_COLUMNS = "information_schema"."constraint_column_usage"(13106, PerObject(2)),
     |sources| all(sources).flat_map(|(link, table, constraint)| {
         let schema = &*table.schema.name;
         let (table, ids) = link.map_or((table, constraint.columns(table)), |link| (link.parent, link.key.referenced.clone()));
@@ -130,37 +131,37 @@ system_table! {
     |(table, id, schema, name)| {
         "table_catalog" "name" = sources.database;
         "table_schema" "name" = &*table.schema.name;
-        "table_name" "name" = table.name.as_str();
+        "table_name" "name" by ReferencedName = table.name.as_str();
         "column_name" "name" = table.column_by_id(id).name.as_str();
         "constraint_catalog" "name" = sources.database;
-        "constraint_schema" "name" = schema;
-        "constraint_name" "name" = name;
+        "constraint_schema" "name" by SchemaName = schema;
+        "constraint_name" "name" by ConstraintName = name;
     }
 }
 
 system_table! {
-    CONSTRAINT_TABLES = "information_schema"."constraint_table_usage"(13011),
+    CONSTRAINT_TABLES = "information_schema"."constraint_table_usage"(13011, PerObject(2)),
     |sources| keys(sources),
     |(link, table, key)| {
         "table_catalog" "name" = sources.database;
         "table_schema" "name" = &*link.map_or(table, |link| link.parent).schema.name;
-        "table_name" "name" = link.map_or(table, |link| link.parent).name.as_str();
+        "table_name" "name" by ReferencedName = link.map_or(table, |link| link.parent).name.as_str();
         "constraint_catalog" "name" = sources.database;
-        "constraint_schema" "name" = &*table.schema.name;
-        "constraint_name" "name" = key.name();
+        "constraint_schema" "name" by SchemaName = &*table.schema.name;
+        "constraint_name" "name" by ConstraintName = key.name();
     }
 }
 
 system_table! {
-    REFERENTIAL = "information_schema"."referential_constraints"(13014),
+    REFERENTIAL = "information_schema"."referential_constraints"(13014, PerObject(1)),
     |sources| all(sources).filter_map(|(link, ..)| link).map(|link| (link, link.index.role != Role::Plain)),
     |(link, to_constraint)| {
         "constraint_catalog" "name" = sources.database;
-        "constraint_schema" "name" = &*link.child.schema.name;
-        "constraint_name" "name" = link.key.name.as_str();
+        "constraint_schema" "name" by SchemaName = &*link.child.schema.name;
+        "constraint_name" "name" by ConstraintName = link.key.name.as_str();
         "unique_constraint_catalog" "name" = to_constraint.then_some(sources.database);
         "unique_constraint_schema" "name" = to_constraint.then_some(&*link.parent.schema.name);
-        "unique_constraint_name" "name" = to_constraint.then_some(link.visible_index().1);
+        "unique_constraint_name" "name" by ReferencedName = to_constraint.then_some(link.visible_index().1);
         "match_option" "varchar" = if link.key.match_full { "FULL" } else { "NONE" };
         "update_rule" "varchar" = link.key.on_update.words();
         "delete_rule" "varchar" = link.key.on_delete.words();
@@ -168,12 +169,12 @@ system_table! {
 }
 
 system_table! {
-    CHECKS = "information_schema"."check_constraints"(13010),
+    CHECKS = "information_schema"."check_constraints"(13010, PerObject(1)),
     |sources| all(sources).filter_map(|(_, table, constraint)| Some((table, check_of(&constraint)?))),
     |(table, check)| {
         "constraint_catalog" "name" = sources.database;
-        "constraint_schema" "name" = &*table.schema.name;
-        "constraint_name" "name" = check.name.as_str();
+        "constraint_schema" "name" by SchemaName = &*table.schema.name;
+        "constraint_name" "name" by ConstraintName = check.name.as_str();
         "check_clause" "varchar" = format!("({})", sources.show(table, &check.expression));
     }
 }

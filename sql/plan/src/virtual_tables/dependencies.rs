@@ -3,7 +3,7 @@
 use super::constraints::CONSTRAINT;
 use super::relations::{CLASS, DEFAULTS};
 use super::schemas::NAMESPACE;
-use super::{Definition, system_table};
+use super::{Definition, Sources, system_table};
 use crate::catalog::{Address, Catalog, Dependency, DependencyKind, Part, oids};
 use crate::value::Value;
 
@@ -30,25 +30,26 @@ fn identity(catalog: &Catalog, Address { object, part }: Address) -> Identity {
     Identity { class: oids::system_table(table.oid), oid, column }
 }
 
-fn dependencies(catalog: &Catalog) -> impl Iterator<Item = (Identity, Identity, DependencyKind)> {
+fn dependencies(sources: &Sources<'_>) -> impl Iterator<Item = (Identity, Identity, DependencyKind)> {
+    let catalog = sources.catalog;
     // PostgreSQL's identity columns have no default.
     let is_shown = |edge: &Dependency| match (edge.dependent.part, catalog.table_by_id(edge.dependent.object)) {
         (Part::Default(id), Some(table)) => !table.column_by_id(id).is_identity(),
         _ => true,
     };
-    let edges = catalog.objects().flat_map(|object| catalog.dependencies(object)).filter(is_shown);
+    let edges = sources.objects().flat_map(|object| catalog.dependencies(object)).filter(is_shown);
     edges.map(|edge| (identity(catalog, edge.dependent), identity(catalog, edge.referenced), edge.kind))
 }
 
 system_table! {
-    DEPEND = "pg_catalog"."pg_depend"(2608),
-    |sources| dependencies(sources.catalog),
+    DEPEND = "pg_catalog"."pg_depend"(2608, PerObject(5)),
+    |sources| dependencies(sources),
     |(object, referenced, kind)| {
         "classid" "oid" = Value::Oid(object.class);
-        "objid" "oid" = Value::Oid(object.oid);
+        "objid" "oid" by Oid = Value::Oid(object.oid);
         "objsubid" "int4" = object.column;
         "refclassid" "oid" = Value::Oid(referenced.class);
-        "refobjid" "oid" = Value::Oid(referenced.oid);
+        "refobjid" "oid" by ReferencedOid = Value::Oid(referenced.oid);
         "refobjsubid" "int4" = referenced.column;
         "deptype" "char" = match kind {
             DependencyKind::Normal => "n",
@@ -58,16 +59,17 @@ system_table! {
     }
 }
 
-fn comments(catalog: &Catalog) -> impl Iterator<Item = (Identity, &str)> {
-    catalog.objects().flat_map(move |object| {
+fn comments<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (Identity, &'a str)> {
+    let catalog = sources.catalog;
+    sources.objects().flat_map(move |object| {
         let address = |part: &Part| Address { object: object.id(), part: *part };
         object.comments().iter().map(move |(part, text)| (identity(catalog, address(part)), text.as_str()))
     })
 }
 
 system_table! {
-    DESCRIPTION = "pg_catalog"."pg_description"(2609), |sources| comments(sources.catalog), |(object, text)| {
-        "objoid" "oid" = Value::Oid(object.oid);
+    DESCRIPTION = "pg_catalog"."pg_description"(2609, PerObject(1)), |sources| comments(sources), |(object, text)| {
+        "objoid" "oid" by Oid = Value::Oid(object.oid);
         "classoid" "oid" = Value::Oid(object.class);
         "objsubid" "int4" = object.column;
         "description" "text" = text;

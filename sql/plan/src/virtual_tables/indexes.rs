@@ -1,5 +1,7 @@
 //! Indexes: `pg_index`, `pg_indexes`, and how far their builds have come.
 
+use std::borrow::Cow;
+
 use super::relations::number;
 use super::{Definition, Sources, array, server, system_table, types};
 use crate::catalog::definition::index_definition;
@@ -9,6 +11,10 @@ use crate::types::Type;
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&INDEX, &PG_INDEXES, &PROGRESS];
+
+fn indexes<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, Cow<'a, Index>)> + use<'a> {
+    sources.tables().flat_map(|table| table.visible_indexes().map(move |index| (&**table, index)))
+}
 
 /// 0 for an expression.
 fn column_numbers(index: &Index) -> Value {
@@ -27,11 +33,11 @@ fn options(part: &IndexKey) -> Value {
 }
 
 system_table! {
-    INDEX = "pg_catalog"."pg_index"(2610),
-    |sources| sources.catalog.indexes(),
+    INDEX = "pg_catalog"."pg_index"(2610, PerObject(2)),
+    |sources| indexes(sources),
     |(table, index)| {
-        "indexrelid" "oid" = Value::Oid(index.id);
-        "indrelid" "oid" = Value::Oid(table.id);
+        "indexrelid" "oid" by Oid = Value::Oid(index.id);
+        "indrelid" "oid" by OwnerOid = Value::Oid(table.id);
         "indnatts" "int2" = number(index.keys.len() + index.include.len());
         "indnkeyatts" "int2" = number(index.keys.len());
         "indisunique" "bool" = index.unique;
@@ -55,12 +61,12 @@ system_table! {
 }
 
 system_table! {
-    PG_INDEXES = "pg_catalog"."pg_indexes"(12043),
-    |sources| sources.catalog.indexes(),
+    PG_INDEXES = "pg_catalog"."pg_indexes"(12043, PerObject(2)),
+    |sources| indexes(sources),
     |(table, index)| {
-        "schemaname" "name" = &*table.schema.name;
-        "tablename" "name" = table.name.as_str();
-        "indexname" "name" = index.name.as_str();
+        "schemaname" "name" by SchemaName = &*table.schema.name;
+        "tablename" "name" by OwnerName = table.name.as_str();
+        "indexname" "name" by Name = index.name.as_str();
         "tablespace" "name" = Value::Null;
         "indexdef" "text" = index_definition(table, &index, false, &|text| sources.show(table, text));
     }

@@ -1,7 +1,7 @@
 //! The standard's `information_schema`, as far as tables and columns have something to say in it.
 
 use super::relations::kind_of;
-use super::{Definition, Sources, definitions, system_table};
+use super::{Definition, Sources, system_table};
 use crate::catalog::{Sequence, system_schema};
 use crate::parse::ddl::Generated;
 use crate::types::Type;
@@ -21,16 +21,15 @@ system_table! {
 
 /// Schema, name, and whether rows can be put in.
 fn tables<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'a str, &'a str, &'a str, bool)> {
-    let stored =
-        sources.catalog.tables().map(|table| (sources.database, &*table.schema.name, table.name.as_str(), true));
-    stored.chain(definitions().map(|table| (sources.database, table.schema, table.name, false)))
+    let stored = sources.tables().map(|table| (sources.database, &*table.schema.name, table.name.as_str(), true));
+    stored.chain(sources.system_tables().map(|table| (sources.database, table.schema, table.name, false)))
 }
 
 system_table! {
-    TABLES_VIEW = "information_schema"."tables"(13102), |sources| tables(sources), |(database, schema, name, stored)| {
+    TABLES_VIEW = "information_schema"."tables"(13102, PerObject(1)), |sources| tables(sources), |(database, schema, name, stored)| {
         "table_catalog" "name" = database;
-        "table_schema" "name" = schema;
-        "table_name" "name" = name;
+        "table_schema" "name" by SchemaName = schema;
+        "table_name" "name" by Name = name;
         "table_type" "varchar" = if kind_of(schema) == "v" { "VIEW" } else { "BASE TABLE" };
         "self_referencing_column_name" "name" = Value::Null;
         "reference_generation" "varchar" = Value::Null;
@@ -59,7 +58,7 @@ struct Place<'a> {
 
 fn columns<'a>(sources: &'a Sources<'_>) -> Vec<Place<'a>> {
     let mut found: Vec<Place<'a>> = Vec::new();
-    for table in sources.catalog.tables() {
+    for table in sources.tables() {
         found.extend(table.columns.iter().map(|column| Place {
             database: sources.database,
             schema: &table.schema.name,
@@ -74,7 +73,7 @@ fn columns<'a>(sources: &'a Sources<'_>) -> Vec<Place<'a>> {
                 sources.catalog.sequence_of(table, column).filter(|_| column.is_identity()).map(|sequence| &**sequence),
         }));
     }
-    for table in definitions() {
+    for table in sources.system_tables() {
         found.extend((1..).zip(table.columns()).map(|(number, (name, ty))| Place {
             database: sources.database,
             schema: table.schema,
@@ -127,10 +126,10 @@ fn digits_of_seconds(ty: &Type) -> Option<i32> {
 }
 
 system_table! {
-    COLUMNS = "information_schema"."columns"(13103), |sources| columns(sources), |column| {
+    COLUMNS = "information_schema"."columns"(13103, PerObject(6)), |sources| columns(sources), |column| {
         "table_catalog" "name" = column.database;
-        "table_schema" "name" = column.schema;
-        "table_name" "name" = column.table;
+        "table_schema" "name" by SchemaName = column.schema;
+        "table_name" "name" by OwnerName = column.table;
         "column_name" "name" = column.name;
         "ordinal_position" "int4" = column.number;
         "column_default" "varchar" = column.default.as_deref().filter(|_| column.generated.is_none());

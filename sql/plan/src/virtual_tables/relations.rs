@@ -1,7 +1,7 @@
 //! Relations and their columns: `pg_class`, `pg_attribute` and their kin.
 
 use super::statistics::RelationSize;
-use super::{Definition, Sources, definitions, system_table, types};
+use super::{Definition, Sources, system_table, types};
 use crate::catalog::{Column, Distribution, SchemaName, Table, oids, system_schema};
 use crate::parse::ddl::Generated;
 use crate::parse::privileges::ObjectKind;
@@ -63,7 +63,7 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
         acl: None,
     };
     let mut found = Vec::new();
-    for table in sources.catalog.tables() {
+    for table in sources.tables() {
         found.push(Relation {
             table: Some(table),
             size: RelationSize::of(sources, table, None),
@@ -83,11 +83,11 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
             )
         }));
     }
-    found.extend(sources.catalog.sequences().map(|sequence| Relation {
+    found.extend(sources.sequences().map(|sequence| Relation {
         acl: Some(&sequence.acl),
         ..stored(&sequence.schema, sequence.id, &sequence.name, "S", SEQUENCE_COLUMNS.len(), sequence.id)
     }));
-    found.extend(definitions().map(|table| Relation {
+    found.extend(sources.system_tables().map(|table| Relation {
         oid: oids::system_table(table.oid),
         name: table.name.to_owned(),
         schema: system_schema(table.schema).unwrap_or(oids::PG_CATALOG),
@@ -102,10 +102,10 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
 }
 
 system_table! {
-    CLASS = "pg_catalog"."pg_class"(1259), |sources| relations(sources), |relation| {
-        "oid" "oid" = Value::Oid(relation.oid);
-        "relname" "name" = relation.name.as_str();
-        "relnamespace" "oid" = Value::Oid(relation.schema);
+    CLASS = "pg_catalog"."pg_class"(1259, PerObject(2)), |sources| relations(sources), |relation| {
+        "oid" "oid" by Oid = Value::Oid(relation.oid);
+        "relname" "name" by Name = relation.name.as_str();
+        "relnamespace" "oid" by SchemaOid = Value::Oid(relation.schema);
         "reltype" "oid" = Value::Oid(0);
         "reloftype" "oid" = Value::Oid(0);
         "relowner" "oid" = Value::Oid(sources.owner(relation.acl).0);
@@ -170,7 +170,7 @@ fn numbered<'a>(
 
 fn attributes<'a>(sources: &'a Sources<'_>) -> Vec<Attribute<'a>> {
     let mut found = Vec::new();
-    for table in sources.catalog.tables() {
+    for table in sources.tables() {
         let mut columns = table.columns.iter().peekable();
         found.extend((1..).zip(&table.layout).map(|(number, ty)| {
             let column = columns.next_if(|column| column.id + 1 == number);
@@ -179,14 +179,14 @@ fn attributes<'a>(sources: &'a Sources<'_>) -> Vec<Attribute<'a>> {
         }));
         found.extend(table.visible_indexes().flat_map(|index| numbered(index.id, index.attributes(table))));
     }
-    found.extend(sources.catalog.sequences().flat_map(|sequence| numbered(sequence.id, SEQUENCE_COLUMNS)));
-    found.extend(definitions().flat_map(|table| numbered(oids::system_table(table.oid), table.columns())));
+    found.extend(sources.sequences().flat_map(|sequence| numbered(sequence.id, SEQUENCE_COLUMNS)));
+    found.extend(sources.system_tables().flat_map(|table| numbered(oids::system_table(table.oid), table.columns())));
     found
 }
 
 system_table! {
-    ATTRIBUTE = "pg_catalog"."pg_attribute"(1249), |sources| attributes(sources), |attribute| {
-        "attrelid" "oid" = Value::Oid(attribute.relation);
+    ATTRIBUTE = "pg_catalog"."pg_attribute"(1249, PerObject(8)), |sources| attributes(sources), |attribute| {
+        "attrelid" "oid" by OwnerOid = Value::Oid(attribute.relation);
         "attname" "name" = attribute.name;
         "atttypid" "oid" = Value::Oid(if attribute.is_dropped { 0 } else { attribute.ty.oid() });
         "attstattarget" "int4" = -1;
@@ -222,25 +222,25 @@ system_table! {
 }
 
 fn defaults<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (u32, usize, String)> + 'a {
-    sources.catalog.tables().flat_map(|table| {
+    sources.tables().flat_map(|table| {
         table.columns.iter().filter_map(|column| Some((table.id, column.id + 1, sources.default_of(table, column)?)))
     })
 }
 
 system_table! {
-    DEFAULTS = "pg_catalog"."pg_attrdef"(2604), |sources| defaults(sources), |(table, column, default)| {
-        "oid" "oid" = Value::Oid(oids::default(table, u32::try_from(column).unwrap_or(0)));
-        "adrelid" "oid" = Value::Oid(table);
+    DEFAULTS = "pg_catalog"."pg_attrdef"(2604, PerObject(1)), |sources| defaults(sources), |(table, column, default)| {
+        "oid" "oid" by Oid = Value::Oid(oids::default(table, u32::try_from(column).unwrap_or(0)));
+        "adrelid" "oid" by OwnerOid = Value::Oid(table);
         "adnum" "int2" = number(column);
         "adbin" "text" = default;
     }
 }
 
 system_table! {
-    PG_TABLES = "pg_catalog"."pg_tables"(12033),
-    |sources| sources.catalog.tables(), |table| {
-        "schemaname" "name" = &*table.schema.name;
-        "tablename" "name" = table.name.as_str();
+    PG_TABLES = "pg_catalog"."pg_tables"(12033, PerObject(1)),
+    |sources| sources.tables(), |table| {
+        "schemaname" "name" by SchemaName = &*table.schema.name;
+        "tablename" "name" by Name = table.name.as_str();
         "tableowner" "name" = sources.owner(Some(&table.acl)).1;
         "tablespace" "name" = Value::Null;
         "hasindexes" "bool" = has_indexes(table);
@@ -251,10 +251,10 @@ system_table! {
 }
 
 system_table! {
-    QUORATE_TABLES = "pg_catalog"."quorate_tables"(19999), |sources| sources.catalog.tables(), |table| {
-        "schemaname" "name" = &*table.schema.name;
-        "tablename" "name" = table.name.as_str();
-        "oid" "oid" = Value::Oid(table.id);
+    QUORATE_TABLES = "pg_catalog"."quorate_tables"(19999, PerObject(1)), |sources| sources.tables(), |table| {
+        "schemaname" "name" by SchemaName = &*table.schema.name;
+        "tablename" "name" by Name = table.name.as_str();
+        "oid" "oid" by Oid = Value::Oid(table.id);
         "storage_id" "oid" = Value::Oid(table.storage_id);
         "primary_key" "text" = table.primary_key.as_ref().map(|_| names(table, &table.declared_key()));
         "distribution" "text" = match &table.distribution {

@@ -117,7 +117,7 @@ system_table! {
 
 /// Table, owner, grantee and privilege, of what was granted on whole tables.
 fn granted<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'a Table, &'a str, &'a str, &'static str)> {
-    sources.catalog.tables().flat_map(|table| {
+    sources.tables().flat_map(|table| {
         let owner = sources.owner(Some(&table.acl)).1;
         let others =
             table.acl.grants.iter().filter(move |known| known.column.is_none() && known.to.as_deref() != Some(owner));
@@ -131,12 +131,13 @@ fn granted<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'a Table, &'a
 macro_rules! grants {
     ($name:ident = $table:literal($oid:literal)) => {
         system_table! {
-            $name = "information_schema".$table($oid), |sources| granted(sources), |(table, owner, to, privilege)| {
+            $name = "information_schema".$table($oid, PerObject(7)),
+            |sources| granted(sources), |(table, owner, to, privilege)| {
                 "grantor" "name" = owner;
                 "grantee" "name" = to;
                 "table_catalog" "name" = sources.database;
-                "table_schema" "name" = &*table.schema.name;
-                "table_name" "name" = table.name.as_str();
+                "table_schema" "name" by SchemaName = &*table.schema.name;
+                "table_name" "name" by OwnerName = table.name.as_str();
                 "privilege_type" "varchar" = privilege;
                 "is_grantable" "varchar" = super::information_schema::yes(to == owner);
                 "with_hierarchy" "varchar" = super::information_schema::yes(privilege == "SELECT");

@@ -10,10 +10,10 @@ use crate::value::Value;
 pub(super) const TABLES: &[&Definition] = &[&SEQUENCE, &PG_SEQUENCES, &SEQUENCES];
 
 system_table! {
-    SEQUENCE = "pg_catalog"."pg_sequence"(2224),
-    |sources| sources.catalog.sequences(),
+    SEQUENCE = "pg_catalog"."pg_sequence"(2224, PerObject(1)),
+    |sources| sources.sequences(),
     |sequence| {
-        "seqrelid" "oid" = Value::Oid(sequence.id);
+        "seqrelid" "oid" by Oid = Value::Oid(sequence.id);
         "seqtypid" "oid" = Value::Oid(sequence.ty.oid());
         "seqstart" "int8" = sequence.start;
         "seqincrement" "int8" = sequence.steps.increment;
@@ -33,11 +33,11 @@ fn last_value(sources: &Sources<'_>, sequence: &Sequence) -> Result<Value, Error
 }
 
 system_table! {
-    PG_SEQUENCES = "pg_catalog"."pg_sequences"(12048),
-    |sources| sources.catalog.sequences(),
+    PG_SEQUENCES = "pg_catalog"."pg_sequences"(12048, PerObject(1)),
+    |sources| sources.sequences(),
     |sequence| {
-        "schemaname" "name" = &*sequence.schema.name;
-        "sequencename" "name" = sequence.name.as_str();
+        "schemaname" "name" by SchemaName = &*sequence.schema.name;
+        "sequencename" "name" by Name = sequence.name.as_str();
         "sequenceowner" "name" = sources.owner(Some(&sequence.acl)).1;
         "data_type" "regtype" = Value::Oid(sequence.ty.oid());
         "start_value" "int8" = sequence.start;
@@ -51,12 +51,12 @@ system_table! {
 }
 
 system_table! {
-    SEQUENCES = "information_schema"."sequences"(13015),
-    |sources| sources.catalog.sequences().filter(|sequence| sources.catalog.identity_of(sequence).is_none()),
+    SEQUENCES = "information_schema"."sequences"(13015, PerObject(1)),
+    |sources| sources.sequences().filter(|sequence| sources.catalog.identity_of(sequence).is_none()),
     |sequence| {
         "sequence_catalog" "name" = sources.database;
-        "sequence_schema" "name" = &*sequence.schema.name;
-        "sequence_name" "name" = sequence.name.as_str();
+        "sequence_schema" "name" by SchemaName = &*sequence.schema.name;
+        "sequence_name" "name" by Name = sequence.name.as_str();
         "data_type" "varchar" = sequence.ty.plain_name();
         "numeric_precision" "int4" = precision(&sequence.ty).0;
         "numeric_precision_radix" "int4" = 2;

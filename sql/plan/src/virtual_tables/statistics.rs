@@ -42,7 +42,7 @@ impl RelationSize {
 /// The columns that have estimates and that the role may read, each with its table's row count.
 fn readable<'a>(sources: &Sources<'a>) -> Vec<(&'a Arc<Table>, &'a Column, ColumnStatistics, f64)> {
     let mut found = Vec::new();
-    for table in sources.catalog.tables() {
+    for table in sources.tables() {
         let may_read = |column: &&Column| sources.rights.has(&table.acl, Privileges::SELECT, |id| id == column.id);
         let mut columns = table.columns.iter().filter(may_read).peekable();
         let estimates = columns.peek().and_then(|_| sources.context.displayed_statistics(table));
@@ -69,9 +69,9 @@ fn n_distinct(distinct: f64, rows: f64) -> f32 {
 }
 
 system_table! {
-    STATS = "pg_catalog"."pg_stats"(12053), |sources| readable(sources), |(table, column, estimates, rows)| {
-        "schemaname" "name" = &*table.schema.name;
-        "tablename" "name" = table.name.as_str();
+    STATS = "pg_catalog"."pg_stats"(12053, PerObject(6)), |sources| readable(sources), |(table, column, estimates, rows)| {
+        "schemaname" "name" by SchemaName = &*table.schema.name;
+        "tablename" "name" by OwnerName = table.name.as_str();
         "attname" "name" = column.name.as_str();
         "inherited" "bool" = false;
         "null_frac" "float4" = estimates.null_fraction as f32;

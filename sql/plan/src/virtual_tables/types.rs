@@ -1,6 +1,6 @@
 //! Types and what belongs to them: `pg_type` and `pg_collation`.
 
-use super::{Definition, system_table};
+use super::{Definition, Sources, system_table};
 use crate::catalog::oids;
 use crate::types::{Category, Type};
 use crate::value::Value;
@@ -91,9 +91,17 @@ fn array_of(ty: &Type) -> u32 {
     if ty.element().is_some() { 0 } else { Type::Array(Box::new(ty.clone())).oid() }
 }
 
+fn types(sources: &Sources<'_>) -> Vec<Type> {
+    const OIDS: std::ops::RangeInclusive<u32> = 1..=3000;
+    match sources.selected_types() {
+        Some(oids) => oids.range(OIDS).copied().filter_map(Type::from_oid).collect(),
+        None => OIDS.filter_map(Type::from_oid).collect(),
+    }
+}
+
 system_table! {
-    TYPE = "pg_catalog"."pg_type"(1247), |_sources| (1..=3000).filter_map(Type::from_oid), |ty| {
-        "oid" "oid" = Value::Oid(ty.oid());
+    TYPE = "pg_catalog"."pg_type"(1247), |sources| types(sources), |ty| {
+        "oid" "oid" by TypeOid = Value::Oid(ty.oid());
         "typname" "name" = ty.internal_name();
         "typnamespace" "oid" = Value::Oid(oids::PG_CATALOG);
         "typowner" "oid" = Value::Oid(oids::USER);

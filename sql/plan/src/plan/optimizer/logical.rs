@@ -15,7 +15,7 @@ use crate::plan::expression::Expr;
 use crate::plan::level::{AggregateCall, WindowCall};
 use crate::plan::operator::JoinType;
 use crate::plan::relational::{SetKind, SubqueryKind};
-use crate::plan::select::SelectPlan;
+use crate::plan::select::{SelectPlan, Source};
 use crate::types::Type;
 
 pub(super) type Id = usize;
@@ -161,6 +161,10 @@ impl Rel {
 
     pub(super) fn map(self, values: Vec<(Id, Expr)>) -> Rel {
         if values.is_empty() { self } else { Rel::Map { input: Box::new(self), values } }
+    }
+
+    pub(super) fn is_system_table(&self) -> bool {
+        matches!(self, Rel::Leaf { plan, .. } if matches!(plan.source, Source::Virtual(..)))
     }
 
     fn inputs(&self) -> Vec<&Rel> {

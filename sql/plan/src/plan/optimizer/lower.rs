@@ -121,6 +121,9 @@ impl Optimizer<'_, '_> {
         for id in &columns {
             self.columns[*id].distribution = Distribution::with_distinct(plan.estimates.result.rows);
         }
+        if let Source::Virtual(table, wanted) = &plan.source {
+            self.describe_system_columns(*table, wanted, &columns);
+        }
         Ok((Rel::Leaf { plan: Rc::new(plan), columns: columns.clone(), is_volatile }, columns))
     }
 

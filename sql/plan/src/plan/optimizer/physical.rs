@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::Optimizer;
 use super::logical::{Columns, Id, Key, LogicalGrouping};
+use super::system_tables::lookup_of;
 use crate::answer::Column;
 use crate::plan::access::conjuncts;
 use crate::plan::estimate::{Distribution, Estimate, Estimates, Estimator};
@@ -51,6 +52,7 @@ impl Physical {
         loop {
             plan = match &plan.source {
                 Source::Table(access) => return !access.path.is_full_scan(),
+                Source::Virtual(..) => return lookup_of(plan).is_some_and(|lookup| lookup.is_selective_per_row()),
                 Source::Operator(operator) => match &**operator {
                     Operator::Subplans(subplans) => &subplans.input,
                     _ => return false,
@@ -87,7 +89,6 @@ pub(super) fn source_estimate(source: &Source) -> Estimate {
             _ => (100.0, ROW),
         },
         Source::Unnest(array, _) => (crate::plan::estimate::elements(array).max(10.0), ROW),
-        Source::Virtual(..) => (1000.0, 2.0),
         _ => (10.0, ROW),
     };
     Estimate { rows, startup: 0.0, total: rows * each }

@@ -267,6 +267,11 @@ impl Optimizer<'_, '_> {
         let planned = match input {
             Rel::Join { .. } => return self.plan_join(rel, need),
             Rel::Scan { access, columns } => self.plan_scan(access, columns, &early, &inner),
+            // Not through `plan`, which could materialize the table before a lookup sees the conditions.
+            _ if input.is_system_table() => self.plan_operator(input, &inner)?.map(|leaf| {
+                let filtered = self.add_filter(leaf, &early);
+                self.with_system_estimate(filtered)
+            }),
             _ => {
                 let inner = Need { goal: need.goal.map(|goal| goal * 2.0), ..inner.and(self.uses(&early)) };
                 self.plan(input, &inner)?.map(|input| self.add_filter(input, &early))

@@ -243,7 +243,8 @@ impl Optimizer<'_, '_> {
         if !self.explores() && conditions.iter().any(|condition| self.has_subquery(condition)) {
             return Ok(None);
         }
-        let direct = if let Rel::Scan { .. } = input { self.plan_operator(rel, need)? } else { None };
+        let has_paths = matches!(input, Rel::Scan { .. }) || input.is_system_table();
+        let direct = if has_paths { self.plan_operator(rel, need)? } else { None };
         if direct
             .as_ref()
             .is_some_and(|direct| direct.estimate().cost_of(need.goal) <= CHEAP_RUN && direct.is_indexed())

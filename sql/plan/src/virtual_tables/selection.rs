@@ -1,0 +1,145 @@
+//! Narrows a system table to the catalog objects that can have a row with a given value in a lookup column.
+//!
+//! Every row of a table that grows with the catalog comes from one object: a schema, a table with its parts, a sequence
+//! or a system table. A [`Selection`] may contain too many objects, because the query's filter checks every row. It
+//! must never contain too few.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{Definition, Sources, definitions};
+use crate::catalog::{Catalog, Object, SYSTEM_SCHEMAS, Sequence, Table, oids};
+use crate::name_pattern::NamePattern;
+
+/// The meaning of a lookup column, which tells how to find the objects for a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Key {
+    /// The OID of the object or part that the row describes.
+    Oid,
+    /// The OID of the relation that the row belongs to.
+    OwnerOid,
+    /// The OID of the object, of one that it depends on, or of a part of these. 0 stands for none.
+    ReferencedOid,
+    /// The name of the relation that the row describes.
+    Name,
+    /// The name of the relation that the row belongs to.
+    OwnerName,
+    /// The name of the table, of one that it refers to, or of an index of these.
+    ReferencedName,
+    ConstraintName,
+    /// The OID of the schema that contains the object.
+    SchemaOid,
+    /// The name of the schema that contains the object.
+    SchemaName,
+    /// The name of the schema that the row describes.
+    OwnSchemaName,
+    /// The OID of the built-in type that the row describes.
+    TypeOid,
+}
+
+impl Key {
+    pub(crate) fn is_schema(self) -> bool {
+        matches!(self, Key::SchemaOid | Key::SchemaName)
+    }
+
+    pub(crate) fn is_reference(self) -> bool {
+        matches!(self, Key::ReferencedOid | Key::ReferencedName)
+    }
+}
+
+/// The objects whose rows are built.
+#[derive(Debug, Default)]
+pub struct Selection {
+    /// Ids of stored objects.
+    stored: BTreeSet<u32>,
+    /// OIDs of system tables.
+    system: BTreeSet<u32>,
+    /// OIDs of built-in types.
+    types: BTreeSet<u32>,
+}
+
+impl Selection {
+    /// Adds the objects for an OID; `None` if any object may have a row with it.
+    pub(crate) fn add_oid(&mut self, catalog: &Catalog, key: Key, oid: u32) -> Option<()> {
+        match key {
+            Key::ReferencedOid if oid == 0 => return None,
+            Key::TypeOid => self.types.extend([oid]),
+            Key::SchemaOid => {
+                self.add_stored(catalog, key, catalog.schema_by_oid(oid).map(|schema| schema.id));
+                if let Some((_, schema)) = SYSTEM_SCHEMAS.into_iter().find(|(known, _)| *known == oid) {
+                    self.add_system(|table| table.schema == schema);
+                }
+            }
+            _ => {
+                self.add_stored(catalog, key, catalog.owners_of_oid(oid));
+                self.system.insert(oid);
+            }
+        }
+        Some(())
+    }
+
+    /// Adds the objects for the names that match a pattern.
+    pub(crate) fn add_names(&mut self, catalog: &Catalog, key: Key, pattern: &NamePattern) {
+        match key {
+            Key::ConstraintName => self.add_stored(catalog, key, catalog.owners_of_constraints(pattern)),
+            Key::SchemaName | Key::OwnSchemaName => {
+                self.add_stored(catalog, key, catalog.matching_schemas(pattern));
+                if key == Key::SchemaName {
+                    self.add_system(|table| pattern.matches(table.schema));
+                }
+            }
+            _ => {
+                self.add_stored(catalog, key, catalog.owners_of_relations(pattern));
+                self.add_system(|table| pattern.matches(table.name));
+            }
+        }
+    }
+
+    pub(crate) fn add_all(&mut self, other: Selection) {
+        self.stored.extend(other.stored);
+        self.system.extend(other.system);
+        self.types.extend(other.types);
+    }
+
+    fn add_stored(&mut self, catalog: &Catalog, key: Key, ids: impl IntoIterator<Item = u32>) {
+        for id in ids {
+            self.stored.insert(id);
+            if key.is_schema() || key.is_reference() {
+                self.stored.extend(catalog.dependent_objects(id).map(Object::id));
+            }
+        }
+    }
+
+    fn add_system(&mut self, is_wanted: impl Fn(&Definition) -> bool) {
+        self.system.extend(definitions().filter(|table| is_wanted(table)).map(|table| oids::system_table(table.oid)));
+    }
+}
+
+/// A table with lookup columns takes its objects from these, not from the catalog. The order is the catalog's.
+impl<'a> Sources<'a> {
+    pub(super) fn objects(&self) -> Box<dyn Iterator<Item = &'a Object> + 'a> {
+        let catalog = self.catalog;
+        match self.selection {
+            Some(selection) => Box::new(selection.stored.iter().filter_map(move |id| catalog.object(*id))),
+            None => Box::new(catalog.objects()),
+        }
+    }
+
+    pub(super) fn tables(&self) -> impl Iterator<Item = &'a Arc<Table>> + use<'a> {
+        self.objects().filter_map(|object| if let Object::Table(table) = object { Some(table) } else { None })
+    }
+
+    pub(super) fn sequences(&self) -> impl Iterator<Item = &'a Arc<Sequence>> + use<'a> {
+        self.objects().filter_map(|object| if let Object::Sequence(sequence) = object { Some(sequence) } else { None })
+    }
+
+    pub(super) fn system_tables(&self) -> impl Iterator<Item = &'static Definition> + use<'a> {
+        let selection = self.selection;
+        definitions().filter(move |table| selection.is_none_or(|it| it.system.contains(&oids::system_table(table.oid))))
+    }
+
+    /// `None` stands for all types.
+    pub(super) fn selected_types(&self) -> Option<&'a BTreeSet<u32>> {
+        self.selection.map(|selection| &selection.types)
+    }
+}
