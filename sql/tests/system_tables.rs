@@ -269,7 +269,8 @@ const ONE_TABLE_QUERIES: &[&str] = &[
      where c.relkind in ('r', 'p', 'v') and a.attnum > 0 and n.nspname like 'public' and c.relname like 'my_table') c
      where attname like '%' order by num",
     "select pkc.relname, pka.attname, fka.attname, pkic.relname from pg_namespace pkn, pg_class pkc, pg_attribute pka,
-        pg_namespace fkn, pg_class fkc, pg_attribute fka, pg_constraint con, generate_series(1, 32) pos(n), pg_class pkic
+        pg_namespace fkn, pg_class fkc, pg_attribute fka, pg_constraint con, generate_series(1, 32) pos(n),
+        pg_class pkic
      where pkn.oid = pkc.relnamespace and pkc.oid = pka.attrelid and pka.attnum = con.confkey[pos.n]
      and con.confrelid = pkc.oid and fkn.oid = fkc.relnamespace and fkc.oid = fka.attrelid
      and fka.attnum = con.conkey[pos.n] and con.conrelid = fkc.oid and con.contype = 'f'

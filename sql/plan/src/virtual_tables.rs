@@ -57,10 +57,12 @@ pub struct Definition {
     rows: Option<Builder>,
 }
 
+/// Gets a flag for each column, and leaves NULL in those that are not wanted.
+type MakeRows = fn(&Sources<'_>, &[bool]) -> Result<Vec<Row>, Error>;
+
 #[derive(Clone, Copy)]
 struct Builder {
-    /// Gets a flag for each column, and leaves NULL in those that are not wanted.
-    build: fn(&Sources<'_>, &[bool]) -> Result<Vec<Row>, Error>,
+    build: MakeRows,
     /// By column: its key if it is a lookup column.
     keys: &'static [&'static [Key]],
     /// At most one; none stands for [`Growth::Fixed`].
@@ -167,7 +169,8 @@ impl Sources<'_> {
 macro_rules! system_table {
     (
         $name:ident = $schema:literal . $table:literal ($oid:literal $(, $growth:ident $(($each:literal))?)?),
-        |$sources:ident| $rows:expr, |$row:pat_param| { $($column:literal $ty:literal $(by $key:ident)? = $value:expr;)* }
+        |$sources:ident| $rows:expr,
+        |$row:pat_param| { $($column:literal $ty:literal $(by $key:ident)? = $value:expr;)* }
     ) => {
         pub(super) static $name: $crate::virtual_tables::Definition =
             $crate::virtual_tables::Definition {

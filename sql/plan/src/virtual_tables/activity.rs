@@ -142,7 +142,8 @@ fn used<'a>(sources: &Sources<'a>) -> Result<Vec<Used<'a>>, Error> {
 }
 
 system_table! {
-    USER_TABLES = "pg_catalog"."pg_stat_user_tables"(12161, PerObject(1)), |sources| used(sources)?, |(oid, name, used, stats)| {
+    USER_TABLES = "pg_catalog"."pg_stat_user_tables"(12161, PerObject(1)),
+    |sources| used(sources)?, |(oid, name, used, stats)| {
         "relid" "oid" by Oid = Value::Oid(oid);
         "schemaname" "name" by SchemaName = sources.catalog.relation_schema(oid).map(|schema| &*schema.name);
         "relname" "name" by Name = name;

@@ -26,7 +26,8 @@ fn tables<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'a str, &'a st
 }
 
 system_table! {
-    TABLES_VIEW = "information_schema"."tables"(13102, PerObject(1)), |sources| tables(sources), |(database, schema, name, stored)| {
+    TABLES_VIEW = "information_schema"."tables"(13102, PerObject(1)),
+    |sources| tables(sources), |(database, schema, name, stored)| {
         "table_catalog" "name" = database;
         "table_schema" "name" by SchemaName = schema;
         "table_name" "name" by Name = name;

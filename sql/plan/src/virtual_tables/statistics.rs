@@ -69,7 +69,8 @@ fn n_distinct(distinct: f64, rows: f64) -> f32 {
 }
 
 system_table! {
-    STATS = "pg_catalog"."pg_stats"(12053, PerObject(6)), |sources| readable(sources), |(table, column, estimates, rows)| {
+    STATS = "pg_catalog"."pg_stats"(12053, PerObject(6)),
+    |sources| readable(sources), |(table, column, estimates, rows)| {
         "schemaname" "name" by SchemaName = &*table.schema.name;
         "tablename" "name" by OwnerName = table.name.as_str();
         "attname" "name" = column.name.as_str();
