@@ -4,6 +4,7 @@
 //! as it would in a grid. Each [`MemoryDatabase`] handle is one gateway with a catalog cache of its own, which is only renewed when a
 //! transaction finds it outdated. Scans come in small pages.
 
+mod ddl;
 mod gateways;
 mod locks;
 
@@ -26,6 +27,8 @@ use crate::storage::{
     ScanCursor, ScanPage, SequenceBlocks, StatementOptions, StoredRow, Transaction, TransactionOptions,
 };
 use crate::value::timestamp_from_system;
+pub use ddl::DdlFault;
+use ddl::Draft;
 use locks::Locks;
 
 const SETS: usize = 3;
@@ -56,6 +59,7 @@ struct State {
     epochs: Vec<(Epoch, u64)>,
     roles: Arc<Roles>,
     feature_level: u32,
+    ddl_fault: Option<DdlFault>,
 }
 
 impl State {
@@ -111,6 +115,7 @@ impl MemoryDatabase {
             epochs: Vec::new(),
             roles: Arc::default(),
             feature_level: u32::MAX,
+            ddl_fault: None,
         };
         MemoryDatabase::gateway(Arc::new(Mutex::new(state)), catalog)
     }
@@ -139,6 +144,16 @@ impl MemoryDatabase {
     /// Sets the feature level that sessions see, which at first is above all.
     pub fn set_feature_level(&self, level: u32) {
         lock(&self.state).feature_level = level;
+    }
+
+    /// Leaves out a safeguard of concurrent DDL.
+    pub fn inject(&self, fault: DdlFault) {
+        lock(&self.state).ddl_fault = Some(fault);
+    }
+
+    /// Every catalog that was committed, the oldest first.
+    pub fn catalog_history(&self) -> Vec<Arc<Catalog>> {
+        lock(&self.state).catalogs.iter().map(|(_, catalog)| catalog.clone()).collect()
     }
 
     /// Makes the next `count` commits fail with 40001.
@@ -299,7 +314,7 @@ struct MemoryTransaction {
     catalog: Option<Arc<Catalog>>,
     /// It relies on the catalog as a whole.
     catalog_read: bool,
-    altered: Option<Arc<Catalog>>,
+    altered: Option<Draft>,
     savepoints: Vec<Copy>,
     txid: Option<i64>,
     watched: Option<Arc<AtomicU64>>,
@@ -316,7 +331,7 @@ struct Copy {
     number: u64,
     writes: BTreeMap<(usize, Bytes), Option<Bytes>>,
     inserts: BTreeSet<(usize, Bytes)>,
-    altered: Option<Arc<Catalog>>,
+    altered: Option<Draft>,
 }
 
 impl MemoryTransaction {
@@ -337,7 +352,7 @@ impl MemoryTransaction {
     }
 
     fn duplicate_key(&self, key: &[u8]) -> Error {
-        let own = self.altered.clone().or_else(|| self.catalog.clone());
+        let own = self.altered.as_ref().map(|draft| draft.own.clone()).or_else(|| self.catalog.clone());
         own.unwrap_or_else(|| self.database.cached_catalog()).duplicate_key(key)
     }
 
@@ -354,7 +369,7 @@ impl MemoryTransaction {
             .tables_used
             .iter()
             .all(|(id, version)| catalog.table_by_id(*id).is_some_and(|table| table.version == *version));
-        let whole = (self.altered.is_none() && !self.catalog_read)
+        let whole = ((self.altered.is_none() || state.merges_ddl()) && !self.catalog_read)
             || state.catalogs.last().is_none_or(|(timestamp, _)| *timestamp <= snapshot);
         let keys = self
             .keys_read
@@ -447,6 +462,8 @@ impl Transaction for MemoryTransaction {
         }
         self.renew_catalog(&state);
         self.catch_up(&state);
+        // The commit reports a conflict.
+        drop(self.rebase(&state));
     }
 
     async fn end_statement(&mut self) -> Result<(), Error> {
@@ -471,7 +488,7 @@ impl Transaction for MemoryTransaction {
     }
 
     async fn catalog(&mut self) -> Result<Arc<Catalog>, Error> {
-        let catalog = match self.altered.as_ref().or(self.past.as_ref()) {
+        let catalog = match self.altered.as_ref().map(|draft| &draft.own).or(self.past.as_ref()) {
             Some(altered) => altered.clone(),
             None => self.database.cached_catalog(),
         };
@@ -480,13 +497,13 @@ impl Transaction for MemoryTransaction {
     }
 
     async fn catalog_is_current(&mut self) -> Result<bool, Error> {
+        let database = self.database.clone();
+        let state = lock(&database.state);
+        self.catalog_read |= self.view.is_none() || !state.merges_ddl();
         if self.altered.is_some() {
             return Ok(true);
         }
-        let database = self.database.clone();
-        let state = lock(&database.state);
         let snapshot = self.snapshot(&state);
-        self.catalog_read = true;
         let truth = state
             .catalogs
             .iter()
@@ -503,11 +520,12 @@ impl Transaction for MemoryTransaction {
         Ok(current)
     }
 
+    async fn lock_catalog(&mut self, objects: &[u32]) -> Result<(), Error> {
+        self.begin_ddl(objects).await
+    }
+
     async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
-        let database = self.database.clone();
-        self.snapshot(&lock(&database.state));
-        self.altered = Some(new);
-        Ok(())
+        self.alter(new).await
     }
 
     async fn new_storage_id(&mut self) -> Result<u32, Error> {
@@ -520,8 +538,9 @@ impl Transaction for MemoryTransaction {
         let database = self.database.clone();
         let state = lock(&database.state);
         self.snapshot(&state);
-        // Tables made or changed by this very transaction are checked as the catalog that it alters.
-        if self.altered.is_none() {
+        // The transaction's own changes are checked when they are rebased.
+        let committed = self.altered.as_ref().map_or(Some(table), |draft| Some(draft.base.table_by_id(table.id)?));
+        if let Some(table) = committed {
             self.tables_used.entry(table.id).or_insert(table.version);
         }
     }
@@ -529,7 +548,9 @@ impl Transaction for MemoryTransaction {
     fn uses_sequence(&mut self, sequence: &Sequence) {
         let database = self.database.clone();
         self.snapshot(&lock(&database.state));
-        if self.altered.is_none() && !self.sequences_used.contains(sequence) {
+        let committed =
+            self.altered.as_ref().map_or(Some(sequence), |draft| Some(draft.base.sequence_by_id(sequence.id)?));
+        if let Some(sequence) = committed.filter(|sequence| !self.sequences_used.contains(sequence)) {
             self.sequences_used.push(sequence.clone());
         }
     }
@@ -537,7 +558,7 @@ impl Transaction for MemoryTransaction {
     fn uses_catalog_row(&mut self, id: u32) {
         let database = self.database.clone();
         self.snapshot(&lock(&database.state));
-        if let (None, Some(catalog)) = (&self.altered, &self.catalog) {
+        if let Some(catalog) = self.altered.as_ref().map(|draft| &draft.base).or(self.catalog.as_ref()) {
             self.rows_used.entry(id).or_insert_with(|| catalog.description(id));
         }
     }
@@ -701,7 +722,7 @@ impl Transaction for MemoryTransaction {
             drop(state);
             return Err(Error::retry("could not serialize access: a test wanted this"));
         }
-        let failure = if !self.holds(&state) {
+        let failure = if !self.holds(&state) || self.rebase(&state).is_err() {
             self.renew_catalog(&state);
             Some(Error::retry("could not serialize access: what was read has changed"))
         } else {
@@ -721,7 +742,7 @@ impl Transaction for MemoryTransaction {
             for ((set, key), value) in std::mem::take(&mut self.writes) {
                 state.sets[set].entry(key).or_default().push((now, value));
             }
-            if let Some(catalog) = self.altered.take() {
+            if let Some(catalog) = self.final_catalog(&state) {
                 *lock(&database.cached) = catalog.clone();
                 state.catalogs.push((now, catalog));
             }

@@ -1,9 +1,10 @@
 //! How a database's catalog is stored: system rows that every replica set holds a copy of, in the same store and transactions as users' rows.
 //!
 //! Storage ids below [`FIRST_STORAGE_ID`] are the system's. Id 1 holds one row: the catalog's version and the next free storage id; every DDL
-//! writes it, so that two never race. Id 2 holds a row a table or sequence, by its id: what a statement relies on, and what its transaction validates in
+//! commit writes it, which orders them. Id 2 holds a row a table or sequence, by its id: what a statement relies on, and what its transaction validates in
 //! one of its sets. Among those, under [`MAP`], is the distribution map once it has changed. Id 3 holds records of transactions that asked for their own id, id 4 how far a restore has come.
-//! Id 5 holds the [`ChangeRow`]s. Ids from 16 are the SQL engine's own.
+//! Id 5 holds the [`ChangeRow`]s, id 6 the [id counter](id_counter_key), id 7 the [release row](release_key).
+//! The keys of id 8 are only [locked](ddl_lock_key). Ids from 16 are the SQL engine's own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -28,13 +29,16 @@ const TABLES: u32 = 2;
 pub const TRANSACTIONS: u32 = 3;
 const RESTORED: u32 = 4;
 const CHANGES: u32 = 5;
+const ID_COUNTER: u32 = 6;
+const RELEASES: u32 = 7;
+const DDL_LOCKS: u32 = 8;
 
 /// The row that every change of the catalog writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionRow {
     /// Counts committed changes.
     pub version: u64,
-    /// Never used before.
+    /// Above every id that was ever committed.
     pub next_storage_id: u32,
 }
 
@@ -93,6 +97,21 @@ impl ChangeRow {
         let (ids, rest) = row.strip_prefix(&version.to_be_bytes())?.as_chunks();
         rest.is_empty().then(|| ids.iter().copied().map(u32::from_be_bytes).collect())
     }
+}
+
+/// Key of the counter from which gateways reserve ids for new objects.
+pub fn id_counter_key() -> Bytes {
+    range_of(ID_COUNTER).0
+}
+
+/// Key of the row that a commit writes if it drops, truncates or rewrites stored rows.
+pub fn release_key() -> Bytes {
+    range_of(RELEASES).0
+}
+
+/// The key that DDL locks for a catalog row. A lock on the row itself would block the table's writers.
+pub fn ddl_lock_key(id: u32) -> Bytes {
+    [DDL_LOCKS, id].map(u32::to_be_bytes).concat().into()
 }
 
 /// Key of a table's row.

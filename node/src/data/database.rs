@@ -31,6 +31,7 @@ use super::held_tables::HeldTables;
 use super::optimism::Optimism;
 use super::roles::KnownRoles;
 use super::router::Router;
+use super::storage_ids::ReservedIds;
 use super::transaction::SessionTransaction;
 use super::{dropped, epochs, indexes};
 
@@ -70,6 +71,7 @@ pub(super) struct Inner {
     level: AtomicU32,
     loaded: AtomicBool,
     pub(super) held: HeldTables,
+    pub(super) ids: ReservedIds,
     pub(super) optimism: Optimism,
     pub(super) maker: epochs::Maker,
     pub(super) durability: Durability,
@@ -154,6 +156,7 @@ impl Database {
             level: AtomicU32::new(level),
             loaded: AtomicBool::new(directory.loaded),
             held: HeldTables::default(),
+            ids: ReservedIds::default(),
             optimism: Optimism::default(),
             maker: epochs::Maker::default(),
             durability: Durability::default(),

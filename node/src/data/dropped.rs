@@ -1,24 +1,29 @@
 //! Removes the rows and entries of what was dropped, truncated or rewritten, in the replica sets that this instance leads (rule 23).
 //!
-//! A storage id is *dead* if the catalog has given it out and has nothing under it. It stays so: a transaction that commits has got its ids from that catalog
-//! or a later one. What is being built is in the catalog from its beginning, or in a transaction whose ids are not given out yet.
+//! A storage id is *dead* if a store has committed rows under it, and a catalog that is read afterwards has nothing
+//! under it. Rows are committed with or after the catalog that names their id, and ids are never reused, so it stays
+//! dead. The order matters: ids are not committed in the order of their allocation.
 //!
-//! Nothing is stored about this. A new leader finds the same ids, and takes the last change of the catalog for the moment at which they died.
+//! The dead ids are not stored. A new leader finds the same ids, and takes the last change of the catalog for the moment at which they died.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use quorate_sql::catalog::DESCRIPTOR_LEVEL;
 use quorate_sql::error::Error;
 use quorate_txn::clock::Timestamp;
 use quorate_txn::coordinator::Options;
 use quorate_txn::protocol::SetId;
 use quorate_txn::{ReplicaSet, StoreError};
 
-use super::catalog::{FIRST_STORAGE_ID, Known, VersionRow, range_of};
+use super::catalog::{FIRST_STORAGE_ID, Known, VersionRow, range_of, release_key};
 use super::database::Inner;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// Commits from before feature level 3 and recoveries write no release row, so other changes are looked at this often.
+const RESCAN_AFTER: Duration = Duration::from_secs(300);
 
 /// The most storage ids in one command.
 const AT_ONCE: usize = 256;
@@ -28,6 +33,8 @@ const AT_ONCE: usize = 256;
 struct Dropped {
     /// When the catalog was committed by which its store was last gone through.
     looked_at: Timestamp,
+    /// When that was done, and when the release row had been committed.
+    last_scan: Option<(Instant, Option<Timestamp>)>,
     /// The dead ids that it has rows of, each with a moment at which it was dead.
     dead: BTreeMap<u32, Timestamp>,
 }
@@ -57,18 +64,21 @@ fn is_whole(known: &Known, set: SetId) -> bool {
     known.map.complete().any(|complete| complete == set) && known.map.closed.is_empty()
 }
 
-/// The dead ids under which a store has anything.
-fn dead_ids(known: &Known, replica: &ReplicaSet) -> Result<Vec<u32>, StoreError> {
-    let (mut dead, mut from) = (Vec::new(), FIRST_STORAGE_ID);
-    while let Some(key) = replica.first_key(&range_of(from).0)? {
+/// The ids under which a store has committed rows.
+fn stored_ids(replica: &ReplicaSet) -> Result<Vec<u32>, StoreError> {
+    let (mut ids, mut from) = (Vec::new(), FIRST_STORAGE_ID);
+    while let Some(key) = replica.first_key(&from.to_be_bytes())? {
         let id = key.first_chunk().map_or(u32::MAX, |id| u32::from_be_bytes(*id));
-        if id >= known.version.next_storage_id {
-            break;
-        }
-        dead.extend(Some(id).filter(|id| !known.extents().0.contains_key(id)));
-        from = id + 1;
+        let Some(next) = id.checked_add(1) else { break };
+        ids.push(id);
+        from = next;
     }
-    Ok(dead)
+    Ok(ids)
+}
+
+/// Whether an id that had rows before the catalog was read is dead.
+fn is_dead(known: &Known, id: u32) -> bool {
+    id < known.version.next_storage_id && !known.extents().0.contains_key(&id)
 }
 
 impl Dropped {
@@ -95,24 +105,35 @@ impl Dropped {
         Ok(())
     }
 
-    /// Goes through the store, if the catalog has changed.
+    /// Goes through the store, if a change of the catalog may have left rows behind.
     async fn find(&mut self, database: &Inner, set: SetId) -> Result<(), Error> {
         let failed = |error: StoreError| Error::internal(error.to_string());
-        let newest =
-            leader(database, set).map_or(Ok(None), |replica| replica.newest(&VersionRow::key())).map_err(failed)?;
-        let Some((committed, row)) = newest.filter(|(committed, _)| *committed != self.looked_at) else {
+        let newest = |key: &[u8]| leader(database, set).map_or(Ok(None), |replica| replica.newest(key)).map_err(failed);
+        let Some((changed, _)) = newest(&VersionRow::key())?.filter(|(changed, _)| *changed != self.looked_at) else {
             return Ok(());
         };
-        // From the set itself, and not what is cached: rows are destroyed on its word.
-        let mut reader = database.coordinator.begin(Options::default());
-        let version = database.read_version(&mut reader, set).await?;
-        let known = database.read_tables(&mut reader, set, version).await?;
-        reader.commit().await.map_err(|error| database.error(error))?;
-        let is_current = version == VersionRow::decode(Some(row))? && is_whole(&known, set);
-        if let Some(replica) = leader(database, set).filter(|_| is_current) {
-            let dead = tokio::task::block_in_place(|| dead_ids(&known, &replica)).map_err(failed)?;
+        let released = newest(&release_key())?.map(|(released, _)| released);
+        let is_scanned = self.last_scan.is_some_and(|(at, seen)| seen == released && at.elapsed() < RESCAN_AFTER);
+        if is_scanned && database.feature_level() >= DESCRIPTOR_LEVEL {
+            return Ok(());
+        }
+        let stored = leader(database, set).map(|replica| tokio::task::block_in_place(|| stored_ids(&replica)));
+        let Some(mut dead) = stored.transpose().map_err(failed)? else { return Ok(()) };
+        let mut known = database.refresh_catalog(set).await?;
+        dead.retain(|id| is_dead(&known, *id));
+        if dead.iter().any(|id| !self.dead.contains_key(id)) {
+            // From the set itself, and not what is cached: rows are destroyed on its word.
+            let mut reader = database.coordinator.begin(Options::default());
+            let version = database.read_version(&mut reader, set).await?;
+            known = Arc::new(database.read_tables(&mut reader, set, version).await?);
+            reader.commit().await.map_err(|error| database.error(error))?;
+            dead.retain(|id| is_dead(&known, *id));
+        }
+        // A commit that is not older than the catalog, so the ids were dead at its timestamp.
+        let Some((committed, row)) = newest(&VersionRow::key())? else { return Ok(()) };
+        if VersionRow::decode(Some(row))?.version >= known.version.version && is_whole(&known, set) {
             self.dead = dead.into_iter().map(|id| (id, self.dead.get(&id).copied().unwrap_or(committed))).collect();
-            self.looked_at = committed;
+            (self.looked_at, self.last_scan) = (changed, Some((Instant::now(), released)));
         }
         Ok(())
     }

@@ -31,6 +31,7 @@ mod revival;
 pub mod roles;
 pub mod router;
 pub mod statistics;
+mod storage_ids;
 mod strain;
 mod to_its_end;
 pub mod transaction;

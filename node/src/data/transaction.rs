@@ -1,4 +1,4 @@
-//! A SQL session's transaction over the replica sets: catalog rows here, placement in `routing`, `keys`, pages in `scan`, the weaker levels in `isolation`.
+//! A SQL session's transaction over the replica sets: catalog rows here, their changes in `ddl`, placement in `routing`, `keys`, pages in `scan`, the weaker levels in `isolation`.
 //!
 //! A statement is planned with a cached catalog. In one replica set that takes part in the transaction, the catalog row of each table that it uses is
 //! read at the transaction's snapshot and compared with the one planned with; being read, it is validated on commit like any other
@@ -6,6 +6,7 @@
 //! the outcome is known the row that was read keeps DDL from preparing. So a statement never mixes schemas, and DDL that races with it
 //! is a conflict, never damage.
 
+mod ddl;
 mod isolation;
 mod keys;
 mod routing;
@@ -19,7 +20,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_sql::catalog::{Catalog, DESCRIPTOR_LEVEL, Sequence, Table, oids};
+use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::storage::{
     DetachedView, Durability, Extents, Isolation, Placement, RangeRows, RangeScan, ReadCounters, ReadExtent, ReadMode,
@@ -28,9 +29,10 @@ use quorate_sql::storage::{
 use quorate_txn::coordinator::{self, LockLimit, RetryCause, TxnError};
 use quorate_txn::protocol::{Epoch, SetId};
 
-use super::catalog::{ChangeRow, Known, MAP, VersionRow, table_key, transaction_key};
+use super::catalog::{Known, MAP, VersionRow, table_key, transaction_key};
 use super::database::{Access, Inner};
 use super::errors::{moved, session_error};
+use ddl::DdlState;
 use isolation::{Weak, changed_catalog};
 use keys::Shortcut;
 use routing::Partial;
@@ -53,10 +55,9 @@ pub struct SessionTransaction {
     own_extents: Extents,
     /// The catalog with this transaction's own DDL.
     altered: Option<Arc<Catalog>>,
-    /// `altered` when each savepoint was made, the oldest first.
-    savepoints: Vec<(u64, Option<Arc<Catalog>>)>,
-    /// The storage id that the next new table gets, once one was asked for. Never taken back.
-    next_storage_id: Option<u32>,
+    /// The oldest first.
+    savepoints: Vec<Savepoint>,
+    ddl: DdlState,
     /// Tables whose catalog rows were compared.
     compared: BTreeSet<u32>,
     /// Tables whose catalog rows are still to be compared: with the next read, or before the end. They stay here until they are, since a
@@ -88,6 +89,13 @@ pub struct SessionTransaction {
     /// Unless it is serializable.
     weak: Option<Box<Weak>>,
     age: u64,
+}
+
+/// The catalog at a savepoint.
+struct Savepoint {
+    number: u64,
+    /// The committed catalog and the transaction's own, if it had one.
+    altered: Option<(Arc<Catalog>, Arc<Catalog>)>,
 }
 
 /// Which first read of a transaction takes a cut.
@@ -122,7 +130,7 @@ impl SessionTransaction {
             own_extents: Extents::default(),
             altered: None,
             savepoints: Vec::new(),
-            next_storage_id: None,
+            ddl: DdlState::default(),
             compared: BTreeSet::new(),
             pending: BTreeSet::new(),
             expected: Vec::new(),
@@ -152,6 +160,7 @@ impl SessionTransaction {
     fn is_untouched(&self) -> bool {
         self.compared.is_empty()
             && self.pending.is_empty()
+            && !self.ddl.has_begun
             && self.txn.snapshot().is_none()
             && self.weak.as_ref().is_none_or(|weak| !weak.sight.view.has_begun())
     }
@@ -159,11 +168,6 @@ impl SessionTransaction {
     /// The catalog with what the transaction has changed in it.
     fn own_catalog(&self) -> Arc<Catalog> {
         self.altered.as_ref().unwrap_or(&self.known.catalog).clone()
-    }
-
-    /// Below serializable the transaction may have come to a catalog that has given out more ids than it has itself.
-    fn free_storage_id(&self) -> u32 {
-        self.next_storage_id.unwrap_or(0).max(self.known.version.next_storage_id)
     }
 
     fn fail(&self) -> impl Fn(TxnError) -> Error {
@@ -250,8 +254,9 @@ impl SessionTransaction {
     }
 
     fn uses(&mut self, id: u32) {
-        // Who has changed the catalog has read its version, which stands for all tables; that of the past was read at the same epoch.
-        if self.altered.is_none() && !self.txn.is_past() && !self.compared.contains(&id) {
+        // Unmerged DDL has read the version row, which stands for all tables. A past catalog was read at its epoch.
+        let has_read_version = self.altered.is_some() && !self.ddl.merges;
+        if !has_read_version && !self.txn.is_past() && !self.compared.contains(&id) {
             self.pending.insert(id);
         }
     }
@@ -265,18 +270,6 @@ impl SessionTransaction {
         }
         self.holding.extend(ids);
         Ok(!keys.is_empty())
-    }
-
-    /// Tells other gateways which catalog rows this commit writes. A row that was changed and changed back counts,
-    /// because its format may differ now.
-    async fn record_changes(&mut self, ids: &BTreeSet<u32>) -> Result<(), Error> {
-        let version = self.known.version.version + 1;
-        let row = ChangeRow::encode(version, ids).filter(|_| self.database.feature_level() >= DESCRIPTOR_LEVEL);
-        let Some(row) = row else { return Ok(()) };
-        for set in self.known.map.participants() {
-            self.txn.put(set, ChangeRow::key(version), Some(row.clone()), false).await.map_err(self.fail())?;
-        }
-        Ok(())
     }
 
     /// The set is locked or written in.
@@ -412,7 +405,7 @@ impl Transaction for SessionTransaction {
     }
 
     async fn catalog_is_current(&mut self) -> Result<bool, Error> {
-        if self.altered.is_some() || self.txn.is_past() {
+        if (self.altered.is_some() && !self.ddl.merges) || self.txn.is_past() {
             return Ok(true);
         }
         match &self.weak {
@@ -438,53 +431,19 @@ impl Transaction for SessionTransaction {
         if self.compared.iter().chain(&self.pending).any(|table| known.rows.get(table) != self.known.rows.get(table)) {
             return Err(changed_catalog());
         }
-        self.known = known;
-        Ok(false)
+        if self.rebase_onto(known) { Ok(false) } else { Err(changed_catalog()) }
+    }
+
+    async fn lock_catalog(&mut self, objects: &[u32]) -> Result<(), Error> {
+        self.begin_ddl(objects).await
     }
 
     async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
-        let old = self.own_catalog();
-        let sets = self.known.map.participants();
-        if self.altered.is_none() {
-            // While the rows of the catalog are still those that it was planned with.
-            self.compare_pending().await?;
-            // It needs all sets, and the client shall not wait twice for the same answer.
-            if let Some(set) = self.found_down {
-                return Err(self.fail()(TxnError::Unavailable { set }));
-            }
-            // Read in every set, so that two changes of the catalog conflict wherever they meet.
-            for set in &sets {
-                let row = self.get_relied_on(*set, &[VersionRow::key()]).await.map_err(self.fail())?.pop().flatten();
-                if VersionRow::decode(row)? != self.known.version {
-                    self.database.refresh_catalog(*set).await?;
-                    return Err(changed_catalog());
-                }
-            }
-        }
-        let version = VersionRow { version: self.known.version.version + 1, next_storage_id: self.free_storage_id() };
-        let has_name_rows = self.database.feature_level() >= DESCRIPTOR_LEVEL;
-        let mut rows = Vec::new();
-        for id in new.changed_since(&old).filter(|id| has_name_rows || !oids::is_name_row(*id)) {
-            rows.push((id, new.description(id).map(|description| self.database.encode(&description)).transpose()?));
-        }
-        for set in sets {
-            for (id, row) in &rows {
-                self.txn.put(set, table_key(*id), row.clone(), false).await.map_err(self.fail())?;
-            }
-            self.txn.put(set, VersionRow::key(), Some(version.encode()), false).await.map_err(self.fail())?;
-        }
-        if self.complete().into_iter().any(|set| self.hides_rows(set)) {
-            self.own_extents.0.extend(Extents::of(&new).0);
-        }
-        self.altered = Some(new);
-        Ok(())
+        self.alter(new).await
     }
 
     async fn new_storage_id(&mut self) -> Result<u32, Error> {
-        let first = if self.database.feature_level() >= DESCRIPTOR_LEVEL { oids::FIRST_USER_OBJECT } else { 0 };
-        let id = self.free_storage_id().max(first);
-        self.next_storage_id = Some(id + 1);
-        Ok(id)
+        self.allocate_id().await
     }
 
     fn uses_table(&mut self, table: &Table) {
@@ -519,6 +478,9 @@ impl Transaction for SessionTransaction {
             for set in self.complete() {
                 self.txn.catch_up(set).await.map_err(self.fail())?;
             }
+            // Its rows are about to be read by the definition in the transaction's catalog.
+            self.uses(table.id);
+            self.compare_pending().await?;
         }
         Ok(())
     }
@@ -643,20 +605,26 @@ impl Transaction for SessionTransaction {
     }
 
     fn savepoint(&mut self, number: u64) {
-        self.savepoints.push((number, self.altered.clone()));
+        let altered = self.altered.clone().map(|altered| (self.known.catalog.clone(), altered));
+        self.savepoints.push(Savepoint { number, altered });
         self.txn.savepoint(number);
     }
 
     fn release(&mut self, savepoint: u64) {
-        self.savepoints.truncate(self.savepoints.partition_point(|(number, _)| *number < savepoint));
+        self.savepoints.truncate(self.savepoints.partition_point(|made| made.number < savepoint));
         self.txn.release(savepoint);
     }
 
     async fn rollback_to(&mut self, savepoint: u64) -> Result<(), Error> {
         self.txn.roll_back_to(savepoint).map_err(self.fail())?;
-        self.savepoints.truncate(self.savepoints.partition_point(|(number, _)| *number <= savepoint));
+        self.savepoints.truncate(self.savepoints.partition_point(|made| made.number <= savepoint));
         // What the catalog's rows were compared with stays: they were read, and are validated.
-        self.altered = self.savepoints.last().and_then(|(_, altered)| altered.clone());
+        self.altered = match self.savepoints.last().and_then(|made| made.altered.clone()) {
+            Some((base, altered)) if !Arc::ptr_eq(&base, &self.known.catalog) => {
+                Some(Arc::new(altered.rebased(&base, &self.known.catalog).ok_or_else(changed_catalog)?))
+            }
+            saved => saved.map(|(_, altered)| altered),
+        };
         // The id was given out, and can be asked for.
         if self.recorded { self.record().await } else { Ok(()) }
     }
@@ -670,20 +638,17 @@ impl Transaction for SessionTransaction {
     }
 
     fn has_written(&self) -> bool {
-        self.txn.has_written()
+        self.txn.has_written() || self.altered.is_some()
     }
 
     async fn commit(mut self: Box<Self>) -> Result<(), Error> {
         let is_refused = |durability| durability == Durability::ReadOnly && self.access == Access::Open;
-        if self.txn.has_written() && is_refused(self.database.durability.of_commits()) {
+        if self.has_written() && is_refused(self.database.durability.of_commits()) {
             return Err(Durability::refusal("COMMIT"));
         }
         self.compare_pending().await?;
-        if let Some(altered) = &self.altered {
-            let (changed, edited) =
-                (altered.changed_since(&self.known.catalog).collect(), altered.edited_since(&self.known.catalog));
-            Box::pin(self.lock_descriptions(changed)).await?;
-            Box::pin(self.record_changes(&edited)).await?;
+        if let Some(altered) = self.altered.clone() {
+            Box::pin(self.prepare_ddl(altered)).await?;
         }
         let (catalog, mut this) = (self.own_catalog(), *self);
         let fail = |error| session_error(error, &catalog, &this.database.router);

@@ -234,6 +234,10 @@ impl Transaction for Shaken {
         self.inner.catalog_is_current().await
     }
 
+    async fn lock_catalog(&mut self, objects: &[u32]) -> Result<(), Error> {
+        self.inner.lock_catalog(objects).await
+    }
+
     async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
         self.inner.alter_catalog(new).await
     }

@@ -235,6 +235,12 @@ pub async fn current_catalog(transaction: &mut dyn Transaction) -> Result<Arc<Ca
     }
 }
 
+/// The catalog for DDL on these objects; see [`Transaction::lock_catalog`].
+pub async fn locked_catalog(transaction: &mut dyn Transaction, objects: &[u32]) -> Result<Arc<Catalog>, Error> {
+    transaction.lock_catalog(objects).await?;
+    transaction.catalog().await
+}
+
 /// Waits for `work` where nothing can be awaited: within an expression.
 pub fn blocking<T: Send>(
     database: &dyn Database,
@@ -308,13 +314,18 @@ pub trait Transaction: Send {
     async fn catalog_is_newest(&mut self) -> Result<bool, Error> {
         Ok(true)
     }
-    /// Replaces the catalog by `new` within this transaction; committed with it. Needs every replica set.
+    /// Before DDL: waits for other DDL on these objects, keeps further DDL off them, and makes [`Self::catalog`] return
+    /// the newest catalog with the transaction's own changes. From feature level 3 on, the commit does not rely on
+    /// the whole of it.
+    async fn lock_catalog(&mut self, objects: &[u32]) -> Result<(), Error>;
+    /// Replaces the catalog by `new`, which is derived from it, within this transaction. Needs every replica set.
+    /// Waits for other DDL that changes the same objects or names, and fails with 40001 if that commits.
     async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error>;
-    /// An id that no committed transaction has used, for whatever is new or rewritten in the catalog.
+    /// An id that no other transaction commits, for whatever is new or rewritten in the catalog.
     async fn new_storage_id(&mut self) -> Result<u32, Error>;
     /// Says, before anything of it is read or written, that a statement relies on this table as [`Self::catalog`] has it. If it is another by now, a
-    /// later read fails with 40001, or at the latest `validate` or `commit`, whether or not any key of the table is touched. DDL need not say it: it
-    /// relies on the whole catalog ([`Self::catalog_is_current`]).
+    /// later read fails with 40001, or at the latest `validate` or `commit`, whether or not any key of the table is touched. DDL need not say it:
+    /// [`Self::alter_catalog`] and [`Self::hold_writers`] cover what it relies on.
     fn uses_table(&mut self, table: &Table);
     /// As [`Self::uses_table`].
     fn uses_sequence(&mut self, sequence: &Sequence);

@@ -11,6 +11,7 @@ mod comments;
 mod constraints;
 mod drop;
 mod indexes;
+mod locks;
 mod names;
 mod privileges;
 mod rewrite;
@@ -31,7 +32,7 @@ use crate::error::{Error, SqlState};
 use crate::parse::Ddl;
 use crate::parse::ddl::Change;
 use crate::plan::access::Access;
-use crate::storage::{ReadExtent, Transaction, TransactionOptions, current_catalog};
+use crate::storage::{ReadExtent, Transaction, TransactionOptions, current_catalog, locked_catalog};
 
 /// Runs a statement, which is `alone` if it is all of its transaction. What it gives back is to be done after the commit.
 pub(crate) async fn run(
@@ -42,7 +43,9 @@ pub(crate) async fn run(
     notices: &mut Vec<Notice>,
 ) -> Result<Option<Build>, Error> {
     // Whether a table exists is no matter for a catalog that may be outdated.
-    let catalog = current_catalog(transaction).await?;
+    let is_read_only = context.read_only;
+    let catalog =
+        if is_read_only { current_catalog(transaction).await? } else { locked_catalog(transaction, &[]).await? };
     context.remembered.numbers.forget_epochs();
     let published = catalog.stamp();
     let context = StatementContext { catalog, ..context.clone() };
@@ -50,7 +53,7 @@ pub(crate) async fn run(
     let semantics = context.grid_semantics();
     let mut editor =
         Editor { context, rights, semantics, transaction, notices, published, alone, created: None, build: None };
-    editor.authorize(&ddl.change)?;
+    editor.lock_targets(&ddl.change).await?;
     match &ddl.change {
         Change::CreateTable(create) => editor.create_table(create).await?,
         Change::CreateIndex { table, name, if_not_exists, index } => {

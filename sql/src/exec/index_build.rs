@@ -24,7 +24,7 @@ use crate::plan::access::Access;
 use crate::plan::expression::Scope;
 use crate::storage::system_rows::{BUILDS, PLACE_OF_BUILDS, SystemRow, decode, encode};
 use crate::storage::{
-    Database, Placement, ReadExtent, ReadMode, Scan, ScanCursor, Transaction, TransactionOptions, current_catalog,
+    Database, Placement, ReadExtent, ReadMode, Scan, ScanCursor, Transaction, TransactionOptions, locked_catalog,
 };
 
 /// How far the build of an index has come. Stored as long as it lasts.
@@ -71,7 +71,7 @@ impl Build {
         database: &dyn Database,
     ) -> Result<Option<Build>, Error> {
         let mut transaction = database.begin(&TransactionOptions::default())?;
-        let catalog = current_catalog(&mut *transaction).await?;
+        let catalog = locked_catalog(&mut *transaction, &[]).await?;
         let Some((table, old)) = catalog.index(index) else { return Ok(None) };
         let is_replaced = table.indexes.iter().any(|other| other.replaces == Some(index));
         if old.semantics >= semantics || old.building || is_replaced || table.successor.is_some() {
@@ -154,7 +154,7 @@ impl Build {
     /// Puts what was built to use if it is `complete`, else takes it back. Whether it is there afterwards.
     pub(crate) async fn end(&self, complete: bool, database: &dyn Database) -> Result<bool, Error> {
         let mut transaction = database.begin(&TransactionOptions::default())?;
-        let mut catalog = current_catalog(&mut *transaction).await?;
+        let mut catalog = locked_catalog(&mut *transaction, &[]).await?;
         if let Some(table) = catalog.table_by_id(self.table).filter(|table| self.is_under_way(table)) {
             catalog = Arc::new(self.ended(&catalog, table, complete)?);
             transaction.alter_catalog(catalog.clone()).await?;

@@ -7,6 +7,7 @@ mod affinity;
 mod backups;
 mod certificates;
 mod clients;
+mod concurrent_ddl;
 mod configuration;
 mod console;
 mod coordination;

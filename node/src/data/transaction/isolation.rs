@@ -90,14 +90,13 @@ impl SessionTransaction {
         }
         let has_changed = |table| new.rows.get(table) != self.known.rows.get(table);
         let has_moved = new.map.routing != self.known.map.routing;
-        if self.altered.is_some()
-            || self.compared.iter().chain(&self.pending).any(has_changed)
+        if self.compared.iter().chain(&self.pending).any(has_changed)
             || (has_moved && !self.wrote_to.is_empty())
+            || !self.rebase_onto(new)
         {
             return false;
         }
         self.read_from.take_if(|_| has_moved);
-        self.known = new;
         if let Some(weak) = &mut self.weak {
             weak.has_adopted = true;
             weak.caught_up.clear();

@@ -2,6 +2,9 @@
 //!
 //! The cost of each operation depends on the changed objects only. All maps of a catalog are maintained here.
 
+mod merge;
+mod shadowing;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,17 +29,20 @@ pub(super) struct Edit {
     rows: Vec<u32>,
 }
 
-fn name_row_of(object: &Object) -> u32 {
-    match object.schema() {
-        Some(schema) => oids::name_row(&schema.name, Some(object.name())),
-        None => oids::name_row(object.name(), None),
+/// The ids of the name rows for an object and its indexes.
+fn name_rows_of(object: &Object) -> Vec<u32> {
+    let Some(schema) = object.schema() else { return vec![oids::name_row(object.name(), None)] };
+    let mut rows = vec![oids::name_row(&schema.name, Some(object.name()))];
+    if let Object::Table(table) = object {
+        rows.extend(table.visible_indexes().map(|index| oids::name_row(&schema.name, Some(&index.name))));
     }
+    rows
 }
 
 /// The ids of the rows that store an object or follow from it.
 fn rows_of(object: &Object) -> impl Iterator<Item = u32> + use<> {
     let statistics = matches!(object, Object::Table(_)).then(|| oids::index(object.id()));
-    [object.id(), name_row_of(object)].into_iter().chain(statistics)
+    name_rows_of(object).into_iter().chain([object.id()]).chain(statistics)
 }
 
 impl Catalog {
@@ -197,7 +203,7 @@ impl Catalog {
     fn insert_object(&mut self, object: Object) {
         let id = object.id();
         self.remove_object(id);
-        self.name_rows.insert_mut((name_row_of(&object), id));
+        name_rows_of(&object).into_iter().for_each(|row| self.name_rows.insert_mut((row, id)));
         match &object {
             Object::Schema(schema) => self.schema_ids.insert_mut(schema.name.to_string(), id),
             Object::Sequence(sequence) => {
@@ -223,7 +229,9 @@ impl Catalog {
     fn remove_object(&mut self, id: u32) {
         let Some(object) = self.object(id).cloned() else { return };
         self.objects.remove_mut(&id);
-        self.name_rows.remove_mut(&(name_row_of(&object), id));
+        for row in name_rows_of(&object) {
+            self.name_rows.remove_mut(&(row, id));
+        }
         match object.schema() {
             Some(schema) => self.relations.remove_mut(&(schema.id, object.name().to_owned(), id)),
             None => self.schema_ids.remove_mut(object.name()),
@@ -333,9 +341,9 @@ mod tests {
     fn an_edit_touches_only_its_own_rows_and_shares_the_other_tables() {
         let old = Catalog::new(1, (1000..1500).map(|id| Description::Table(table(id, &format!("t{id}")))));
         let new = old.with(Description::Table(table(2000, "new"))).without(1001);
-        let names = ["new", "t1001"].map(|name| oids::name_row("public", Some(name)));
-        assert_eq!(BTreeSet::from_iter(new.changed_since(&old)), BTreeSet::from([1001, 2000, names[0], names[1]]));
-        assert_eq!(new.edited_since(&old).len(), 6);
+        let names = ["new", "new_pkey", "t1001", "t1001_pkey"].map(|name| oids::name_row("public", Some(name)));
+        assert_eq!(BTreeSet::from_iter(new.changed_since(&old)), names.into_iter().chain([1001, 2000]).collect());
+        assert_eq!(new.edited_since(&old).len(), 8);
         assert!(Arc::ptr_eq(new.table("public", "t1002").unwrap(), old.table_by_id(1002).unwrap()));
     }
 }

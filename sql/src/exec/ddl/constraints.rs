@@ -247,6 +247,8 @@ impl Editor<'_> {
         }
         if let Constraint::Foreign(key) = constraint {
             let parent = self.table(key.parent);
+            // DDL locks come first: their holder needs the lock on the parent's row for its commit.
+            self.publish().await?;
             self.transaction.hold_writers(&parent).await?;
         }
         let rows = self.held_rows(table).await?;

@@ -1,0 +1,55 @@
+//! Locks the objects that a statement names, before it looks at their definitions.
+//!
+//! The statement then acts on the result of earlier DDL on them, even where it would fail or do nothing without that.
+//! Everything else that it changes is locked when it publishes the change.
+
+use super::Editor;
+use crate::error::Error;
+use crate::parse::TableName;
+use crate::parse::ddl::{Change, CommentTarget};
+use crate::parse::privileges::{Grant, Objects, Owned};
+use crate::storage::locked_catalog;
+
+impl Editor<'_> {
+    /// Checks the user's privileges, and locks the statement's targets.
+    pub(super) async fn lock_targets(&mut self, change: &Change) -> Result<(), Error> {
+        let mut locked = Vec::new();
+        // After a wait, a name may mean another object.
+        loop {
+            self.authorize(change)?;
+            let targets = self.targets(change);
+            if targets == locked || targets.is_empty() {
+                return Ok(());
+            }
+            self.context.catalog = locked_catalog(self.transaction, &targets).await?;
+            (self.published, locked) = (self.context.catalog.stamp(), targets);
+        }
+    }
+
+    /// The ids of the existing objects that a statement names as its targets.
+    fn targets(&self, change: &Change) -> Vec<u32> {
+        let catalog = &self.context.catalog;
+        let relation = |name: &TableName| Some(catalog.relation_address(self.find(name).ok()?.1)?.object);
+        let schema = |name: &String| self.own_schema(name).ok().map(|schema| schema.id);
+        match change {
+            Change::CreateIndex { table: name, .. }
+            | Change::AlterTable { name, .. }
+            | Change::AlterSequence { name, .. }
+            | Change::Rename { name, .. }
+            | Change::SetSchema { name, .. }
+            | Change::Owner(Owned::Relation { name, .. }, _)
+            | Change::Comment(
+                CommentTarget::Relation(_, name) | CommentTarget::Column(name, _) | CommentTarget::Constraint(name, _),
+                _,
+            )
+            | Change::Reindex(name) => Vec::from_iter(relation(name)),
+            Change::Drop { names, .. } | Change::Grant(Grant { on: Objects::Relations(names), .. }) => {
+                names.iter().filter_map(relation).collect()
+            }
+            Change::RenameSchema { name, .. } => Vec::from_iter(schema(name)),
+            Change::DropSchemas { names, .. } => names.iter().filter_map(schema).collect(),
+            // The others create objects, or check privileges only as they go.
+            _ => Vec::new(),
+        }
+    }
+}
