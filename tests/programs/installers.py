@@ -20,6 +20,16 @@ class Installer(Protocol):
     def install(self, source: Path, target: Path) -> None: ...
 
 
+class Preinstalled:
+    """A program among the prerequisites, such as PostgreSQL's clients."""
+
+    def key(self, source: Path) -> str:
+        return ""
+
+    def install(self, source: Path, target: Path) -> None:
+        """There is nothing to install."""
+
+
 class Pip:
     """A virtual environment with the recipe's requirements.txt, which must pin every package."""
 
