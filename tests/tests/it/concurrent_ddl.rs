@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_tests::grid::Grid;
+use quorate_tests::grid::{Grid, Options};
 use quorate_tests::sql::Session;
 use tokio::task::JoinSet;
 
@@ -135,5 +135,30 @@ async fn ddl_on_the_same_object_waits_and_acts_on_the_result() {
         assert_eq!(first.number(columns).await.unwrap(), columns_left, "{held} / {waiting}");
         first.batch("DROP TABLE own").await.unwrap();
     }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_that_has_placed_rows_by_an_old_map_does_not_commit() {
+    let options = Options { instances: 2, managers: Some(1), k: 1, replica_sets: 2, ..Options::default() };
+    let mut grid = Grid::start_with(options).await;
+    grid.add_until_up(&[1]).await;
+    let create = |name: &str| {
+        format!("CREATE TABLE {name} (id int PRIMARY KEY); INSERT INTO {name} SELECT generate_series(1, 50)")
+    };
+    let (mut block, mut other) = (grid.session(1), grid.session(2));
+    block.batch(&format!("BEGIN ISOLATION LEVEL READ COMMITTED; {}", create("a"))).await.unwrap();
+    other.batch(&create("b")).await.unwrap();
+    grid.admin().must("dbDistribute demo -add localhost.instance3 -apply").await;
+    assert_eq!(block.refused("COMMIT").await, "40001");
+
+    // The first two gateways have reserved ids under the old map.
+    for (instance, name) in [(1, "a"), (2, "c"), (3, "d")] {
+        grid.session(instance).batch(&create(name)).await.unwrap();
+    }
+    for name in ["a", "b", "c", "d"] {
+        assert_eq!(other.number(&format!("SELECT count(*) FROM {name}")).await.unwrap(), 50, "{name}");
+    }
+    assert_ids_are_unique(&mut other).await;
     grid.finish().await;
 }

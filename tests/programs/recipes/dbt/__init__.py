@@ -20,7 +20,7 @@ def seed(context: Context, *options: str) -> None:
 def create(context: Context) -> None:
     (context.folder / "seeds").mkdir()
     for name in SEEDS:
-        rows = "".join(f"{number},{name} {number},{number / 4},2024-01-{1 + number % 28:02}\n" for number in range(ROWS))
+        rows = "".join(f"{row},{name} {row},{row / 4},2024-01-{1 + row % 28:02}\n" for row in range(ROWS))
         (context.folder / "seeds" / f"{name}.csv").write_text(f"id,label,amount,created\n{rows}")
     seed(context)
 

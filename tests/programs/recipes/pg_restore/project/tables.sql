@@ -13,4 +13,5 @@ COMMENT ON TABLE orders IS 'One row per product';
 INSERT INTO customers (email) SELECT 'c' || i || '@example.com' FROM generate_series(1, 100) i;
 INSERT INTO products (price) SELECT i / 4.0 FROM generate_series(1, 50) i;
 -- Enough rows for online index builds.
-INSERT INTO orders (customer_id, product_id, quantity) SELECT 1 + i % 100, 1 + i % 50, i % 7 FROM generate_series(1, 600) i;
+INSERT INTO orders (customer_id, product_id, quantity)
+SELECT 1 + i % 100, 1 + i % 50, i % 7 FROM generate_series(1, 600) i;
