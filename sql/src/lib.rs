@@ -22,6 +22,8 @@ mod coordination;
 pub mod sampling;
 mod sequences;
 
+mod temporary;
+
 pub mod exec;
 pub mod memory;
 

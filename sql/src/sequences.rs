@@ -8,6 +8,7 @@
 //! runs out in its middle holds a thread ([`blocking`]).
 
 mod counter;
+mod temporary;
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -31,6 +32,8 @@ struct Known {
     current: HashMap<u32, i64>,
     /// The sequence of `lastval`.
     last: Option<u32>,
+    /// By counter: `last_value` and `is_called` of temporary sequences.
+    temporary: HashMap<u128, (i64, bool)>,
 }
 
 fn serves(block: &Block, sequence: &Sequence, epoch: u64) -> bool {
@@ -49,7 +52,8 @@ impl Numbers {
 
     /// DISCARD SEQUENCES.
     pub(crate) fn discard(&self) {
-        *self.known() = Known::default();
+        let mut known = self.known();
+        *known = Known { temporary: std::mem::take(&mut known.temporary), ..Known::default() };
     }
 
     /// Takes the epoch of the gateway's block for the newest; `transaction` fails with 40001 if it is not.
@@ -59,6 +63,9 @@ impl Numbers {
         sequence: &Sequence,
         transaction: &mut dyn Transaction,
     ) {
+        if sequence.is_temporary() {
+            return;
+        }
         let block = *database.sequence_blocks().of(sequence.counter).block();
         // One that cycles may end the epoch by this very statement.
         if let Some(Block { epoch, .. }) = block.filter(|block| block.given < block.size && !sequence.steps.cycle) {
@@ -69,6 +76,9 @@ impl Numbers {
 
     /// Sees to it that the gateway has a number for this session, unless another is quicker. Errors: 2200H, and those of transactions.
     pub(crate) async fn prepare(&self, database: &dyn Database, sequence: &Sequence) -> Result<(), Error> {
+        if sequence.is_temporary() {
+            return Ok(());
+        }
         let known = self.known().epochs.get(&sequence.counter).copied();
         let epoch = match known {
             Some(epoch) => epoch,
@@ -90,6 +100,9 @@ impl Numbers {
 
     /// `nextval`.
     pub(crate) fn next(&self, database: &dyn Database, sequence: &Sequence) -> Result<i64, Error> {
+        if sequence.is_temporary() {
+            return self.known().next_temporary(sequence);
+        }
         loop {
             match self.draw(database, sequence) {
                 Some(number) => return Ok(number),
@@ -125,14 +138,25 @@ impl Numbers {
                 format!("setval: value {value} is out of bounds for sequence \"{}\" ({min}..{max})", sequence.name);
             return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message));
         }
-        let epoch = blocking(database, counter::set(database, sequence, value, called))?;
-        database.sequence_blocks().of(sequence.counter).block().take_if(|block| block.epoch < epoch);
-        let mut known = self.known();
-        known.epochs.insert(sequence.counter, epoch);
+        if sequence.is_temporary() {
+            self.known().temporary.insert(sequence.counter, (value, called));
+        } else {
+            let epoch = blocking(database, counter::set(database, sequence, value, called))?;
+            database.sequence_blocks().of(sequence.counter).block().take_if(|block| block.epoch < epoch);
+            self.known().epochs.insert(sequence.counter, epoch);
+        }
         if called {
-            known.current.insert(sequence.id, value);
+            self.known().current.insert(sequence.id, value);
         }
         Ok(())
+    }
+
+    /// `last_value` and `is_called`.
+    pub(crate) async fn position(&self, database: &dyn Database, sequence: &Sequence) -> Result<(i64, bool), Error> {
+        if sequence.is_temporary() {
+            return Ok(self.known().temporary_position(sequence));
+        }
+        position(database, sequence).await
     }
 
     /// `currval`. Errors: 55000.

@@ -27,6 +27,7 @@ mod roles;
 mod savepoints;
 mod statement;
 mod streams;
+mod temporary;
 mod transaction;
 mod utility;
 
@@ -100,6 +101,8 @@ pub struct Session {
     cursors: HashMap<String, Cursor>,
     /// What runs is one of several statements of a simple query, which are a block of their own.
     several: bool,
+    /// The session has tried to create a temporary object, so its transactions are wrapped.
+    has_temporary: bool,
     cache: Cache,
     notices: Vec<Notice>,
 }
@@ -141,6 +144,7 @@ impl Session {
             statements: HashMap::new(),
             cursors: HashMap::new(),
             several: false,
+            has_temporary: false,
             cache: Cache::default(),
             notices: Vec::new(),
         })
@@ -166,11 +170,8 @@ impl Session {
             && let Some(prepared) = self.cache.prepared(sql, parameter_types)
         {
             // Its columns may have changed since.
-            let catalog = self
-                .open
-                .as_ref()
-                .and_then(|open| open.catalog.clone())
-                .unwrap_or_else(|| self.database.cached_catalog());
+            let catalog =
+                self.open.as_ref().and_then(|open| open.catalog.clone()).unwrap_or_else(|| self.cached_catalog());
             let settings = self.settings.view();
             if prepared.fits(&catalog, &SearchPath { setting: settings.search_path(), rights: self.rights()? }) {
                 return Ok(prepared);
@@ -300,8 +301,7 @@ impl Session {
     /// Makes a `regclass` that goes out as text the name of its relation.
     pub fn name_relation(&self, value: &mut Value) {
         let Value::Oid(oid) = *value else { return };
-        let catalog =
-            self.open.as_ref().and_then(|open| open.catalog.clone()).unwrap_or_else(|| self.database.cached_catalog());
+        let catalog = self.open.as_ref().and_then(|open| open.catalog.clone()).unwrap_or_else(|| self.cached_catalog());
         if let Some(name) = self.surroundings().context(&catalog, self.now()).relation_name(oid) {
             *value = name.into();
         }

@@ -23,6 +23,7 @@ mod schema;
 mod search_path;
 mod sequence;
 mod successor;
+pub mod temporary;
 pub mod testing;
 mod versions;
 

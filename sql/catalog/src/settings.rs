@@ -547,6 +547,11 @@ impl Values {
                 }
                 number.to_string()
             }
+            Kind::Real(least, most) => {
+                let number =
+                    value.trim().parse().ok().filter(|number| (f64::from(least)..=most.into()).contains(number));
+                number.ok_or_else(invalid)?.to_string()
+            }
             Kind::Milliseconds => print_milliseconds(milliseconds(value).ok_or_else(invalid)?),
             Kind::Seconds => seconds(value).ok_or_else(invalid)?.to_string(),
             Kind::Word(words) => {

@@ -17,6 +17,7 @@ mod compat;
 mod constraint;
 mod coordination;
 mod copy;
+mod create_table;
 mod cursor;
 mod data_type;
 pub mod database;
@@ -33,6 +34,7 @@ pub mod roles;
 mod sequence;
 mod source;
 mod statement;
+mod storage_options;
 pub mod stored;
 mod strings;
 mod table;
@@ -512,10 +514,9 @@ mod tests {
 
     #[test]
     fn what_is_refused_is_refused_by_name() {
-        for (text, name) in [
-            ("create global temporary table t (a int)", "CREATE TEMPORARY TABLE"),
-            ("create view v as select 1", "CREATE VIEW"),
-        ] {
+        for (text, name) in
+            [("create foreign table t (a int)", "CREATE FOREIGN TABLE"), ("create view v as select 1", "CREATE VIEW")]
+        {
             let (code, message, position) = error(text);
             assert_eq!(code, "0A000", "{text}");
             assert!(message.starts_with(name), "{message}");

@@ -33,6 +33,7 @@ mod assignment;
 mod calls;
 mod choice;
 mod corrections;
+mod create_as;
 mod deparse;
 mod grouping;
 mod implication;
@@ -75,6 +76,8 @@ use crate::types::Type;
 pub struct Plan {
     /// What to do.
     pub body: Body,
+    /// The query of CREATE TABLE AS or SELECT INTO, whose body is a utility.
+    pub table_query: Option<Box<SelectPlan>>,
     /// The types of its parameters.
     pub parameters: Vec<Type>,
     /// The columns of its result; `None` if it has none.
@@ -186,8 +189,9 @@ impl Plan {
             }
             _ => Body::Utility(parsed.statement.clone()),
         };
+        let mut table_query = create_as::bind(&mut binder, statement)?;
         let mut optimizer = Optimizer::new(&mut binder);
-        optimizer.statement(&mut body)?;
+        optimizer.statement(table_query.as_mut().unwrap_or(&mut body))?;
         let executor = optimizer.executor.or(explained_executor);
         let columns = match &body {
             Body::Select(select) => Some(select.columns.clone()),
@@ -199,6 +203,7 @@ impl Plan {
         };
         Ok(Plan {
             body,
+            table_query: create_as::finish(&mut binder, statement, table_query),
             parameters: binder.parameter_types()?,
             columns,
             prerequisites: std::mem::take(&mut binder.prerequisites),
@@ -232,6 +237,18 @@ impl Plan {
             && self.statistics.iter().all(|UsedStatistics { table, statistics }| {
                 context.table_statistics(table).map(|now| now.generation) == statistics.as_ref().map(|it| it.generation)
             })
+    }
+
+    /// Whether it changes and locks rows of temporary tables only, which a read-only transaction may do.
+    pub fn writes_only_temporary(&self) -> bool {
+        let is_target_temporary = match &self.body {
+            Body::Insert(insert) => insert.target.table.is_temporary(),
+            Body::Change(change) => change.target.table.is_temporary(),
+            Body::CopyIn(copy) => copy.target.table.is_temporary(),
+            Body::Select(_) | Body::CopyOut(..) => true,
+            _ => false,
+        };
+        is_target_temporary && (!self.locks || self.tables.iter().all(|table| table.is_temporary()))
     }
 
     /// Whether the plan depends on the catalog as a whole.

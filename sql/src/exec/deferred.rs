@@ -95,7 +95,7 @@ pub(crate) async fn set_constraints(
     let (catalog, path) = (&context.catalog, context.search_path()?);
     for TableName { schema, name, .. } in names {
         path.require_usage(catalog, schema.as_deref())?;
-        let schemas = schema.clone().map_or_else(|| path.effective(catalog, false), |schema| vec![schema]);
+        let schemas = schema.clone().map_or_else(|| path.effective(catalog, true), |schema| vec![schema]);
         let mut found =
             schemas.iter().filter_map(|schema| Some(catalog.constraints_named(catalog.schema(schema)?.id, name)));
         let named = found.find(|named| !named.is_empty()).unwrap_or_default();

@@ -106,6 +106,9 @@ pub(crate) async fn lock_tables(
 ) -> Result<(), Error> {
     for name in &statement.tables {
         let table = find_table(&run.context.catalog, &run.context, name)?;
+        if table.is_temporary() {
+            continue;
+        }
         lock_table(table, statement.mode, statement.waits, transaction).await.map_err(|mut error| {
             if error.code == SqlState::LOCK_NOT_AVAILABLE && !statement.waits {
                 error.message = format!("could not obtain lock on relation \"{}\"", table.name);

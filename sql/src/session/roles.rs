@@ -72,7 +72,7 @@ impl Session {
     /// Takes the values out of a violated constraint's error, if they are of a table that the user may not read.
     pub fn conceal(&self, error: &mut Error) {
         let Some(name) = error.table.as_ref().filter(|_| error.code.class() == "23") else { return };
-        let catalog = self.database.cached_catalog();
+        let catalog = self.cached_catalog();
         // One that is not known yet is of the user's own transaction.
         let table = error.schema.as_ref().and_then(|schema| catalog.table(schema, name));
         let keys = table

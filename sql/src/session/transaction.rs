@@ -86,6 +86,9 @@ impl Session {
             Some(past) => past.begin(),
             None => self.database.begin(&options)?,
         };
+        if self.has_temporary {
+            transaction = self.wrap_transaction(transaction);
+        }
         for savepoint in &self.savepoints {
             transaction.savepoint(savepoint.number);
         }

@@ -67,6 +67,11 @@ impl Session {
                 Some(Box::pin(self.manage_database(statement)).await.map(Execution::Done))
             }
             Statement::Ddl(_) | Statement::SetDefault(_) => {
+                if let Statement::Ddl(ddl) = statement
+                    && let Err(error) = self.prepare_temporary(ddl)
+                {
+                    return Some(Err(error));
+                }
                 Box::pin(self.redirect_catalog_change(statement, positions)).await
             }
             Statement::CloseCursor(name) => done(self.close_cursor(name), "CLOSE CURSOR"),
@@ -111,6 +116,7 @@ impl Session {
                 self.remembered.numbers.discard();
                 self.remembered.coordination.unlock_all();
                 self.unlisten(None)?;
+                self.discard_temporary()?;
                 [None, Some("role")].into_iter().try_for_each(|name| self.settings.reset(name))?;
                 self.statements.clear();
                 self.cursors.clear();
@@ -129,7 +135,7 @@ impl Session {
                 self.cursors.clear();
                 CommandTag::plain("CLOSE CURSOR ALL")
             }
-            _ => CommandTag::plain("DISCARD TEMP"),
+            _ => self.discard_temporary().map(|()| CommandTag::plain("DISCARD TEMP"))?,
         })
     }
 
@@ -169,7 +175,7 @@ impl Session {
             let message = format!("wrong number of parameters for prepared statement \"{name}\"");
             return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_detail(detail));
         }
-        let catalog = self.database.cached_catalog();
+        let catalog = self.cached_catalog();
         let context = self.surroundings().context(&catalog, self.now());
         let mut binder = Binder::new(&catalog, &context, positions, &[]);
         let mut values = Vec::with_capacity(arguments.len());
@@ -228,7 +234,7 @@ impl Session {
         };
         let catalog = match &mut self.open {
             Some(open) => open.transaction.catalog().await?,
-            None => self.database.cached_catalog(),
+            None => self.cached_catalog(),
         };
         let context = self.surroundings().context(&catalog, self.now());
         let plan = match compiled.plan(&catalog, &context, &pasts) {
@@ -252,16 +258,12 @@ impl Session {
 
     /// The true catalog: of the open transaction, or of a moment within this call.
     pub(super) async fn current_catalog(&mut self) -> Result<Arc<crate::catalog::Catalog>, Error> {
-        let mut own;
-        let transaction = match &mut self.open {
-            Some(open) => &mut *open.transaction,
-            None => {
-                own = self
-                    .database
-                    .begin(&crate::storage::TransactionOptions { read_only: true, ..Default::default() })?;
-                &mut *own
-            }
-        };
-        crate::storage::current_catalog(transaction).await
+        if let Some(open) = &mut self.open {
+            return crate::storage::current_catalog(&mut *open.transaction).await;
+        }
+        let mut own =
+            self.database.begin(&crate::storage::TransactionOptions { read_only: true, ..Default::default() })?;
+        let stored = crate::storage::current_catalog(&mut *own).await?;
+        Ok(self.with_temporary(stored))
     }
 }

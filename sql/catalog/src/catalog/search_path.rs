@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Catalog, Rights, Schema, system_schema};
 use crate::error::Error;
+use crate::parse::ddl::{TEMPORARY_SCHEMA, is_temporary_schema};
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::stored;
 
@@ -19,7 +20,11 @@ impl SearchPath<'_> {
     fn listed(&self) -> Vec<String> {
         let mut names = Vec::new();
         for name in stored::identifiers(self.setting, ',') {
-            let name = if name == "$user" { self.rights.user.clone() } else { name };
+            let name = match name.as_str() {
+                "$user" => self.rights.user.clone(),
+                alias if is_temporary_schema(alias) => TEMPORARY_SCHEMA.to_owned(),
+                _ => name,
+            };
             if !name.is_empty() && !names.contains(&name) {
                 names.push(name);
             }
@@ -27,13 +32,33 @@ impl SearchPath<'_> {
         names
     }
 
-    /// The names in search order. `pg_catalog` comes first unless the setting lists it.
-    pub fn searched(&self) -> Vec<String> {
+    /// The names in search order. Unless the setting lists them, the temporary schema comes first, then `pg_catalog`.
+    pub fn searched(&self, catalog: &Catalog) -> Vec<String> {
         let mut names = self.listed();
         if !names.iter().any(|name| name == "pg_catalog") {
             names.insert(0, "pg_catalog".to_owned());
         }
+        if catalog.temporary_schema().is_some() && !names.iter().any(|name| name == TEMPORARY_SCHEMA) {
+            names.insert(0, TEMPORARY_SCHEMA.to_owned());
+        }
         names
+    }
+
+    /// Whether a relation with this qualifier is created as a temporary one.
+    pub fn creates_temporary(&self, catalog: &Catalog, written: Option<&str>) -> bool {
+        match written {
+            Some(schema) => is_temporary_schema(schema),
+            None => {
+                let first =
+                    self.listed().into_iter().find(|name| name == TEMPORARY_SCHEMA || self.finds(catalog, name));
+                first.is_some_and(|name| name == TEMPORARY_SCHEMA)
+            }
+        }
+    }
+
+    /// Whether a schema exists and may be used.
+    fn finds(&self, catalog: &Catalog, name: &str) -> bool {
+        system_schema(name).is_some() || catalog.schema(name).is_some_and(|schema| self.may_use(schema))
     }
 
     /// Whether the role has USAGE on a schema. The search skips the others.
@@ -51,10 +76,8 @@ impl SearchPath<'_> {
 
     /// `current_schemas(with_implicit)`. New objects go into the first of those that are not implicit.
     pub fn effective(&self, catalog: &Catalog, with_implicit: bool) -> Vec<String> {
-        let mut names = if with_implicit { self.searched() } else { self.listed() };
-        names.retain(|name| {
-            system_schema(name).is_some() || catalog.schema(name).is_some_and(|schema| self.may_use(schema))
-        });
+        let mut names = if with_implicit { self.searched(catalog) } else { self.listed() };
+        names.retain(|name| self.finds(catalog, name));
         names
     }
 }

@@ -13,7 +13,7 @@ pub struct Described {
     pub description: &'static str,
     /// `internal` if it cannot be changed, else who may change it: `superuser` or `user`.
     pub context: &'static str,
-    /// `bool`, `integer`, `enum` or `string`.
+    /// `bool`, `integer`, `real`, `enum` or `string`.
     pub kind: &'static str,
     /// In which part of a manual it stands.
     pub category: &'static str,
@@ -37,6 +37,7 @@ impl View {
             let (kind, bounds, words) = match known.kind {
                 Kind::Bool => ("bool", None, &[][..]),
                 Kind::Int(least, greatest) => ("integer", Some((least, greatest)), &[][..]),
+                Kind::Real(least, greatest) => ("real", Some((least.into(), greatest.into())), &[][..]),
                 Kind::Milliseconds => ("integer", Some((0, i64::from(i32::MAX))), &[][..]),
                 Kind::Seconds => ("integer", Some((0, super::known::SECONDS_MAX.into())), &[][..]),
                 Kind::Word(words) => ("enum", None, words),

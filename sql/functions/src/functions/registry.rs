@@ -398,7 +398,7 @@ const TABLE: &[Entry] = functions! {
     stable "obj_description"(OID, NAME) -> TEXT, catalog::object_comment;
     stable "col_description"(OID, INT4) -> TEXT, catalog::column_comment;
     stable "shobj_description"(OID, NAME) -> TEXT, catalog::nothing;
-    stable "pg_my_temp_schema"() -> OID, catalog::no_oid;
+    stable "pg_my_temp_schema"() -> OID, system::my_temp_schema;
     stable "pg_is_other_temp_schema"(OID) -> BOOL, system::always_false;
     stable "pg_jit_available"() -> BOOL, system::always_false;
     stable "row_security_active"(ANY) -> BOOL, system::always_false;

@@ -78,6 +78,10 @@ pub(super) fn current_schema(context: Context<'_>, _: &[Value]) -> Result<Value>
     Ok(super::catalog::effective_path(context, false)?.into_iter().next().into())
 }
 
+pub(super) fn my_temp_schema(context: Context<'_>, _: &[Value]) -> Result<Value> {
+    Ok(Value::Oid(context.catalog().and_then(|catalog| catalog.temporary_schema()).map_or(0, |schema| schema.id)))
+}
+
 pub(super) fn current_user(context: Context<'_>, _: &[Value]) -> Result<Value> {
     Ok(Value::text(context.user()))
 }

@@ -29,6 +29,13 @@ impl Reader<'_> {
         if kind != RelationKind::Index && self.words(&["SET", "SCHEMA"]) {
             return Ok(Change::SetSchema { kind, name, if_exists, to: self.identifier()? });
         }
+        if kind != RelationKind::Table && self.storage_action()? {
+            return Ok(Change::AlterTable {
+                name,
+                if_exists,
+                operations: vec![AlterOperation::Ignored { column: None }],
+            });
+        }
         match kind {
             RelationKind::Table => {
                 Ok(Change::AlterTable { name, if_exists, operations: self.list(Self::alter_operation)? })
@@ -85,6 +92,9 @@ impl Reader<'_> {
         } else if self.word("ALTER") {
             self.word("COLUMN");
             let column = self.identifier()?;
+            if self.column_storage_action()? {
+                return Ok(AlterOperation::Ignored { column: Some(column) });
+            }
             if !self.word("TYPE") && !self.words(&["SET", "DATA", "TYPE"]) {
                 return Ok(AlterOperation::AlterColumn(column, self.column_change()?));
             }
@@ -95,6 +105,8 @@ impl Reader<'_> {
                 ty,
                 using: self.word("USING").then(|| self.stored_expression()).transpose()?,
             })
+        } else if self.storage_action()? {
+            AlterOperation::Ignored { column: None }
         } else {
             return self.refuse_action("ALTER TABLE");
         })

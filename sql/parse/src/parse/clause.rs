@@ -66,8 +66,10 @@ fn refuse_select_clauses(select: &Select) -> Result<(), Error> {
         GroupByExpr::All(_) => true,
         GroupByExpr::Expressions(_, modifiers) => !modifiers.is_empty(),
     };
+    if select.into.is_some() {
+        return Err(Error::syntax("SELECT ... INTO is not allowed here"));
+    }
     first(&[
-        (select.into.is_some(), "SELECT INTO", "Create the table, then fill it with INSERT ... SELECT."),
         (select.qualify.is_some(), "QUALIFY", ""),
         (modified, "this form of GROUP BY", "Name the columns, or use ROLLUP, CUBE or GROUPING SETS."),
         (!select.lateral_views.is_empty(), "LATERAL VIEW", ""),

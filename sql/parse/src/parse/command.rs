@@ -24,7 +24,7 @@ impl Reader<'_> {
         };
         match first.as_str() {
             "WITH" if self.changes_rows_behind_with() => return self.with_change(),
-            "" | "SELECT" | "WITH" | "VALUES" | "TABLE" => return Ok(Statement::Query(self.parser.parse_query()?)),
+            "" | "SELECT" | "WITH" | "VALUES" | "TABLE" => return self.query_or_select_into(),
             "INSERT" => return self.insert(),
             "UPDATE" | "DELETE" => return self.row_statement(),
             _ => {}

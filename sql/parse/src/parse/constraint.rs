@@ -35,7 +35,7 @@ impl Reader<'_> {
                 }
             } else if let Some(rule) = self.rule(Some(vec![(name.clone(), position)]))? {
                 constraints.push(self.with_attributes(constraint, rule)?);
-            } else if !self.word("NULL") && !self.collation()? {
+            } else if !self.word("NULL") && !self.collation()? && !self.column_storage()? {
                 return match constraint {
                     Some(_) => self.unexpected(),
                     None => Ok(ColumnDefinition { name, position, ty, not_null, filling }),
@@ -118,7 +118,7 @@ impl Reader<'_> {
                 )
                 .into());
             }
-            self.storage_parameters()?;
+            self.constraint_storage()?;
             Rule::PrimaryKey(columns)
         } else if !at_column && self.words(&["UNIQUE", "USING", "INDEX"]) {
             Rule::UniqueUsingIndex(self.identifier()?)
@@ -132,7 +132,7 @@ impl Reader<'_> {
             };
             let keys = columns(self)?.into_iter().map(ascending).collect();
             let include = self.include()?;
-            self.storage_parameters()?;
+            self.constraint_storage()?;
             Rule::Unique(IndexDefinition { unique: true, nulls_not_distinct, keys, include, ..Default::default() })
         } else if self.word("CHECK") {
             Rule::Check(self.in_parentheses(Self::stored_expression)?)

@@ -133,6 +133,57 @@ pub struct CreateTable {
     /// Those written at columns too.
     pub constraints: Vec<ConstraintDefinition>,
     pub distribute_by: Option<DistributeBy>,
+    pub likes: Vec<Like>,
+    pub on_commit: Option<OnCommit>,
+    /// For CREATE TABLE AS and SELECT INTO, which define no columns of their own.
+    pub query: Option<TableQuery>,
+}
+
+/// The alias of a session's temporary schema. The parser qualifies the name after CREATE TEMPORARY with it.
+pub const TEMPORARY_ALIAS: &str = "pg_temp";
+/// The name of the temporary schema. No session sees another's, so all have the same.
+pub const TEMPORARY_SCHEMA: &str = "pg_temp_1";
+
+/// Whether a schema name means the session's temporary schema.
+pub fn is_temporary_schema(name: &str) -> bool {
+    name == TEMPORARY_ALIAS || name == TEMPORARY_SCHEMA
+}
+
+/// The action on a temporary table at each commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnCommit {
+    PreserveRows,
+    DeleteRows,
+    Drop,
+}
+
+/// The query that defines and fills a new table.
+#[derive(Clone, Debug)]
+pub struct TableQuery {
+    pub query: Box<sqlparser::ast::Query>,
+    /// Replace the names of the query's first columns.
+    pub column_names: Names,
+    pub with_data: bool,
+}
+
+/// A LIKE clause of CREATE TABLE.
+#[derive(Clone, Debug)]
+pub struct Like {
+    pub source: TableName,
+    /// The number of column definitions before it.
+    pub columns_before: usize,
+    pub included: Vec<LikeOption>,
+}
+
+/// The properties that LIKE can copy besides names, types and NOT NULL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LikeOption {
+    Comments,
+    Constraints,
+    Defaults,
+    Generated,
+    Identity,
+    Indexes,
 }
 
 #[derive(Clone, Debug)]
@@ -263,15 +314,34 @@ pub struct SequenceOptions {
 
 #[derive(Clone, Debug)]
 pub enum AlterOperation {
-    AddColumn { column: ColumnDefinition, constraints: Vec<ConstraintDefinition>, if_not_exists: bool },
-    DropColumn { name: String, if_exists: bool, cascade: bool },
+    AddColumn {
+        column: ColumnDefinition,
+        constraints: Vec<ConstraintDefinition>,
+        if_not_exists: bool,
+    },
+    DropColumn {
+        name: String,
+        if_exists: bool,
+        cascade: bool,
+    },
     AlterColumn(String, ColumnChange),
     AlterType(TypeChange),
     AddConstraint(ConstraintDefinition),
-    DropConstraint { name: String, if_exists: bool, cascade: bool },
-    RenameConstraint { from: String, to: String },
+    DropConstraint {
+        name: String,
+        if_exists: bool,
+        cascade: bool,
+    },
+    RenameConstraint {
+        from: String,
+        to: String,
+    },
     AlterConstraint(String, Timing),
     ValidateConstraint(String),
+    /// A storage option, which has no effect. The column that it names must exist.
+    Ignored {
+        column: Option<String>,
+    },
 }
 
 #[derive(Clone, Debug)]

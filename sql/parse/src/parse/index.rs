@@ -29,6 +29,7 @@ impl Reader<'_> {
         let include = self.include()?;
         let nulls_not_distinct = self.nulls_not_distinct();
         self.storage_parameters()?;
+        self.tablespace(&["TABLESPACE"])?;
         let index = IndexDefinition { unique, nulls_not_distinct, global, keys, include, predicate: self.predicate()? };
         Ok(Ddl { tag: "CREATE INDEX", concurrently, change: Change::CreateIndex { table, name, if_not_exists, index } })
     }

@@ -6,7 +6,6 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 use crate::error::Error;
 
 const NO_HINT: &str = "";
-const ONE_TABLE: &str = "Create a regular table, and drop it when you are done.";
 
 /// First words, the feature's name, and the hint. The first match counts.
 const REFUSED: &[(&[&str], &str, &str)] = &[
@@ -15,13 +14,8 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
     (&["CREATE", "OR", "REPLACE", "VIEW"], "CREATE VIEW", "Put the query into the application."),
     (&["CREATE", "MATERIALIZED"], "CREATE MATERIALIZED VIEW", "Fill a table with INSERT ... SELECT."),
     (&["REFRESH"], "REFRESH MATERIALIZED VIEW", "Fill a table with INSERT ... SELECT."),
-    (&["CREATE", "TEMP"], "CREATE TEMPORARY TABLE", ONE_TABLE),
-    (&["CREATE", "TEMPORARY"], "CREATE TEMPORARY TABLE", ONE_TABLE),
-    (&["CREATE", "GLOBAL", "TEMP"], "CREATE TEMPORARY TABLE", ONE_TABLE),
-    (&["CREATE", "GLOBAL", "TEMPORARY"], "CREATE TEMPORARY TABLE", ONE_TABLE),
-    (&["CREATE", "LOCAL"], "CREATE TEMPORARY TABLE", ONE_TABLE),
-    (&["CREATE", "UNLOGGED", "SEQUENCE"], "CREATE UNLOGGED SEQUENCE", "Leave UNLOGGED out."),
-    (&["CREATE", "UNLOGGED"], "CREATE UNLOGGED TABLE", "Leave UNLOGGED out."),
+    (&["CREATE", "TEMP", "VIEW"], "CREATE VIEW", "Put the query into the application."),
+    (&["CREATE", "TEMPORARY", "VIEW"], "CREATE VIEW", "Put the query into the application."),
     (&["CREATE", "FOREIGN"], "CREATE FOREIGN TABLE", NO_HINT),
     (&["ALTER", "GROUP"], "ALTER GROUP", "Use GRANT and REVOKE."),
     (&["CREATE", "TRIGGER"], "CREATE TRIGGER", NO_HINT),

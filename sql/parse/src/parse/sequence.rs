@@ -84,7 +84,7 @@ impl Reader<'_> {
         }
     }
 
-    fn bigint(&mut self) -> Result<i64, Stop> {
+    pub(super) fn bigint(&mut self) -> Result<i64, Stop> {
         let negative = !self.parser.consume_token(&Token::Plus) && self.parser.consume_token(&Token::Minus);
         let Token::Number(digits, _) = &self.parser.peek_token_ref().token else { return self.unexpected() };
         let text = if negative { format!("-{digits}") } else { digits.clone() };

@@ -1,33 +1,13 @@
-//! Which statement of DDL it is; CREATE TABLE, DROP and TRUNCATE.
+//! Which statement of DDL it is; DROP, TRUNCATE and the names of tables.
 
 use sqlparser::ast;
-use sqlparser::tokenizer::Token;
 
-use super::ddl::{Change, CreateTable, Ddl, DistributeBy, Names, RelationKind};
+use super::ddl::{Change, Ddl, Names, RelationKind};
 use super::qualified::{check_parts, follows_database};
 use super::statement::TableName;
 use super::{Positions, Reader, Stop, fold};
-use crate::error::{Error, SqlState};
+use crate::error::Error;
 use crate::keywords;
-
-/// Storage parameters of PostgreSQL that change nothing here; others are refused.
-const ACCEPTED_OPTIONS: &[&str] = &[
-    "fillfactor",
-    "autovacuum_enabled",
-    "parallel_workers",
-    "toast_tuple_target",
-    "user_catalog_table",
-    "deduplicate_items",
-];
-
-/// Clauses of CREATE TABLE by their first word, with the feature's name and a hint.
-const REFUSED: &[(&str, &str, &str)] = &[
-    ("AS", "CREATE TABLE AS", "Create the table, then fill it with INSERT ... SELECT."),
-    ("INHERITS", "INHERITS", "List the columns explicitly."),
-    ("PARTITION", "PARTITION BY", "Use DISTRIBUTE BY HASH to partition rows across replica sets."),
-    ("ON", "ON COMMIT", ""),
-    ("TABLESPACE", "TABLESPACE", "Leave it out."),
-];
 
 /// Each kind of relation with the tags of ALTER and DROP.
 const KINDS: [(RelationKind, &str, &str); 3] = [
@@ -43,12 +23,10 @@ impl Reader<'_> {
         let (tag, change) = match first {
             "CREATE" | "ALTER" | "DROP" if self.word("SCHEMA") => self.schema_statement(first)?,
             "COMMENT" => ("COMMENT", self.comment()?),
-            "CREATE" if self.word("TABLE") => ("CREATE TABLE", Change::CreateTable(self.create_table()?)),
-            "CREATE" if self.word("SEQUENCE") => {
-                let (if_not_exists, name) = (self.words(&["IF", "NOT", "EXISTS"]), self.table_name()?);
-                ("CREATE SEQUENCE", Change::CreateSequence { name, if_not_exists, options: self.sequence_options()? })
-            }
-            "CREATE" => return self.create_index(),
+            "CREATE" => match self.create_relation()? {
+                Some(created) => created,
+                None => return self.create_index(),
+            },
             "TRUNCATE" => ("TRUNCATE TABLE", self.truncate()?),
             "REINDEX" if (self.word("TABLE") || self.word("INDEX")) && !self.sees("CONCURRENTLY") => {
                 ("REINDEX", Change::Reindex(self.table_name()?))
@@ -67,69 +45,6 @@ impl Reader<'_> {
             },
         };
         Ok(Ddl { tag, concurrently, change })
-    }
-
-    fn create_table(&mut self) -> Result<CreateTable, Stop> {
-        let (if_not_exists, name) = (self.words(&["IF", "NOT", "EXISTS"]), self.table_name()?);
-        self.refuse_table_clause()?;
-        let (mut columns, mut constraints) = (Vec::new(), Vec::new());
-        if !self.parser.consume_tokens(&[Token::LParen, Token::RParen]) {
-            let element = |reader: &mut Self| {
-                match reader.constraint()? {
-                    Some(constraint) => constraints.push(constraint),
-                    None if reader.sees("LIKE") => {
-                        return Err(Error::unsupported("CREATE TABLE LIKE", "List the columns explicitly.").into());
-                    }
-                    None => columns.push(reader.column(&mut constraints)?),
-                }
-                Ok(())
-            };
-            self.in_parentheses(|reader| reader.list(element))?;
-        }
-        let mut distribute_by = self.distribution()?;
-        self.storage_parameters()?;
-        if distribute_by.is_none() {
-            distribute_by = self.distribution()?;
-        }
-        self.refuse_table_clause()?;
-        Ok(CreateTable { name, if_not_exists, columns, constraints, distribute_by })
-    }
-
-    fn refuse_table_clause(&self) -> Result<(), Error> {
-        let refused = REFUSED.iter().find(|(word, ..)| self.sees(word));
-        refused.map_or(Ok(()), |(_, feature, hint)| Err(Error::unsupported(feature, *hint)))
-    }
-
-    fn distribution(&mut self) -> Result<Option<DistributeBy>, Stop> {
-        if !self.word("DISTRIBUTE") {
-            return Ok(self.word("DUPLICATE").then_some(DistributeBy::Duplicate));
-        }
-        self.expect_word("BY")?;
-        if self.word("REFERENCE") {
-            let key = self.sees_parenthesis().then(|| self.in_parentheses(Self::identifier)).transpose()?;
-            return Ok(Some(DistributeBy::Reference(key)));
-        }
-        self.expect_word("HASH")?;
-        Ok(Some(DistributeBy::Hash(self.names_in_parentheses()?)))
-    }
-
-    /// `[WITH (name [= value], …)]`
-    pub(super) fn storage_parameters(&mut self) -> Result<(), Stop> {
-        let parameter = |reader: &mut Self| {
-            let name = reader.identifier()?;
-            if !ACCEPTED_OPTIONS.contains(&name.as_str()) {
-                return Err(Error::new(
-                    SqlState::INVALID_PARAMETER_VALUE,
-                    format!("unrecognized parameter \"{name}\""),
-                )
-                .into());
-            }
-            reader.parser.consume_token(&Token::Eq).then(|| reader.setting_value()).transpose()
-        };
-        if self.word("WITH") {
-            self.in_parentheses(|reader| reader.list(parameter))?;
-        }
-        Ok(())
     }
 
     fn truncate(&mut self) -> Result<Change, Stop> {

@@ -64,6 +64,11 @@ impl Binder<'_> {
         alias: Option<&String>,
     ) -> Result<Option<(Source, Relation)>, Error> {
         let Some(past) = self.past_at(name.position).cloned() else { return Ok(None) };
+        let present = resolve(self.catalog, &self.context.search_path()?, name.schema.as_deref(), &name.name);
+        if present.and_then(|found| self.catalog.table_by_id(found.oid())).is_some_and(|table| table.is_temporary()) {
+            let refusal = Error::unsupported("AS OF SYSTEM TIME for a temporary table", "It keeps no history.");
+            return Err(self.locate_at(refusal, name.position));
+        }
         let catalog = past.catalog();
         let found = resolve(&catalog, &self.context.search_path()?, name.schema.as_deref(), &name.name);
         if matches!(found, Some(Resolved::System(_) | Resolved::Stored(RelationKind::Sequence, _))) {

@@ -2,7 +2,7 @@
 
 use super::{VirtualTable, definitions};
 use crate::catalog::{Catalog, SearchPath, oids, system_schema};
-use crate::parse::ddl::RelationKind;
+use crate::parse::ddl::{RelationKind, TEMPORARY_SCHEMA};
 
 /// The relation that a name means.
 #[derive(Clone, Copy, Debug)]
@@ -39,10 +39,12 @@ fn in_schema(catalog: &Catalog, schema: &str, name: &str) -> Option<Resolved> {
 /// Finds a relation by its unqualified name. For each schema that was skipped, `skipped` gets the ids of the catalog
 /// rows that change if the name becomes visible there.
 pub fn search(catalog: &Catalog, path: &SearchPath<'_>, name: &str, skipped: &mut Vec<u32>) -> Option<Resolved> {
-    for schema in path.searched() {
+    for schema in path.searched(catalog) {
         let rows = match (catalog.schema(&schema), in_schema(catalog, &schema, name)) {
             (Some(stored), Some(_)) if !path.may_use(stored) => catalog.privilege_rows(stored),
             (_, Some(found)) => return Some(found),
+            // Only this session can create the name there, so its catalog cannot be stale.
+            (_, None) if schema == TEMPORARY_SCHEMA => continue,
             (Some(_), None) => vec![oids::name_row(&schema, Some(name))],
             (None, None) if system_schema(&schema).is_some() => continue,
             (None, None) => vec![oids::name_row(&schema, None)],

@@ -1,13 +1,15 @@
 //! CREATE TABLE, ALTER TABLE and TRUNCATE: in which order their parts are done.
 
+mod like;
+
 use super::Editor;
 use super::names::of_kind;
 use crate::catalog::{Distribution, Index, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
 use crate::parse::ddl::{
-    AlterOperation, ColumnChange, ConstraintDefinition, CreateTable, DistributeBy, Filling, RelationKind, Rule,
-    SequenceOptions,
+    AlterOperation, ColumnChange, ConstraintDefinition, CreateTable, DistributeBy, Filling, OnCommit, RelationKind,
+    Rule, SequenceOptions,
 };
 use crate::parse::privileges::{ObjectKind, Privileges};
 
@@ -23,19 +25,31 @@ fn turn(constraint: &ConstraintDefinition) -> u8 {
 impl Editor<'_> {
     pub(super) async fn create_table(&mut self, create: &CreateTable) -> Result<(), Error> {
         let Some(schema) = self.may_create(&create.name, create.if_not_exists)? else { return Ok(()) };
+        let (definitions, likes) = self.expand_likes(create)?;
         let id = self.transaction.new_storage_id().await?;
         (self.created, self.alone) = (Some(id), false);
         let acl = self.new_acl(ObjectKind::Table, Some(&schema));
         let mut table = Table { acl, schema, ..Table::new(id, &create.name.name) };
-        create.columns.iter().try_for_each(|column| table.add_column(column))?;
+        match create.on_commit {
+            Some(_) if !table.is_temporary() => {
+                let message = "ON COMMIT can only be used on temporary tables";
+                return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+            }
+            Some(action) => self.context.remembered.temporary.set_on_commit(id, action),
+            None => {}
+        }
+        definitions.iter().try_for_each(|column| table.add_column(column))?;
         // A default may name the sequence of a later column.
-        let mut columns: Vec<_> = create.columns.iter().enumerate().collect();
+        let mut columns: Vec<_> = definitions.iter().enumerate().collect();
         columns.sort_by_key(|(_, column)| matches!(column.filling, Some(Filling::Default(_))));
         for (position, column) in columns {
             self.set_filling(&mut table, position, column.filling.as_ref()).await?;
         }
         self.check_fillings(&table)?;
         self.save(table)?;
+        for (like, source) in &likes {
+            Box::pin(self.copy_parts(id, like, source)).await?;
+        }
         self.add_constraints(id, &create.constraints).await?;
         let mut table = self.table(id);
         table.distribution = match &create.distribute_by {
@@ -57,7 +71,31 @@ impl Editor<'_> {
         let mut constraints: Vec<_> = constraints.iter().collect();
         constraints.sort_by_key(|constraint| turn(constraint));
         for constraint in constraints {
+            if let Rule::ForeignKey(key) = &constraint.rule {
+                self.check_lifetimes(&self.table(table), &self.table(self.find_table(&key.parent)?))?;
+            }
             Box::pin(self.add_constraint(table, constraint)).await?;
+        }
+        Ok(())
+    }
+
+    /// A foreign key needs a parent whose rows are visible to the same sessions, and last as long, as the child's.
+    fn check_lifetimes(&self, child: &Table, parent: &Table) -> Result<(), Error> {
+        if child.is_temporary() != parent.is_temporary() {
+            let kind = if child.is_temporary() { "temporary" } else { "permanent" };
+            let message = format!("constraints on {kind} tables may reference only {kind} tables");
+            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+        }
+        let on_commit = |table: &Table| self.context.remembered.temporary.on_commit(table.id);
+        if on_commit(parent) == OnCommit::DeleteRows && on_commit(child) == OnCommit::PreserveRows {
+            return Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "unsupported ON COMMIT and foreign key combination",
+            )
+            .with_detail(format!(
+                "Table \"{}\" references \"{}\", but they do not have the same ON COMMIT setting.",
+                child.name, parent.name
+            )));
         }
         Ok(())
     }
@@ -112,6 +150,10 @@ impl Editor<'_> {
         operations: &[AlterOperation],
     ) -> Result<(), Error> {
         let Some(found) = self.if_exists(if_exists, self.find(name))? else { return Ok(()) };
+        // Indexes and sequences take storage options too.
+        if operations.iter().all(|operation| matches!(operation, AlterOperation::Ignored { column: None })) {
+            return Ok(());
+        }
         let id = of_kind(RelationKind::Table, name, found)?;
         self.alone &= matches!(
             operations,
@@ -161,6 +203,8 @@ impl Editor<'_> {
                 AlterOperation::RenameConstraint { from, to } => self.rename_constraint(id, from, to)?,
                 AlterOperation::AlterConstraint(name, timing) => self.set_timing(id, name, *timing)?,
                 AlterOperation::ValidateConstraint(name) => self.validate_constraint(id, name).await?,
+                AlterOperation::Ignored { column: Some(name) } => drop(self.table(id).find_column(name)?),
+                AlterOperation::Ignored { column: None } => {}
             }
         }
         if !types.is_empty() {
@@ -197,6 +241,7 @@ impl Editor<'_> {
                 self.notice("00000", format!("truncate cascades to table \"{child}\""));
                 ids.push(link.child.id);
             }
+            self.context.remembered.temporary.use_temporary_ids(table.is_temporary());
             self.renew_storage(&mut table).await?;
             self.save(table)?;
             done += 1;

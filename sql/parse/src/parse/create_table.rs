@@ -1,0 +1,239 @@
+//! CREATE TABLE in all its forms, SELECT INTO, and the persistence of new tables and sequences.
+
+use sqlparser::ast::{self, SetExpr};
+use sqlparser::tokenizer::Token;
+
+use super::ddl::{
+    Change, CreateTable, Ddl, DistributeBy, Like, LikeOption, OnCommit, TEMPORARY_ALIAS, TableQuery,
+    is_temporary_schema,
+};
+use super::{Reader, Statement, Stop, TableName, is_word};
+use crate::error::{Error, SqlState};
+
+/// Clauses of CREATE TABLE by their first word, with the feature's name and a hint.
+const REFUSED: &[(&str, &str, &str)] = &[
+    ("INHERITS", "INHERITS", "List the columns explicitly, or use LIKE."),
+    ("PARTITION", "PARTITION BY", "Use DISTRIBUTE BY HASH to partition rows across replica sets."),
+];
+
+const LIKE_OPTIONS: [(&str, LikeOption); 6] = [
+    ("COMMENTS", LikeOption::Comments),
+    ("CONSTRAINTS", LikeOption::Constraints),
+    ("DEFAULTS", LikeOption::Defaults),
+    ("GENERATED", LikeOption::Generated),
+    ("IDENTITY", LikeOption::Identity),
+    ("INDEXES", LikeOption::Indexes),
+];
+
+#[derive(Clone, Copy)]
+enum Persistence {
+    Permanent,
+    /// Stored like a permanent relation.
+    Unlogged,
+    Temporary,
+}
+
+impl Persistence {
+    /// Puts the name of a temporary relation into the temporary schema.
+    fn qualify(self, name: TableName) -> Result<TableName, Error> {
+        let message = match (self, name.schema.as_deref().map(is_temporary_schema)) {
+            (Persistence::Temporary, None) => {
+                return Ok(TableName { schema: Some(TEMPORARY_ALIAS.to_owned()), ..name });
+            }
+            (Persistence::Temporary, Some(false)) => "cannot create temporary relation in non-temporary schema",
+            (Persistence::Unlogged, Some(true)) => "only temporary relations may be created in temporary schemas",
+            _ => return Ok(name),
+        };
+        Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message).located(name.position))
+    }
+}
+
+impl CreateTable {
+    fn new(name: TableName, if_not_exists: bool) -> CreateTable {
+        let (columns, constraints, likes) = Default::default();
+        CreateTable {
+            name,
+            if_not_exists,
+            columns,
+            constraints,
+            distribute_by: None,
+            likes,
+            on_commit: None,
+            query: None,
+        }
+    }
+}
+
+/// Removes INTO from the first SELECT of a query, the only place where it may stand.
+fn take_into(mut body: &mut SetExpr) -> Option<ast::SelectInto> {
+    loop {
+        body = match body {
+            SetExpr::Select(select) => return select.into.take(),
+            SetExpr::SetOperation { left, .. } => left,
+            SetExpr::Query(query) => &mut query.body,
+            _ => return None,
+        };
+    }
+}
+
+impl Reader<'_> {
+    /// The tag and content of CREATE TABLE or CREATE SEQUENCE, after CREATE. `None` for other kinds of objects.
+    pub(super) fn create_relation(&mut self) -> Result<Option<(&'static str, Change)>, Stop> {
+        let is_temporary = ["TEMP", "TEMPORARY"]
+            .into_iter()
+            .any(|word| self.word(word) || self.words(&["LOCAL", word]) || self.words(&["GLOBAL", word]));
+        let persistence = match is_temporary {
+            true => Persistence::Temporary,
+            false if self.word("UNLOGGED") => Persistence::Unlogged,
+            false => Persistence::Permanent,
+        };
+        let is_table = self.word("TABLE");
+        if !is_table && !self.word("SEQUENCE") {
+            return if matches!(persistence, Persistence::Permanent) { Ok(None) } else { self.unexpected() };
+        }
+        let (if_not_exists, name) = (self.words(&["IF", "NOT", "EXISTS"]), persistence.qualify(self.table_name()?)?);
+        if !is_table {
+            let options = self.sequence_options()?;
+            return Ok(Some(("CREATE SEQUENCE", Change::CreateSequence { name, if_not_exists, options })));
+        }
+        let mut create = CreateTable::new(name, if_not_exists);
+        let tag = if self.has_query() {
+            self.table_query(&mut create).map(|()| "CREATE TABLE AS")?
+        } else {
+            self.table_elements(&mut create)?;
+            self.table_options(&mut create).map(|()| "CREATE TABLE")?
+        };
+        Ok(Some((tag, Change::CreateTable(create))))
+    }
+
+    /// Whether AS follows outside all parentheses.
+    fn has_query(&self) -> bool {
+        let mut depth = 0;
+        let tokens = (self.parser.index()..).map(|at| self.parser.token_at(at));
+        tokens.take_while(|token| token.token != Token::EOF).any(|token| {
+            depth += i32::from(token.token == Token::LParen) - i32::from(token.token == Token::RParen);
+            depth == 0 && is_word(token, "AS")
+        })
+    }
+
+    fn table_query(&mut self, create: &mut CreateTable) -> Result<(), Stop> {
+        let column_names = if self.sees_parenthesis() { self.names_in_parentheses()? } else { Vec::new() };
+        self.table_options(create)?;
+        self.expect_word("AS")?;
+        if self.sees("EXECUTE") {
+            return Err(Error::unsupported("CREATE TABLE AS EXECUTE", "Write the query itself after AS.").into());
+        }
+        // The library would read WITH as a part of the query's last table or column.
+        let read = self.parser.index();
+        let mut tokens = self.replace_tokens(Vec::new()).split_off(read);
+        let ends_with = |words: &[&str]| {
+            tokens.len() > words.len() && tokens.iter().rev().zip(words.iter().rev()).all(|(a, b)| is_word(a, b))
+        };
+        let with_data = !ends_with(&["WITH", "NO", "DATA"]);
+        let clause = if with_data { 2 * usize::from(ends_with(&["WITH", "DATA"])) } else { 3 };
+        tokens.truncate(tokens.len() - clause);
+        self.replace_tokens(tokens);
+        create.query = Some(TableQuery { query: self.parser.parse_query()?, column_names, with_data });
+        Ok(())
+    }
+
+    /// A statement that begins like a query.
+    pub(super) fn query_or_select_into(&mut self) -> Result<Statement, Stop> {
+        let mut query = self.parser.parse_query()?;
+        let Some(into) = take_into(&mut query.body) else { return Ok(Statement::Query(query)) };
+        let parts = match &into.targets[..] {
+            [ast::Expr::Identifier(name)] => vec![name.clone()],
+            [ast::Expr::CompoundIdentifier(parts)] => parts.clone(),
+            _ => return Err(Error::syntax("SELECT INTO takes the name of one table").into()),
+        };
+        let persistence = match (into.temporary, into.unlogged) {
+            (true, _) => Persistence::Temporary,
+            (false, true) => Persistence::Unlogged,
+            (false, false) => Persistence::Permanent,
+        };
+        let mut create = CreateTable::new(persistence.qualify(TableName::new(&parts.into(), self.positions)?)?, false);
+        create.query = Some(TableQuery { query, column_names: Vec::new(), with_data: true });
+        let change = Change::CreateTable(create);
+        Ok(Statement::Ddl(Box::new(Ddl { tag: "SELECT INTO", concurrently: false, change })))
+    }
+
+    /// The columns, constraints and LIKE clauses in parentheses.
+    fn table_elements(&mut self, create: &mut CreateTable) -> Result<(), Stop> {
+        self.refuse_table_clause()?;
+        if self.parser.consume_tokens(&[Token::LParen, Token::RParen]) {
+            return Ok(());
+        }
+        let element = |reader: &mut Self| {
+            match reader.constraint()? {
+                Some(constraint) => create.constraints.push(constraint),
+                None if reader.word("LIKE") => create.likes.push(reader.like(create.columns.len())?),
+                None => create.columns.push(reader.column(&mut create.constraints)?),
+            }
+            Ok(())
+        };
+        self.in_parentheses(|reader| reader.list(element)).map(drop)
+    }
+
+    fn like(&mut self, columns_before: usize) -> Result<Like, Stop> {
+        let (source, mut included) = (self.table_name()?, Vec::new());
+        loop {
+            let includes = self.word("INCLUDING");
+            if !includes && !self.word("EXCLUDING") {
+                return Ok(Like { source, columns_before, included });
+            }
+            let named = if self.word("ALL") {
+                LIKE_OPTIONS.map(|(_, option)| option).to_vec()
+            } else if let Some((_, option)) = LIKE_OPTIONS.into_iter().find(|(word, _)| self.word(word)) {
+                vec![option]
+            } else if ["COMPRESSION", "STATISTICS", "STORAGE"].into_iter().any(|word| self.word(word)) {
+                Vec::new()
+            } else {
+                return self.unexpected();
+            };
+            included.retain(|option| !named.contains(option));
+            included.extend(named.into_iter().filter(|_| includes));
+        }
+    }
+
+    /// The clauses after the columns. The distribution may come before or after PostgreSQL's.
+    fn table_options(&mut self, create: &mut CreateTable) -> Result<(), Stop> {
+        create.distribute_by = self.distribution()?;
+        self.refuse_table_clause()?;
+        self.access_method(&["USING"])?;
+        if !self.words(&["WITHOUT", "OIDS"]) {
+            self.storage_parameters()?;
+        }
+        if self.words(&["ON", "COMMIT"]) {
+            create.on_commit = Some(if self.words(&["PRESERVE", "ROWS"]) {
+                OnCommit::PreserveRows
+            } else if self.words(&["DELETE", "ROWS"]) {
+                OnCommit::DeleteRows
+            } else {
+                self.expect_word("DROP").map(|()| OnCommit::Drop)?
+            });
+        }
+        self.tablespace(&["TABLESPACE"])?;
+        if create.distribute_by.is_none() {
+            create.distribute_by = self.distribution()?;
+        }
+        Ok(self.refuse_table_clause()?)
+    }
+
+    fn refuse_table_clause(&self) -> Result<(), Error> {
+        let refused = REFUSED.iter().find(|(word, ..)| self.sees(word));
+        refused.map_or(Ok(()), |(_, feature, hint)| Err(Error::unsupported(feature, *hint)))
+    }
+
+    fn distribution(&mut self) -> Result<Option<DistributeBy>, Stop> {
+        if !self.word("DISTRIBUTE") {
+            return Ok(self.word("DUPLICATE").then_some(DistributeBy::Duplicate));
+        }
+        self.expect_word("BY")?;
+        if self.word("REFERENCE") {
+            let key = self.sees_parenthesis().then(|| self.in_parentheses(Self::identifier)).transpose()?;
+            return Ok(Some(DistributeBy::Reference(key)));
+        }
+        self.expect_word("HASH")?;
+        Ok(Some(DistributeBy::Hash(self.names_in_parentheses()?)))
+    }
+}

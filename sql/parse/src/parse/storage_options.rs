@@ -1,0 +1,154 @@
+//! PostgreSQL's options for physical storage. They are checked and then discarded, because none has an effect here.
+
+use sqlparser::tokenizer::Token;
+
+use super::{Reader, Stop};
+use crate::error::{Error, SqlState};
+
+/// The storage parameters of tables and btree indexes.
+const RELATION_PARAMETERS: &[&str] = &[
+    "autovacuum_analyze_scale_factor",
+    "autovacuum_analyze_threshold",
+    "autovacuum_enabled",
+    "autovacuum_freeze_max_age",
+    "autovacuum_freeze_min_age",
+    "autovacuum_freeze_table_age",
+    "autovacuum_multixact_freeze_max_age",
+    "autovacuum_multixact_freeze_min_age",
+    "autovacuum_multixact_freeze_table_age",
+    "autovacuum_vacuum_cost_delay",
+    "autovacuum_vacuum_cost_limit",
+    "autovacuum_vacuum_insert_scale_factor",
+    "autovacuum_vacuum_insert_threshold",
+    "autovacuum_vacuum_scale_factor",
+    "autovacuum_vacuum_threshold",
+    "deduplicate_items",
+    "fillfactor",
+    "log_autovacuum_min_duration",
+    "oids",
+    "parallel_workers",
+    "toast_tuple_target",
+    "user_catalog_table",
+    "vacuum_cleanup_index_scale_factor",
+    "vacuum_index_cleanup",
+    "vacuum_truncate",
+];
+const COLUMN_PARAMETERS: &[&str] = &["n_distinct", "n_distinct_inherited"];
+
+fn invalid(message: String) -> Stop {
+    Error::new(SqlState::INVALID_PARAMETER_VALUE, message).into()
+}
+
+impl Reader<'_> {
+    /// `[WITH (name [= value], …)]`
+    pub(super) fn storage_parameters(&mut self) -> Result<(), Stop> {
+        if self.word("WITH") { self.parameters(RELATION_PARAMETERS) } else { Ok(()) }
+    }
+
+    fn parameters(&mut self, known: &[&str]) -> Result<(), Stop> {
+        let parameter = |reader: &mut Self| {
+            let name = reader.parameter_name()?;
+            if !known.contains(&name.as_str()) {
+                return Err(invalid(format!("unrecognized parameter \"{name}\"")));
+            }
+            let has_value = reader.parser.consume_token(&Token::Eq);
+            if name == "oids" && (!has_value || reader.boolean()?) {
+                return Err(Error::unsupported("WITH OIDS", "Use an identity column.").into());
+            }
+            if has_value && name != "oids" {
+                reader.setting_value()?;
+            }
+            Ok(())
+        };
+        self.in_parentheses(|reader| reader.list(parameter)).map(drop)
+    }
+
+    /// `[toast.]name`
+    fn parameter_name(&mut self) -> Result<String, Stop> {
+        let name = self.identifier()?;
+        if name == "toast" && self.parser.consume_token(&Token::Period) { self.identifier() } else { Ok(name) }
+    }
+
+    /// `SET (…)` or `RESET (…)`, if it comes next.
+    fn parameter_action(&mut self, known: &[&str]) -> Result<bool, Stop> {
+        if self.parser.peek_nth_token_ref(1).token != Token::LParen {
+            Ok(false)
+        } else if self.word("SET") {
+            self.parameters(known).map(|()| true)
+        } else if self.word("RESET") {
+            self.in_parentheses(|reader| reader.list(Self::parameter_name)).map(|_| true)
+        } else {
+            Ok(false)
+        }
+    }
+
+    /// The name after `words`, if those come next. 42704 unless it is the `only` object of its kind.
+    fn only_object(&mut self, words: &[&str], kind: &str, only: &str) -> Result<bool, Stop> {
+        if !self.words(words) {
+            return Ok(false);
+        }
+        match self.identifier()? {
+            name if name == only => Ok(true),
+            name => Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("{kind} \"{name}\" does not exist"))
+                .with_hint(format!("The only {kind} is {only}."))
+                .into()),
+        }
+    }
+
+    /// The tablespace after `words`, if those come next.
+    pub(super) fn tablespace(&mut self, words: &[&str]) -> Result<bool, Stop> {
+        self.only_object(words, "tablespace", "pg_default")
+    }
+
+    /// The table access method after `words`, if those come next.
+    pub(super) fn access_method(&mut self, words: &[&str]) -> Result<bool, Stop> {
+        self.only_object(words, "access method", "heap")
+    }
+
+    /// The index options of a primary key or a unique constraint.
+    pub(super) fn constraint_storage(&mut self) -> Result<(), Stop> {
+        self.storage_parameters()?;
+        self.tablespace(&["USING", "INDEX", "TABLESPACE"]).map(drop)
+    }
+
+    /// `STORAGE mode` or `COMPRESSION method`, if it comes next.
+    pub(super) fn column_storage(&mut self) -> Result<bool, Stop> {
+        let (kind, known): (_, &[&str]) = if self.word("STORAGE") {
+            ("storage type", &["plain", "external", "extended", "main", "default"])
+        } else if self.word("COMPRESSION") {
+            ("compression method", &["pglz", "lz4", "default"])
+        } else {
+            return Ok(false);
+        };
+        let name = self.identifier()?;
+        if known.contains(&name.as_str()) { Ok(true) } else { Err(invalid(format!("invalid {kind} \"{name}\""))) }
+    }
+
+    /// An action of ALTER TABLE, INDEX or SEQUENCE on storage, if one comes next.
+    pub(super) fn storage_action(&mut self) -> Result<bool, Stop> {
+        Ok(self.words(&["SET", "LOGGED"])
+            || self.words(&["SET", "UNLOGGED"])
+            || self.words(&["SET", "WITHOUT", "OIDS"])
+            || self.words(&["SET", "WITHOUT", "CLUSTER"])
+            || self.tablespace(&["SET", "TABLESPACE"])?
+            || self.access_method(&["SET", "ACCESS", "METHOD"])?
+            || self.parameter_action(RELATION_PARAMETERS)?)
+    }
+
+    /// An action of ALTER COLUMN on storage or statistics, if one comes next.
+    pub(super) fn column_storage_action(&mut self) -> Result<bool, Stop> {
+        if self.words(&["SET", "STATISTICS"]) {
+            return match self.bigint()? {
+                target @ ..-1 => Err(invalid(format!("statistics target {target} is too low"))),
+                _ => Ok(true),
+            };
+        }
+        if self.word("SET") {
+            if self.column_storage()? {
+                return Ok(true);
+            }
+            self.parser.prev_token();
+        }
+        self.parameter_action(COLUMN_PARAMETERS)
+    }
+}

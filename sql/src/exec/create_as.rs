@@ -1,0 +1,65 @@
+//! CREATE TABLE AS and SELECT INTO: CREATE TABLE with the query's columns, then a streaming INSERT … SELECT.
+
+use super::{Run, StatementContext, ddl, insert};
+use crate::answer::{CommandTag, Notice};
+use crate::context::EvalContext as _;
+use crate::error::{Error, SqlState};
+use crate::parse::Ddl;
+use crate::parse::ddl::{Change, ColumnDefinition, ConstraintDefinition, CreateTable, DistributeBy, Rule, Timing};
+use crate::plan::expression::Expr;
+use crate::plan::select::SelectPlan;
+use crate::plan::write::{InsertPlan, InsertSource};
+use crate::storage::Transaction;
+
+const TAG: &str = "CREATE TABLE AS";
+
+pub(super) async fn run(
+    create: &CreateTable,
+    query: &SelectPlan,
+    run: &Run,
+    transaction: &mut dyn Transaction,
+    notices: &mut Vec<Notice>,
+) -> Result<CommandTag, Error> {
+    let statement = Ddl { tag: TAG, concurrently: false, change: Change::CreateTable(definition(create, query)?) };
+    let earlier = notices.len();
+    ddl::run(&statement, false, &run.context, transaction, notices).await?;
+    let is_skipped = notices[earlier..].iter().any(|notice| notice.code == SqlState::DUPLICATE_TABLE.as_str());
+    if is_skipped || create.query.as_ref().is_some_and(|source| !source.with_data) {
+        return Ok(CommandTag::plain(TAG));
+    }
+    // The query keeps the catalog that it was planned with.
+    let context = StatementContext { catalog: transaction.catalog().await?, ..run.context.clone() };
+    let first_on_path = context.search_path()?.effective(&context.catalog, false).into_iter().next();
+    let table =
+        create.name.schema.clone().or(first_on_path).and_then(|it| context.catalog.table(&it, &create.name.name));
+    let table = table.ok_or_else(|| Error::internal("a new table is not in the catalog"))?;
+    let source = InsertSource::Query(Box::new(query.clone()), (0..query.columns.len()).map(Expr::Column).collect());
+    let target = context.binder().target(table.clone())?;
+    let plan = InsertPlan { target, source, reads_itself: false, upsert: None, returning: None };
+    Ok(CommandTag::counted("SELECT", insert(&plan, run, transaction).await?.count))
+}
+
+/// The equivalent plain CREATE TABLE.
+fn definition(create: &CreateTable, query: &SelectPlan) -> Result<CreateTable, Error> {
+    let names = create.query.as_ref().map_or(&[][..], |source| &source.column_names);
+    if names.len() > query.columns.len() {
+        return Err(Error::syntax("too many column names were specified"));
+    }
+    let mut plain = CreateTable { query: None, ..create.clone() };
+    for (at, column) in query.columns.iter().enumerate() {
+        let name = names.get(at).map_or(&column.name, |(name, _)| name).clone();
+        plain.columns.push(ColumnDefinition {
+            name,
+            position: None,
+            ty: column.ty.clone(),
+            not_null: false,
+            filling: None,
+        });
+    }
+    // Only key columns can be hashed, and this statement has no other way to declare a key.
+    if let Some(DistributeBy::Hash(columns)) = &create.distribute_by {
+        let rule = Rule::PrimaryKey(columns.clone());
+        plain.constraints.push(ConstraintDefinition { name: None, rule, timing: Timing::NotDeferrable, valid: true });
+    }
+    Ok(plain)
+}

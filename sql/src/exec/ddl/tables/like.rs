@@ -1,0 +1,129 @@
+//! CREATE TABLE (LIKE …). The source's parts are turned back into definitions, and created like written ones.
+
+use super::Editor;
+use crate::catalog::{Column, Constraint, Index, IndexKey, Part, Role, Table};
+use crate::error::Error;
+use crate::parse::ddl::{
+    ColumnDefinition, ConstraintDefinition, CreateTable, Filling, IndexDefinition, IndexElement, Indexed, Like,
+    LikeOption, Rule, SequenceOptions, Timing,
+};
+use crate::parse::privileges::{ObjectKind, Privileges};
+
+/// Each LIKE clause with the table that it names.
+type Sources<'c> = Vec<(&'c Like, Table)>;
+
+impl Editor<'_> {
+    /// All columns of a new table, with the copied ones in the places of their LIKE clauses.
+    pub(super) fn expand_likes<'c>(
+        &self,
+        create: &'c CreateTable,
+    ) -> Result<(Vec<ColumnDefinition>, Sources<'c>), Error> {
+        let (mut columns, mut sources, mut written) = (Vec::new(), Vec::new(), 0);
+        for like in &create.likes {
+            let source = self.table(self.find_table(&like.source)?);
+            self.rights.require(&source.acl, Privileges::SELECT, ObjectKind::Table, &source.name)?;
+            columns.extend_from_slice(&create.columns[written..like.columns_before]);
+            written = like.columns_before;
+            columns.extend(source.columns.iter().map(|column| ColumnDefinition {
+                name: column.name.clone(),
+                position: None,
+                ty: column.ty.clone(),
+                not_null: column.not_null,
+                filling: self.copied_filling(like, &source, column),
+            }));
+            sources.push((like, source));
+        }
+        columns.extend_from_slice(&create.columns[written..]);
+        Ok((columns, sources))
+    }
+
+    fn copied_filling(&self, like: &Like, source: &Table, column: &Column) -> Option<Filling> {
+        let text = self.as_written(column.default.as_ref()?);
+        let (option, filling) = match column.generated {
+            None => (LikeOption::Defaults, Filling::Default(text)),
+            Some(kind) if column.is_identity() => {
+                let sequence = self.context.catalog.sequence_of(source, column)?;
+                let options = SequenceOptions {
+                    increment: Some(sequence.steps.increment),
+                    min: Some(Some(sequence.steps.min)),
+                    max: Some(Some(sequence.steps.max)),
+                    start: Some(sequence.start),
+                    cache: Some(sequence.steps.cache),
+                    cycle: Some(sequence.steps.cycle),
+                    ..Default::default()
+                };
+                (LikeOption::Identity, Filling::Identity(kind, Box::new(options)))
+            }
+            Some(_) => (LikeOption::Generated, Filling::Stored(text)),
+        };
+        like.included.contains(&option).then_some(filling)
+    }
+
+    /// A stored expression as this session would write it.
+    fn as_written(&self, text: &str) -> String {
+        self.context.binder().with_visible_names(text)
+    }
+
+    /// Copies the checks, indexes and comments that a clause includes.
+    pub(super) async fn copy_parts(&mut self, id: u32, like: &Like, source: &Table) -> Result<(), Error> {
+        let (table, mut copies) = (self.table(id), Vec::new());
+        for column in &source.columns {
+            copies.push((Part::Column(column.id), Part::Column(table.columns[table.find_column(&column.name)?].id)));
+        }
+        for check in source.checks.iter().filter(|_| like.included.contains(&LikeOption::Constraints)) {
+            let (name, rule) = (Some(check.name.clone()), Rule::Check(self.as_written(&check.expression)));
+            let timing = Timing::NotDeferrable;
+            self.add_constraint(id, &ConstraintDefinition { name, rule, timing, valid: true }).await?;
+            let copy = self.table(id).find_constraint(&check.name)?.id();
+            copies.push((Part::Constraint(check.id), Part::Constraint(copy)));
+        }
+        let indexes: Vec<_> = source.visible_indexes().filter(|index| !index.building).collect();
+        for index in indexes.into_iter().filter(|_| like.included.contains(&LikeOption::Indexes)) {
+            let before: Vec<u32> = self.table(id).visible_indexes().map(|index| index.id).collect();
+            self.copy_index(id, source, &index).await?;
+            if let Some(copy) = self.table(id).visible_indexes().find(|index| !before.contains(&index.id)) {
+                copies.push((Part::Index(index.id), Part::Index(copy.id)));
+                copies.push((
+                    Part::Constraint(Constraint::Key(index).id()),
+                    Part::Constraint(Constraint::Key(copy).id()),
+                ));
+            }
+        }
+        if !like.included.contains(&LikeOption::Comments) {
+            return Ok(());
+        }
+        let comments = copies.into_iter().filter_map(|(from, to)| Some((to, source.comments.get(&from)?.clone())));
+        self.edit(id, |table| table.comments.extend(comments))
+    }
+
+    async fn copy_index(&mut self, id: u32, source: &Table, index: &Index) -> Result<(), Error> {
+        let name_of = |column: usize| (source.column_by_id(column).name.clone(), None);
+        let element = |key: &IndexKey| IndexElement {
+            indexed: match &key.indexed {
+                Indexed::Column(column) => Indexed::Column(name_of(*column).0),
+                Indexed::Expression(text) => Indexed::Expression(self.as_written(text)),
+            },
+            class: key.class.clone(),
+            descending: key.descending,
+            nulls_first: key.nulls_first,
+        };
+        let definition = IndexDefinition {
+            unique: index.unique,
+            nulls_not_distinct: index.nulls_not_distinct,
+            global: index.global,
+            keys: index.keys.iter().map(element).collect(),
+            include: index.include.iter().copied().map(name_of).collect(),
+            predicate: index.predicate.as_deref().map(|text| self.as_written(text)),
+        };
+        let rule = match index.role {
+            Role::Primary => Rule::PrimaryKey(index.keys.iter().filter_map(IndexKey::column).map(name_of).collect()),
+            Role::Unique => Rule::Unique(definition),
+            Role::Plain | Role::Anchor => {
+                let table = self.table(id);
+                let copy = self.new_index(&table, None, Role::Plain, &definition).await?;
+                return self.add_index(table, copy).await;
+            }
+        };
+        self.add_constraint(id, &ConstraintDefinition { name: None, rule, timing: index.timing, valid: true }).await
+    }
+}

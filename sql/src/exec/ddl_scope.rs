@@ -1,0 +1,105 @@
+//! The entry to DDL. It finds out whether a statement concerns temporary objects, and tells the transaction, which
+//! then takes ids from the session and leaves the stored catalog alone.
+
+use super::{Build, Run, StatementContext, create_as, ddl};
+use crate::answer::{CommandTag, Notice};
+use crate::catalog::temporary::{SCHEMA_ID, moved_across};
+use crate::context::EvalContext as _;
+use crate::error::{Error, SqlState};
+use crate::parse::ddl::{Change, CommentTarget, CreateTable, Filling, is_temporary_schema};
+use crate::parse::privileges::Privileges;
+use crate::parse::{Ddl, TableName, stored};
+use crate::storage::Transaction;
+use crate::temporary::DdlScope;
+use crate::virtual_tables::resolve;
+
+/// Runs a statement as [`ddl::run`] does, and also gives its tag.
+pub(crate) async fn run(
+    statement: &Ddl,
+    alone: bool,
+    run: &Run,
+    transaction: &mut dyn Transaction,
+    notices: &mut Vec<Notice>,
+) -> Result<(CommandTag, Option<Build>), Error> {
+    let (context, store) = (&run.context, &run.context.remembered.temporary);
+    let scope = if creates_temporary(&statement.change, context)? {
+        require_temporary_privilege(context, transaction).await?;
+        store.create_schema();
+        let is_local = !matches!(&statement.change, Change::CreateTable(create) if names_other_relations(create));
+        DdlScope { temporary_ids: true, is_local }
+    } else {
+        scope_of_existing(&statement.change, context)?
+    };
+    store.set_scope(scope);
+    let result = match (&statement.change, &run.plan.table_query) {
+        (Change::CreateTable(create), Some(query)) => {
+            create_as::run(create, query, run, transaction, notices).await.map(|tag| (tag, None))
+        }
+        // Online builds and side snapshots cannot see temporary tables.
+        _ => ddl::run(statement, alone && !scope.temporary_ids, context, transaction, notices)
+            .await
+            .map(|build| (CommandTag::plain(statement.tag), build)),
+    };
+    store.set_scope(DdlScope::default());
+    store.collect_garbage();
+    result
+}
+
+/// Whether a statement creates a temporary table or sequence.
+pub(crate) fn creates_temporary(change: &Change, context: &StatementContext) -> Result<bool, Error> {
+    let (Change::CreateTable(CreateTable { name, .. }) | Change::CreateSequence { name, .. }) = change else {
+        return Ok(false);
+    };
+    Ok(context.search_path()?.creates_temporary(&context.catalog, name.schema.as_deref()))
+}
+
+fn names_other_relations(create: &CreateTable) -> bool {
+    let mut fillings = create.columns.iter().filter_map(|column| column.filling.as_ref());
+    !create.likes.is_empty()
+        || fillings.any(|filling| matches!(filling, Filling::Default(text) if !stored::relations(text).is_empty()))
+}
+
+async fn require_temporary_privilege(
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let rights = context.rights()?;
+    if rights.is_superuser {
+        return Ok(());
+    }
+    let mut catalog = transaction.catalog().await?;
+    while !transaction.catalog_is_newest().await? {
+        catalog = transaction.catalog().await?;
+    }
+    if rights.has(&catalog.acl().database, Privileges::TEMPORARY, |_| false) {
+        return Ok(());
+    }
+    let message = format!("permission denied to create temporary tables in database \"{}\"", context.database());
+    Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message))
+}
+
+fn scope_of_existing(change: &Change, context: &StatementContext) -> Result<DdlScope, Error> {
+    let (catalog, path) = (&context.catalog, context.search_path()?);
+    let is_temporary = |name: &TableName| {
+        let found = resolve(catalog, &path, name.schema.as_deref(), &name.name);
+        found.and_then(|found| catalog.relation_schema(found.oid())).is_some_and(|schema| schema.id == SCHEMA_ID)
+    };
+    let is_local = match change {
+        Change::SetSchema { name, to, .. } if is_temporary(name) || is_temporary_schema(to) => {
+            return Err(moved_across());
+        }
+        Change::CreateIndex { table: name, .. }
+        | Change::AlterTable { name, .. }
+        | Change::AlterSequence { name, .. }
+        | Change::Rename { name, .. }
+        | Change::Reindex(name)
+        | Change::Comment(
+            CommentTarget::Relation(_, name) | CommentTarget::Column(name, _) | CommentTarget::Constraint(name, _),
+            _,
+        ) => is_temporary(name),
+        Change::Drop { names, .. } | Change::Truncate { names, .. } => names.iter().all(is_temporary),
+        Change::Analyze(tables) => !tables.is_empty() && tables.iter().all(|(name, _)| is_temporary(name)),
+        _ => false,
+    };
+    Ok(DdlScope { temporary_ids: is_local, is_local })
+}

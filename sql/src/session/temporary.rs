@@ -1,0 +1,57 @@
+//! Connects a session to its temporary objects. Until it first creates one, its transactions are not wrapped.
+
+use std::sync::Arc;
+
+use super::Session;
+use super::transaction::Open;
+use crate::catalog::Catalog;
+use crate::error::Error;
+use crate::exec::ddl_scope::creates_temporary;
+use crate::parse::Ddl;
+use crate::storage::Transaction;
+use crate::temporary::wrap;
+
+impl Session {
+    /// Before DDL: wraps the session's transactions from now on, if the statement creates a temporary object.
+    pub(super) fn prepare_temporary(&mut self, ddl: &Ddl) -> Result<(), Error> {
+        if self.has_temporary {
+            return Ok(());
+        }
+        // A schema that precedes `pg_temp` on the path may turn out to be gone, so an empty catalog decides.
+        let empty = Arc::new(Catalog::new(0, []).without(crate::catalog::Schema::INITIAL));
+        if creates_temporary(&ddl.change, &self.surroundings().context(&empty, self.now()))? {
+            self.has_temporary = true;
+            let store = &self.remembered.temporary;
+            self.open =
+                self.open.take().map(|open| Open { transaction: wrap(open.transaction, store.clone()), ..open });
+        }
+        Ok(())
+    }
+
+    /// Wraps a new transaction of a session that has temporary objects.
+    pub(super) fn wrap_transaction(&self, transaction: Box<dyn Transaction>) -> Box<dyn Transaction> {
+        let store = &self.remembered.temporary;
+        self.remembered.numbers.retain_temporary(&store.committed_objects());
+        wrap(transaction, store.clone())
+    }
+
+    /// A stored catalog with the session's temporary objects.
+    pub(super) fn with_temporary(&self, stored: Arc<Catalog>) -> Arc<Catalog> {
+        if self.has_temporary { self.remembered.temporary.merge(stored) } else { stored }
+    }
+
+    /// The gateway's catalog with the session's temporary objects.
+    pub(super) fn cached_catalog(&self) -> Arc<Catalog> {
+        self.with_temporary(self.database.cached_catalog())
+    }
+
+    /// DISCARD TEMP, which a rollback undoes.
+    pub(super) fn discard_temporary(&mut self) -> Result<(), Error> {
+        if self.has_temporary {
+            self.enlist()?;
+            self.remembered.temporary.discard();
+            self.open.iter_mut().for_each(|open| open.catalog = None);
+        }
+        Ok(())
+    }
+}

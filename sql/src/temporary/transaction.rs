@@ -1,0 +1,305 @@
+//! A transaction that keeps temporary objects in the session, and forwards everything else.
+//!
+//! Keys are routed by their storage id. No temporary key, id or descriptor reaches the inner transaction. Every method
+//! of [`Transaction`] must be implemented here, because a default would hide the inner implementation.
+
+use std::any::Any;
+use std::ops::Range;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+
+use super::{Snapshot, TemporaryStore};
+use crate::catalog::temporary::IDS;
+use crate::catalog::{Catalog, Sequence, Table};
+use crate::error::{Error, SqlState};
+use crate::key;
+use crate::storage::{
+    DetachedView, Placement, RangeRows, RangeScan, ReadCounters, ReadExtent, ReadMode, Scan, ScanCursor, ScanPage,
+    StatementOptions, Transaction,
+};
+
+/// The most rows of one page of a scan.
+const PAGE_ROWS: u64 = 1024;
+
+/// Adds a session's temporary objects to its transaction, which may be in progress.
+pub(crate) fn wrap(inner: Box<dyn Transaction>, store: Arc<TemporaryStore>) -> Box<dyn Transaction> {
+    Box::new(TemporaryTransaction { inner, store: Guard(store), savepoints: Vec::new(), catalogs: None, rows_read: 0 })
+}
+
+struct TemporaryTransaction {
+    inner: Box<dyn Transaction>,
+    store: Guard,
+    /// The oldest first. Those from before the wrapping are missing, and stand for the committed state.
+    savepoints: Vec<(u64, Snapshot)>,
+    /// The stored and the merged catalog that were last returned or set.
+    catalogs: Option<(Arc<Catalog>, Arc<Catalog>)>,
+    rows_read: u64,
+}
+
+/// Rolls the store back when the transaction is dropped.
+struct Guard(Arc<TemporaryStore>);
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        self.0.state().end_transaction();
+    }
+}
+
+fn temporary_storage(key: &[u8]) -> Option<u32> {
+    key::storage_id(key).filter(|id| IDS.contains(id))
+}
+
+fn is_temporary(key: &[u8]) -> bool {
+    temporary_storage(key).is_some()
+}
+
+impl TemporaryTransaction {
+    fn state(&self) -> std::sync::MutexGuard<'_, super::State> {
+        self.store.0.state()
+    }
+
+    fn savepoints_before(&self, number: u64) -> usize {
+        self.savepoints.partition_point(|(own, _)| *own < number)
+    }
+
+    fn scan_temporary(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
+        let snapshot = self.state().current.clone();
+        if from.is_some() && !snapshot.has_storage(&scan.range.start) {
+            let message = "a temporary table was dropped or rewritten while this query was reading it";
+            return Err(Error::new(SqlState::OBJECT_IN_USE, message));
+        }
+        let rows_max = scan.limit.map_or(PAGE_ROWS, |limit| limit.min(PAGE_ROWS));
+        let after = from.as_ref().map(|cursor| &cursor.0);
+        let RangeRows { rows, complete } = snapshot.read_range(&scan.range, after, scan.reverse, rows_max);
+        self.rows_read += rows.len() as u64;
+        let next = rows.last().filter(|_| !complete).map(|last| ScanCursor(last.key.clone()));
+        Ok(ScanPage { rows, output: None, next })
+    }
+}
+
+#[async_trait]
+impl Transaction for TemporaryTransaction {
+    fn begin_statement(&mut self, options: StatementOptions) {
+        // A canceled DDL statement may have left its scope behind.
+        self.state().scope = Default::default();
+        self.inner.begin_statement(options);
+    }
+
+    async fn end_statement(&mut self) -> Result<(), Error> {
+        self.inner.end_statement().await
+    }
+
+    async fn restart_statement(&mut self) -> Result<(), Error> {
+        self.inner.restart_statement().await
+    }
+
+    async fn detach_view(&mut self) -> Result<Option<DetachedView>, Error> {
+        self.inner.detach_view().await
+    }
+
+    fn swap_view(&mut self, view: &mut dyn Any) {
+        self.inner.swap_view(view);
+    }
+
+    async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
+        if is_temporary(&range.start) { Ok(()) } else { self.inner.lock_range(placement, range, wait).await }
+    }
+
+    fn only_reads(&mut self, extent: ReadExtent) {
+        self.inner.only_reads(extent);
+    }
+
+    fn only_changes(&mut self) {
+        self.inner.only_changes();
+    }
+
+    fn may_skip_locks(&self) -> bool {
+        self.inner.may_skip_locks()
+    }
+
+    fn allow_partial(&mut self, allowed: bool) {
+        self.inner.allow_partial(allowed);
+    }
+
+    fn left_out(&mut self) -> Vec<u32> {
+        self.inner.left_out()
+    }
+
+    async fn catalog(&mut self) -> Result<Arc<Catalog>, Error> {
+        let stored = self.inner.catalog().await?;
+        let merged = self.store.0.merge(stored.clone());
+        self.catalogs = Some((stored, merged.clone()));
+        Ok(merged)
+    }
+
+    async fn catalog_is_current(&mut self) -> Result<bool, Error> {
+        let is_local = self.state().scope.is_local;
+        if is_local { Ok(true) } else { self.inner.catalog_is_current().await }
+    }
+
+    async fn catalog_is_newest(&mut self) -> Result<bool, Error> {
+        self.inner.catalog_is_newest().await
+    }
+
+    async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
+        let (old, before) = self.catalogs.clone().ok_or_else(|| Error::internal("DDL did not read the catalog"))?;
+        let (mut stored, mut overlay) = (old.clone(), self.state().current.objects.clone());
+        new.split_edits(&before, &mut stored, &mut overlay)?;
+        if !Arc::ptr_eq(&stored, &old) {
+            if self.state().scope.is_local {
+                return Err(Error::internal("DDL on a temporary object changed a stored one"));
+            }
+            self.inner.alter_catalog(stored.clone()).await?;
+        }
+        self.state().current.objects = overlay;
+        self.catalogs = Some((stored, new));
+        Ok(())
+    }
+
+    async fn new_storage_id(&mut self) -> Result<u32, Error> {
+        if self.state().scope.temporary_ids {
+            return self.state().new_id();
+        }
+        self.inner.new_storage_id().await
+    }
+
+    fn uses_table(&mut self, table: &Table) {
+        if !table.is_temporary() {
+            self.inner.uses_table(table);
+        }
+    }
+
+    fn uses_sequence(&mut self, sequence: &Sequence) {
+        if !sequence.is_temporary() {
+            self.inner.uses_sequence(sequence);
+        }
+    }
+
+    fn uses_catalog_row(&mut self, id: u32) {
+        self.inner.uses_catalog_row(id);
+    }
+
+    fn expects(&mut self, key: Bytes, value: Option<Bytes>) {
+        self.inner.expects(key, value);
+    }
+
+    async fn hold_writers(&mut self, table: &Table) -> Result<(), Error> {
+        if table.is_temporary() { Ok(()) } else { self.inner.hold_writers(table).await }
+    }
+
+    fn meets_ddl(&self) -> bool {
+        self.inner.meets_ddl()
+    }
+
+    async fn await_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> Result<bool, Error> {
+        let stored: Vec<_> = tables.iter().filter(|table| !table.is_temporary()).cloned().collect();
+        self.inner.await_tables(&stored, writes).await
+    }
+
+    async fn confirm_tables(&mut self) -> Result<(), Error> {
+        self.inner.confirm_tables().await
+    }
+
+    async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
+        if !keys.iter().any(|(_, key)| is_temporary(key)) {
+            return self.inner.get(keys, mode).await;
+        }
+        let stored: Vec<_> = keys.iter().filter(|(_, key)| !is_temporary(key)).cloned().collect();
+        let mut stored = if stored.is_empty() { Vec::new() } else { self.inner.get(&stored, mode).await? }.into_iter();
+        let snapshot = self.state().current.clone();
+        let read = |(_, key): &(Placement, Bytes)| match is_temporary(key) {
+            true => snapshot.get(key).inspect(|_| self.rows_read += 1).cloned(),
+            false => stored.next().flatten(),
+        };
+        Ok(keys.iter().map(read).collect())
+    }
+
+    async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
+        if is_temporary(&scan.range.start) {
+            self.scan_temporary(scan, from)
+        } else {
+            self.inner.scan(scan, from).await
+        }
+    }
+
+    async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
+        if scan.ranges.iter().any(|(_, range)| is_temporary(&range.start)) {
+            return scan.one_by_one(self).await;
+        }
+        self.inner.scan_ranges(scan).await
+    }
+
+    fn take_read_counters(&mut self) -> ReadCounters {
+        let mut counters = self.inner.take_read_counters();
+        counters.rows += std::mem::take(&mut self.rows_read);
+        counters
+    }
+
+    async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
+        let Some(storage_id) = temporary_storage(&key) else {
+            return self.inner.put(placement, key, value, insert).await;
+        };
+        // Deleting stays possible, so that a session at its limit can free memory.
+        if value.is_some() {
+            quorate_budget::check()?;
+        }
+        if insert && self.state().current.get(&key).is_some() {
+            return Err(self.catalog().await?.duplicate_key(&key));
+        }
+        self.state().current.put(storage_id, &key, value.as_deref());
+        Ok(())
+    }
+
+    fn new_row_id(&mut self) -> [u8; 16] {
+        self.inner.new_row_id()
+    }
+
+    async fn txid_current(&mut self) -> Result<i64, Error> {
+        self.inner.txid_current().await
+    }
+
+    fn savepoint(&mut self, number: u64) {
+        let snapshot = self.state().current.clone();
+        self.savepoints.truncate(self.savepoints_before(number));
+        self.savepoints.push((number, snapshot));
+        self.inner.savepoint(number);
+    }
+
+    fn release(&mut self, savepoint: u64) {
+        self.savepoints.truncate(self.savepoints_before(savepoint));
+        self.inner.release(savepoint);
+    }
+
+    async fn rollback_to(&mut self, savepoint: u64) -> Result<(), Error> {
+        self.inner.rollback_to(savepoint).await?;
+        self.savepoints.truncate(self.savepoints_before(savepoint + 1));
+        let mut state = self.state();
+        state.current = self.savepoints.last().map_or(&state.committed, |(_, snapshot)| snapshot).clone();
+        Ok(())
+    }
+
+    async fn validate(&mut self) -> Result<(), Error> {
+        self.inner.validate().await
+    }
+
+    fn has_written(&self) -> bool {
+        self.inner.has_written()
+    }
+
+    async fn commit(self: Box<Self>) -> Result<(), Error> {
+        let TemporaryTransaction { inner, store, .. } = *self;
+        inner.commit().await?;
+        store.0.state().commit();
+        Ok(())
+    }
+
+    async fn rollback(self: Box<Self>) {
+        self.inner.rollback().await;
+    }
+
+    fn age(&self) -> u64 {
+        self.inner.age()
+    }
+}
