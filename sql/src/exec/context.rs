@@ -22,7 +22,7 @@ use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::qualified::without_database;
 use crate::parse::{Positions, SetScope, stored};
 use crate::plan::binder::Binder;
-use crate::sequences::{Numbers, position};
+use crate::sequences::Numbers;
 use crate::settings::{DEFAULT_SEARCH_PATH, SERVER_VERSION, View, Wishes, check_privilege};
 use crate::statistics::{Shown, StatementUse, TableUse};
 use crate::storage::{Database, blocking, repeated};
@@ -59,12 +59,13 @@ pub struct StatementContext {
 pub(crate) struct Remembered {
     pub numbers: Numbers,
     pub coordination: Coordination,
+    pub temporary: Arc<crate::temporary::TemporaryStore>,
     deferred: Mutex<Deferred>,
 }
 
 impl Remembered {
     pub(crate) fn new(coordination: Coordination) -> Remembered {
-        Remembered { numbers: Numbers::default(), coordination, deferred: Mutex::default() }
+        Remembered { numbers: Numbers::default(), coordination, temporary: Arc::default(), deferred: Mutex::default() }
     }
 
     pub(crate) fn deferred(&self) -> MutexGuard<'_, Deferred> {
@@ -224,15 +225,19 @@ impl EvalContext for StatementContext {
         };
         self.admit_sequence(&call)?;
         let number = match call {
-            SequenceCall::Next(_) if self.read_only => return Err(Error::read_only("nextval()")),
-            SequenceCall::Set(..) if self.read_only => return Err(Error::read_only("setval()")),
+            SequenceCall::Next(oid) if self.read_only && !find(oid)?.is_temporary() => {
+                return Err(Error::read_only("nextval()"));
+            }
+            SequenceCall::Set(oid, ..) if self.read_only && !find(oid)?.is_temporary() => {
+                return Err(Error::read_only("setval()"));
+            }
             SequenceCall::Next(oid) => numbers.next(database, find(oid)?)?,
             SequenceCall::Set(oid, value, called) => {
                 numbers.set(database, find(oid)?, value, called).map(|()| value)?
             }
             SequenceCall::Current(oid) => numbers.current(find(oid)?)?,
             SequenceCall::Last => numbers.last(&self.catalog)?,
-            SequenceCall::Position(oid, anyway) => match blocking(database, position(database, find(oid)?))? {
+            SequenceCall::Position(oid, anyway) => match blocking(database, numbers.position(database, find(oid)?))? {
                 (last, called) if called || anyway => last,
                 _ => return Ok(Value::Null),
             },
@@ -250,14 +255,23 @@ impl EvalContext for StatementContext {
     }
 
     fn table_statistics(&self, table: &Table) -> Option<Arc<TableStatistics>> {
+        if table.is_temporary() {
+            return self.remembered.temporary.statistics(table);
+        }
         self.database.table_statistics(table)
     }
 
     fn displayed_statistics(&self, table: &Table) -> Option<Arc<TableStatistics>> {
+        if table.is_temporary() {
+            return self.remembered.temporary.statistics(table);
+        }
         self.database.gateways().board().estimates.get(table.storage_id, Purpose::Display)
     }
 
     fn sampled_statistics(&self, table: &Table) -> Result<Arc<TableStatistics>, Error> {
+        if table.is_temporary() {
+            return self.remembered.temporary.sample(&*self.database, table);
+        }
         crate::sampling::recent_statistics(&*self.database, table)
     }
 
@@ -295,6 +309,9 @@ impl virtual_tables::Gateways for StatementContext {
 impl StatementContext {
     /// Counts what the statement does with a table.
     pub(super) fn count(&self, table: &Table, used: TableUse) {
+        if table.is_temporary() {
+            return;
+        }
         *self.remembered.coordination.member.activity().tables.entry(table.id).or_default() += used;
     }
 
@@ -318,7 +335,7 @@ impl StatementContext {
         let fills = |(table, _): (&Table, _)| rights.has(&table.acl, Privileges::INSERT | Privileges::UPDATE, |_| true);
         // A block that reads the past has an old catalog, and has just renewed the gateway's.
         let newer = Some(self.database.cached_catalog())
-            .filter(|newer| self.read_only && newer.version() > self.catalog.version());
+            .filter(|newer| self.read_only && !sequence.is_temporary() && newer.version() > self.catalog.version());
         let acl = newer.as_ref().unwrap_or(&self.catalog).acl_of(oid).cloned().unwrap_or_default();
         rights.require(&acl, privileges, ObjectKind::Sequence, &sequence.name).or_else(|refusal| {
             let is_drawn =

@@ -22,7 +22,7 @@ use crate::exec::context::{Identity, Remembered};
 use crate::exec::copy::{CopyInState, CopyOutState};
 use crate::exec::deferred::set_constraints;
 use crate::exec::locking::lock_tables;
-use crate::exec::{Build, Frame, Run, SelectStream, StatementContext, change, ddl, insert, memory};
+use crate::exec::{Build, Frame, Run, SelectStream, StatementContext, change, ddl_scope, insert, memory};
 use crate::parse::Statement;
 use crate::parse::ddl::Change;
 use crate::plan::{Body, Plan};
@@ -530,6 +530,7 @@ fn check(plan: &Plan, parameters: &[Value], surroundings: &Surroundings) -> Resu
         return Ok(());
     }
     let command = match &plan.body {
+        _ if plan.writes_only_temporary() => return Ok(()),
         Body::Insert(_) => "INSERT",
         Body::Change(change) if change.is_update() => "UPDATE",
         Body::Change(_) => "DELETE",
@@ -632,13 +633,10 @@ pub(super) async fn perform(
         }
         Body::Utility(statement) => match &**statement {
             Statement::Ddl(statement) => {
-                let tag = CommandTag::plain(statement.tag);
-                Ok(
-                    match Box::pin(ddl::run(statement, surroundings.alone, &run.context, transaction, notices)).await? {
-                        Some(build) => Outcome::Building(tag, build),
-                        None => Outcome::Done(tag),
-                    },
-                )
+                Ok(match Box::pin(ddl_scope::run(statement, surroundings.alone, run, transaction, notices)).await? {
+                    (tag, Some(build)) => Outcome::Building(tag, build),
+                    (tag, None) => Outcome::Done(tag),
+                })
             }
             Statement::SetConstraints { names, deferred } => {
                 Box::pin(set_constraints(names, *deferred, &run.context, transaction)).await?;

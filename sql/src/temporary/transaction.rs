@@ -143,6 +143,14 @@ impl Transaction for TemporaryTransaction {
         self.inner.catalog_is_newest().await
     }
 
+    async fn lock_catalog(&mut self, objects: &[u32]) -> Result<(), Error> {
+        if self.state().scope.is_local {
+            return Ok(());
+        }
+        let stored: Vec<u32> = objects.iter().copied().filter(|id| !IDS.contains(id)).collect();
+        self.inner.lock_catalog(&stored).await
+    }
+
     async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
         let (old, before) = self.catalogs.clone().ok_or_else(|| Error::internal("DDL did not read the catalog"))?;
         let (mut stored, mut overlay) = (old.clone(), self.state().current.objects.clone());

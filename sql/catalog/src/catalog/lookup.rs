@@ -73,6 +73,9 @@ impl Catalog {
 
     /// A schema by its name. System schemas are not found.
     pub fn schema(&self, name: &str) -> Option<&Arc<Schema>> {
+        if name == crate::parse::ddl::TEMPORARY_ALIAS {
+            return self.temporary_schema();
+        }
         self.schema_by_id(*self.schema_ids.get(name)?)
     }
 

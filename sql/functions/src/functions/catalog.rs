@@ -35,11 +35,6 @@ pub(super) fn empty(_: Context<'_>, _: &[Value]) -> Result<Value> {
     Ok(Value::text(""))
 }
 
-/// The OID of what does not exist.
-pub(super) fn no_oid(_: Context<'_>, _: &[Value]) -> Result<Value> {
-    Ok(Value::Oid(0))
-}
-
 /// `pg_get_userbyid(oid)`
 pub(super) fn user_by_id(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let oid = oid(&a[0]);

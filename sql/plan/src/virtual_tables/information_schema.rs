@@ -31,7 +31,11 @@ system_table! {
         "table_catalog" "name" = database;
         "table_schema" "name" by SchemaName = schema;
         "table_name" "name" by Name = name;
-        "table_type" "varchar" = if kind_of(schema) == "v" { "VIEW" } else { "BASE TABLE" };
+        "table_type" "varchar" = match schema {
+            crate::parse::ddl::TEMPORARY_SCHEMA => "LOCAL TEMPORARY",
+            _ if kind_of(schema) == "v" => "VIEW",
+            _ => "BASE TABLE",
+        };
         "self_referencing_column_name" "name" = Value::Null;
         "reference_generation" "varchar" = Value::Null;
         "user_defined_type_catalog" "name" = Value::Null;

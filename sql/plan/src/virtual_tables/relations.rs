@@ -118,7 +118,7 @@ system_table! {
         "reltoastrelid" "oid" = Value::Oid(0);
         "relhasindex" "bool" = relation.table.is_some_and(has_indexes);
         "relisshared" "bool" = false;
-        "relpersistence" "char" = "p";
+        "relpersistence" "char" = if relation.schema == crate::catalog::temporary::SCHEMA_ID { "t" } else { "p" };
         "relkind" "char" = relation.kind;
         "relnatts" "int2" = number(relation.columns);
         "relchecks" "int2" = number(relation.table.map_or(0, |table| table.checks.len()));

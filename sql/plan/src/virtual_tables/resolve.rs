@@ -39,9 +39,15 @@ fn in_schema(catalog: &Catalog, schema: &str, name: &str) -> Option<Resolved> {
 /// Finds a relation by its unqualified name. For each schema that was skipped, `skipped` gets the ids of the catalog
 /// rows that change if the name becomes visible there.
 pub fn search(catalog: &Catalog, path: &SearchPath<'_>, name: &str, skipped: &mut Vec<u32>) -> Option<Resolved> {
+    let known = skipped.len();
     for schema in path.searched(catalog) {
         let rows = match (catalog.schema(&schema), in_schema(catalog, &schema, name)) {
             (Some(stored), Some(_)) if !path.may_use(stored) => catalog.privilege_rows(stored),
+            // The table's own row changes if another schema takes its name.
+            (_, Some(found)) if skipped.len() > known && catalog.has_unique_name(found.oid()) => {
+                skipped.truncate(known);
+                return Some(found);
+            }
             (_, Some(found)) => return Some(found),
             // Only this session can create the name there, so its catalog cannot be stale.
             (_, None) if schema == TEMPORARY_SCHEMA => continue,

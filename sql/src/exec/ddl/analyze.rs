@@ -35,8 +35,8 @@ impl Editor<'_> {
                 continue;
             }
             let transaction: &mut dyn Transaction = match &mut snapshot {
-                Some(snapshot) => &mut **snapshot,
-                None => self.transaction,
+                Some(snapshot) if !old.is_temporary() => &mut **snapshot,
+                _ => self.transaction,
             };
             let mut source = TransactionSource::new(transaction, old);
             let estimates = sampling::table_statistics(old, &mut source).await?;
@@ -46,7 +46,10 @@ impl Editor<'_> {
                     index.statistics = sampling::index_statistics(index, &mut source).await?.map(Arc::new);
                 }
             }
-            sampling::store(&*self.context.database, old, estimates, origin);
+            match old.is_temporary() {
+                true => self.context.remembered.temporary.store_statistics(old, estimates),
+                false => sampling::store(&*self.context.database, old, estimates, origin),
+            }
             // Its version stays.
             if table != **old {
                 self.context.catalog = Arc::new(self.context.catalog.with(Description::Table(table)));

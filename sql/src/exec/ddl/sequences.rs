@@ -7,7 +7,6 @@ use crate::error::{Error, SqlState};
 use crate::parse::ddl::{RelationKind, SequenceOptions};
 use crate::parse::privileges::ObjectKind;
 use crate::parse::{TableName, stored};
-use crate::sequences::position;
 
 fn other_schema() -> Error {
     Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "sequence must be in same schema as table it is linked to")
@@ -84,7 +83,7 @@ impl Editor<'_> {
         let (old, mut sequence) = (self.sequence(id), self.sequence(id));
         sequence.alter(options)?;
         if options.restart.is_none() && sequence.steps != old.steps {
-            let position = position(&*self.context.database, &old).await?;
+            let position = self.context.remembered.numbers.position(&*self.context.database, &old).await?;
             sequence.admit("RESTART", position.0)?;
             // A counter goes one way only, whoever still has the old options.
             if sequence.steps.increment.signum() != old.steps.increment.signum() {

@@ -18,6 +18,7 @@ use crate::plan::expression::Expr;
 use crate::plan::level::AggregateCall;
 use crate::plan::pushdown::conditions;
 use crate::plan::select::{SelectPlan, SortKey, Source};
+use crate::plan::system_lookup::SystemLookup;
 use crate::plan::write::{ChangePlan, InsertPlan, InsertSource, Returning};
 use crate::plan::{Body, Plan};
 use crate::types::Type;
@@ -266,7 +267,11 @@ impl Describer<'_> {
                 (PlanNode::new("CTE Scan", format!("Rows of {name}")).with("CTE Name", name), row)
             }
             Source::Virtual(table, wanted) => {
-                let node = PlanNode::new("Seq Scan", format!("System table {}.{}", table.schema(), table.name()));
+                let name = format!("{}.{}", table.schema(), table.name());
+                let node = match plan.filter.as_ref().and_then(|filter| SystemLookup::of(*table, wanted, filter)) {
+                    Some(_) => PlanNode::new("Index Scan", format!("Lookup in system table {name}")),
+                    None => PlanNode::new("Seq Scan", format!("System table {name}")),
+                };
                 let all = table.columns();
                 let row = wanted.iter().map(|column| Field::new(all[*column].0, &all[*column].1)).collect();
                 (
