@@ -57,8 +57,8 @@ fn session() -> Session {
         work_memory: 64 << 20,
         engine: Arc::new(NoEngine),
     };
-    let mut session =
-        Session::new(Arc::new(MemoryDatabase::new()), "ann".to_owned(), "test".to_owned(), environment).unwrap();
+    let mut session = Session::new(Arc::new(MemoryDatabase::new()), "ann".to_owned(), "test".to_owned(), environment)
+        .expect("a session");
     for statement in [
         "create schema other",
         "create sequence other.counter",
@@ -91,7 +91,7 @@ fn add_tables(session: &mut Session, numbers: std::ops::Range<u32>) {
 }
 
 fn literal(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.as_i64().unwrap().to_string(), |text| format!("'{text}'"))
+    value.as_str().map_or_else(|| value.as_i64().expect("text or a number").to_string(), |text| format!("'{text}'"))
 }
 
 #[test]

@@ -21,6 +21,7 @@ use crate::model::{Database, Element, ElementNumber, Instance, InstanceNumber, M
 
 /// What the active manager does about the topology.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "one exists at a time, and it is matched by its command")]
 pub enum Next {
     /// It proposes this.
     Do(Command),

@@ -23,12 +23,20 @@ pub(super) async fn run(
     let statement = Ddl { tag: TAG, concurrently: false, change: Change::CreateTable(definition(create, query)?) };
     let earlier = notices.len();
     ddl::run(&statement, false, &run.context, transaction, notices).await?;
+    let context = StatementContext { catalog: transaction.catalog().await?, ..run.context.clone() };
+    // DDL moves the transaction to the newest catalog, while the query was planned and authorized with an earlier one.
+    if run
+        .plan
+        .tables
+        .iter()
+        .any(|used| context.catalog.table_by_id(used.id) != run.context.catalog.table_by_id(used.id))
+    {
+        return Err(Error::retry("a table of the query was changed by a concurrent transaction"));
+    }
     let is_skipped = notices[earlier..].iter().any(|notice| notice.code == SqlState::DUPLICATE_TABLE.as_str());
     if is_skipped || create.query.as_ref().is_some_and(|source| !source.with_data) {
         return Ok(CommandTag::plain(TAG));
     }
-    // The query keeps the catalog that it was planned with.
-    let context = StatementContext { catalog: transaction.catalog().await?, ..run.context.clone() };
     let first_on_path = context.search_path()?.effective(&context.catalog, false).into_iter().next();
     let table =
         create.name.schema.clone().or(first_on_path).and_then(|it| context.catalog.table(&it, &create.name.name));

@@ -36,6 +36,7 @@ const BATCH_BYTES: usize = 4 << 20;
 /// A [`Fallback`] can still restart until it has produced this much.
 const HELD_BACK_BYTES: usize = 1 << 20;
 
+#[allow(clippy::large_enum_variant, reason = "it is boxed as a whole")]
 pub(super) enum OperatorState {
     NestedLoop(nested_loop::State),
     HashJoin(hash_join::State),
@@ -220,6 +221,7 @@ impl Expansion {
 }
 
 /// The state of [`Fallback`].
+#[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(super) enum Attempt {
     Rows { stream: SelectStream, can_restart: bool },
     Batches(Box<dyn RowSource>),

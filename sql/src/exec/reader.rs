@@ -25,6 +25,9 @@ pub(super) const RANGE_ROWS: u32 = 128;
 const POLLS_MAX: usize = 8;
 
 type Keys = Vec<(Placement, Bytes)>;
+type Values = Vec<Option<Bytes>>;
+type Reply<T> = oneshot::Sender<T>;
+type ScanRequest = (Scan, Option<ScanCursor>, Option<Meter>, Reply<ScanPage>);
 
 /// Where a query sends its reads.
 pub enum Reader<'a> {
@@ -134,9 +137,9 @@ impl<'a> Reader<'a> {
 /// The reads that wait to be sent.
 #[derive(Default)]
 struct Queue {
-    gets: Vec<(Keys, ReadMode, oneshot::Sender<Vec<Option<Bytes>>>)>,
-    ranges: Vec<(RangeScan, oneshot::Sender<Vec<RangeRows>>)>,
-    scans: Vec<(Scan, Option<ScanCursor>, Option<Meter>, oneshot::Sender<ScanPage>)>,
+    gets: Vec<(Keys, ReadMode, Reply<Values>)>,
+    ranges: Vec<(RangeScan, Reply<Vec<RangeRows>>)>,
+    scans: Vec<ScanRequest>,
 }
 
 /// Collects the reads of concurrent runs.

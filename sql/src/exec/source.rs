@@ -257,7 +257,7 @@ impl TableReader {
                 let lock = access.lock.filter(|_| limit.is_none() || keys.len() == 1);
                 Ok(TableReader::Keys(keys.into_iter(), lock.map_or(ReadMode::Client, ReadMode::Lock)))
             }
-            Path::Range(range) => Ok(match key_range(access, range, run)? {
+            Path::Range(path) => Ok(match key_range(access, path, run)? {
                 Some((placement, range)) => {
                     let limit = limit.filter(|_| access.limited);
                     let (ordered, reverse) = (access.ordered, access.reverse);
@@ -269,7 +269,7 @@ impl TableReader {
                         limit,
                         program: pushed.map(|pushed| pushed.program.clone()),
                         condition: pushed.and_then(Pushed::condition),
-                        short: false,
+                        short: path.short && repeatable && limit.is_none_or(|rows| rows <= KEYS_AT_ONCE as u64),
                         client: true,
                     };
                     let mut range = RangeReader::new(scan, !is_whole || limit.is_some());

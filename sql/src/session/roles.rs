@@ -45,6 +45,7 @@ pub(super) async fn authorize(
     surroundings: &Surroundings,
 ) -> Result<(), Error> {
     let present = if reads_past { Some(present_catalog(&*surroundings.database).await?) } else { None };
+    let present = present.map(|stored| surroundings.remembered.temporary.merge(stored));
     plan.needs.iter().try_for_each(|need| need.check(rights, present.as_deref().unwrap_or(catalog)))
 }
 

@@ -99,8 +99,9 @@ pub(super) fn with_regex<T>(
     insensitive: bool,
     f: impl FnOnce(&Regex) -> T,
 ) -> Result<T> {
+    type Entry = (String, (bool, Ctype), Regex);
     thread_local! {
-        static CACHE: RefCell<Vec<(String, (bool, Ctype), Regex)>> = const { RefCell::new(Vec::new()) };
+        static CACHE: RefCell<Vec<Entry>> = const { RefCell::new(Vec::new()) };
     }
     CACHE.with_borrow_mut(|cache| {
         if let Some(at) = cache.iter().position(|(p, mode, _)| p == pattern && *mode == (insensitive, ctype)) {

@@ -128,6 +128,8 @@ pub struct RangePath {
     pub upper: Option<(Expr, bool)>,
     /// Values of the distribution columns if all are known: one slot has it all.
     pub slot: Option<Vec<Expr>>,
+    /// See [`crate::storage::Scan::short`].
+    pub short: bool,
 }
 
 impl Access {

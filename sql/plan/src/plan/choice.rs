@@ -134,7 +134,13 @@ impl Binder<'_> {
             let (share, is_primary) = (path.share(table, rows, &estimator), bound.index.is_of_rows());
             selectivity = selectivity.min(share);
             if is_primary && !path.needs_spans() {
-                candidates[0].estimate = cost(SEEK + share * charged);
+                let first = &mut candidates[0];
+                first.estimate = cost(SEEK + share * charged);
+                let stops =
+                    first.ordered > 0 && order.goal.is_some() && first.remaining.as_ref().is_some_and(Vec::is_empty);
+                if let Path::Range(range) = &mut first.path {
+                    range.short = path.is_bounded() && (stops || (statistics.is_some() && share * rows <= SHORT_ROWS));
+                }
                 continue;
             }
             path.covering = access.lock.is_none() && (is_primary || path.covers(table, &access.columns));
