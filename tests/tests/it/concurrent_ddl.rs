@@ -162,3 +162,17 @@ async fn a_block_that_has_placed_rows_by_an_old_map_does_not_commit() {
     assert_ids_are_unique(&mut other).await;
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn create_table_as_reads_a_table_that_another_gateway_has_just_replaced() {
+    let grid = Grid::start().await;
+    let (mut copier, mut other) = (grid.session(1), grid.session(2));
+    copier.batch("CREATE TABLE log (n int); CREATE TABLE source (n bigint)").await.unwrap();
+    for round in 1..=10 {
+        copier.batch("BEGIN ISOLATION LEVEL READ COMMITTED; INSERT INTO log VALUES (1)").await.unwrap();
+        other.batch(&format!("TRUNCATE source; INSERT INTO source VALUES ({round})")).await.unwrap();
+        copier.batch(&format!("CREATE TABLE copy{round} AS SELECT * FROM source; COMMIT")).await.unwrap();
+        assert_eq!(copier.number(&format!("SELECT n FROM copy{round}")).await.unwrap(), round);
+    }
+    grid.finish().await;
+}
