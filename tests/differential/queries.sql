@@ -60,7 +60,6 @@ SELECT v, count(*) FROM (VALUES (1.0), (1.00), (2)) AS t(v) CROSS JOIN generate_
 SELECT v::char(3), count(*) FROM (VALUES ('a'), ('a '), ('b')) AS t(v) CROSS JOIN generate_series(1, 2) AS g(i) GROUP BY 1 ORDER BY 1
 SELECT v, count(*) FROM (VALUES (interval '1 day'), (interval '24 hours'), (interval '1 month')) AS t(v) CROSS JOIN generate_series(1, 2) AS g(i) GROUP BY v ORDER BY v
 SELECT 'NaN'::float8 AS f UNION SELECT 'NaN'::float8 UNION SELECT 1
--- differs: zeros lose their sign on the way through a join
 SELECT a.f FROM (VALUES ('NaN'::float8), (0.0), ('-0'::float8)) AS a(f) JOIN (VALUES ('NaN'::float8), (0.0)) AS b(f) ON a.f = b.f
 SELECT a.u FROM (SELECT '00000000-0000-0000-0000-000000000001'::uuid AS u) a JOIN (SELECT '00000000-0000-0000-0000-000000000001'::uuid AS u) b USING (u)
 SELECT x.t, y.t FROM (SELECT timestamp '2026-01-01' AS t) x LEFT JOIN (SELECT timestamptz '2026-01-01 00:00+00' AS t) y ON x.t = y.t

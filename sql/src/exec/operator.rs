@@ -5,6 +5,7 @@
 //! reads no further ahead than that where reading has side effects.
 
 mod correlated;
+mod expand;
 mod hash_join;
 mod materialize;
 mod nested_loop;
@@ -23,9 +24,9 @@ use super::reader::Reader;
 use super::relational::RowSource;
 use super::{BATCH_ROWS, Frame, SelectStream, memory, window};
 use crate::error::{Error, SqlState};
-use crate::plan::operator::{Expand, Fallback, Operator, Window};
+use crate::plan::operator::{Fallback, Operator, Window};
 use crate::plan::select::SelectPlan;
-use crate::value::{Row, Value, row_memory};
+use crate::value::Row;
 
 /// The next rows of an operator; `None` at the end.
 type Pulled = Result<Option<Vec<Row>>, Error>;
@@ -47,7 +48,7 @@ pub(super) enum OperatorState {
     Recursive(sets::Recursive),
     /// The number of rows returned so far.
     WorkTable(usize),
-    Expand(Expansion),
+    Expand(expand::State),
     /// `None` until the input has been read.
     Window(Option<std::vec::IntoIter<Row>>),
     Unique(sorted::Unique),
@@ -69,7 +70,7 @@ impl OperatorState {
             Operator::SetOperation(plan) => OperatorState::SetOperation(sets::SetOperation::new(start(&plan.left)?)),
             Operator::Recursive(plan) => OperatorState::Recursive(sets::Recursive::new(start(&plan.first)?)),
             Operator::WorkTable(_) => OperatorState::WorkTable(0),
-            Operator::Expand(plan) => OperatorState::Expand(Expansion::new(start(&plan.input)?)),
+            Operator::Expand(plan) => OperatorState::Expand(expand::State::new(start(&plan.input)?)),
             Operator::Window(_) => OperatorState::Window(None),
             Operator::Unique(plan) => OperatorState::Unique(sorted::Unique::new(start(&plan.input)?)),
             Operator::Segments(plan) => OperatorState::Segments(sorted::Segments::new(plan, frame, hint)?),
@@ -119,21 +120,20 @@ fn demand_on(input: &SelectPlan, demand: usize) -> usize {
     if demand < usize::MAX && input.is_volatile() { demand } else { usize::MAX }
 }
 
-/// Rows on their way out of an operator.
+/// Rows on their way out of an operator. They share their values with its inputs, so only new values are measured.
 #[derive(Default)]
 struct Output {
     rows: Vec<Row>,
-    bytes: usize,
+    new_bytes: usize,
 }
 
 impl Output {
     fn push(&mut self, row: Row) {
-        self.bytes += row_memory(&row);
         self.rows.push(row);
     }
 
     fn is_full(&self) -> bool {
-        self.rows.len() >= BATCH_ROWS || self.bytes >= BATCH_BYTES
+        self.rows.len() >= BATCH_ROWS || self.new_bytes >= BATCH_BYTES
     }
 
     /// Operators may produce any number of batches without waiting, so a full one lets interrupts be seen.
@@ -175,49 +175,6 @@ async fn window_rows(
     }
     let batch: Vec<Row> = rows.iter_mut().flatten().take(BATCH_ROWS).collect();
     Ok((!batch.is_empty()).then_some(batch))
-}
-
-/// The state of [`Expand`].
-pub(super) struct Expansion {
-    input: SelectStream,
-    pending: std::vec::IntoIter<Row>,
-    /// The row being expanded, its arrays, and the position in them.
-    current: Option<(Row, Vec<Value>, usize)>,
-}
-
-impl Expansion {
-    fn new(input: SelectStream) -> Expansion {
-        Expansion { input, pending: Vec::new().into_iter(), current: None }
-    }
-
-    async fn next(&mut self, plan: &Expand, frame: &Frame<'_>, reader: &mut Reader<'_>, demand: usize) -> Pulled {
-        if self.current.is_none() && self.pending.len() == 0 {
-            let Some(rows) = self.input.pull(&plan.input, frame, reader, demand).await? else { return Ok(None) };
-            self.pending = rows.into_iter();
-        }
-        let mut output = Output::default();
-        while !output.is_full() {
-            let Some((row, arrays, position)) = &mut self.current else {
-                let Some(row) = self.pending.next() else { break };
-                let arrays =
-                    plan.arrays.iter().map(|array| array.eval(&frame.scope(), &row)).collect::<Result<_, _>>()?;
-                self.current = Some((row, arrays, 0));
-                continue;
-            };
-            let element = |array: &Value| {
-                if let Value::Array(array) = array { array.values().get(*position).cloned() } else { None }
-            };
-            if arrays.iter().all(|array| element(array).is_none()) {
-                self.current = None;
-                continue;
-            }
-            output.push(
-                row.iter().cloned().chain(arrays.iter().map(|array| element(array).unwrap_or(Value::Null))).collect(),
-            );
-            *position += 1;
-        }
-        output.finish().await
-    }
 }
 
 /// The state of [`Fallback`].

@@ -260,6 +260,16 @@ async fn a_role_without_privileges_reads_and_changes_nothing() {
         ("Grant", "GRANT ALL ON t TO nobody"),
         ("Grant", "GRANT CREATE ON SCHEMA public TO PUBLIC"),
         ("Owner", "ALTER TABLE t OWNER TO nobody"),
+        ("Database", "CREATE DATABASE more"),
+        ("Database", "DROP DATABASE demo"),
+        ("CreateTable", "CREATE TEMP TABLE more AS SELECT * FROM t"),
+        ("CreateTable", "CREATE TEMP TABLE more (LIKE t)"),
+        ("Explain", "EXPLAIN ANALYZE DELETE FROM t"),
+        ("CreateSchema", "CREATE SCHEMA more"),
+        ("RenameSchema", "ALTER SCHEMA public RENAME TO more"),
+        ("DropSchemas", "DROP SCHEMA public CASCADE"),
+        ("SetSchema", "ALTER TABLE t SET SCHEMA public"),
+        ("Comment", "COMMENT ON TABLE t IS 'mine'"),
         ("DropOwned", "DROP OWNED BY quorate"),
     ];
     let statements = variants(include_str!("../../../sql/parse/src/parse/statement.rs"), "Statement");

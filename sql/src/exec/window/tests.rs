@@ -7,7 +7,7 @@ use rand::prelude::*;
 use super::*;
 use crate::catalog::Catalog;
 use crate::context::testing::test_context;
-use crate::plan::relational::Node;
+use crate::plan::operator::Operator;
 use crate::plan::select::Source;
 use crate::plan::{Body, Plan};
 
@@ -17,13 +17,16 @@ fn run(calls: &str, rows: Vec<Row>) -> Vec<Row> {
     let (context, catalog) = (test_context(), Arc::new(Catalog::new(0, [])));
     let plan = Plan::new(&crate::parse::parse(&sql).unwrap()[0], &catalog, &context, &[], &[]).unwrap();
     let Body::Select(select) = &plan.body else { panic!("{sql}") };
-    let Source::Relational(node) = &select.source else { panic!("{sql}") };
-    let mut node = &**node;
+    let mut plan = select;
     loop {
-        match node {
-            Node::Window { calls, .. } => return compute(calls, rows, &Scope::of(&context)).unwrap(),
-            other => node = other.inputs()[0],
-        }
+        plan = match &plan.source {
+            Source::Operator(operator) => match &**operator {
+                Operator::Window(window) => return compute(&window.calls, rows, &Scope::of(&context)).unwrap(),
+                other => other.inputs()[0],
+            },
+            Source::Subquery(inner, _) => inner,
+            _ => panic!("{sql}"),
+        };
     }
 }
 
