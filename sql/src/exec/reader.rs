@@ -12,6 +12,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use bytes::Bytes;
 use futures::channel::oneshot;
+use futures::future::BoxFuture;
 
 use super::Meter;
 use crate::error::Error;
@@ -88,19 +89,22 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(super) async fn get(
-        &mut self,
-        keys: &[(Placement, Bytes)],
+    /// Returns the transaction's own future, so that a point read pays for no further layer.
+    pub(super) fn get<'f>(
+        &'f mut self,
+        keys: &'f [(Placement, Bytes)],
         mode: ReadMode,
-    ) -> Result<Vec<Option<Bytes>>, Error> {
+    ) -> BoxFuture<'f, Result<Values, Error>> {
         match self {
-            Reader::Direct(transaction) => transaction.get(keys, mode).await,
-            Reader::Batched(batcher) => batcher.ask(|queue, reply| queue.gets.push((keys.to_vec(), mode, reply))).await,
-            Reader::Metered(inner, meter) => {
-                let values = Box::pin(inner.get(keys, mode)).await?;
+            Reader::Direct(transaction) => transaction.get(keys, mode),
+            Reader::Batched(batcher) => {
+                Box::pin(batcher.ask(move |queue, reply| queue.gets.push((keys.to_vec(), mode, reply))))
+            }
+            Reader::Metered(inner, meter) => Box::pin(async move {
+                let values = inner.get(keys, mode).await?;
                 inner.count(meter, values.iter().flatten().count());
                 Ok(values)
-            }
+            }),
         }
     }
 

@@ -136,7 +136,7 @@ impl SelectStream {
         while !self.done {
             let demand = demand.max(1).saturating_add(self.skip as usize).min(self.wanted());
             let mut batch = if self.moved {
-                match self.source.next(&plan.source, run, storage, usize::MAX).await? {
+                match Box::pin(self.source.next(&plan.source, run, storage, usize::MAX)).await? {
                     Some(rows) => {
                         [Stage::Group, Stage::Distinct].into_iter().for_each(|stage| self.count(stage, rows.len()));
                         rows
@@ -159,7 +159,7 @@ impl SelectStream {
                 rows
             } else {
                 if self.ready.is_none() {
-                    let Some(rows) = self.collect(plan, run, storage).await? else {
+                    let Some(rows) = Box::pin(self.collect(plan, run, storage)).await? else {
                         self.move_over(plan, run)?;
                         continue;
                     };
@@ -244,12 +244,12 @@ impl SelectStream {
                                 .await?;
                         (!all.is_empty()).then_some(all)
                     }
-                    _ => found(reader, plan, access, run, storage).await?,
+                    _ => Box::pin(found(reader, plan, access, run, storage)).await?,
                 };
                 let Some(found) = found else { return Ok(None) };
                 self.unlocked = found.into_iter();
             }
-            let rows = first_locked(&mut self.unlocked, demand, plan, access, run, storage).await?;
+            let rows = Box::pin(first_locked(&mut self.unlocked, demand, plan, access, run, storage)).await?;
             self.count(Stage::Source, rows.len());
             return Ok(Some(rows));
         }
@@ -275,7 +275,7 @@ impl SelectStream {
                 (std::mem::take(&mut self.unfiltered.0), &whole[whole.len() - self.unfiltered.1..])
             }
             (SourceState::Table(reader), Source::Table(access), Some(pushed)) => {
-                let page = reader.next_page(access, run, storage).await?;
+                let page = Box::pin(reader.next_page(access, run, storage)).await?;
                 if let Some(hint) = self.hint.as_mut().filter(|_| !reader.is_done()) {
                     // The hint was too low, and the replicas must not stop at it again.
                     *hint = hint.saturating_mul(4);

@@ -316,7 +316,7 @@ impl TableReader {
             }
             TableReader::Index(reader) => Box::pin(reader.next(access, storage)).await,
             TableReader::Scan(range) => {
-                let Some(page) = range.next(storage).await? else { return Ok(None) };
+                let Some(page) = Box::pin(range.next(storage)).await? else { return Ok(None) };
                 let mut found = Vec::with_capacity(page.rows.len());
                 for stored in page.rows {
                     let placement = if access.lock.is_some() {

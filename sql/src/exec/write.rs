@@ -155,7 +155,7 @@ fn goes_on_reading(query: &SelectPlan, table: u32) -> bool {
 pub async fn change(plan: &ChangePlan, run: &Run, transaction: &mut dyn Transaction) -> Result<Written, Error> {
     let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run);
     match &plan.found_by {
-        Some(query) => change_found(plan, query, &mut changes, transaction).await?,
+        Some(query) => Box::pin(change_found(plan, query, &mut changes, transaction)).await?,
         None => change_locked(plan, &mut changes, transaction).await?,
     }
     changes.finish(transaction).await
@@ -196,8 +196,12 @@ async fn change_locked(
         .await?
     {
         if let Some(search) = search {
-            found = lock(&plan.access, filtered(found, &search.filter)?, &mut Reader::of(transaction, meter.as_ref()))
-                .await?;
+            found = Box::pin(lock(
+                &plan.access,
+                filtered(found, &search.filter)?,
+                &mut Reader::of(transaction, meter.as_ref()),
+            ))
+            .await?;
         }
         search.take_if(|_| changes.written.count + found.len() as u64 >= LOCKED_ROWS && transaction.may_skip_locks());
         let found = filtered(found, &plan.filter)?;

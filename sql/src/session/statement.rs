@@ -22,7 +22,7 @@ use crate::exec::context::{Identity, Remembered};
 use crate::exec::copy::{CopyInState, CopyOutState};
 use crate::exec::deferred::set_constraints;
 use crate::exec::locking::lock_tables;
-use crate::exec::{Build, Frame, Run, SelectStream, StatementContext, change, ddl_scope, insert, memory};
+use crate::exec::{Build, Frame, Reader, Run, SelectStream, StatementContext, change, ddl_scope, insert, memory};
 use crate::parse::Statement;
 use crate::parse::ddl::Change;
 use crate::plan::{Body, Plan};
@@ -595,11 +595,12 @@ pub(super) async fn perform(
             Ok(Outcome::Rows(Vec::new(), Some(Box::new(SelectStream::start(select, &Frame::new(run), Some(1))?))))
         }
         Body::Select(select) => {
-            let mut stream = SelectStream::new(select, run)?;
+            let (frame, mut reader) = (Frame::new(run), Reader::Direct(transaction));
+            let mut stream = SelectStream::start(select, &frame, None)?;
             let mut rows = Vec::new();
             let mut held = 0;
             loop {
-                let Some(batch) = stream.next(select, run, transaction).await? else {
+                let Some(batch) = stream.pull(select, &frame, &mut reader, usize::MAX).await? else {
                     return Ok(Outcome::Rows(rows, None));
                 };
                 held += memory(&batch);
