@@ -36,6 +36,15 @@ fn keys_of(keys: &[SortKey], row: &[Id]) -> Vec<Key> {
     keys.iter().map(key).collect()
 }
 
+/// Puts DISTINCT ON below the functions that follow the sort, as PostgreSQL does.
+fn unique_after_sort(sorted: Rel, on: Vec<Id>) -> Rel {
+    match sorted {
+        Rel::Map { input, values } => unique_after_sort(*input, on).map(values),
+        Rel::Expand { input, arrays } => Rel::Expand { input: Box::new(unique_after_sort(*input, on)), arrays },
+        sort => Rel::Unique { input: Box::new(sort), on },
+    }
+}
+
 /// Keeps the subqueries in an aggregate's arguments from running for the rows that its FILTER drops.
 fn guard<'e>(arguments: impl Iterator<Item = &'e mut Expr>, filter: Option<&Expr>) {
     let Some(filter) = filter.filter(|filter| !is_volatile(filter)) else { return };
@@ -269,9 +278,13 @@ impl Optimizer<'_, '_> {
         };
         let on = copies.iter().map(original).collect::<Result<Vec<Id>, _>>()?;
         let keys: Vec<SortKey> = keys.iter().map(|key| SortKey { place: key.place - count, ..*key }).collect();
-        let mut keys = keys_of(&keys, &row);
+        let (has_order_by, mut keys) = (!keys.is_empty(), keys_of(&keys, &row));
         keys.extend(on.iter().map(|column| Key { column: *column, descending: false, nulls_first: false }));
-        Ok((Rel::Unique { input: Box::new(self.sort(rel, keys)), on }, row))
+        let sorted = self.sort(rel, keys);
+        Ok((
+            if has_order_by { unique_after_sort(sorted, on) } else { Rel::Unique { input: Box::new(sorted), on } },
+            row,
+        ))
     }
 
     fn lower_group(
