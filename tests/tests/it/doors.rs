@@ -320,7 +320,9 @@ async fn a_role_without_privileges_reads_and_changes_nothing() {
     owner.batch("GRANT SELECT ON t TO PUBLIC").await.unwrap();
     assert_eq!(ends("SELECT * FROM t").await, Ok(()));
     owner.batch("REVOKE USAGE ON SCHEMA public FROM PUBLIC").await.unwrap();
-    assert_eq!(ends("SELECT * FROM t").await, Err("42501".to_owned()));
+    // As in PostgreSQL, the search path skips a schema that the role may not use.
+    assert_eq!(ends("SELECT * FROM t").await, Err("42P01".to_owned()));
+    assert_eq!(ends("SELECT * FROM public.t").await, Err("42501".to_owned()));
     owner.batch("DROP ROLE nobody").await.unwrap();
     assert_eq!(ends("SELECT 1").await, Err("28000".to_owned()));
     grid.finish().await;
