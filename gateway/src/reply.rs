@@ -130,7 +130,7 @@ pub fn row_description(columns: &[Column], formats: &Formats, out: &mut BytesMut
         put_text(&column.name, out);
         out.put_u32(column.table_oid);
         out.put_i16(column.column_no);
-        out.put_u32(column.announced.unwrap_or(column.ty.oid()));
+        out.put_u32(column.ty.oid());
         out.put_i16(column.ty.length());
         out.put_i32(column.type_modifier);
         out.put_u16(u16::from(formats.is_binary(at)));

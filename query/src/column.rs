@@ -33,16 +33,18 @@ pub fn data_type(ty: &Type) -> DataType {
         Type::Bytea
         | Type::Char(_)
         | Type::Numeric(_)
-        | Type::Interval
+        | Type::Interval(_)
         | Type::Array(_)
         | Type::Void
-        | Type::Record => DataType::Binary,
+        | Type::Record(_)
+        | Type::Extended(..)
+        | Type::User(_) => DataType::Binary,
     }
 }
 
 /// Whether equal values of a type may have different Arrow forms, or their order another one than their forms have.
 pub fn is_keyed(ty: &Type) -> bool {
-    matches!(ty, Type::Char(_) | Type::Numeric(_) | Type::Interval | Type::Array(_) | Type::Record | Type::Void)
+    data_type(ty) == DataType::Binary && *ty != Type::Bytea
 }
 
 /// Whether equal values of a type may have different Arrow forms. Of columns with a declared scale or length they have not.
@@ -52,22 +54,7 @@ pub fn has_several_forms(ty: &Type) -> bool {
 
 /// Bytes that are equal for equal values and ordered as they are.
 pub fn key(value: &Value, out: &mut Vec<u8>) -> Result<(), Error> {
-    match value {
-        Value::Array(array) => {
-            for element in array.values() {
-                if element.is_null() {
-                    // Behind all other elements, as NULL is.
-                    out.push(2);
-                } else {
-                    out.push(1);
-                    key(element, out)?;
-                }
-            }
-            out.push(0);
-            Ok(())
-        }
-        other => quorate_sql::key::encode_value(other, out),
-    }
+    quorate_sql::key::encode_value(value, out)
 }
 
 /// Collects values of one type into an Arrow array.

@@ -27,7 +27,7 @@ use datafusion::logical_expr::{
     WindowFrameBound, WindowFrameUnits, WindowFunctionDefinition, lit, when,
 };
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::functions::{BinaryOp, resolve_aggregate};
+use quorate_sql::functions::{BinaryOp, list_aggregate};
 use quorate_sql::plan::expression::Expr;
 use quorate_sql::plan::level::{AggregateCall, WindowCall};
 use quorate_sql::plan::relational::{

@@ -454,7 +454,7 @@ impl Translator {
                 Ok((Relation { plan, domain, ..found }, column(&name).is_not_null()))
             }
             SubqueryKind::Array(_) => {
-                let function = resolve_aggregate("array_agg", std::slice::from_ref(&element))?;
+                let function = list_aggregate("array_agg", vec![element.clone()]);
                 let mut types = function.arguments.clone();
                 let mut arguments = vec![column(&found.columns[0])];
                 let mut directions = Vec::new();

@@ -2,38 +2,49 @@
 //!
 //! The binder asks [`resolve_unary`], [`resolve_binary`], [`resolve_function`] or [`resolve_aggregate`] once for each expression;
 //! the answer names the types to which the arguments have to be cast ([`crate::cast`]), the type of the result, and holds a plain
-//! function pointer. The rules of overloading are PostgreSQL's (see [`resolve`]); `Type::Unknown` stands for literals and parameters
+//! function pointer. The rules of overloading are PostgreSQL's (see [`registry`]); `Type::Unknown` stands for literals and parameters
 //! whose type the context has to give.
 //!
 //! AND, OR, NOT, COALESCE, CASE and the like are no functions, since they don't evaluate all arguments; [`logic`] has their tables.
 
 pub mod aggregate;
+pub mod cast;
 pub mod logic;
 
 mod arithmetic;
 mod arrays;
 mod ascii_regex;
+mod bits;
+mod calls;
 mod catalog;
 mod date_make;
 mod date_parts;
 mod dates;
+mod definitions;
+mod enums;
+mod extensions;
 mod hashes;
 mod json;
+mod jsonpath;
 mod math;
+mod network;
 mod numeric_format;
 mod operators;
+mod ordered_set;
 mod pattern;
 mod privileges;
-mod procedure;
+mod ranges;
+mod records;
+mod reg;
 mod regexp;
 mod registry;
-mod resolve;
 mod sequences;
 mod sessions;
 mod sizes;
 mod strings;
 mod system;
 mod time_format;
+mod timetz;
 
 use serde::{Deserialize, Serialize};
 
@@ -41,15 +52,19 @@ use crate::cast::Cast;
 use crate::context::EvalContext;
 use crate::error::Error;
 use crate::types::Type;
-use crate::value::Value;
+use crate::value::{Array, Row, Value};
 
-pub use registry::listed;
-
-pub use aggregate::{Accumulator, AggregateSig, is_aggregate, resolve_aggregate};
+pub use aggregate::{
+    Accumulator, AggregateSig, ResolvedAggregate, is_aggregate, list_aggregate, resolve_aggregate,
+    resolve_aggregate_call,
+};
+pub use calls::{ResolvedCall, is_function, resolve_call, resolve_function};
 pub use date_parts::extract;
-pub use operators::{resolve_binary, resolve_unary};
+pub use operators::{require_comparable, resolve_binary, resolve_unary};
 pub use pattern::{like, like_insensitive, regex_matches};
-pub use registry::{is_function, resolve_function};
+pub use records::{ROW_CONSTRUCTOR, field_selector, record_null_test, row_constructor};
+pub use reg::{io_function, support_function};
+pub use registry::{Argument, Call, Declared, Parameter, Procedure, Pseudo, listed, overloads, procedure_by_oid};
 pub use system::{format_type, quote_literal};
 
 /// How often a function may answer differently for the same arguments.
@@ -120,12 +135,57 @@ pub enum BinaryOp {
     ShiftRight,
     /// `AT TIME ZONE`: the zone is the right operand
     AtTimeZone,
+    /// Any other operator. The planner knows nothing about it.
+    Other(Symbol),
 }
 
+/// The symbol of an operator, padded with zeros.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Symbol([u8; 7]);
+
 impl BinaryOp {
+    /// The operator with this symbol; `None` if the symbol is longer than that of any built-in operator.
+    pub fn from_symbol(symbol: &str) -> Option<BinaryOp> {
+        use BinaryOp as B;
+        const NAMED: &[BinaryOp] = &[
+            B::Add,
+            B::Subtract,
+            B::Multiply,
+            B::Divide,
+            B::Modulo,
+            B::Power,
+            B::Equal,
+            B::NotEqual,
+            B::Less,
+            B::LessEqual,
+            B::Greater,
+            B::GreaterEqual,
+            B::Concat,
+            B::Like,
+            B::NotLike,
+            B::ILike,
+            B::NotILike,
+            B::Match,
+            B::NotMatch,
+            B::MatchInsensitive,
+            B::NotMatchInsensitive,
+            B::BitAnd,
+            B::BitOr,
+            B::BitXor,
+            B::ShiftLeft,
+            B::ShiftRight,
+        ];
+        NAMED.iter().copied().find(|op| op.symbol() == symbol).or_else(|| {
+            let mut bytes = [0; 7];
+            bytes.get_mut(..symbol.len())?.copy_from_slice(symbol.as_bytes());
+            Some(BinaryOp::Other(Symbol(bytes)))
+        })
+    }
+
     /// As PostgreSQL writes it; LIKE and its kin by the operators that stand behind them.
-    pub fn symbol(self) -> &'static str {
+    pub fn symbol(&self) -> &str {
         match self {
+            BinaryOp::Other(Symbol(bytes)) => std::str::from_utf8(bytes).unwrap_or("?").trim_end_matches('\0'),
             BinaryOp::Add => "+",
             BinaryOp::Subtract => "-",
             BinaryOp::Multiply => "*",
@@ -158,20 +218,7 @@ impl BinaryOp {
 
     /// Whether it is one of the six comparisons.
     pub fn is_comparison(self) -> bool {
-        self.comparison().is_some()
-    }
-
-    fn comparison(self) -> Option<fn(std::cmp::Ordering) -> bool> {
-        use std::cmp::Ordering;
-        Some(match self {
-            BinaryOp::Equal => Ordering::is_eq,
-            BinaryOp::NotEqual => Ordering::is_ne,
-            BinaryOp::Less => Ordering::is_lt,
-            BinaryOp::LessEqual => Ordering::is_le,
-            BinaryOp::Greater => Ordering::is_gt,
-            BinaryOp::GreaterEqual => Ordering::is_ge,
-            _ => return None,
-        })
+        self.commuted().is_some()
     }
 
     /// The comparison with its operands swapped: `a < b` is `b > a`. `None` for other operators.
@@ -221,6 +268,8 @@ pub type UnaryEval = fn(&dyn EvalContext, &Value) -> Result<Value, Error>;
 pub type BinaryEval = fn(&dyn EvalContext, &Value, &Value) -> Result<Value, Error>;
 /// Code of a function; arguments of strict functions are not NULL, and all are of the types resolved.
 pub type FunctionEval = fn(&dyn EvalContext, &[Value]) -> Result<Value, Error>;
+/// Like [`FunctionEval`], for code that needs the resolved types of its arguments or result.
+pub type TypedEval = fn(&dyn EvalContext, &FunctionSig, &[Value]) -> Result<Value, Error>;
 
 /// A unary operator for a certain type.
 #[derive(Clone, Debug)]
@@ -259,6 +308,8 @@ pub struct BinaryFn {
     pub result: Type,
     /// Whether it depends on settings such as the time zone.
     pub volatility: Volatility,
+    /// The first feature level whose binaries have it.
+    pub feature_level: u32,
     /// Code.
     pub eval: BinaryEval,
 }
@@ -281,12 +332,16 @@ pub struct FunctionSig {
     pub name: String,
     /// The types to cast the arguments to: one for each argument given.
     pub arguments: Vec<Type>,
-    /// The type of the result.
+    /// The type of the result. A set-returning function returns an array of its rows.
     pub result: Type,
     /// How often it may answer differently.
     pub volatility: Volatility,
     /// Whether NULL for any argument gives NULL without a call.
     pub strict: bool,
+    /// Whether the last argument is an array whose elements are the variadic arguments.
+    pub spreads_array: bool,
+    /// The first feature level whose binaries have it.
+    pub feature_level: u32,
     /// The implementation.
     pub body: Body,
 }
@@ -296,8 +351,8 @@ pub struct FunctionSig {
 pub enum Body {
     /// Code
     Code(FunctionEval),
-    /// Known from the types alone: `pg_typeof`
-    Constant(Value),
+    /// Code that gets the signature too
+    Typed(TypedEval),
     /// A cast in the shape of a function: `date(x)`
     Cast(Cast),
 }
@@ -305,28 +360,34 @@ pub enum Body {
 /// `array[n]`, for arrays of this type.
 pub fn subscript_function(array: Type, element: Type) -> FunctionSig {
     FunctionSig {
-        name: "array_subscript".to_owned(),
-        arguments: vec![array, Type::Int32],
-        result: element,
-        volatility: Volatility::Immutable,
-        strict: true,
-        body: Body::Code(arrays::subscript),
-    }
-}
-
-/// The rounding of a cast to `interval(p)`, which takes the interval and p. `Type::Interval` carries no precision.
-pub fn interval_rounding_function() -> FunctionSig {
-    FunctionSig {
-        name: "interval".to_owned(),
-        arguments: vec![Type::Interval, Type::Int32],
-        result: Type::Interval,
-        volatility: Volatility::Immutable,
-        strict: true,
-        body: Body::Code(dates::round_interval),
+        feature_level: 2,
+        ..FunctionSig::new("array_subscript", vec![array, Type::Int32], element, Body::Code(arrays::subscript))
     }
 }
 
 impl FunctionSig {
+    /// An immutable, strict function that binaries before feature level 3 lack.
+    pub fn new(name: &str, arguments: Vec<Type>, result: Type, body: Body) -> FunctionSig {
+        let (name, volatility) = (name.to_owned(), Volatility::Immutable);
+        FunctionSig { name, arguments, result, volatility, strict: true, spreads_array: false, feature_level: 3, body }
+    }
+
+    /// The result of a set-returning function with these values as its rows.
+    pub fn set(&self, values: Vec<Value>) -> Value {
+        Array::new(self.result.element().unwrap_or(&self.result).base(), values).into()
+    }
+
+    /// The result of a set-returning function whose rows are records.
+    pub fn rows(&self, rows: impl IntoIterator<Item = Row>) -> Value {
+        let ty = self.result.element().unwrap_or(&self.result);
+        self.set(rows.into_iter().map(|row| Value::record(ty.clone(), row)).collect())
+    }
+
+    /// Whether its code reads the signature, and so can produce whichever record type the query defines.
+    pub fn is_typed(&self) -> bool {
+        matches!(self.body, Body::Typed(_))
+    }
+
     /// Whether it is a cast in the shape of a function.
     pub fn is_cast(&self) -> bool {
         matches!(self.body, Body::Cast(_))
@@ -340,9 +401,20 @@ impl FunctionSig {
         if self.strict && arguments.iter().any(Value::is_null) {
             return Ok(Value::Null);
         }
+        let spread;
+        let arguments = match arguments {
+            [fixed @ .., Value::Array(array)] if self.spreads_array => {
+                spread = [fixed, array.values()].concat();
+                &spread[..]
+            }
+            // `format` takes a NULL array as no arguments. The other variadic functions return NULL.
+            [fixed @ .., Value::Null] if self.spreads_array && self.name == "format" => fixed,
+            [.., Value::Null] if self.spreads_array => return Ok(Value::Null),
+            _ => arguments,
+        };
         match &self.body {
             Body::Code(eval) => eval(context, arguments),
-            Body::Constant(value) => Ok(value.clone()),
+            Body::Typed(eval) => eval(context, self, arguments),
             Body::Cast(cast) => cast.apply(context, arguments[0].clone()),
         }
     }

@@ -50,6 +50,7 @@ use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
 pub use as_of::AsOf;
 pub use clause::{SortOrder, refuse_clauses, sort_order};
 pub use column_name::column_name;
+pub use compat::{ALL_FIELDS, is_variadic_marker};
 pub use coordination::{LockTables, Role, SetDefault, TableLock};
 pub use copy::{Copy, CopyRelation};
 pub use data_type::data_type;

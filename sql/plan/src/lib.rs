@@ -12,7 +12,7 @@ use quorate_sql_catalog::{
 };
 use quorate_sql_functions::{cast, functions};
 use quorate_sql_parse::parse;
-use quorate_sql_types::{answer, cancel, corrections, error, format, key, keywords, row, types, value};
+use quorate_sql_types::{answer, cancel, corrections, error, extended, format, key, keywords, row, types, value};
 
 pub mod virtual_tables;
 

@@ -20,7 +20,6 @@ pub mod operator;
 pub mod past;
 pub mod portable;
 pub mod pushdown;
-pub mod recorded;
 pub mod relational;
 pub mod select;
 pub mod series;
@@ -30,12 +29,15 @@ pub mod upsert;
 pub mod values;
 pub mod write;
 
+mod aggregates;
+mod arrays;
 mod assignment;
 mod calls;
 mod choice;
 mod corrections;
 mod create_as;
 mod deparse;
+mod feature_level;
 mod grouping;
 mod implication;
 mod joins;
@@ -44,13 +46,15 @@ mod operators;
 mod optimizer;
 mod outer;
 mod output;
+mod records;
 mod recursion;
 mod row_order;
 mod sequences;
 mod similar;
 mod stages;
-mod stand_ins;
+mod table_functions;
 mod tree;
+mod user_types;
 mod volatile;
 mod windows;
 mod with;
@@ -159,10 +163,7 @@ impl Plan {
             statement = change;
         }
         let mut body = match statement {
-            Statement::Query(query) => match recorded::without_expanded_keys(query) {
-                Some(query) => Body::Select(binder.query(&query)?),
-                None => Body::Select(binder.answer(query)?),
-            },
+            Statement::Query(query) => Body::Select(binder.query(query)?),
             Statement::Insert(insert) => Body::Insert(Box::new(binder.insert(insert)?)),
             Statement::Update(update) => Body::Change(Box::new(binder.update(update)?)),
             Statement::Delete(delete) => Body::Change(Box::new(binder.delete(delete)?)),

@@ -288,6 +288,10 @@ impl VirtualTable {
 }
 
 /// A list of values as an array.
+fn vector(kind: crate::types::Extended, values: impl IntoIterator<Item = Value>) -> Value {
+    Value::of(crate::extended::reg::Vector::new(kind, values))
+}
+
 fn array(element: Type, values: impl IntoIterator<Item = Value>) -> Value {
     Value::Array(Arc::new(crate::value::Array::new(element, values.into_iter().collect())))
 }

@@ -12,8 +12,6 @@ pub struct Column {
     pub name: String,
     /// The SQL type.
     pub ty: Type,
-    /// The OID of a type that clients are told in place of `ty`'s, and whose values look the same.
-    pub announced: Option<u32>,
     /// PostgreSQL's type modifier; -1 if there is none.
     pub type_modifier: i32,
     /// The table's id when the column is a plain column of a table, else 0.
@@ -26,7 +24,7 @@ impl Column {
     /// A column that is not one of a table.
     pub fn plain(name: impl Into<String>, ty: Type) -> Column {
         let type_modifier = ty.modifier();
-        Column { name: name.into(), ty, announced: None, type_modifier, table_oid: 0, column_no: 0 }
+        Column { name: name.into(), ty, type_modifier, table_oid: 0, column_no: 0 }
     }
 }
 

@@ -15,7 +15,6 @@ pub mod types;
 pub mod answer;
 pub mod value;
 
-pub mod format;
-pub mod key;
+mod codec;
 
-pub mod row;
+pub use codec::{extended, format, key, row};

@@ -3,20 +3,32 @@
 //! A [`Type`] carries its modifier (`numeric(10,2)`, `char(84)`), since values are coerced to it on assignment and it goes
 //! over the wire. [`Type::base`] leaves the modifier out; operators and functions are resolved on base types.
 
-use std::fmt;
+mod extended;
+mod interval;
+mod stored;
+mod user;
 
-use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::sync::Arc;
+
+pub use extended::Extended;
+pub use interval::{IntervalFields, IntervalModifier};
+pub use user::{EnumLabel, Field, UserKind, UserType};
 
 use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
 
 /// Digits that `numeric` keeps exactly; a result that needs more is 22003.
 pub const NUMERIC_MAX_DIGITS: u32 = 38;
+/// The largest precision, and the largest absolute scale, that a `numeric` can be declared with.
+pub const NUMERIC_MAX_PRECISION: i64 = 1000;
+/// The largest `n` of `bit(n)` and `bit varying(n)`.
+pub const MAX_BITS: u32 = 83_886_080;
 /// The largest `n` of `varchar(n)` and `char(n)`.
 pub const MAX_CHARACTERS: u32 = 10_485_760;
 
-/// A SQL type with its modifier. Serialised in the catalog: add variants at the end only.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+/// A SQL type with its modifier.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Type {
     /// `boolean`
     Bool,
@@ -30,8 +42,8 @@ pub enum Type {
     Float4,
     /// `double precision`
     Float8,
-    /// `numeric`, with precision (1 to 38) and scale (-38 to 38) if it was declared with any.
-    Numeric(Option<(u8, i8)>),
+    /// `numeric`, with precision and scale if it was declared with any.
+    Numeric(Option<(u16, i16)>),
     /// `character(n)`, blank-padded; `None` is `bpchar` without a length.
     Char(Option<u32>),
     /// `character varying(n)`
@@ -49,7 +61,7 @@ pub enum Type {
     /// `timestamp with time zone`, with digits of a second (0 to 6)
     TimestampTz(Option<u8>),
     /// `interval`
-    Interval,
+    Interval(IntervalModifier),
     /// `uuid`
     Uuid,
     /// `"char"`: one byte, used by PostgreSQL's catalog
@@ -66,10 +78,14 @@ pub enum Type {
     Unknown,
     /// `void`: what a function without a result returns
     Void,
-    /// `record`: a row
-    Record,
-    /// A one-dimensional array
+    /// `record`: an anonymous row, with its fields if all values of the expression have the same ones
+    Record(Option<Arc<Vec<Field>>>),
+    /// An array with any number of dimensions. Only internal lists have arrays as their elements.
     Array(Box<Type>),
+    /// Another built-in type, with its length or precision
+    Extended(Extended, Option<u32>),
+    /// An enum or a composite type
+    User(Arc<UserType>),
 }
 
 /// PostgreSQL's type categories, which steer overload resolution.
@@ -95,6 +111,16 @@ pub enum Category {
     Unknown,
     /// `"char"`
     Internal,
+    /// `inet` and `cidr`
+    Network,
+    /// `bit` and `bit varying`
+    BitString,
+    /// Ranges
+    Range,
+    /// Enums
+    Enum,
+    /// Composite types
+    Composite,
 }
 
 /// Base types with their OID, the OID of their array, and their names: the first is `format_type`'s, the rest are accepted.
@@ -117,16 +143,40 @@ const TABLE: &[(Type, u32, u32, &[&str])] = &[
     (Type::Time(None), 1083, 1183, &["time without time zone", "time"]),
     (Type::Timestamp(None), 1114, 1115, &["timestamp without time zone", "timestamp"]),
     (Type::TimestampTz(None), 1184, 1185, &["timestamp with time zone", "timestamptz"]),
-    (Type::Interval, 1186, 1187, &["interval"]),
+    (Type::INTERVAL, 1186, 1187, &["interval"]),
     (Type::Numeric(None), 1700, 1231, &["numeric", "decimal", "dec"]),
     (Type::Regclass, 2205, 2210, &["regclass"]),
     (Type::Regtype, 2206, 2211, &["regtype"]),
-    (Type::Record, 2249, 2287, &["record"]),
+    (Type::RECORD, 2249, 2287, &["record"]),
     (Type::Void, 2278, 0, &["void"]),
     (Type::Uuid, 2950, 2951, &["uuid"]),
 ];
 
 impl Type {
+    /// `interval` without a modifier.
+    pub const INTERVAL: Type = Type::Interval(IntervalModifier::NONE);
+    /// `record` with unknown fields.
+    pub const RECORD: Type = Type::Record(None);
+    /// `json`
+    pub const JSON: Type = Extended::Json.ty();
+    /// `jsonb`
+    pub const JSONB: Type = Extended::Jsonb.ty();
+
+    /// All built-in types other than arrays, without modifiers.
+    pub fn built_in() -> impl Iterator<Item = Type> {
+        TABLE.iter().map(|(ty, ..)| ty.clone()).chain(Extended::ALL.iter().map(|kind| kind.ty()))
+    }
+
+    /// An array of this type.
+    pub fn array(self) -> Type {
+        Type::Array(Box::new(self))
+    }
+
+    /// An anonymous record with these fields.
+    pub fn record(fields: Vec<Field>) -> Type {
+        Type::Record(Some(Arc::new(fields)))
+    }
+
     /// The same type without its modifier. Arrays lose that of their elements.
     pub fn base(&self) -> Type {
         match self {
@@ -136,7 +186,10 @@ impl Type {
             Type::Time(_) => Type::Time(None),
             Type::Timestamp(_) => Type::Timestamp(None),
             Type::TimestampTz(_) => Type::TimestampTz(None),
-            Type::Array(element) => Type::Array(Box::new(element.base())),
+            Type::Interval(_) => Type::INTERVAL,
+            Type::Record(_) => Type::RECORD,
+            Type::Extended(kind, _) => kind.ty(),
+            Type::Array(element) => element.base().array(),
             other => other.clone(),
         }
     }
@@ -145,31 +198,39 @@ impl Type {
     pub fn same_base(&self, other: &Type) -> bool {
         match (self, other) {
             (Type::Array(a), Type::Array(b)) => a.same_base(b),
+            (Type::Extended(a, _), Type::Extended(b, _)) => a == b,
+            (Type::User(a), Type::User(b)) => a.oid == b.oid,
             _ => std::mem::discriminant(self) == std::mem::discriminant(other),
         }
     }
 
-    fn entry(&self) -> &'static (Type, u32, u32, &'static [&'static str]) {
-        TABLE.iter().find(|(ty, ..)| ty.same_base(self)).expect("every scalar type has an entry")
-    }
-
-    /// PostgreSQL's OID of the type. Arrays of types that have no array type answer 0.
-    pub fn oid(&self) -> u32 {
+    /// The OIDs of the type and of its array type, and its built-in names.
+    fn entry(&self) -> (u32, u32, &'static [&'static str]) {
         match self {
-            Type::Array(element) => element.entry().2,
-            scalar => scalar.entry().1,
+            Type::Extended(kind, _) => (kind.properties().oid, kind.properties().array_oid, kind.properties().names),
+            Type::User(user) => (user.oid, user.array_oid, &[]),
+            Type::Array(element) => (element.entry().1, 0, &[]),
+            _ => {
+                let found = TABLE.iter().find(|(ty, ..)| ty.same_base(self));
+                found.map(|(_, oid, array, names)| (*oid, *array, *names)).expect("every other type is in the table")
+            }
         }
     }
 
-    /// The type with this OID, without a modifier. `None` when it is not known here (0 included).
+    /// PostgreSQL's OID of the type; 0 for an array of a type that has no array type.
+    pub fn oid(&self) -> u32 {
+        self.entry().0
+    }
+
+    /// The built-in type with this OID, without a modifier.
     pub fn from_oid(oid: u32) -> Option<Type> {
-        if oid == 0 {
-            return None;
-        }
-        TABLE.iter().find_map(|(ty, scalar, array, _)| match oid {
-            oid if oid == *scalar => Some(ty.clone()),
-            oid if oid == *array => Some(Type::Array(Box::new(ty.clone()))),
-            _ => None,
+        let of = |ty: &Type, scalar: u32, array: u32| match oid {
+            0 => None,
+            _ if oid == scalar => Some(ty.clone()),
+            _ => (oid == array).then(|| ty.clone().array()),
+        };
+        TABLE.iter().find_map(|(ty, scalar, array, _)| of(ty, *scalar, *array)).or_else(|| {
+            Extended::ALL.iter().find_map(|kind| of(&kind.ty(), kind.properties().oid, kind.properties().array_oid))
         })
     }
 
@@ -183,13 +244,18 @@ impl Type {
             Type::Numeric(_) => {
                 let packed = modifier - 4;
                 let scale = ((packed & 0x7ff) ^ 1024) - 1024;
-                Type::Numeric(Some((u8::try_from((packed >> 16) & 0xffff).ok()?, i8::try_from(scale).ok()?)))
+                Type::Numeric(Some(((packed >> 16) as u16, scale as i16)))
             }
             Type::Char(_) => Type::Char(Some(u32::try_from(modifier - 4).ok()?)),
             Type::Varchar(_) => Type::Varchar(Some(u32::try_from(modifier - 4).ok()?)),
             Type::Time(_) => Type::Time(u8::try_from(modifier).ok()),
             Type::Timestamp(_) => Type::Timestamp(u8::try_from(modifier).ok()),
             Type::TimestampTz(_) => Type::TimestampTz(u8::try_from(modifier).ok()),
+            Type::Interval(_) => Type::Interval(IntervalModifier::unpack(modifier)),
+            Type::Extended(kind @ (Extended::Bit | Extended::VarBit | Extended::TimeTz), _) => {
+                Type::Extended(kind, u32::try_from(modifier).ok())
+            }
+            Type::Array(element) => Type::from_oid_and_modifier(element.oid(), modifier)?.array(),
             other => other,
         })
     }
@@ -204,6 +270,8 @@ impl Type {
             Type::Time(Some(digits)) | Type::Timestamp(Some(digits)) | Type::TimestampTz(Some(digits)) => {
                 i32::from(*digits)
             }
+            Type::Interval(modifier) => modifier.pack(),
+            Type::Extended(_, Some(n)) => *n as i32,
             Type::Array(element) => element.modifier(),
             _ => -1,
         }
@@ -216,7 +284,9 @@ impl Type {
             Type::Int16 => 2,
             Type::Int32 | Type::Float4 | Type::Date | Type::Oid | Type::Regclass | Type::Regtype | Type::Void => 4,
             Type::Int64 | Type::Float8 | Type::Time(_) | Type::Timestamp(_) | Type::TimestampTz(_) => 8,
-            Type::Interval | Type::Uuid => 16,
+            Type::Interval(_) | Type::Uuid => 16,
+            Type::Extended(kind, _) => kind.properties().length,
+            Type::User(_) if self.enum_labels().is_some() => 4,
             Type::Name => 64,
             Type::Unknown => -2,
             _ => -1,
@@ -232,8 +302,10 @@ impl Type {
             Type::Varchar(_) => "varchar".to_owned(),
             Type::Time(_) => "time".to_owned(),
             Type::Timestamp(_) => "timestamp".to_owned(),
+            Type::Extended(kind, _) => kind.properties().names[0].to_owned(),
+            Type::User(user) => user.name.clone(),
             scalar => {
-                let names = scalar.entry().3;
+                let names = scalar.entry().2;
                 (*names.get(1).filter(|_| !matches!(scalar, Type::Int32)).unwrap_or(names.last().expect("has a name")))
                     .to_owned()
             }
@@ -267,10 +339,17 @@ impl Type {
                 )),
             };
         }
+        if let Some(fields) = bare.strip_prefix("interval ").and_then(IntervalFields::from_name) {
+            return Type::Interval(IntervalModifier { fields: Some(fields), digits: None })
+                .with_modifiers(bare, modifiers);
+        }
+        let extended =
+            || Extended::ALL.iter().find(|kind| kind.properties().names.contains(&bare)).map(|kind| kind.ty());
         let base = TABLE
             .iter()
             .find(|(_, _, _, names)| names.contains(&bare))
             .map(|(ty, ..)| ty.clone())
+            .or_else(extended)
             .ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, format!("type \"{name}\" does not exist")))?;
         base.with_modifiers(bare, modifiers)
     }
@@ -279,9 +358,15 @@ impl Type {
         let bad = |message: String| Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         match (&self, modifiers) {
             (Type::Char(_), []) if name != "bpchar" => Ok(Type::Char(Some(1))),
+            (Type::Extended(Extended::Bit, _), []) => Ok(Type::Extended(Extended::Bit, Some(1))),
             (_, []) => Ok(self),
+            (Type::Extended(kind @ (Extended::Bit | Extended::VarBit), _), [length]) => match u32::try_from(*length) {
+                Ok(length @ 1..=MAX_BITS) => Ok(Type::Extended(*kind, Some(length))),
+                _ if *length < 1 => bad(format!("length for type {} must be at least 1", self.internal_name())),
+                _ => bad(format!("length for type {} cannot exceed {MAX_BITS}", self.internal_name())),
+            },
             (Type::Numeric(_), [precision, rest @ ..]) if rest.len() <= 1 => {
-                let max = i64::from(NUMERIC_MAX_DIGITS);
+                let max = NUMERIC_MAX_PRECISION;
                 let scale = rest.first().copied().unwrap_or(0);
                 if !(1..=max).contains(precision) {
                     return bad(format!("NUMERIC precision {precision} must be between 1 and {max}"));
@@ -289,7 +374,7 @@ impl Type {
                 if !(-max..=max).contains(&scale) {
                     return bad(format!("NUMERIC scale {scale} must be between -{max} and {max}"));
                 }
-                Ok(Type::Numeric(Some((*precision as u8, scale as i8))))
+                Ok(Type::Numeric(Some((*precision as u16, scale as i16))))
             }
             (Type::Numeric(_), _) => bad("invalid NUMERIC type modifier".to_owned()),
             (Type::Char(_) | Type::Varchar(_), [length]) => {
@@ -301,7 +386,14 @@ impl Type {
                     _ => bad(format!("length for type {short} cannot exceed {MAX_CHARACTERS}")),
                 }
             }
-            (Type::Time(_) | Type::Timestamp(_) | Type::TimestampTz(_), [digits]) => {
+            (
+                Type::Time(_)
+                | Type::Timestamp(_)
+                | Type::TimestampTz(_)
+                | Type::Interval(_)
+                | Type::Extended(Extended::TimeTz, _),
+                [digits],
+            ) => {
                 if *digits < 0 {
                     return bad(format!("{}({digits}) precision must not be negative", self.family_name()));
                 }
@@ -309,18 +401,21 @@ impl Type {
                 Ok(match self {
                     Type::Time(_) => Type::Time(digits),
                     Type::Timestamp(_) => Type::Timestamp(digits),
+                    Type::Interval(modifier) => Type::Interval(IntervalModifier { digits, ..modifier }),
+                    Type::Extended(kind, _) => Type::Extended(kind, digits.map(u32::from)),
                     _ => Type::TimestampTz(digits),
                 })
             }
-            // PostgreSQL takes interval(p); six digits are all that is stored, fewer are not worth a type of their own.
-            (Type::Interval, [6]) => Ok(self),
-            (Type::Interval, _) => Err(Error::unsupported("a precision of interval", "Leave it out.")),
             _ => Err(Error::syntax(format!("type modifier is not allowed for type \"{name}\""))),
         }
     }
 
     fn family_name(&self) -> &'static str {
-        if matches!(self, Type::Time(_)) { "TIME" } else { "TIMESTAMP" }
+        match self {
+            Type::Timestamp(_) | Type::TimestampTz(_) => "TIMESTAMP",
+            Type::Interval(_) => "INTERVAL",
+            _ => "TIME",
+        }
     }
 
     /// The category, as in `pg_type.typcategory`.
@@ -333,23 +428,34 @@ impl Type {
             Type::Oid | Type::Regclass | Type::Regtype => Category::Numeric,
             Type::Char(_) | Type::Varchar(_) | Type::Text | Type::Name => Category::String,
             Type::Date | Type::Time(_) | Type::Timestamp(_) | Type::TimestampTz(_) => Category::DateTime,
-            Type::Interval => Category::Timespan,
+            Type::Interval(_) => Category::Timespan,
             Type::Bytea | Type::Uuid => Category::User,
             Type::InternalChar => Category::Internal,
             Type::Unknown => Category::Unknown,
-            Type::Void | Type::Record => Category::Pseudo,
+            Type::Void | Type::Record(_) => Category::Pseudo,
+            Type::Extended(kind, _) => kind.properties().category,
+            Type::User(user) => user.category(),
             Type::Array(_) => Category::Array,
         }
     }
 
     /// Whether the type is preferred in its category when PostgreSQL has to choose.
     pub fn is_preferred(&self) -> bool {
-        matches!(self, Type::Bool | Type::Float8 | Type::Oid | Type::Text | Type::TimestampTz(_) | Type::Interval)
+        matches!(
+            self,
+            Type::Bool
+                | Type::Float8
+                | Type::Oid
+                | Type::Text
+                | Type::TimestampTz(_)
+                | Type::Interval(_)
+                | Type::Extended(Extended::Inet | Extended::VarBit, _)
+        )
     }
 
-    /// Whether it is one of the string types.
+    /// Whether it is one of the string types whose values [`Value::as_str`](crate::value::Value::as_str) reads.
     pub fn is_string(&self) -> bool {
-        self.category() == Category::String
+        matches!(self, Type::Char(_) | Type::Varchar(_) | Type::Text | Type::Name)
     }
 
     /// Whether it is `smallint`, `integer` or `bigint`.
@@ -360,10 +466,66 @@ impl Type {
     /// Whether a table column may have it.
     pub fn is_storable(&self) -> bool {
         match self {
-            Type::Unknown | Type::Void | Type::Record => false,
+            Type::Unknown | Type::Void | Type::Record(_) => false,
+            Type::Extended(..) => !self.is_named_oid(),
             Type::Array(element) => element.is_storable() && !matches!(**element, Type::Array(_)),
             _ => true,
         }
+    }
+
+    /// Whether SQL can compare, sort and index its values.
+    pub fn is_comparable(&self) -> bool {
+        match self {
+            Type::Void => false,
+            Type::Extended(kind, _) => kind.is_comparable(),
+            Type::Array(element) => element.is_comparable(),
+            _ => self.fields().unwrap_or_default().iter().all(|field| field.ty.is_comparable()),
+        }
+    }
+
+    /// The first feature level whose binaries all know the type.
+    pub fn feature_level(&self) -> u32 {
+        match self {
+            Type::Numeric(Some((precision, scale))) if *precision > 38 || scale.unsigned_abs() > 38 => 3,
+            Type::Interval(modifier) if *modifier != IntervalModifier::NONE => 3,
+            Type::Extended(..) | Type::User(_) | Type::Record(_) => 3,
+            Type::Array(element) if element.element().is_some() => 3,
+            Type::Array(element) => element.feature_level(),
+            _ => 1,
+        }
+    }
+
+    /// Whether it is `record` or a composite type.
+    pub fn is_record(&self) -> bool {
+        matches!(self, Type::Record(_)) || self.fields().is_some()
+    }
+
+    /// The fields of a composite type, or of an anonymous record if they are known.
+    pub fn fields(&self) -> Option<&[Field]> {
+        match self {
+            Type::Record(fields) => fields.as_ref().map(|fields| &fields[..]),
+            Type::User(user) => match &user.kind {
+                UserKind::Composite(fields) => Some(fields),
+                UserKind::Enum(_) => None,
+            },
+            _ => None,
+        }
+    }
+
+    /// The labels of an enum, in order.
+    pub fn enum_labels(&self) -> Option<&[EnumLabel]> {
+        let Type::User(user) = self else { return None };
+        if let UserKind::Enum(labels) = &user.kind { Some(labels) } else { None }
+    }
+
+    /// Whether its values are [`NamedOid`](crate::extended::reg::NamedOid)s.
+    pub fn is_named_oid(&self) -> bool {
+        self.extended().is_some() && self.category() == Category::Numeric
+    }
+
+    /// The extended type that it is, if any.
+    pub fn extended(&self) -> Option<Extended> {
+        if let Type::Extended(kind, _) = self { Some(*kind) } else { None }
     }
 
     /// The element type of an array.
@@ -387,7 +549,15 @@ impl fmt::Display for Type {
             Type::Time(Some(digits)) => write!(f, "time({digits}) without time zone"),
             Type::Timestamp(Some(digits)) => write!(f, "timestamp({digits}) without time zone"),
             Type::TimestampTz(Some(digits)) => write!(f, "timestamp({digits}) with time zone"),
-            scalar => f.write_str(scalar.entry().3[0]),
+            Type::Interval(modifier) => write!(f, "interval{modifier}"),
+            Type::Extended(Extended::TimeTz, Some(digits)) => write!(f, "time({digits}) with time zone"),
+            Type::Extended(kind, length) => {
+                let names = kind.properties().names;
+                f.write_str(names[names.len() - 1])?;
+                length.iter().try_for_each(|length| write!(f, "({length})"))
+            }
+            Type::User(user) => f.write_str(&user.display_name()),
+            scalar => f.write_str(scalar.entry().2[0]),
         }
     }
 }
@@ -488,8 +658,8 @@ mod tests {
         let code =
             |name: &str, modifiers: &[i64]| Type::from_name(name, modifiers).map_err(|e| e.code.as_str().to_owned());
         assert_eq!(code("txet", &[]), Err("42704".to_owned()));
-        assert_eq!(code("numeric", &[39]), Err("22023".to_owned()));
-        assert_eq!(code("numeric", &[5, 99]), Err("22023".to_owned()));
+        assert_eq!(code("numeric", &[1001]), Err("22023".to_owned()));
+        assert_eq!(code("numeric", &[5, 1001]), Err("22023".to_owned()));
         assert_eq!(code("varchar", &[0]), Err("22023".to_owned()));
         assert_eq!(code("integer", &[4]), Err("42601".to_owned()));
         assert_eq!(code("varchar", &[10_485_760]), Ok(Type::Varchar(Some(10_485_760))));

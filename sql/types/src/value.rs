@@ -11,26 +11,29 @@
 mod array;
 mod compare;
 mod datetime;
+mod datum;
 mod fit;
 mod interval;
 mod numeric;
 mod numeric_math;
+mod record;
 mod time_zone;
-mod wire;
 mod zone_abbreviations;
 
 use std::sync::Arc;
 
 use uuid::Uuid;
 
-pub use array::Array;
+pub use array::{Array, Dimension, MAX_DIMENSIONS};
 pub use datetime::{
     Civil, DATE_INFINITY, DATE_NEG_INFINITY, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, Timed, UNIX_EPOCH_DAYS,
     USECS_PER_DAY, USECS_PER_SEC, check_date, check_timestamp, civil_from_days, days_from_civil, days_in_month,
     split_timestamp, timestamp_from_parts, timestamp_from_system,
 };
+pub use datum::{Datum, DynOrd};
 pub use interval::Interval;
 pub use numeric::Numeric;
+pub use record::Record;
 pub use time_zone::TimeZone;
 
 pub(crate) use compare::canonical_bits;
@@ -78,8 +81,12 @@ pub enum Value {
     Uuid(Uuid),
     /// `oid`, `regclass`, `regtype`
     Oid(u32),
-    /// A one-dimensional array
+    /// An array
     Array(Arc<Array>),
+    /// A value of a composite type, or an anonymous record
+    Record(Arc<Record>),
+    /// A value of an extended type or an enum
+    Datum(Arc<dyn Datum>),
 }
 
 /// From so many bytes on, memory for what is made of a value is asked for beforehand.
@@ -148,6 +155,29 @@ impl Value {
         }
     }
 
+    /// The array in a value.
+    ///
+    /// # Errors
+    /// XX000 for NULL and for a value of another type.
+    pub fn as_array(&self) -> Result<&Array, Error> {
+        match self {
+            Value::Array(array) => Ok(array),
+            other => Err(mismatch("array", other)),
+        }
+    }
+
+    /// The first feature level whose binaries can all decode the value.
+    pub fn feature_level(&self) -> u32 {
+        match self {
+            Value::Record(_) | Value::Datum(_) => 3,
+            Value::Array(array) if !array.is_plain() => 3,
+            Value::Array(array) => {
+                array.values().iter().map(Value::feature_level).fold(array.element_type().feature_level(), u32::max)
+            }
+            _ => 1,
+        }
+    }
+
     /// Before the value is copied, or made into text.
     ///
     /// # Errors
@@ -166,6 +196,8 @@ impl Value {
             Value::Text(text) | Value::Char(text) => text.len() + 16,
             Value::Bytes(bytes) => bytes.len() + 16,
             Value::Array(array) => array.values().iter().map(Value::memory).sum::<usize>() + 64,
+            Value::Record(record) => row_memory(record.values()) + 32,
+            Value::Datum(datum) => datum.memory() + 16,
             _ => 0,
         };
         std::mem::size_of::<Value>() + shared
@@ -184,7 +216,7 @@ macro_rules! from {
 
 from! {
     bool => Bool, i16 => Int16, i32 => Int32, i64 => Int64, f32 => Float4, f64 => Float8, Numeric => Numeric,
-    &str => Text, String => Text, Arc<str> => Text, Interval => Interval, Uuid => Uuid
+    &str => Text, String => Text, Arc<str> => Text, Interval => Interval, Uuid => Uuid, Array => Array
 }
 
 impl<T: Into<Value>> From<Option<T>> for Value {

@@ -35,6 +35,8 @@ const CONSTRAINTS: u32 = 0x2000_0000;
 const FUNCTIONS: u32 = 0x3000_0000;
 const SYSTEM_TABLES: u32 = 0x4000_0000;
 const NAME_ROWS: u32 = 0x5000_0000;
+const ROW_TYPES: u32 = 0x6000_0000;
+const ROW_ARRAY_TYPES: u32 = 0x7000_0000;
 const DEFAULTS: u32 = 0x8000_0000;
 const RANGE: u32 = 0xF000_0000;
 
@@ -58,14 +60,19 @@ pub fn default(table: u32, column: u32) -> u32 {
     DEFAULTS | (table << 11 & !DEFAULTS) | column
 }
 
-/// A built-in function, by its place in the list of all.
-pub fn function(place: usize) -> u32 {
-    FUNCTIONS | u32::try_from(place).unwrap_or(0)
+/// A built-in function, by its name and parameter types.
+pub fn function(signature: &[u8]) -> u32 {
+    FUNCTIONS | (xxhash_rust::xxh3::xxh3_64(signature) as u32 & !RANGE)
 }
 
-/// The place of a built-in function.
-pub fn place_of_function(oid: u32) -> Option<usize> {
-    (oid & RANGE == FUNCTIONS).then(|| usize::try_from(oid & !RANGE).ok()).flatten()
+/// The row type of a table.
+pub fn row_type(table: u32) -> u32 {
+    ROW_TYPES | table
+}
+
+/// The array type of a table's row type.
+pub fn row_array_type(table: u32) -> u32 {
+    ROW_ARRAY_TYPES | table
 }
 
 /// A table of the system, by its OID in PostgreSQL.

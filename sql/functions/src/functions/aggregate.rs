@@ -5,12 +5,17 @@
 
 use std::collections::HashSet;
 
+pub(super) use definitions::{LEVEL_2, LEVEL_3};
+
+use super::calls::no_match;
+use super::registry::definition::Implementation;
+use super::registry::{self, Call, Procedure};
+use super::{Body, FunctionSig, require_comparable};
 use crate::error::Error;
-use crate::functions::resolve::{ANY, Choice, choose};
-use crate::functions::system::no_function;
-use crate::types::Type;
+use crate::types::{Field, Type};
 use crate::value::{Array, Row, Value};
 
+mod definitions;
 mod regression;
 mod sums;
 mod variance;
@@ -56,10 +61,13 @@ pub struct AggregateSig {
     pub arguments: Vec<Type>,
     /// The type of the result.
     pub result: Type,
-    make: Make,
+    /// The first feature level whose binaries have it.
+    pub feature_level: u32,
+    make: MakeAccumulator,
 }
 
-type Make = fn(&[Type]) -> Box<dyn Accumulator>;
+/// Makes an empty state for arguments of these types.
+pub(super) type MakeAccumulator = fn(&[Type]) -> Box<dyn Accumulator>;
 
 impl AggregateSig {
     /// An empty state.
@@ -86,10 +94,10 @@ impl AggregateSig {
         match (self.name.as_str(), &self.result) {
             ("count", _) => vec![Type::Int64],
             ("sum", Type::Float4 | Type::Float8) => vec![Type::Float8],
-            ("sum", Type::Interval) => vec![Type::Interval],
+            ("sum", Type::Interval(_)) => vec![Type::INTERVAL],
             ("sum", _) => vec![NUMERIC],
             ("avg", Type::Float8) => vec![Type::Float8, Type::Float8],
-            ("avg", Type::Interval) => vec![Type::Interval, Type::Int64],
+            ("avg", Type::Interval(_)) => vec![Type::INTERVAL, Type::Int64],
             ("avg", _) => vec![NUMERIC, Type::Int64],
             ("min" | "max", _) => vec![argument],
             ("string_agg", _) => vec![self.result.clone(), self.result.clone()],
@@ -104,24 +112,7 @@ impl AggregateSig {
     }
 }
 
-struct Entry {
-    name: &'static str,
-    arguments: &'static [Type],
-    result: Type,
-    make: Make,
-}
-
-macro_rules! entries {
-    ($($name:literal ($($argument:expr),*) -> $result:expr, $make:expr;)*) => {
-        &[$(Entry { name: $name, arguments: &[$($argument),*], result: $result, make: $make }),*]
-    };
-}
-
 const NUMERIC: Type = Type::Numeric(None);
-const BPCHAR: Type = Type::Char(None);
-const TIMESTAMP: Type = Type::Timestamp(None);
-const TIMESTAMPTZ: Type = Type::TimestampTz(None);
-const TIME: Type = Type::Time(None);
 
 fn min(_: &[Type]) -> Box<dyn Accumulator> {
     Box::new(Extreme { best: Value::Null, wanted: std::cmp::Ordering::Less })
@@ -131,126 +122,87 @@ fn max(_: &[Type]) -> Box<dyn Accumulator> {
     Box::new(Extreme { best: Value::Null, wanted: std::cmp::Ordering::Greater })
 }
 
-/// `min` and `max` exist for these types only, as in PostgreSQL; `varchar` goes by `text`.
-const ORDERED: &[Type] = &[
-    Type::Int64,
-    Type::Int32,
-    Type::Int16,
-    Type::Oid,
-    Type::Float4,
-    Type::Float8,
-    NUMERIC,
-    Type::Text,
-    BPCHAR,
-    Type::Date,
-    TIME,
-    TIMESTAMP,
-    TIMESTAMPTZ,
-    Type::Interval,
-];
-
-const TABLE: &[Entry] = entries! {
-    "count"() -> Type::Int64, |_| Box::new(Count(0));
-    "count"(ANY) -> Type::Int64, |_| Box::new(Count(0));
-    "sum"(Type::Int64) -> NUMERIC, |_| Box::new(sums::IntegerSum::<true>::default());
-    "sum"(Type::Int32) -> Type::Int64, |_| Box::new(sums::IntegerSum::<false>::default());
-    "sum"(Type::Int16) -> Type::Int64, |_| Box::new(sums::IntegerSum::<false>::default());
-    "sum"(Type::Float4) -> Type::Float4, |_| Box::new(sums::FloatSum { single: true, sum: None });
-    "sum"(Type::Float8) -> Type::Float8, |_| Box::new(sums::FloatSum { single: false, sum: None });
-    "sum"(NUMERIC) -> NUMERIC, |_| Box::new(sums::NumericSum::default());
-    "sum"(Type::Interval) -> Type::Interval, |_| Box::new(sums::IntervalSum::default());
-    "avg"(Type::Int64) -> NUMERIC, |_| Box::new(sums::IntegerAverage::default());
-    "avg"(Type::Int32) -> NUMERIC, |_| Box::new(sums::IntegerAverage::default());
-    "avg"(Type::Int16) -> NUMERIC, |_| Box::new(sums::IntegerAverage::default());
-    "avg"(NUMERIC) -> NUMERIC, |_| Box::new(sums::NumericAverage::default());
-    "avg"(Type::Float4) -> Type::Float8, |_| Box::new(sums::FloatAverage::default());
-    "avg"(Type::Float8) -> Type::Float8, |_| Box::new(sums::FloatAverage::default());
-    "avg"(Type::Interval) -> Type::Interval, |_| Box::new(sums::IntervalAverage::default());
-    "bool_and"(Type::Bool) -> Type::Bool, |_| Box::new(BoolFold { result: None, stop: false });
-    "every"(Type::Bool) -> Type::Bool, |_| Box::new(BoolFold { result: None, stop: false });
-    "bool_or"(Type::Bool) -> Type::Bool, |_| Box::new(BoolFold { result: None, stop: true });
-    "bit_and"(Type::Int16) -> Type::Int16, |_| Box::new(BitFold { result: Value::Null, fold: |a, b| a & b });
-    "bit_and"(Type::Int32) -> Type::Int32, |_| Box::new(BitFold { result: Value::Null, fold: |a, b| a & b });
-    "bit_and"(Type::Int64) -> Type::Int64, |_| Box::new(BitFold { result: Value::Null, fold: |a, b| a & b });
-    "bit_or"(Type::Int16) -> Type::Int16, |_| Box::new(BitFold { result: Value::Null, fold: |a, b| a | b });
-    "bit_or"(Type::Int32) -> Type::Int32, |_| Box::new(BitFold { result: Value::Null, fold: |a, b| a | b });
-    "bit_or"(Type::Int64) -> Type::Int64, |_| Box::new(BitFold { result: Value::Null, fold: |a, b| a | b });
-    "bit_xor"(Type::Int16) -> Type::Int16, |_| Box::new(BitFold { result: Value::Null, fold: |a, b| a ^ b });
-    "bit_xor"(Type::Int32) -> Type::Int32, |_| Box::new(BitFold { result: Value::Null, fold: |a, b| a ^ b });
-    "bit_xor"(Type::Int64) -> Type::Int64, |_| Box::new(BitFold { result: Value::Null, fold: |a, b| a ^ b });
-    "string_agg"(Type::Text, Type::Text) -> Type::Text, |_| Box::new(StringAgg { result: None, first: Value::Null });
-    "string_agg"(Type::Bytea, Type::Bytea) -> Type::Bytea, |_| Box::new(BytesAgg { result: None, first: Value::Null });
-    "array_agg"(ANY) -> ANY, |arguments| Box::new(ArrayAgg { element: arguments[0].clone(), values: Vec::new(), memory: 0 });
-    "stddev"(NUMERIC) -> NUMERIC, |_| variance::numeric(variance::Kind::StddevSample);
-    "stddev_samp"(NUMERIC) -> NUMERIC, |_| variance::numeric(variance::Kind::StddevSample);
-    "stddev_pop"(NUMERIC) -> NUMERIC, |_| variance::numeric(variance::Kind::StddevPopulation);
-    "variance"(NUMERIC) -> NUMERIC, |_| variance::numeric(variance::Kind::VarianceSample);
-    "var_samp"(NUMERIC) -> NUMERIC, |_| variance::numeric(variance::Kind::VarianceSample);
-    "var_pop"(NUMERIC) -> NUMERIC, |_| variance::numeric(variance::Kind::VariancePopulation);
-    "stddev"(Type::Float8) -> Type::Float8, |_| variance::float(variance::Kind::StddevSample);
-    "stddev_samp"(Type::Float8) -> Type::Float8, |_| variance::float(variance::Kind::StddevSample);
-    "stddev_pop"(Type::Float8) -> Type::Float8, |_| variance::float(variance::Kind::StddevPopulation);
-    "variance"(Type::Float8) -> Type::Float8, |_| variance::float(variance::Kind::VarianceSample);
-    "var_samp"(Type::Float8) -> Type::Float8, |_| variance::float(variance::Kind::VarianceSample);
-    "var_pop"(Type::Float8) -> Type::Float8, |_| variance::float(variance::Kind::VariancePopulation);
-    "corr"(Type::Float8, Type::Float8) -> Type::Float8, |_| regression::pairs(regression::Kind::Correlation);
-    "covar_pop"(Type::Float8, Type::Float8) -> Type::Float8, |_| regression::pairs(regression::Kind::CovariancePopulation);
-    "covar_samp"(Type::Float8, Type::Float8) -> Type::Float8, |_| regression::pairs(regression::Kind::CovarianceSample);
-    "regr_avgx"(Type::Float8, Type::Float8) -> Type::Float8, |_| regression::pairs(regression::Kind::AverageX);
-    "regr_avgy"(Type::Float8, Type::Float8) -> Type::Float8, |_| regression::pairs(regression::Kind::AverageY);
-    "regr_intercept"(Type::Float8, Type::Float8) -> Type::Float8, |_| regression::pairs(regression::Kind::Intercept);
-    "regr_r2"(Type::Float8, Type::Float8) -> Type::Float8, |_| regression::pairs(regression::Kind::Determination);
-    "regr_slope"(Type::Float8, Type::Float8) -> Type::Float8, |_| regression::pairs(regression::Kind::Slope);
-    "regr_sxx"(Type::Float8, Type::Float8) -> Type::Float8, |_| regression::pairs(regression::Kind::SquaresX);
-    "regr_sxy"(Type::Float8, Type::Float8) -> Type::Float8, |_| regression::pairs(regression::Kind::Products);
-    "regr_syy"(Type::Float8, Type::Float8) -> Type::Float8, |_| regression::pairs(regression::Kind::SquaresY);
-    "regr_count"(Type::Float8, Type::Float8) -> Type::Int64, |_| regression::pairs(regression::Kind::Count);
-};
-
-/// Name, arguments and result of all aggregates; `min` and `max`, which take any type that has an order, last.
-pub(super) fn listed() -> impl Iterator<Item = (&'static str, &'static [Type], &'static Type)> {
-    const ONE: &[Type] = &[ANY];
-    let table = TABLE.iter().map(|entry| (entry.name, entry.arguments, &entry.result));
-    table.chain(["min", "max"].map(|name| (name, ONE, &ONE[0])))
+/// The state that collects its input: single arguments as they are, several as a record.
+fn collect(arguments: &[Type]) -> Box<dyn Accumulator> {
+    Box::new(ArrayAgg {
+        element: collected_type(arguments),
+        is_row: arguments.len() > 1,
+        values: Vec::new(),
+        memory: 0,
+    })
 }
 
-/// Whether there is an aggregate of this name (in lower case).
+fn collected_type(arguments: &[Type]) -> Type {
+    match arguments {
+        [only] => only.base(),
+        _ => Type::record((1..).zip(arguments).map(|(n, ty)| Field::new(format!("f{n}"), ty.clone())).collect()),
+    }
+}
+
+/// The aggregate that collects values of any type, even arrays, into a list.
+pub fn list_aggregate(name: &str, arguments: Vec<Type>) -> AggregateSig {
+    let result = collected_type(&arguments).array();
+    AggregateSig { name: name.to_owned(), arguments, result, feature_level: 3, make: collect }
+}
+
+/// Whether there is an aggregate of this name.
 pub fn is_aggregate(name: &str) -> bool {
-    matches!(name, "min" | "max") || TABLE.iter().any(|entry| entry.name == name)
+    registry::overloads(name).iter().any(Procedure::is_aggregate)
 }
 
-/// The aggregate for arguments of these types; none for `count(*)`.
+/// A resolved call of an aggregate.
+pub struct ResolvedAggregate {
+    /// The part that consumes the rows.
+    pub aggregate: AggregateSig,
+    /// The function of the direct arguments and the aggregate's result that gives the call's result, if there is one.
+    pub finalizer: Option<FunctionSig>,
+    /// The number of direct arguments, for an ordered-set aggregate.
+    pub direct_arguments: Option<usize>,
+}
+
+/// The part of [`resolve_aggregate_call`] that consumes the rows.
+///
+/// # Errors
+/// As [`resolve_aggregate_call`].
+pub fn resolve_aggregate(name: &str, arguments: &[Type]) -> Result<AggregateSig, Error> {
+    resolve_aggregate_call(name, arguments).map(|resolved| resolved.aggregate)
+}
+
+/// The aggregate for arguments of these types, direct ones first. `count(*)` has none.
 ///
 /// # Errors
 /// 42883 if there is none, 42725 if several fit equally well.
-pub fn resolve_aggregate(name: &str, arguments: &[Type]) -> Result<AggregateSig, Error> {
-    if let "min" | "max" = name {
-        return resolve_extreme(name, arguments);
-    }
-    let base: Vec<Type> = arguments.iter().map(Type::base).collect();
-    // Variances exist for each integer type in PostgreSQL, and answer as for numeric.
-    let variance = is_variance(name);
+pub fn resolve_aggregate_call(name: &str, given: &[Type]) -> Result<ResolvedAggregate, Error> {
+    // PostgreSQL has variances for each integer type, with the results of numeric.
     let asked: Vec<Type> =
-        base.iter().map(|ty| if variance && ty.is_integer() { NUMERIC } else { ty.clone() }).collect();
-    let candidates = TABLE.iter().filter(|entry| entry.name == name).map(|entry| (entry, entry.arguments));
-    let entry = match choose(candidates, &asked) {
-        Choice::One(entry) => entry,
-        Choice::None => return Err(no_function(name, arguments)),
-        Choice::Ambiguous => return Err(super::system::ambiguous_function(name, arguments)),
+        given.iter().map(|ty| if is_variance(name) && ty.is_integer() { NUMERIC } else { ty.clone() }).collect();
+    let registry::Match { procedure, mut arguments, result, .. } =
+        registry::find(name, Call::positional(&asked), Procedure::is_aggregate)
+            .map_err(|reason| no_match(reason, name, Call::positional(given)))?;
+    let direct_arguments = procedure.direct_parameters;
+    let (aggregate, finalizer) = match procedure.definition.implementation {
+        Implementation::Aggregate(make) => {
+            if matches!(name, "min" | "max") {
+                require_comparable(&result, "a comparison function")?;
+            } else {
+                // Keeping the modifier saves a cast.
+                let same = arguments.iter_mut().zip(given).filter(|(ty, given)| ty.same_base(given));
+                same.for_each(|(ty, given)| *ty = given.clone());
+            }
+            (
+                AggregateSig { name: name.to_owned(), arguments, result, feature_level: procedure.feature_level, make },
+                None,
+            )
+        }
+        Implementation::Collecting(finish) => {
+            let list = list_aggregate(name, arguments.split_off(direct_arguments.unwrap_or(0)));
+            arguments.push(list.result.clone());
+            let finalizer = FunctionSig::new(&format!("{name}_final"), arguments, result, Body::Typed(finish));
+            (list, Some(FunctionSig { volatility: procedure.volatility(), ..finalizer }))
+        }
+        _ => return Err(Error::internal(format!("{name} is not an aggregate"))),
     };
-    let resolved: Vec<Type> = entry
-        .arguments
-        .iter()
-        .zip(arguments)
-        .map(|(parameter, given)| match (parameter, given) {
-            (parameter, Type::Unknown) if parameter.same_base(&ANY) => Type::Text,
-            (parameter, given) if parameter.same_base(&ANY) => given.clone(),
-            (parameter, given) if parameter.same_base(given) => given.clone(),
-            (parameter, _) => parameter.clone(),
-        })
-        .collect();
-    let result = if entry.result.same_base(&ANY) { array_of(&resolved[0])? } else { entry.result.clone() };
-    Ok(AggregateSig { name: name.to_owned(), arguments: resolved, result, make: entry.make })
+    Ok(ResolvedAggregate { aggregate, finalizer, direct_arguments })
 }
 
 fn is_variance(name: &str) -> bool {
@@ -259,24 +211,6 @@ fn is_variance(name: &str) -> bool {
 
 fn is_regression(name: &str) -> bool {
     name == "corr" || name.starts_with("covar_") || name.starts_with("regr_")
-}
-
-fn array_of(element: &Type) -> Result<Type, Error> {
-    if matches!(element, Type::Array(_)) {
-        return Err(Error::unsupported("an array of arrays", ""));
-    }
-    Ok(Type::Array(Box::new(element.base())))
-}
-
-fn resolve_extreme(name: &str, arguments: &[Type]) -> Result<AggregateSig, Error> {
-    let base: Vec<Type> = arguments.iter().map(Type::base).collect();
-    let ty = match choose(ORDERED.iter().map(|ty| (ty, std::slice::from_ref(ty))), &base) {
-        Choice::One(ty) => ty.clone(),
-        Choice::None => return Err(no_function(name, arguments)),
-        Choice::Ambiguous => return Err(super::system::ambiguous_function(name, arguments)),
-    };
-    let make = if name == "min" { min } else { max };
-    Ok(AggregateSig { name: name.to_owned(), arguments: vec![ty.clone()], result: ty, make })
 }
 
 struct Count(i64);
@@ -478,14 +412,26 @@ impl Accumulator for BytesAgg {
 
 struct ArrayAgg {
     element: Type,
+    /// Whether an element is a record of several arguments.
+    is_row: bool,
     values: Vec<Value>,
     memory: usize,
 }
 
+impl ArrayAgg {
+    fn push(&mut self, value: Value) {
+        self.memory += value.memory();
+        self.values.push(value);
+    }
+}
+
 impl Accumulator for ArrayAgg {
     fn update(&mut self, arguments: &[Value]) -> Result<(), Error> {
-        self.memory += arguments[0].memory();
-        self.values.push(arguments[0].clone());
+        self.push(if self.is_row {
+            Value::record(self.element.clone(), arguments.to_vec())
+        } else {
+            arguments[0].clone()
+        });
         Ok(())
     }
 
@@ -506,9 +452,7 @@ impl Accumulator for ArrayAgg {
 
     fn merge(&mut self, saved: &[Value]) -> Result<(), Error> {
         if let Value::Array(array) = &saved[0] {
-            for value in array.values() {
-                self.update(std::slice::from_ref(value))?;
-            }
+            array.values().iter().for_each(|value| self.push(value.clone()));
         }
         Ok(())
     }

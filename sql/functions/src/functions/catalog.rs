@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::catalog::{Address, Catalog, Part, Table, definition, no_schema, oids};
+use crate::catalog::{Address, Catalog, Part, Table, definition};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::parse_type_name;
-use crate::functions::listed;
-use crate::functions::procedure::Procedure;
-use crate::keywords::quote_ident;
+use crate::functions::{Procedure, procedure_by_oid};
+use crate::keywords::Class;
 use crate::parse::qualified::without_database;
 use crate::parse::stored;
 use crate::types::Type;
@@ -117,8 +116,8 @@ pub(super) fn column_comment(context: Context<'_>, a: &[Value]) -> Result<Value>
     Ok(comment().map(String::as_str).into())
 }
 
-fn procedure(value: &Value) -> Option<Procedure> {
-    listed().nth(oids::place_of_function(oid(value))?)
+fn procedure(value: &Value) -> Option<&'static Procedure> {
+    procedure_by_oid(oid(value))
 }
 
 /// `pg_get_function_result(oid)`
@@ -175,68 +174,16 @@ pub(super) fn current_schemas(context: Context<'_>, a: &[Value]) -> Result<Value
     Ok(Value::Array(Arc::new(Array::new(Type::Text, schemas))))
 }
 
-/// The schema of this OID: `oid::regnamespace`.
-pub(super) fn schema_name(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    let oid = oid(&a[0]);
-    Ok(match context.catalog().and_then(|catalog| catalog.schema_name(oid)) {
-        Some(name) => Value::text(quote_ident(name)),
-        None if oid == 0 => Value::text("-"),
-        None => Value::text(oid.to_string()),
-    })
-}
-
-fn unquoted(value: &Value) -> String {
-    let name = value.as_str().unwrap_or("").trim();
-    match name.strip_prefix('"').and_then(|name| name.strip_suffix('"')) {
-        Some(quoted) => quoted.replace("\"\"", "\""),
-        None => name.to_lowercase(),
-    }
-}
-
-/// `to_regnamespace(name)`
-pub(super) fn to_schema(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(context.catalog().and_then(|catalog| catalog.schema_oid(&unquoted(&a[0]))).map_or(Value::Null, Value::Oid))
-}
-
-/// `name::regnamespace`
-pub(super) fn schema_oid(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    match to_schema(context, a)? {
-        Value::Null => Err(no_schema(&unquoted(&a[0]))),
-        found => Ok(found),
-    }
-}
-
-/// `to_regrole(name)`
-pub(super) fn to_role(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    let (rights, name) = (context.rights()?, unquoted(&a[0]));
-    let (oid, shown) = rights.shown(Some(&name));
-    Ok(if shown == name { Value::Oid(oid) } else { Value::Null })
-}
-
-/// `name::regrole`
-pub(super) fn role_oid(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    match to_role(context, a)? {
-        Value::Null => {
-            let name = unquoted(&a[0]);
-            Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist")))
-        }
-        found => Ok(found),
-    }
-}
-
-/// `oid::regproc`: the name of a function.
-pub(super) fn function_name(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(match procedure(&a[0]) {
-        Some(function) => Value::text(function.name),
-        None if oid(&a[0]) == 0 => Value::text("-"),
-        None => Value::text(oid(&a[0]).to_string()),
-    })
-}
-
-/// `name::regproc`, which stays a name.
-pub(super) fn bare_name(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    let name = without_database(a[0].as_str().unwrap_or(""), context.database())?;
-    Ok(Value::text(name.strip_prefix("pg_catalog.").unwrap_or(name)))
+/// `pg_get_keywords()`: the words that cannot be used as a name everywhere.
+pub(super) fn keywords(_: Context<'_>, function: &super::FunctionSig, _: &[Value]) -> Result<Value> {
+    Ok(function.rows(crate::keywords::all().map(|word| {
+        let (code, description) = match crate::keywords::class(word) {
+            Some(Class::ColumnName) => ("C", "unreserved (cannot be function or type name)"),
+            Some(Class::FunctionOrTypeName) => ("T", "reserved (can be function or type name)"),
+            Some(Class::Reserved) | None => ("R", "reserved"),
+        };
+        vec![word.into(), code.into(), description.into()]
+    })))
 }
 
 /// `to_regtype(name)`: NULL for a type that does not exist. Bad syntax is an error, as in PostgreSQL.

@@ -95,7 +95,7 @@ pub fn extract(context: &dyn EvalContext, unit: &str, value: &Value) -> Result<V
             extract_timestamp(name, local, *utc, Some(offset)).ok_or_else(|| bad_unit(unit, &Type::TimestampTz(None)))
         }
         Value::Time(micros) => extract_time(name, *micros).ok_or_else(|| bad_unit(unit, &Type::Time(None))),
-        Value::Interval(interval) => extract_interval(name, interval).ok_or_else(|| bad_unit(unit, &Type::Interval)),
+        Value::Interval(interval) => extract_interval(name, interval).ok_or_else(|| bad_unit(unit, &Type::INTERVAL)),
         other => Err(mismatch("timestamp", other)),
     }
 }
@@ -382,8 +382,8 @@ fn truncate_interval(unit: &str, interval: &Interval) -> Result<Interval> {
         "century" => whole(months / 1200 * 1200),
         "millennium" => whole(months / 12_000 * 12_000),
         "week" => {
-            return Err(bad_unit(unit, &Type::Interval).with_detail("Months usually have fractional weeks."));
+            return Err(bad_unit(unit, &Type::INTERVAL).with_detail("Months usually have fractional weeks."));
         }
-        _ => return Err(bad_unit(unit, &Type::Interval)),
+        _ => return Err(bad_unit(unit, &Type::INTERVAL)),
     })
 }

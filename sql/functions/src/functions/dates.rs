@@ -255,12 +255,6 @@ pub(super) fn age(context: Context<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(Value::Interval(Interval { months: (sign * months) as i32, days: (sign * days) as i32, micros: sign * micros }))
 }
 
-/// The rounding of a cast to `interval(p)`.
-pub(super) fn round_interval(_: Context<'_>, arguments: &[Value]) -> Result<Value> {
-    let digits = arguments[1].as_i64().ok_or_else(|| mismatch("integer", &arguments[1]))?;
-    interval_of(&arguments[0])?.round_seconds(digits.clamp(0, 6) as u32).map(Value::Interval)
-}
-
 pub(super) fn justify_days(_: Context<'_>, arguments: &[Value]) -> Result<Value> {
     interval_of(&arguments[0])?.justify_days().map(Value::Interval)
 }

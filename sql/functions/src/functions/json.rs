@@ -1,9 +1,13 @@
 //! `json_build_object`. There is no JSON type, so its result is text.
 
+use super::registry::definition::{Definition, function};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::{FormatSettings, to_text};
 use crate::value::{Value, is_infinite};
+
+pub(super) const DEFINITIONS: &[Definition] =
+    &[function("json_build_object(variadic any) -> text", build_object).stable().non_strict()];
 
 /// `json_build_object(key, value, ...)`
 pub(super) fn build_object(context: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {

@@ -1,4 +1,4 @@
-//! Functions that tell about the session, the server and types, and the errors for functions that don't exist.
+//! Functions that tell about the session, the server and types.
 
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
@@ -8,25 +8,6 @@ use crate::value::Value;
 
 type Result<T> = std::result::Result<T, Error>;
 type Context<'a> = &'a dyn EvalContext;
-
-/// 42883 `function f(integer) does not exist`.
-#[cold]
-pub(super) fn no_function(name: &str, arguments: &[Type]) -> Error {
-    Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {} does not exist", signature(name, arguments)))
-        .with_hint("No function matches the given name and argument types. You might need to add explicit type casts.")
-}
-
-/// 42725 `function f(unknown) is not unique`.
-#[cold]
-pub(super) fn ambiguous_function(name: &str, arguments: &[Type]) -> Error {
-    Error::new(SqlState::AMBIGUOUS_FUNCTION, format!("function {} is not unique", signature(name, arguments)))
-        .with_hint("Could not choose a best candidate function. You might need to add explicit type casts.")
-}
-
-fn signature(name: &str, arguments: &[Type]) -> String {
-    let types: Vec<String> = arguments.iter().map(Type::plain_name).collect();
-    format!("{name}({})", types.join(", "))
-}
 
 /// `format_type(oid, typmod)`: the SQL name of a type; `-` for 0, `???` for one that is not known.
 pub fn format_type(oid: u32, modifier: Option<i32>) -> String {

@@ -519,7 +519,7 @@ fn volatilities_let_plans_fold() {
     assert_eq!(of("now", &[]), Volatility::Stable);
     assert_eq!(of("random", &[]), Volatility::Volatile);
     assert_eq!(of("date_trunc", &[Type::Text, Type::TimestampTz(None)]), Volatility::Stable);
-    let plus = resolve_binary(BinaryOp::Add, &Type::TimestampTz(None), &Type::Interval).expect("exists");
+    let plus = resolve_binary(BinaryOp::Add, &Type::TimestampTz(None), &Type::INTERVAL).expect("exists");
     assert_eq!(plus.volatility, Volatility::Stable);
 }
 

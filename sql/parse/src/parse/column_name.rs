@@ -42,6 +42,7 @@ fn strong_name(expr: &ast::Expr) -> Option<String> {
             .to_owned(),
         ),
         ast::Expr::Array(_) => Some("array".to_owned()),
+        ast::Expr::Tuple(_) => Some("row".to_owned()),
         ast::Expr::Subquery(query) => first_name(&query.body),
         _ => None,
     }
@@ -80,9 +81,6 @@ fn weak_name(expr: &ast::Expr) -> Option<String> {
 
 /// What a cast calls its result: an array as its elements.
 fn type_name(data_type: &ast::DataType) -> Option<String> {
-    if matches!(data_type, ast::DataType::Interval { .. }) {
-        return Some("interval".to_owned());
-    }
     match super::data_type(data_type).ok()? {
         Type::Array(element) => Some(element.internal_name()),
         ty => Some(ty.internal_name()),

@@ -11,7 +11,8 @@ use super::statement::{SetScope, SetValue, Statement, TransactionModes};
 use super::strings::text_of;
 use super::{Reader, Stop, is_word};
 use crate::error::{Error, SqlState};
-use crate::format::{IntervalFields, IntervalStyle, parse_interval, parse_interval_fields};
+use crate::format::{IntervalStyle, parse_interval, parse_interval_fields};
+use crate::types::IntervalFields;
 use crate::value::{Interval, TimeZone, USECS_PER_SEC};
 
 impl Reader<'_> {

@@ -8,6 +8,29 @@ use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan};
 
 use super::strings;
 
+/// The field name that `(record).*` is rewritten to.
+pub const ALL_FIELDS: &str = "*";
+const VARIADIC: &str = "VARIADIC";
+
+/// Whether the name of a named argument is the rewritten keyword VARIADIC.
+pub fn is_variadic_marker(name: &sqlparser::ast::Ident) -> bool {
+    name.quote_style.is_none() && name.value == VARIADIC
+}
+
+fn is_variadic(token: &TokenWithSpan) -> bool {
+    matches!(&token.token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(VARIADIC))
+}
+
+/// Whether a token after `AS (` is a column's name, and not the start of a statement.
+fn is_column_name(token: &TokenWithSpan) -> bool {
+    use Keyword as K;
+    matches!(token.token, Token::Word(_))
+        && !matches!(
+            keyword(token),
+            K::SELECT | K::WITH | K::VALUES | K::TABLE | K::INSERT | K::UPDATE | K::DELETE | K::MERGE
+        )
+}
+
 /// Appends the next token of a statement, rewriting it or the tokens before it.
 pub(super) fn append(tokens: &mut Vec<TokenWithSpan>, mut token: TokenWithSpan) {
     strings::settle(&mut token, tokens);
@@ -17,6 +40,35 @@ pub(super) fn append(tokens: &mut Vec<TokenWithSpan>, mut token: TokenWithSpan) 
             tokens.truncate(tokens.len() - 2);
         }
         Keyword::SHARE if ends_with(tokens, &[Keyword::FOR, Keyword::KEY]) => tokens.truncate(tokens.len() - 1),
+        _ => {}
+    }
+    let span = token.span;
+    match (&tokens[..], &token.token) {
+        // `(record).*` becomes the selection of a field named `*`.
+        ([.., close, period], Token::Mul)
+            if matches!(close.token, Token::RParen | Token::RBracket) && period.token == Token::Period =>
+        {
+            token.token = Token::make_word(ALL_FIELDS, Some('"'));
+        }
+        // `VARIADIC array` becomes the named argument `VARIADIC => array`.
+        ([.., before, marker], next)
+            if matches!(before.token, Token::LParen | Token::Comma)
+                && is_variadic(marker)
+                && *next != Token::RArrow =>
+        {
+            let last = tokens.len() - 1;
+            tokens[last].token = Token::make_word(VARIADIC, None);
+            tokens.push(TokenWithSpan::new(Token::RArrow, span));
+        }
+        // `function() AS (column type, …)` gets an empty alias.
+        ([.., close, word, open, column], Token::Word(_))
+            if close.token == Token::RParen
+                && keyword(word) == Keyword::AS
+                && open.token == Token::LParen
+                && is_column_name(column) =>
+        {
+            tokens.insert(tokens.len() - 2, TokenWithSpan::new(Token::make_word("", Some('"')), span));
+        }
         _ => {}
     }
     if token.token == Token::Comma && ends_with_locked_names(tokens) {
@@ -128,6 +180,9 @@ mod tests {
             ("SELECT a FROM t FOR NO KEY UPDATE", "SELECT a FROM t FOR UPDATE"),
             ("SELECT a FROM t FOR KEY SHARE", "SELECT a FROM t FOR SHARE"),
             ("SELECT a FROM t, u FOR UPDATE OF t, u", "SELECT a FROM t, u FOR UPDATE OF t.u"),
+            ("SELECT (a).*, (b)[1].*", r#"SELECT (a)."*", (b)[1]."*""#),
+            ("SELECT f(1, variadic a)", "SELECT f(1, VARIADIC => a)"),
+            ("SELECT * FROM f(1) AS (a INT)", r#"SELECT * FROM f(1) AS "" (a INT)"#),
             ("SELECT a>-1", "SELECT a > -1"),
             ("SELECT a FROM t FETCH FIRST (2) ROWS ONLY", "SELECT a FROM t LIMIT (2)"),
             ("SELECT a FROM t OFFSET 1 ROW FETCH NEXT ($1) ROWS ONLY", "SELECT a FROM t LIMIT ($1) OFFSET 1 ROW"),

@@ -7,21 +7,23 @@ use crate::types::Type;
 
 /// PostgreSQL's types that do not exist here: refused by name instead of "does not exist".
 const MISSING: &[(&str, &str)] = &[
-    ("json", "Store it as text."),
-    ("jsonb", "Store it as text."),
     ("xml", "Store it as text."),
     ("money", "Use numeric(14, 2)."),
-    ("inet", "Store it as text."),
-    ("cidr", "Store it as text."),
-    ("macaddr", "Store it as text."),
-    ("bit", "Use bytea or text."),
-    ("bit varying", "Use bytea or text."),
-    ("varbit", "Use bytea or text."),
     ("point", "Use two double precision columns."),
+    ("line", ""),
+    ("lseg", ""),
+    ("box", ""),
+    ("path", ""),
+    ("polygon", ""),
+    ("circle", ""),
+    ("int4multirange", ""),
+    ("int8multirange", ""),
+    ("nummultirange", ""),
+    ("tsmultirange", ""),
+    ("tstzmultirange", ""),
+    ("datemultirange", ""),
     ("tsvector", ""),
     ("tsquery", ""),
-    ("time with time zone", "Use time, or timestamp with time zone."),
-    ("timetz", "Use time, or timestamp with time zone."),
 ];
 
 /// The type that `written` names.

@@ -271,6 +271,11 @@ impl<'a> Binder<'a> {
             found.push_out(levels);
             return Ok(Typed::new(found, ty));
         }
+        if let Some(row) =
+            self.whole_row(qualifier.map(|(_, schema)| schema), name, position).filter(|_| names.len() < 3)
+        {
+            return Ok(row);
+        }
         let refusal = match qualifier {
             Some((schema, table)) if !self.level.is_visible(schema, table) => self.no_from_entry(table),
             Some((_, table)) => Error::new(SqlState::UNDEFINED_COLUMN, format!("column {table}.{name} does not exist")),
@@ -312,7 +317,7 @@ impl<'a> Binder<'a> {
     /// 42846 if there is no such cast; what reading a literal reports.
     pub fn coerce(&mut self, typed: Typed, target: &Type, context: CastContext) -> Result<Expr, Error> {
         let Typed { expr, mut ty, at } = typed;
-        self.shows_catalog |= *target == Type::Regclass;
+        self.shows_catalog |= *target == Type::Regclass || target.is_named_oid();
         if matches!(ty, Type::Unknown) {
             match expr {
                 Expr::Constant(Value::Null) => return Ok(expr),
@@ -350,6 +355,7 @@ impl<'a> Binder<'a> {
                         .get_or_insert_with(|| match target {
                             // A relation's name is looked up among the tables that the statement sees, which are not known when its values come.
                             Type::Unknown | Type::Regclass => Type::Text,
+                            target if target.is_named_oid() => Type::Text,
                             target => target.base(),
                         })
                         .clone();

@@ -1,32 +1,51 @@
-//! Binding of calls: functions, aggregates, the forms that SQL writes with words of their own, and subqueries.
+//! Binding of function calls, the functions that SQL writes with keywords, and subqueries.
 
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
 use super::binder::{Binder, Prerequisite, Typed};
 use super::expression::{Comparison, Expr};
-use super::from::is_set_returning;
-use super::level::AggregateCall;
 use super::literals::or_empty;
-use super::name_scope::Clause;
-use super::operators::unnested;
+use super::records::row_items;
 use super::relational::{Member, Subquery, SubqueryKind};
 use super::select::SelectPlan;
+use super::table_functions::is_set_returning;
 use crate::answer::Column;
 use crate::cast::{CastContext, resolve_cast};
 use crate::error::{Error, SqlState};
-use crate::functions::{
-    BinaryOp, is_aggregate, resolve_aggregate, resolve_binary, resolve_function, subscript_function,
-};
-use crate::parse::qualified::check_parts;
-use crate::parse::{SortOrder, fold, sort_order};
-use crate::types::Type;
+use crate::functions::{Argument, BinaryOp, Call, Procedure, ResolvedCall, is_aggregate, resolve_binary, resolve_call};
+use crate::parse::{fold, is_variadic_marker};
+use crate::types::{Extended, Type};
 use crate::value::Value;
+
+/// The bound arguments of a call, in the order in which they are written.
+pub(super) struct Arguments {
+    pub values: Vec<Typed>,
+    /// The names of the last values, if those are written `name => value`.
+    pub names: Vec<String>,
+    /// Whether the last value is marked VARIADIC.
+    pub is_variadic: bool,
+}
+
+impl Arguments {
+    pub fn is_positional(&self) -> bool {
+        self.names.is_empty() && !self.is_variadic
+    }
+}
+
+impl From<Vec<Typed>> for Arguments {
+    fn from(values: Vec<Typed>) -> Arguments {
+        Arguments { values, names: Vec::new(), is_variadic: false }
+    }
+}
 
 impl Binder<'_> {
     /// The rest of [`Binder::expression`]: whatever calls something.
     pub(super) fn call_form(&mut self, expr: &ast::Expr) -> Result<Typed, Error> {
         match expr {
-            ast::Expr::Function(function) => self.function(function),
+            ast::Expr::Function(function) => match row_items(expr) {
+                Some(items) => self.row(&items),
+                None => self.function(function),
+            },
             ast::Expr::Extract { field, expr, .. } => {
                 let field = Typed::new(
                     Expr::Constant(Value::text(field.to_string().trim_matches(['\'', '"']).to_lowercase())),
@@ -74,42 +93,15 @@ impl Binder<'_> {
             ast::Expr::In { expr, target: ast::InTarget::Subquery(subquery), negated, global: false } => {
                 self.in_subquery(expr, subquery, *negated)
             }
-            ast::Expr::Tuple(_) => {
-                Err(Error::unsupported("a row constructor in this context", "Name the columns one by one."))
+            ast::Expr::Tuple(items) => self.row(items),
+            ast::Expr::QualifiedWildcard(relation, _) => self.wildcard_row(relation),
+            ast::Expr::CompoundFieldAccess { root, access_chain } => self.access_chain(root, access_chain),
+            ast::Expr::SimilarTo { negated, expr, pattern, escape_char } => {
+                let text = self.expression(expr)?;
+                let parts: Vec<&ast::Expr> = [Some(&**pattern), escape_char.as_deref()].into_iter().flatten().collect();
+                let regex = self.call_over("similar_to_escape", &parts)?;
+                self.binary(if *negated { BinaryOp::NotMatch } else { BinaryOp::Match }, text, regex)
             }
-            ast::Expr::CompoundFieldAccess { root, access_chain } => {
-                if let Some((name, array)) = expanded(root, access_chain) {
-                    let mut arguments = vec![self.expression(array)?];
-                    if name == "generate_subscripts" {
-                        arguments.push(Typed::new(Expr::Constant(Value::Int32(1)), Type::Int32));
-                    }
-                    return self.set_returning(name, arguments);
-                }
-                let refused = || Error::unsupported("this form of a subscript", "Write array[n].");
-                let Some((ast::AccessExpr::Subscript(ast::Subscript::Index { index }), names)) =
-                    access_chain.split_last()
-                else {
-                    return Err(refused());
-                };
-                if names.is_empty() {
-                    return self.subscript(root, index);
-                }
-                // A qualified name before the subscript.
-                let parts: Option<Vec<ast::Ident>> = std::iter::once(&**root)
-                    .chain(names.iter().filter_map(|name| match name {
-                        ast::AccessExpr::Dot(name) => Some(name),
-                        ast::AccessExpr::Subscript(_) => None,
-                    }))
-                    .map(|part| if let ast::Expr::Identifier(ident) = part { Some(ident.clone()) } else { None })
-                    .collect();
-                match parts {
-                    Some(parts) if parts.len() == names.len() + 1 => {
-                        self.subscript(&ast::Expr::CompoundIdentifier(parts), index)
-                    }
-                    _ => Err(refused()),
-                }
-            }
-            ast::Expr::SimilarTo { .. } => Err(Error::unsupported("SIMILAR TO", "Use LIKE or the operator ~.")),
             ast::Expr::GroupingSets(_) | ast::Expr::Cube(_) | ast::Expr::Rollup(_) => {
                 Err(Error::unsupported("GROUPING SETS", "Use one GROUP BY a statement."))
             }
@@ -117,27 +109,7 @@ impl Binder<'_> {
         }
     }
 
-    /// `array[n]`
-    fn subscript(&mut self, array: &ast::Expr, index: &ast::Expr) -> Result<Typed, Error> {
-        let array = self.expression(array)?;
-        let Type::Array(element) = array.ty.clone() else {
-            let message = format!("cannot subscript type {} because it does not support subscripting", array.ty);
-            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
-        };
-        let mut index = self.expression(index)?;
-        if self.counts_from_zero(&array) {
-            index = self.plus(index, 1)?;
-        }
-        let index = self.coerce(index, &Type::Int32, CastContext::Assignment)?;
-        let function = subscript_function(array.ty.clone(), (*element).clone());
-        Ok(Typed::new(Expr::Function(Box::new(function), vec![array.expr, index]), *element))
-    }
-
-    fn plus(&mut self, number: Typed, more: i32) -> Result<Typed, Error> {
-        self.binary(BinaryOp::Add, number, Typed::new(Expr::Constant(Value::Int32(more)), Type::Int32))
-    }
-
-    fn call_over(&mut self, name: &str, arguments: &[&ast::Expr]) -> Result<Typed, Error> {
+    pub(super) fn call_over(&mut self, name: &str, arguments: &[&ast::Expr]) -> Result<Typed, Error> {
         let arguments = arguments.iter().map(|argument| self.expression(argument)).collect::<Result<_, _>>()?;
         self.call(name, arguments)
     }
@@ -147,13 +119,25 @@ impl Binder<'_> {
     /// # Errors
     /// 42883, 42725.
     pub fn call(&mut self, name: &str, arguments: Vec<Typed>) -> Result<Typed, Error> {
-        let types: Vec<Type> = arguments.iter().map(|argument| argument.ty.clone()).collect();
-        let function = resolve_function(name, &types)?;
-        let mut arguments = arguments
-            .into_iter()
-            .zip(function.arguments.clone())
-            .map(|(argument, target)| self.coerce(argument, &target, CastContext::Implicit))
-            .collect::<Result<Vec<_>, _>>()?;
+        self.call_with(name, arguments.into())
+    }
+
+    /// Calls a function of the registry.
+    pub(super) fn call_with(&mut self, name: &str, given: Arguments) -> Result<Typed, Error> {
+        let types: Vec<Type> = given.values.iter().map(|argument| argument.ty.clone()).collect();
+        let call = Call { types: &types, names: &given.names, is_variadic: given.is_variadic };
+        let ResolvedCall { function, sources, procedure } =
+            resolve_call(name, call, &|found| self.is_installed(found))?;
+        self.shows_catalog |= procedure.is_some_and(Procedure::reads_catalog);
+        let mut values: Vec<Option<Typed>> = given.values.into_iter().map(Some).collect();
+        let mut arguments = Vec::with_capacity(sources.len());
+        for (source, target) in sources.into_iter().zip(&function.arguments) {
+            let value = match source {
+                Argument::Given(index) => values[index].take().expect("each argument has one parameter"),
+                Argument::Default(literal) => Typed::new(Expr::Constant(Value::text(literal)), Type::Unknown),
+            };
+            arguments.push(self.coerce(value, target, CastContext::Implicit)?);
+        }
         if matches!(name, "array_append" | "array_prepend") {
             for (argument, ty) in arguments.iter_mut().zip(&function.arguments) {
                 if let Type::Array(element) = ty {
@@ -166,43 +150,35 @@ impl Binder<'_> {
     }
 
     fn function(&mut self, function: &ast::Function) -> Result<Typed, Error> {
-        let parts: Option<Vec<String>> = function.name.0.iter().map(|part| part.as_ident().map(fold)).collect();
-        check_parts(parts.as_deref().unwrap_or_default(), 2)?;
-        let name = match parts.as_deref() {
-            Some([name]) => name.clone(),
-            Some([schema, name]) if schema == "pg_catalog" => name.clone(),
-            _ => {
-                return Err(Error::new(
-                    SqlState::UNDEFINED_FUNCTION,
-                    format!("function {} does not exist", function.name),
-                ));
-            }
-        };
+        let name = self.function_name(&function.name)?;
         if let Some(over) = &function.over {
             return self.window(&name, function, over);
-        }
-        if !function.within_group.is_empty() {
-            return Err(Error::unsupported("WITHIN GROUP", ""));
         }
         if function.null_treatment.is_some() || !matches!(function.parameters, FunctionArguments::None) {
             return Err(Error::syntax(format!("invalid syntax in call of function {name}")));
         }
         if let ("array", FunctionArguments::Subquery(query)) = (name.as_str(), &function.args) {
-            let (list, element) = self.list_subquery(query)?;
-            if matches!(element, Type::Array(_)) {
-                return Err(Error::unsupported("an array of arrays", ""));
-            }
-            return Ok(Typed::new(list, Type::Array(Box::new(element))));
+            return self.array_subquery(query);
         }
         if is_aggregate(&name) {
             return self.aggregate(&name, function);
+        }
+        if !function.within_group.is_empty() {
+            if matches!(&name[..], "rank" | "dense_rank" | "percent_rank" | "cume_dist") {
+                return Err(Error::unsupported(
+                    format_args!("{name} with WITHIN GROUP"),
+                    "Use it as a window function.",
+                ));
+            }
+            let message = format!("WITHIN GROUP specified, but {name} is not an aggregate function");
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
         if function.filter.is_some() {
             let message = format!("FILTER specified, but {name} is not an aggregate function");
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
         let arguments = match &function.args {
-            FunctionArguments::None => Vec::new(),
+            FunctionArguments::None => &[][..],
             FunctionArguments::Subquery(_) => {
                 return Err(Error::unsupported(
                     "a subquery as the only argument",
@@ -222,15 +198,73 @@ impl Binder<'_> {
                         format!("ORDER BY specified, but {name} is not an aggregate function"),
                     ));
                 }
-                list.args.iter().map(plain_argument).collect::<Result<Vec<_>, _>>()?
+                &list.args[..]
             }
         };
         let showed_catalog = self.shows_catalog;
-        let bound = arguments.iter().map(|argument| self.expression(argument)).collect::<Result<Vec<_>, _>>()?;
-        if name == "nextval" { self.next_value(bound, showed_catalog) } else { self.named_call(&name, bound) }
+        let bound = self.arguments(arguments)?;
+        if name == "nextval" && bound.is_positional() {
+            return self.next_value(bound.values, showed_catalog);
+        }
+        self.named_call(&name, bound)
     }
 
-    pub(super) fn named_call(&mut self, name: &str, arguments: Vec<Typed>) -> Result<Typed, Error> {
+    /// Binds the arguments of a call.
+    pub(super) fn arguments(&mut self, written: &[FunctionArg]) -> Result<Arguments, Error> {
+        let mut arguments = Arguments::from(Vec::with_capacity(written.len()));
+        for argument in written {
+            if arguments.is_variadic {
+                return Err(Error::syntax("VARIADIC must mark the last argument"));
+            }
+            let value = match argument {
+                FunctionArg::Named { name, arg, .. } if is_variadic_marker(name) => {
+                    arguments.is_variadic = true;
+                    arg
+                }
+                FunctionArg::Named { name, arg, .. } => {
+                    let name = fold(name);
+                    if arguments.names.contains(&name) {
+                        return Err(Error::syntax(format!("argument name \"{name}\" used more than once")));
+                    }
+                    arguments.names.push(name);
+                    arg
+                }
+                FunctionArg::Unnamed(arg) if arguments.names.is_empty() => arg,
+                _ => return Err(Error::syntax("positional argument cannot follow named argument")),
+            };
+            arguments.values.push(match value {
+                FunctionArgExpr::Expr(expr) => self.expression(expr)?,
+                FunctionArgExpr::QualifiedWildcard(relation) => self.wildcard_row(relation)?,
+                _ => return Err(Error::syntax("* is only allowed as the argument of count()")),
+            });
+        }
+        if arguments.is_variadic && !arguments.names.is_empty() {
+            return Err(Error::syntax("positional argument cannot follow named argument"));
+        }
+        Ok(arguments)
+    }
+
+    /// Binds the arguments of an aggregate or window function, which have no names.
+    pub(super) fn positional_arguments(&mut self, written: &[FunctionArg]) -> Result<Vec<Typed>, Error> {
+        let arguments = self.arguments(written)?;
+        if !arguments.is_positional() {
+            return Err(Error::unsupported(
+                "a named or VARIADIC argument of this function",
+                "Use positional arguments.",
+            ));
+        }
+        Ok(arguments.values)
+    }
+
+    /// A call by name: a function of the registry, or a form that the binder implements.
+    pub(super) fn named_call(&mut self, name: &str, arguments: Arguments) -> Result<Typed, Error> {
+        if is_set_returning(name) {
+            return self.set_returning(name, arguments);
+        }
+        if !arguments.is_positional() {
+            return self.call_with(name, arguments);
+        }
+        let arguments = arguments.values;
         match (name, arguments.len()) {
             ("coalesce", 1..) => {
                 let (operands, ty) = self.alike("COALESCE", arguments)?;
@@ -239,6 +273,7 @@ impl Binder<'_> {
             ("greatest" | "least", 1..) => {
                 let greatest = name == "greatest";
                 let (operands, ty) = self.alike(if greatest { "GREATEST" } else { "LEAST" }, arguments)?;
+                crate::functions::require_comparable(&ty, "a comparison function")?;
                 Ok(Typed::new(Expr::Extreme { operands, greatest }, ty))
             }
             ("nullif", 2) => self.null_if(arguments),
@@ -248,10 +283,14 @@ impl Binder<'_> {
             ("localtime", 0) => self.now_as(&Type::Time(None)),
             ("current_role" | "user", 0) => self.call("current_user", Vec::new()),
             ("current_catalog", 0) => self.call("current_database", Vec::new()),
-            ("current_timestamp" | "localtimestamp", 1) => Err(Error::unsupported(
-                "CURRENT_TIMESTAMP or LOCALTIMESTAMP with a precision",
-                "Cast it to timestamptz(n).",
-            )),
+            ("current_time", 0) => self.now_as(&Extended::TimeTz.ty()),
+            ("current_timestamp" | "localtimestamp" | "current_time" | "localtime", 1) => {
+                let Expr::Constant(Value::Int32(digits)) = arguments[0].expr else {
+                    return Err(Error::syntax(format!("the precision of {name} must be an integer constant")));
+                };
+                let ty = self.named_call(name, Vec::new().into())?.ty;
+                self.now_as(&Type::from_name(&ty.internal_name(), &[digits.into()])?)
+            }
             ("txid_current" | "pg_current_xact_id", 0) => {
                 Ok(Typed::new(self.slot(Prerequisite::TxidCurrent), Type::Int64))
             }
@@ -273,11 +312,6 @@ impl Binder<'_> {
             ) => {
                 Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("window function {name} requires an OVER clause")))
             }
-            ("generate_subscripts", 2) if self.counts_from_zero(&arguments[0]) => {
-                let from_one = self.set_returning(name, arguments)?;
-                self.plus(from_one, -1)
-            }
-            _ if is_set_returning(name) => self.set_returning(name, arguments),
             ("grouping", 1..) => {
                 self.level.grouping = true;
                 Ok(Typed::new(Expr::Grouping(arguments.into_iter().map(|key| key.expr).collect()), Type::Int32))
@@ -290,44 +324,8 @@ impl Binder<'_> {
                 self.signals = true;
                 self.call(name, arguments)
             }
-            (
-                "lastval"
-                | "to_regclass"
-                | "pg_get_serial_sequence"
-                | "pg_get_indexdef"
-                | "pg_get_constraintdef"
-                | "current_schema"
-                | "current_schemas"
-                | "to_regnamespace"
-                | "has_schema_privilege"
-                | "obj_description"
-                | "col_description"
-                | "pg_table_is_visible",
-                _,
-            ) => {
-                self.shows_catalog = true;
-                self.call(name, arguments)
-            }
             _ => self.call(name, arguments),
         }
-    }
-
-    /// A set-returning function in a select list.
-    fn set_returning(&mut self, name: &str, arguments: Vec<Typed>) -> Result<Typed, Error> {
-        self.level.scope.clause.admit_set()?;
-        let mut nested = false;
-        for argument in &arguments {
-            argument.expr.walk(&mut |part| nested |= matches!(part, Expr::Element(_)));
-        }
-        if nested {
-            return Err(Error::unsupported(
-                "nesting set-returning functions",
-                "Move the inner call into a subquery in FROM.",
-            ));
-        }
-        let (array, element) = self.set_of(name, arguments)?;
-        self.level.sets.push((array, element.clone()));
-        Ok(Typed::new(Expr::Element(self.level.sets.len() - 1), element))
     }
 
     fn now_as(&mut self, target: &Type) -> Result<Typed, Error> {
@@ -351,113 +349,6 @@ impl Binder<'_> {
         let cast = resolve_cast(&operand.ty, &op.left, CastContext::Implicit)?;
         let comparison = Comparison { op, cast: (!cast.is_identity()).then_some(cast), value };
         Ok(Typed::new(Expr::NullIf(Box::new((operand.expr, comparison))), operand.ty))
-    }
-
-    fn aggregate(&mut self, name: &str, function: &ast::Function) -> Result<Typed, Error> {
-        self.level.scope.clause.admit_aggregate()?;
-        let FunctionArguments::List(list) = &function.args else {
-            return Err(Error::new(
-                SqlState::WRONG_OBJECT_TYPE,
-                format!("{name}(*) must be used to call a parameterless aggregate function"),
-            ));
-        };
-        let call =
-            self.within(Clause::Aggregate, |binder| binder.aggregate_call(name, list, function.filter.as_deref()))?;
-        // An aggregate belongs to the innermost query whose columns its arguments, ORDER BY or FILTER use.
-        if call.parts().any(Expr::refers_out) && call.parts().all(|part| part.columns().is_empty()) {
-            return Err(Error::unsupported(
-                "an aggregate over columns of an outer query only",
-                "Compute the aggregate in a subquery in FROM.",
-            ));
-        }
-        let ty = call.function.result.clone();
-        self.level.aggregates.push(call);
-        Ok(Typed::new(Expr::Aggregate(self.level.aggregates.len() - 1), ty))
-    }
-
-    /// A column that is NULL only where an outer join found no row: what `count(t.*)` counts.
-    fn always_there(&mut self, name: &ast::ObjectName) -> Result<Typed, Error> {
-        let (wanted, place) = (self.table_name(name)?, self.relation_of_wildcard(name)?);
-        let relation = &self.level.relations[place];
-        // A whole row takes the privilege on every column.
-        relation.named.iter().for_each(|named| named.note(0..relation.columns.len()));
-        let table = self.catalog.table_by_id(relation.table);
-        let column = table.and_then(|table| {
-            let not_null: Vec<i16> =
-                table.columns.iter().filter(|column| column.not_null).map(|column| column.number()).collect();
-            relation.columns.iter().position(|column| not_null.contains(&column.number))
-        });
-        let Some(column) = column else {
-            let error = Error::unsupported(
-                format_args!("count({}.*) on a relation without a NOT NULL column", wanted.name),
-                "Count a column that is never NULL, or all rows with count(*).",
-            );
-            return Err(self.locate_at(error, wanted.position));
-        };
-        let ty = relation.columns[column].ty.clone();
-        Ok(Typed::new(Expr::Column(self.level.place(place, column, wanted.position)), ty))
-    }
-
-    pub(super) fn aggregate_call(
-        &mut self,
-        name: &str,
-        list: &ast::FunctionArgumentList,
-        filter: Option<&ast::Expr>,
-    ) -> Result<AggregateCall, Error> {
-        let star = matches!(&list.args[..], [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)]);
-        let distinct = matches!(list.duplicate_treatment, Some(ast::DuplicateTreatment::Distinct));
-        let mut bound = Vec::new();
-        if let ("count", [FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(relation))]) = (name, &list.args[..])
-        {
-            if distinct {
-                return Err(Error::unsupported("count(DISTINCT table.*)", "Count the distinct values of a column."));
-            }
-            bound.push(self.always_there(relation)?);
-        } else if !star {
-            for argument in &list.args {
-                bound.push(self.expression(plain_argument(argument)?)?);
-            }
-            if bound.is_empty() && name == "count" {
-                return Err(Error::new(
-                    SqlState::WRONG_OBJECT_TYPE,
-                    "count(*) must be used to call a parameterless aggregate function",
-                ));
-            }
-        } else if name != "count" || distinct {
-            return Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {name}() does not exist")));
-        }
-        let types: Vec<Type> = bound.iter().map(|argument| argument.ty.clone()).collect();
-        let function = resolve_aggregate(name, &types)?;
-        let arguments = bound
-            .into_iter()
-            .zip(function.arguments.clone())
-            .map(|(argument, target)| self.coerce(argument, &target, CastContext::Implicit))
-            .collect::<Result<Vec<_>, _>>()?;
-        let mut order_by = Vec::new();
-        for clause in &list.clauses {
-            let ast::FunctionArgumentClause::OrderBy(keys) = clause else {
-                return Err(Error::unsupported(format_args!("{clause} in a call of an aggregate"), ""));
-            };
-            for key in keys {
-                let typed = self.expression(&key.expr)?;
-                let SortOrder { descending, nulls_first } = sort_order(&key.options)?;
-                let Typed { expr, ty, .. } = self.settle(typed)?;
-                order_by.push((expr, ty, descending, nulls_first));
-            }
-        }
-        // As PostgreSQL has it, which finds what is distinct by sorting; what is put together in an order shows that one.
-        if distinct && order_by.is_empty() && matches!(name, "string_agg" | "array_agg") {
-            let sorted = |(argument, ty): (&Expr, &Type)| (argument.clone(), ty.clone(), false, false);
-            order_by = arguments.iter().zip(&function.arguments).map(sorted).collect();
-        }
-        let filter = match filter {
-            Some(filter) => {
-                let typed = self.expression(filter)?;
-                Some(self.condition(typed, "FILTER")?)
-            }
-            None => None,
-        };
-        Ok(AggregateCall { function, arguments, distinct, filter, order_by })
     }
 
     /// A new slot for what has to be worked out first.
@@ -562,9 +453,9 @@ impl Binder<'_> {
 
     /// `operand IN (query)`. A short answer of a query on its own is worked out once, as an array; what may be long is left to a join.
     fn in_subquery(&mut self, operand: &ast::Expr, query: &ast::Query, negated: bool) -> Result<Typed, Error> {
-        let operands = match unnested(operand) {
-            ast::Expr::Tuple(parts) => parts.iter().map(|part| self.expression(part)).collect::<Result<Vec<_>, _>>()?,
-            _ => vec![self.expression(operand)?],
+        let operands = match row_items(operand) {
+            Some(items) => self.row_values(&items)?,
+            None => vec![self.expression(operand)?],
         };
         let plan = self.subquery(query)?;
         if plan.columns.len() != operands.len() {
@@ -592,33 +483,4 @@ impl Binder<'_> {
         let found = Expr::Subquery(Box::new(Subquery { kind, plan, ty: Type::Bool }));
         Ok(Typed::new(if negated { Expr::Not(Box::new(found)) } else { found }, Type::Bool))
     }
-}
-
-pub(super) fn plain_argument(argument: &FunctionArg) -> Result<&ast::Expr, Error> {
-    match argument {
-        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr),
-        FunctionArg::Unnamed(_) => Err(Error::syntax("* is only allowed as the argument of count()")),
-        FunctionArg::Named { .. } | FunctionArg::ExprNamed { .. } => {
-            Err(Error::unsupported("a named argument", "Use positional arguments."))
-        }
-    }
-}
-
-/// `(information_schema._pg_expandarray(array)).x` and `.n`, the elements of an array and their numbers, by which JDBC asks for indexes: the
-/// function here that gives the same rows, and the array.
-fn expanded<'e>(root: &'e ast::Expr, access: &[ast::AccessExpr]) -> Option<(&'static str, &'e ast::Expr)> {
-    let (ast::Expr::Function(function), [ast::AccessExpr::Dot(ast::Expr::Identifier(field))]) =
-        (unnested(root), access)
-    else {
-        return None;
-    };
-    let parts: Vec<String> = function.name.0.iter().filter_map(|part| part.as_ident().map(fold)).collect();
-    let ([schema, name], FunctionArguments::List(list)) = (&parts[..], &function.args) else { return None };
-    let [FunctionArg::Unnamed(FunctionArgExpr::Expr(array))] = &list.args[..] else { return None };
-    let name = match (schema.as_str(), name.as_str(), fold(field).as_str()) {
-        ("information_schema", "_pg_expandarray", "x") => "unnest",
-        ("information_schema", "_pg_expandarray", "n") => "generate_subscripts",
-        _ => return None,
-    };
-    Some((name, array))
 }

@@ -82,7 +82,7 @@ impl<'a> Analysis<'a> {
 
     fn of_zone(&self, ty: &Type, zone: &Expr) -> Option<Correction> {
         let is_affected = match zone {
-            _ if *ty == Type::Interval => false,
+            _ if matches!(ty, Type::Interval(_)) => false,
             Expr::Constant(name) => name.as_str().is_some_and(|name| {
                 self.old.apply(|| TimeZone::parse_argument(name)) != TimeZone::parse_argument(name)
             }),

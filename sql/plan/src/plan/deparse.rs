@@ -6,7 +6,6 @@
 use sqlparser::ast::{self, BinaryOperator, FunctionArguments, UnaryOperator};
 
 use super::binder::{Binder, Typed};
-use super::calls::plain_argument;
 use super::expression::Expr;
 use super::name_scope::Clause;
 use super::operators::{binary_operator, like_operator, unnested};
@@ -140,14 +139,8 @@ impl Printer<'_> {
             }
             (E::TypedString(typed), _) => self.converted(&E::Value(typed.value.clone()), &ty)?,
             (E::Interval(interval), _) => self.converted(&interval.value, &ty)?,
-            (E::Cast { expr: operand, data_type: target @ ast::DataType::Interval { fields, precision }, .. }, _)
-                if fields.is_some() || precision.is_some() =>
-            {
-                let operand = match self.bind(operand)? {
-                    Typed { ty: Type::Unknown, .. } => operand.to_string(),
-                    _ => format!("({})", self.piece(operand)?.0),
-                };
-                (format!("{operand}::{}", target.to_string().to_lowercase()), Rank::Atom)
+            (E::Cast { expr: operand, .. }, _) if matches!(unnested(operand), E::Array(array) if array.elem.is_empty()) => {
+                (format!("ARRAY[]::{ty}"), Rank::Atom)
             }
             (E::Cast { expr: operand, .. }, _) => match self.bind(operand)? {
                 Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. } => constant(&value, &ty),
@@ -235,7 +228,13 @@ impl Printer<'_> {
     fn call(&mut self, call: &ast::Function, bound: &Expr, result: &Type) -> Option<String> {
         let name = fold(call.name.0.last()?.as_ident()?);
         let FunctionArguments::List(list) = &call.args else { return Some(name.to_uppercase()) };
-        let arguments = list.args.iter().filter_map(|argument| plain_argument(argument).ok());
+        let positional = list.args.iter().map(|argument| match argument {
+            ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr)) => Some(expr),
+            _ => None,
+        });
+        let Some(arguments) = positional.collect::<Option<Vec<_>>>().map(Vec::into_iter) else {
+            return Some(call.to_string().replace("VARIADIC => ", "VARIADIC "));
+        };
         Some(match bound {
             Expr::Function(function, _) => {
                 format!("{}({})", quote_ident(&name), self.list(arguments.zip(&function.arguments))?)

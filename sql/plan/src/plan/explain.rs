@@ -20,7 +20,6 @@ use std::time::Duration;
 
 pub use measurements::{CHANGE_SCAN, Measurements, PlanActuals, Stage, Timing};
 
-use super::stand_ins::JSON;
 use super::{Body, Plan};
 use crate::answer::Column;
 use crate::context::EvalContext;
@@ -37,8 +36,10 @@ pub struct Explanation {
 
 /// The result columns of EXPLAIN.
 pub fn columns(options: ExplainOptions) -> Arc<[Column]> {
-    let announced = (options.format == ExplainFormat::Json).then_some(JSON);
-    Arc::from([Column { announced, ..Column::plain("QUERY PLAN", Type::Text) }])
+    Arc::from([Column::plain(
+        "QUERY PLAN",
+        if options.format == ExplainFormat::Json { Type::JSON } else { Type::Text },
+    )])
 }
 
 impl Explanation {

@@ -40,7 +40,9 @@ impl<'a> Scope<'a> {
 /// Looks for an interrupt before an operator or a cast whose work grows with its operand: a batch of rows may take minutes.
 fn check_before(operand: &Value) -> Result<(), Error> {
     match operand {
-        Value::Text(_) | Value::Char(_) | Value::Bytes(_) | Value::Array(_) | Value::Numeric(_) => check_interrupt(),
+        Value::Text(_) | Value::Char(_) | Value::Bytes(_) | Value::Array(_) | Value::Numeric(_) | Value::Datum(_) => {
+            check_interrupt()
+        }
         _ => Ok(()),
     }
 }

@@ -3,7 +3,6 @@
 use sqlparser::ast;
 
 use super::binder::{Binder, Typed};
-use super::calls::plain_argument;
 use super::expression::Expr;
 use super::level::{Level, WindowCall};
 use super::name_scope::Clause;
@@ -62,6 +61,7 @@ impl Binder<'_> {
             check_set_count(sets.len() * choices.len())?;
             sets = sets.iter().flat_map(|set| choices.iter().map(move |more| [&set[..], more].concat())).collect();
         }
+        keys.types.iter().try_for_each(|ty| crate::functions::require_comparable(ty, "an equality operator"))?;
         if with_sets {
             for set in &mut sets {
                 set.sort_unstable();
@@ -278,7 +278,10 @@ fn nested_rollup_or_cube(set: &[ast::Expr]) -> Result<Option<ast::Expr>, Error> 
         "cube" => ast::Expr::Cube,
         _ => return Ok(None),
     };
-    let parts = list.args.iter().map(|argument| Ok(vec![plain_argument(argument)?.clone()]));
+    let parts = list.args.iter().map(|argument| match argument {
+        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(key)) => Ok(vec![key.clone()]),
+        other => Err(Error::syntax(format!("syntax error at or near \"{other}\""))),
+    });
     Ok(Some(make(parts.collect::<Result<_, Error>>()?)))
 }
 

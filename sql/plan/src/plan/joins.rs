@@ -192,6 +192,12 @@ impl Binder<'_> {
                 star.insert(place, Star::Merged(self.level.merged.len() - 1));
             }
             tree = join(tree, right, kind, on);
+            if matches!(kind, JoinKind::Right | JoinKind::Full) {
+                self.level.nullable.extend(begin..middle);
+            }
+            if matches!(kind, JoinKind::Left | JoinKind::Full) {
+                self.level.nullable.extend(middle..end);
+            }
         }
         Ok((tree, star))
     }
@@ -208,8 +214,11 @@ impl Binder<'_> {
             TableFactor::Table { args: None, .. } | TableFactor::Derived { lateral: false, .. } => 0..0,
             _ => 0..self.level.relations.len(),
         };
-        let (mut source, relation) =
+        let (mut source, relation, is_scalar) =
             self.within(Clause::From.seeing(visible), |binder| binder.nested(|binder| binder.from(factor)))?;
+        if is_scalar {
+            self.level.scalar_functions.push(self.level.relations.len());
+        }
         if let Source::Relational(node) = &mut source {
             if node.references().iter().any(|(levels, _)| *levels == 1) {
                 self.level.lateral.push(self.level.relations.len());
@@ -384,9 +393,23 @@ impl Binder<'_> {
 
     /// One relation with the columns that are used of it.
     fn leaf(&self, relation: usize, source: Source, mut filter: Vec<Expr>) -> (Node, Vec<usize>) {
-        let mut places: Vec<usize> =
-            (0..self.level.used.len()).filter(|place| self.level.used[*place].relation == relation).collect();
-        let wanted = self.level.used_of(relation);
+        let own = (0..self.level.used.len()).filter(|place| self.level.used[*place].relation == relation);
+        let (presence, places): (Vec<usize>, Vec<usize>) =
+            own.partition(|place| self.level.column_at(*place).1.is_presence());
+        if presence.is_empty() {
+            return self.scan(places, source, filter);
+        }
+        let (node, mut places) = self.scan(places, source, Vec::new());
+        let columns = node.types().into_iter().enumerate().map(|(n, ty)| (Expr::Column(n), ty));
+        let output = columns.chain([(Expr::boolean(true), Type::Bool)]).collect();
+        places.extend(presence);
+        filter.iter_mut().for_each(|condition| renumber(condition, &places));
+        (filtered(Node::Project { input: Box::new(node), output }, filter), places)
+    }
+
+    /// The rows of a source, with the columns at these places of the level.
+    fn scan(&self, mut places: Vec<usize>, source: Source, mut filter: Vec<Expr>) -> (Node, Vec<usize>) {
+        let wanted: Vec<usize> = places.iter().map(|place| self.level.used[*place].column).collect();
         let columns: Vec<Column> = places
             .iter()
             .map(|place| {

@@ -35,6 +35,22 @@ pub struct Relation {
     pub named: Option<super::needs::Named>,
 }
 
+/// The `number` of the hidden column that is true in every row of its relation.
+const PRESENCE: i16 = -1;
+
+impl RelationColumn {
+    pub(super) fn is_presence(&self) -> bool {
+        self.number == PRESENCE
+    }
+}
+
+impl Relation {
+    /// The columns that `relation.*` stands for. Hidden ones follow them, and have no name.
+    pub(super) fn visible_columns(&self) -> &[RelationColumn] {
+        &self.columns[..self.columns.iter().take_while(|column| !column.name.is_empty()).count()]
+    }
+}
+
 /// A column of a level's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Used {
@@ -120,6 +136,10 @@ pub struct Level {
     pub lateral: Vec<usize>,
     /// Those of FROM that are subqueries.
     pub derived: Vec<usize>,
+    /// The relations for which an outer join may supply NULLs.
+    pub nullable: Vec<usize>,
+    /// The relations that are calls of a function with a scalar result. Their whole row is that value.
+    pub scalar_functions: Vec<usize>,
     /// Columns made by USING.
     pub merged: Vec<Merged>,
     /// What `*` stands for.
@@ -151,6 +171,8 @@ impl Level {
             used: Vec::new(),
             lateral: Vec::new(),
             derived: Vec::new(),
+            nullable: Vec::new(),
+            scalar_functions: Vec::new(),
             merged: Vec::new(),
             aggregates: Vec::new(),
             windows: Vec::new(),
@@ -240,6 +262,16 @@ impl Level {
         let columns = &mut self.relations[relation].columns;
         columns.push(RelationColumn { name: String::new(), ty: Type::Bytea, number: 0 });
         let column = columns.len() - 1;
+        self.hidden_place(relation, column, None)
+    }
+
+    /// The place of a hidden column that is NULL only where an outer join found no row of the relation.
+    pub(super) fn presence_place(&mut self, relation: usize) -> usize {
+        let columns = &mut self.relations[relation].columns;
+        let column = columns.iter().position(RelationColumn::is_presence).unwrap_or_else(|| {
+            columns.push(RelationColumn { name: String::new(), ty: Type::Bool, number: PRESENCE });
+            columns.len() - 1
+        });
         self.hidden_place(relation, column, None)
     }
 

@@ -7,11 +7,9 @@ use sqlparser::ast;
 use super::binder::{Binder, Typed};
 use super::expression::Expr;
 use crate::cast::CastContext;
-use crate::corrections::Semantics;
-use crate::error::{Error, SqlState};
-use crate::format::{IntervalFields, parse_interval_fields};
-use crate::functions::interval_rounding_function;
-use crate::types::Type;
+use crate::error::Error;
+use crate::format::parse_interval_fields;
+use crate::types::{IntervalFields, Type};
 use crate::value::{Array, Numeric, Value};
 
 impl Binder<'_> {
@@ -44,7 +42,7 @@ impl Binder<'_> {
             _ => return Err(Error::syntax("only SECOND takes a precision in an interval")),
         };
         let Some(first) = &interval.leading_field else {
-            return Ok(Typed::new(self.coerce(unknown(text), &Type::Interval, CastContext::Explicit)?, Type::Interval));
+            return Ok(Typed::new(self.coerce(unknown(text), &Type::INTERVAL, CastContext::Explicit)?, Type::INTERVAL));
         };
         let fields = interval_fields(first, interval.last_field.as_ref()).ok_or_else(|| {
             let last = interval.last_field.iter().map(|last| format!(" TO {last}"));
@@ -52,50 +50,10 @@ impl Binder<'_> {
         })?;
         let mut value = parse_interval_fields(text, fields).map_err(|error| self.locate(error, &interval.value))?;
         if let Some(digits) = precision {
-            self.admit_interval_modifier()?;
+            self.require_level_to_store(3, "an interval precision")?;
             value = value.round_seconds(digits.min(6) as u32)?;
         }
-        Ok(Typed::new(Expr::Constant(Value::Interval(value)), Type::Interval))
-    }
-
-    /// A cast to `interval`, with or without fields and a precision. They change the value, not its type.
-    pub(super) fn interval_cast(
-        &mut self,
-        operand: &ast::Expr,
-        fields: Option<ast::IntervalFields>,
-        precision: Option<u64>,
-    ) -> Result<Typed, Error> {
-        if fields.is_some() || precision.is_some_and(|digits| digits != 6) {
-            self.admit_interval_modifier()?;
-        }
-        let (fields, precision) = (fields.map(cast_fields), precision.filter(|digits| *digits < 6));
-        let operand = self.expression(operand)?;
-        let mut value = match (fields, &operand.expr) {
-            // The fields say what a number without a unit means in a literal.
-            (Some((fields, _)), Expr::Constant(Value::Text(text))) if operand.ty == Type::Unknown => {
-                let value = parse_interval_fields(text, fields).map_err(|error| self.locate_at(error, operand.at))?;
-                Expr::Constant(Value::Interval(value))
-            }
-            _ => self.coerce(operand, &Type::Interval, CastContext::Explicit)?,
-        };
-        if let Some((_, Some(unit))) = fields {
-            value = self.call("date_trunc", vec![unknown(unit), Typed::new(value, Type::Interval)])?.expr;
-        }
-        if let Some(digits) = precision {
-            let digits = Expr::Constant(Value::Int32(digits as i32));
-            value = Expr::Function(Box::new(interval_rounding_function()), vec![value, digits]);
-        }
-        Ok(Typed::new(value, Type::Interval))
-    }
-
-    /// Binaries below feature level 3 could not bind the expression, so it must not be stored while they may run.
-    fn admit_interval_modifier(&self) -> Result<(), Error> {
-        if self.readings.is_none() || self.context.grid_semantics() >= Semantics::of_level(3) {
-            return Ok(());
-        }
-        let message = "an interval precision or field list in a table definition needs feature level 3";
-        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-            .with_hint("Finalize the upgrade with quorate-admin gridUpgrade -finalize."))
+        Ok(Typed::new(Expr::Constant(Value::Interval(value)), Type::INTERVAL))
     }
 }
 
@@ -157,26 +115,6 @@ fn interval_fields(first: &ast::DateTimeField, last: Option<&ast::DateTimeField>
         (F::Minute, Some(F::Second)) => IntervalFields::MinuteToSecond,
         _ => return None,
     })
-}
-
-/// The fields of `::interval DAY TO MINUTE`, and the unit to which they truncate a value.
-fn cast_fields(fields: ast::IntervalFields) -> (IntervalFields, Option<&'static str>) {
-    use ast::IntervalFields as F;
-    match fields {
-        F::Year => (IntervalFields::Year, Some("year")),
-        F::Month => (IntervalFields::Month, Some("month")),
-        F::Day => (IntervalFields::Day, Some("day")),
-        F::Hour => (IntervalFields::Hour, Some("hour")),
-        F::Minute => (IntervalFields::Minute, Some("minute")),
-        F::Second => (IntervalFields::Second, None),
-        F::YearToMonth => (IntervalFields::YearToMonth, Some("month")),
-        F::DayToHour => (IntervalFields::DayToHour, Some("hour")),
-        F::DayToMinute => (IntervalFields::DayToMinute, Some("minute")),
-        F::DayToSecond => (IntervalFields::DayToSecond, None),
-        F::HourToMinute => (IntervalFields::HourToMinute, Some("minute")),
-        F::HourToSecond => (IntervalFields::HourToSecond, None),
-        F::MinuteToSecond => (IntervalFields::MinuteToSecond, None),
-    }
 }
 
 /// An array to which an element is added: NULL is as good as one without elements.

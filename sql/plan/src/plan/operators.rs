@@ -5,13 +5,14 @@ use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 use super::binder::{Binder, Typed};
 use super::expression::{Comparison, Expr, Quantified, Special};
 use super::literals::{number, or_empty, text_of};
+use super::records::row_items;
 use super::values::{constant_array, distinct_runs};
 use crate::cast::{CastContext, common_type, resolve_cast};
 use crate::error::{Error, SqlState};
-use crate::functions::{BinaryOp, UnaryOp, resolve_binary, resolve_unary};
-use crate::parse::{data_type, long_list};
+use crate::functions::{BinaryOp, UnaryOp, record_null_test, resolve_binary, resolve_unary};
+use crate::parse::long_list;
 use crate::types::Type;
-use crate::value::{Array, Value};
+use crate::value::Value;
 
 impl Binder<'_> {
     /// Binds an expression.
@@ -28,7 +29,7 @@ impl Binder<'_> {
             ast::Expr::Nested(inner) => self.form(inner),
             ast::Expr::Identifier(ident) => match without_parentheses(ident) {
                 Some(name) if self.level.relations.is_empty() || self.column(std::slice::from_ref(ident)).is_err() => {
-                    self.named_call(name, Vec::new())
+                    self.named_call(name, Vec::new().into())
                 }
                 _ => self.column(std::slice::from_ref(ident)),
             },
@@ -41,8 +42,10 @@ impl Binder<'_> {
             ast::Expr::BinaryOp { left, op: BinaryOperator::Or, right } => self.junction(left, right, false),
             ast::Expr::BinaryOp { left, op, right } => {
                 let op = binary_operator(op)?;
-                if let (ast::Expr::Tuple(left), ast::Expr::Tuple(right)) = (unnested(left), unnested(right)) {
-                    return self.row_comparison(op, left, right);
+                if op.is_comparison()
+                    && let Some(pairs) = self.row_pairs(left, right)?
+                {
+                    return self.row_comparison(op, pairs);
                 }
                 let (left, right) = (self.expression(left)?, self.expression(right)?);
                 self.binary(op, left, right)
@@ -86,31 +89,26 @@ impl Binder<'_> {
             ast::Expr::Cast {
                 kind: ast::CastKind::Cast | ast::CastKind::DoubleColon, expr, data_type: target, ..
             } => {
-                if let Some(function) = alias_type(target) {
-                    let operand = self.expression(expr)?;
-                    return self.call(function, vec![operand]);
-                }
-                if let ast::DataType::Interval { fields, precision } = target {
-                    return self.interval_cast(expr, *fields, *precision);
-                }
-                let target = data_type(target)?;
-                // An empty array has the type that it is cast to, and no other.
-                if let (ast::Expr::Array(array), Type::Array(element)) = (unnested(expr), &target)
-                    && array.elem.is_empty()
-                {
-                    let empty = Array::new((**element).clone(), Vec::new());
-                    return Ok(Typed::new(Expr::Constant(Value::Array(empty.into())), target));
-                }
-                let operand = self.expression(expr)?;
-                Ok(Typed::new(self.coerce(operand, &target, CastContext::Explicit)?, target))
+                let operand = match unnested(expr) {
+                    ast::Expr::Array(array) => {
+                        let ty = self.type_named(target)?;
+                        self.array(array, Some(&ty))?
+                    }
+                    _ => self.expression(expr)?,
+                };
+                self.cast_to(operand, target)
             }
             ast::Expr::TypedString(typed) => {
                 let literal = Typed { at: self.place_of_expr(expr), ..self.literal(&typed.value.value)? };
-                if let Some(function) = alias_type(&typed.data_type) {
-                    return self.call(function, vec![literal]);
+                // Unlike in a cast, `bit` and `char` without a length do not mean a length of 1 here.
+                if matches!(
+                    typed.data_type,
+                    ast::DataType::Bit(None) | ast::DataType::Char(None) | ast::DataType::Character(None)
+                ) {
+                    let ty = self.type_named(&typed.data_type)?.base();
+                    return Ok(Typed::new(self.coerce(literal, &ty, CastContext::Explicit)?, ty));
                 }
-                let target = data_type(&typed.data_type)?;
-                Ok(Typed::new(self.coerce(literal, &target, CastContext::Explicit)?, target))
+                self.cast_to(literal, &typed.data_type)
             }
             ast::Expr::Interval(interval) => self.interval(interval),
             ast::Expr::AtTimeZone { timestamp, time_zone } => {
@@ -119,7 +117,7 @@ impl Binder<'_> {
             }
             ast::Expr::AnyOp { left, compare_op, right, .. } => self.quantified(left, compare_op, right, false),
             ast::Expr::AllOp { left, compare_op, right } => self.quantified(left, compare_op, right, true),
-            ast::Expr::Array(array) => self.array(array),
+            ast::Expr::Array(array) => self.array(array, None),
             ast::Expr::Collate { expr, collation } => match collation.to_string().to_lowercase().as_str() {
                 "\"c\"" | "\"posix\"" | "\"default\"" | "c" => self.expression(expr),
                 "pg_catalog.default" | "pg_catalog.\"default\"" | "pg_catalog.\"c\"" | "pg_catalog.\"posix\"" => {
@@ -198,6 +196,7 @@ impl Binder<'_> {
             UnaryOperator::BitwiseNot => UnaryOp::BitNot,
             UnaryOperator::PGAbs => UnaryOp::Abs,
             UnaryOperator::PGSquareRoot => UnaryOp::SquareRoot,
+            UnaryOperator::PGCubeRoot => return self.call_over("cbrt", &[operand]),
             other => return Err(Error::unsupported(format_args!("the operator {other}"), "")),
         };
         let operand = self.expression(operand)?;
@@ -210,6 +209,10 @@ impl Binder<'_> {
     fn is_null(&mut self, operand: &ast::Expr, negated: bool) -> Result<Typed, Error> {
         let operand = self.expression(operand)?;
         let operand = self.settle(operand)?;
+        if operand.ty.is_record() {
+            let test = record_null_test(operand.ty, negated);
+            return Ok(Typed::new(Expr::Function(Box::new(test), vec![operand.expr]), Type::Bool));
+        }
         Ok(Typed::new(Expr::IsNull { operand: Box::new(operand.expr), negated }, Type::Bool))
     }
 
@@ -225,18 +228,25 @@ impl Binder<'_> {
     }
 
     fn distinct(&mut self, left: &ast::Expr, right: &ast::Expr, negated: bool) -> Result<Typed, Error> {
-        if let (ast::Expr::Tuple(left), ast::Expr::Tuple(right)) = (unnested(left), unnested(right)) {
-            if left.len() != right.len() {
-                return Err(Error::syntax("unequal number of entries in row expressions"));
-            }
-            let pairs = left
-                .iter()
-                .zip(right)
-                .map(|(left, right)| Ok(self.distinct(left, right, negated)?.expr))
-                .collect::<Result<_, Error>>()?;
-            return Ok(Typed::new(if negated { Expr::And(pairs) } else { Expr::Or(pairs) }, Type::Bool));
+        if let Some(pairs) = self.row_pairs(left, right)? {
+            let tests = pairs.into_iter().map(|(left, right)| Ok(self.distinct_values(left, right, negated)?.expr));
+            let tests = tests.collect::<Result<_, Error>>()?;
+            return Ok(Typed::new(if negated { Expr::And(tests) } else { Expr::Or(tests) }, Type::Bool));
         }
         let (left, right) = (self.expression(left)?, self.expression(right)?);
+        self.distinct_values(left, right, negated)
+    }
+
+    fn distinct_values(&mut self, left: Typed, right: Typed, negated: bool) -> Result<Typed, Error> {
+        // A bare NULL needs no equality operator, which `json` lacks.
+        for (null, other) in [(&left, &right), (&right, &left)] {
+            if matches!(null, Typed { expr: Expr::Constant(Value::Null), ty: Type::Unknown, .. })
+                && !other.ty.is_comparable()
+            {
+                let operand = Box::new(other.expr.clone());
+                return Ok(Typed::new(Expr::IsNull { operand, negated: !negated }, Type::Bool));
+            }
+        }
         // The equality operator says whether the two can be compared, and how each is converted; then one type must remain.
         let equal = resolve_binary(BinaryOp::Equal, &left.ty, &right.ty)?;
         let ty = common_type("IS DISTINCT FROM", &[equal.left, equal.right])?;
@@ -282,8 +292,8 @@ impl Binder<'_> {
     }
 
     fn in_list(&mut self, operand: &ast::Expr, list: &[ast::Expr], negated: bool) -> Result<Typed, Error> {
-        if let ast::Expr::Tuple(left) = unnested(operand) {
-            return self.row_in_list(left, list, negated);
+        if row_items(operand).is_some() {
+            return self.row_in_list(operand, list, negated);
         }
         let mut operand = self.expression(operand)?;
         let mut values = self.list_items(list)?;
@@ -314,14 +324,21 @@ impl Binder<'_> {
         Ok(Typed::new(Expr::In { operand: Box::new(operand.expr), list, negated }, Type::Bool))
     }
 
-    /// `(a, b) op (c, d)`: equality column by column, order as in a dictionary.
-    fn row_comparison(&mut self, op: BinaryOp, left: &[ast::Expr], right: &[ast::Expr]) -> Result<Typed, Error> {
+    /// The corresponding items of two row constructors; `None` unless both operands are row constructors.
+    fn row_pairs(&mut self, left: &ast::Expr, right: &ast::Expr) -> Result<Option<Vec<(Typed, Typed)>>, Error> {
+        let Some(left) = row_items(left) else { return Ok(None) };
+        let Some(right) = row_items(right) else { return Ok(None) };
+        let (left, right) = (self.row_values(&left)?, self.row_values(&right)?);
         if left.len() != right.len() {
             return Err(Error::syntax("unequal number of entries in row expressions"));
         }
-        let mut pairs = Vec::with_capacity(left.len());
-        for (left, right) in left.iter().zip(right) {
-            pairs.push((self.expression(left)?, self.expression(right)?));
+        Ok(Some(left.into_iter().zip(right).collect()))
+    }
+
+    /// `(a, b) op (c, d)`: equality column by column, order as in a dictionary.
+    fn row_comparison(&mut self, op: BinaryOp, pairs: Vec<(Typed, Typed)>) -> Result<Typed, Error> {
+        if pairs.is_empty() {
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot compare rows of zero length"));
         }
         match op {
             BinaryOp::Equal | BinaryOp::NotEqual => {
@@ -353,14 +370,18 @@ impl Binder<'_> {
         }
     }
 
-    fn row_in_list(&mut self, left: &[ast::Expr], list: &[ast::Expr], negated: bool) -> Result<Typed, Error> {
+    fn row_in_list(&mut self, left: &ast::Expr, list: &[ast::Expr], negated: bool) -> Result<Typed, Error> {
         let mut parts = Vec::with_capacity(list.len());
         for row in long_list::items(list) {
             let row = row?;
-            let ast::Expr::Tuple(right) = unnested(&row) else {
-                return Err(Error::syntax("unequal number of entries in row expressions"));
+            let equal = match self.row_pairs(left, &row)? {
+                Some(pairs) => self.row_comparison(BinaryOp::Equal, pairs)?,
+                None => {
+                    let (left, right) = (self.expression(left)?, self.expression(&row)?);
+                    self.binary(BinaryOp::Equal, left, right)?
+                }
             };
-            parts.push(self.row_comparison(BinaryOp::Equal, left, right)?.expr);
+            parts.push(equal.expr);
         }
         let any = Expr::Or(parts);
         Ok(Typed::new(if negated { Expr::Not(Box::new(any)) } else { any }, Type::Bool))
@@ -383,11 +404,16 @@ impl Binder<'_> {
         let op = binary_operator(like_operator(insensitive, negated))?;
         let Some(escape) = escape else { return self.binary(op, text, pattern) };
         let literal = if let ast::Expr::Value(escape) = escape { text_of(&escape.value) } else { None };
-        let Some(escape) = literal else {
-            return Err(Error::unsupported(
-                "ESCAPE with anything but a string literal",
-                "Specify the escape character as a string literal.",
-            ));
+        let function = resolve_binary(op, &text.ty, &pattern.ty)?;
+        let Some(escape) = literal.filter(|_| function.left.is_string()) else {
+            let pattern = if function.right == Type::Bytea {
+                Typed::new(self.coerce(pattern, &Type::Bytea, CastContext::Implicit)?, Type::Bytea)
+            } else {
+                pattern
+            };
+            let arguments = vec![pattern, self.expression(escape)?];
+            let pattern = self.call("like_escape", arguments)?;
+            return self.binary(op, text, pattern);
         };
         let mut characters = escape.chars();
         let escape = match (characters.next(), characters.next()) {
@@ -397,7 +423,6 @@ impl Binder<'_> {
                     .with_hint("Escape string must be empty or one character."));
             }
         };
-        let function = resolve_binary(op, &text.ty, &pattern.ty)?;
         let text = self.coerce(text, &function.left, CastContext::Implicit)?;
         let pattern = self.coerce(pattern, &function.right, CastContext::Implicit)?;
         Ok(Typed::new(
@@ -497,6 +522,7 @@ impl Binder<'_> {
         all: bool,
         negated: bool,
     ) -> Result<Typed, Error> {
+        let array = self.vector_as_array(array)?;
         let element = match &array.ty {
             Type::Array(element) => (**element).clone(),
             Type::Unknown => Type::Unknown,
@@ -518,21 +544,6 @@ impl Binder<'_> {
             Type::Bool,
         ))
     }
-
-    fn array(&mut self, array: &ast::Array) -> Result<Typed, Error> {
-        let values = self.list_items(&array.elem)?;
-        if values.is_empty() {
-            return Err(Error::new(SqlState::INDETERMINATE_DATATYPE, "cannot determine type of empty array")
-                .with_hint("Explicitly cast to the desired type, for example ARRAY[]::integer[]."));
-        }
-        let (values, element) = self.alike("ARRAY", values)?;
-        if matches!(element, Type::Array(_)) {
-            return Err(Error::unsupported("an array of arrays", ""));
-        }
-        let folded = if long_list::is_long(&array.elem) { constant_array(&element, values) } else { Err(values) };
-        let array = folded.unwrap_or_else(|values| Expr::Array(element.clone(), values));
-        Ok(Typed::new(array, Type::Array(Box::new(element))))
-    }
 }
 
 /// The expression inside any parentheses.
@@ -541,18 +552,6 @@ pub fn unnested(mut expr: &ast::Expr) -> &ast::Expr {
         expr = inner;
     }
     expr
-}
-
-/// The function that a cast to one of PostgreSQL's names for OIDs is here: a name becomes the OID, and an OID the name.
-fn alias_type(target: &ast::DataType) -> Option<&'static str> {
-    let ast::DataType::Custom(name, _) = target else { return None };
-    let name = name.to_string().to_lowercase();
-    match name.strip_prefix("pg_catalog.").unwrap_or(&name) {
-        "regnamespace" => Some("regnamespace"),
-        "regrole" => Some("regrole"),
-        "regproc" | "regprocedure" => Some("regproc"),
-        _ => None,
-    }
 }
 
 /// Functions that SQL writes without parentheses and the library reads as names.
@@ -591,58 +590,19 @@ fn all_of(pattern: &ast::Expr) -> Option<&ast::Expr> {
 }
 
 pub(super) fn binary_operator(op: &BinaryOperator) -> Result<BinaryOp, Error> {
-    if let BinaryOperator::PGCustomBinaryOperator(parts) = op {
-        crate::parse::qualified::check_parts(parts, 2)?;
+    let symbol = match op {
+        BinaryOperator::Eq => return Ok(BinaryOp::Equal),
+        BinaryOperator::Plus => return Ok(BinaryOp::Add),
+        // `OPERATOR(pg_catalog.=)`
+        BinaryOperator::PGCustomBinaryOperator(parts) => {
+            crate::parse::qualified::check_parts(parts, 2)?;
+            parts.last().cloned().unwrap_or_default()
+        }
+        other => other.to_string(),
+    };
+    if symbol.contains(char::is_alphabetic) {
+        return Err(Error::unsupported(format_args!("the operator {symbol}"), ""));
     }
-    Ok(match op {
-        BinaryOperator::Plus => BinaryOp::Add,
-        BinaryOperator::Minus => BinaryOp::Subtract,
-        BinaryOperator::Multiply => BinaryOp::Multiply,
-        BinaryOperator::Divide => BinaryOp::Divide,
-        BinaryOperator::Modulo => BinaryOp::Modulo,
-        BinaryOperator::PGExp | BinaryOperator::BitwiseXor => BinaryOp::Power,
-        BinaryOperator::StringConcat => BinaryOp::Concat,
-        BinaryOperator::Eq => BinaryOp::Equal,
-        BinaryOperator::NotEq => BinaryOp::NotEqual,
-        BinaryOperator::Lt => BinaryOp::Less,
-        BinaryOperator::LtEq => BinaryOp::LessEqual,
-        BinaryOperator::Gt => BinaryOp::Greater,
-        BinaryOperator::GtEq => BinaryOp::GreaterEqual,
-        BinaryOperator::PGLikeMatch => BinaryOp::Like,
-        BinaryOperator::PGNotLikeMatch => BinaryOp::NotLike,
-        BinaryOperator::PGILikeMatch => BinaryOp::ILike,
-        BinaryOperator::PGNotILikeMatch => BinaryOp::NotILike,
-        BinaryOperator::PGRegexMatch => BinaryOp::Match,
-        BinaryOperator::PGRegexNotMatch => BinaryOp::NotMatch,
-        BinaryOperator::PGRegexIMatch => BinaryOp::MatchInsensitive,
-        BinaryOperator::PGRegexNotIMatch => BinaryOp::NotMatchInsensitive,
-        BinaryOperator::BitwiseAnd => BinaryOp::BitAnd,
-        BinaryOperator::BitwiseOr => BinaryOp::BitOr,
-        BinaryOperator::PGBitwiseXor => BinaryOp::BitXor,
-        BinaryOperator::PGBitwiseShiftLeft => BinaryOp::ShiftLeft,
-        BinaryOperator::PGBitwiseShiftRight => BinaryOp::ShiftRight,
-        // psql and others write pg_catalog's operators out in full.
-        BinaryOperator::PGCustomBinaryOperator(parts) => match parts.last().map(String::as_str) {
-            Some("=") => BinaryOp::Equal,
-            Some("<>") => BinaryOp::NotEqual,
-            Some("~") => BinaryOp::Match,
-            Some("!~") => BinaryOp::NotMatch,
-            Some("~*") => BinaryOp::MatchInsensitive,
-            Some("!~*") => BinaryOp::NotMatchInsensitive,
-            Some("!~~") => BinaryOp::NotLike,
-            Some("~~*") => BinaryOp::ILike,
-            Some("!~~*") => BinaryOp::NotILike,
-            Some("<") => BinaryOp::Less,
-            Some("<=") => BinaryOp::LessEqual,
-            Some(">") => BinaryOp::Greater,
-            Some(">=") => BinaryOp::GreaterEqual,
-            Some("~~") => BinaryOp::Like,
-            Some("||") => BinaryOp::Concat,
-            Some("+") => BinaryOp::Add,
-            Some("-") => BinaryOp::Subtract,
-            Some("*") => BinaryOp::Multiply,
-            _ => return Err(Error::unsupported(format_args!("the operator {op}"), "")),
-        },
-        other => return Err(Error::unsupported(format_args!("the operator {other}"), "")),
-    })
+    BinaryOp::from_symbol(if symbol == "!=" { "<>" } else { &symbol })
+        .ok_or_else(|| Error::new(SqlState::UNDEFINED_FUNCTION, format!("operator does not exist: {symbol}")))
 }

@@ -8,9 +8,11 @@ use super::binder::{Binder, Typed};
 use super::expression::Expr;
 use super::level::{Merged, Star};
 use super::name_scope::Clause;
+use super::records::is_all_fields;
 use super::select::{SortKey, same};
 use crate::answer::Column;
 use crate::error::{Error, SqlState};
+use crate::functions::require_comparable;
 use crate::parse::{SortOrder, column_name, fold, sort_order};
 use crate::types::Type;
 
@@ -56,6 +58,7 @@ impl Binder<'_> {
                     output.place(typed)
                 }
             };
+            require_comparable(&output.types[place], "an equality operator")?;
             places.push(place);
         }
         Ok(places)
@@ -63,6 +66,12 @@ impl Binder<'_> {
 
     pub(super) fn select_item(&mut self, item: &SelectItem, output: &mut Output) -> Result<(), Error> {
         match item {
+            SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } if is_all_fields(expr) => {
+                for (name, value) in self.all_fields(expr)? {
+                    output.push(value.expr, value.ty.clone(), Column::plain(name, value.ty));
+                }
+                Ok(())
+            }
             SelectItem::UnnamedExpr(expr) => self.output_column(expr, None, output),
             SelectItem::ExprWithAlias { expr, alias } => self.output_column(expr, Some(fold(alias)), output),
             SelectItem::Wildcard(options) => {
@@ -84,7 +93,7 @@ impl Binder<'_> {
             SelectItem::QualifiedWildcard(ast::SelectItemQualifiedWildcardKind::ObjectName(name), options) => {
                 refuse_wildcard_options(options)?;
                 let relation = self.relation_of_wildcard(name)?;
-                for column in 0..self.level.relations[relation].columns.len() {
+                for column in 0..self.level.relations[relation].visible_columns().len() {
                     self.whole_column(relation, column, output);
                 }
                 Ok(())
@@ -151,6 +160,8 @@ impl Binder<'_> {
                     output.place(typed)
                 }
             };
+            require_comparable(&output.types[place], "an ordering operator")
+                .map_err(|error| self.locate(error, &key.expr))?;
             items.push(SortKey { place, descending, nulls_first });
         }
         Ok(items)

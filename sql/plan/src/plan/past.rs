@@ -37,7 +37,7 @@ impl Binder<'_> {
         let ty = match &typed.ty {
             ty if ty.is_integer() => Type::Int64,
             Type::Date | Type::Timestamp(_) | Type::TimestampTz(_) => Type::TimestampTz(None),
-            Type::Interval => Type::Interval,
+            Type::Interval(_) => Type::INTERVAL,
             ty if *ty == Type::Unknown || ty.category() == Category::String => Type::Text,
             other => {
                 let message =

@@ -253,6 +253,7 @@ impl Maker<'_, '_> {
         let same = found.arguments == function.arguments
             && found.result == function.result
             && found.strict == function.strict
+            && found.spreads_array == function.spreads_array
             && found.is_cast() == function.is_cast();
         same.then_some(())
     }
@@ -271,7 +272,7 @@ impl Maker<'_, '_> {
 }
 
 fn is_clock(ty: &Type) -> bool {
-    matches!(ty, Type::Date | Type::Time(_) | Type::Timestamp(_) | Type::Interval)
+    matches!(ty, Type::Date | Type::Time(_) | Type::Timestamp(_) | Type::Interval(_))
 }
 
 /// Whether a conversion is the same in every session, whatever its settings.
@@ -285,7 +286,10 @@ fn is_plain(from: &Type, to: &Type) -> bool {
     let text = |ty: &Type| matches!(ty, Type::Text | Type::Varchar(_) | Type::Char(_) | Type::Name);
     let exact =
         |ty: &Type| matches!(ty, Type::Int16 | Type::Int32 | Type::Int64 | Type::Numeric(_) | Type::Bool | Type::Uuid);
+    let json = |ty: &Type| matches!(*ty, Type::JSON | Type::JSONB);
     from.same_base(to)
+        || ((json(from) || text(from)) && json(to))
+        || (json(from) && (text(to) || number(to)))
         || (number(from) && number(to))
         || (is_clock(from) && is_clock(to))
         || (text(from) && (text(to) || number(to) || exact(to)))

@@ -50,7 +50,8 @@ pub fn replicas_agree(expr: &Expr, access: &Access, replicas: Semantics, fixed: 
         _ => None,
     });
     let columns = access.columns.iter().map(|column| &access.table.columns[*column].ty).collect();
-    Analysis { old: replicas, columns }.correction(&expr).is_none()
+    Semantics::of_level(expr.feature_level()) <= replicas
+        && Analysis { old: replicas, columns }.correction(&expr).is_none()
 }
 
 /// The part of a query that is pushed down to replicas with the semantics `replicas`; `None` if there is none.
@@ -75,7 +76,9 @@ pub fn pushdown(plan: &SelectPlan, replicas: Semantics, fixed: Fixed<'_>) -> Opt
                 && grouping.groupings.is_empty()
                 && grouping.keys.iter().all(|key| portable::travels(key, Takes::Nothing) && agree(key))
                 && grouping.aggregates.iter().all(|call| {
-                    portable::call_travels(call) && call.arguments.iter().chain(&call.filter).all(&mut agree)
+                    portable::call_travels(call)
+                        && Semantics::of_level(call.function.feature_level) <= replicas
+                        && call.arguments.iter().chain(&call.filter).all(&mut agree)
                 });
             if !groups {
                 grouping.keys.iter().for_each(|expr| note(expr, &mut used));

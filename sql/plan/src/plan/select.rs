@@ -23,6 +23,7 @@ use super::volatile::refuse_acting;
 use crate::answer::Column;
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
+use crate::functions::require_comparable;
 use crate::parse::{SortOrder, refuse_clauses, sort_order};
 use crate::types::Type;
 use crate::value::Value;
@@ -239,6 +240,9 @@ impl Binder<'_> {
             let message = "for SELECT DISTINCT, ORDER BY expressions must appear in select list";
             return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
         }
+        if distinct {
+            output.types.iter().try_for_each(|ty| require_comparable(ty, "an equality operator"))?;
+        }
         let keys = self.group_keys(select, &output)?;
         let (limit, offset) = self.limit(query)?;
         let ties = tie_keys(query, &order_by)?;
@@ -412,6 +416,7 @@ impl Binder<'_> {
                     .with_detail("Only result column names can be used, not expressions or functions.")
                     .with_hint("Add the expression/function to every SELECT, or move the UNION into a FROM clause.")
             })?;
+            require_comparable(&columns[place].ty, "an ordering operator")?;
             keys.push(SortKey { place, descending, nulls_first });
         }
         let (limit, offset) = self.limit(query)?;

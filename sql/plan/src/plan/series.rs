@@ -28,6 +28,11 @@ pub struct SeriesPlan {
 }
 
 impl SeriesPlan {
+    /// Whether an argument refers to an outer row or has a correlated subquery.
+    pub(super) fn is_relational(&self) -> bool {
+        [&self.start, &self.stop, &self.step].into_iter().any(Expr::is_relational)
+    }
+
     /// The series for a row; `None` if an argument is NULL.
     ///
     /// # Errors

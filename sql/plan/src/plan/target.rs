@@ -164,6 +164,12 @@ impl<'a> Binder<'a> {
         let mut parsed = parse_expression(text)?;
         self.pin_relations(&mut parsed);
         let typed = self.expression(&parsed)?;
+        if self.readings.is_some() {
+            self.require_level_to_store(
+                typed.expr.feature_level().max(typed.ty.feature_level()),
+                format_args!("the expression {text}"),
+            )?;
+        }
         if typed.expr.is_relational() || !self.prerequisites.is_empty() || !self.parameters.is_empty() {
             let message = format!("cannot use subquery or parameter in {}", self.level.scope.clause.name());
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashSet};
 
 use sqlparser::ast::{self, FunctionArgumentClause, FunctionArguments, NamedWindowExpr, WindowType};
 
+use super::aggregates::Finalizer;
 use super::binder::{Binder, Typed};
-use super::calls::plain_argument;
 use super::expression::Expr;
 use super::level::WindowCall;
 use super::name_scope::Clause;
@@ -13,8 +13,8 @@ use super::relational::{Frame, FrameBound, FrameExclusion, FrameUnit, WindowFunc
 use super::select::same;
 use crate::cast::{CastContext, common_type, resolve_cast};
 use crate::error::{Error, SqlState};
-use crate::functions::is_aggregate;
-use crate::parse::{SortOrder, fold, sort_order};
+use crate::functions::{is_aggregate, require_comparable};
+use crate::parse::fold;
 use crate::types::Type;
 
 /// How deep named windows may refer to each other.
@@ -105,10 +105,14 @@ impl Binder<'_> {
     pub(super) fn window(&mut self, name: &str, function: &ast::Function, over: &WindowType) -> Result<Typed, Error> {
         self.level.scope.clause.admit_window()?;
         let spec = self.window_spec(over)?;
-        let call = self.within(Clause::Window, |binder| binder.window_call(name, function, &spec))?;
+        let (call, finalizer) = self.within(Clause::Window, |binder| binder.window_call(name, function, &spec))?;
         let ty = call.ty.clone();
         self.level.windows.push(call);
-        Ok(Typed::new(Expr::Window(self.level.windows.len() - 1), ty))
+        let result = Typed::new(Expr::Window(self.level.windows.len() - 1), ty);
+        Ok(match finalizer {
+            Some(finalizer) => finalizer.apply(result),
+            None => result,
+        })
     }
 
     /// A window with what it takes over from the one that it names.
@@ -145,12 +149,18 @@ impl Binder<'_> {
         name: &str,
         function: &ast::Function,
         spec: &ast::WindowSpec,
-    ) -> Result<WindowCall, Error> {
+    ) -> Result<(WindowCall, Option<Finalizer>), Error> {
+        if !function.within_group.is_empty() {
+            let message = format!("OVER is not supported for ordered-set aggregate {name}");
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        let mut finalizer = None;
         let FunctionArguments::List(list) = &function.args else {
             return Err(Error::syntax(format!("invalid syntax in call of function {name}")));
         };
         let (function, arguments, filter, ty) = if is_aggregate(name) {
-            let call = self.aggregate_call(name, list, function.filter.as_deref())?;
+            let (call, finish) = self.aggregate_call(name, function)?;
+            finalizer = Some(finish);
             if call.distinct {
                 return Err(Error::new(
                     SqlState::FEATURE_NOT_SUPPORTED,
@@ -179,11 +189,7 @@ impl Binder<'_> {
                 };
                 return Err(Error::unsupported(format_args!("{clause} in a window function"), ""));
             }
-            let arguments = list
-                .args
-                .iter()
-                .map(|argument| self.expression(plain_argument(argument)?))
-                .collect::<Result<Vec<_>, _>>()?;
+            let arguments = self.positional_arguments(&list.args)?;
             let (function, arguments, ty) = self.window_function(name, arguments)?;
             (function, arguments, None, ty)
         };
@@ -192,17 +198,16 @@ impl Binder<'_> {
         for expr in partition_keys {
             let typed = self.expression(expr)?;
             let typed = self.settle(typed)?;
+            require_comparable(&typed.ty, "an equality operator")?;
             partition_by.push((typed.expr, typed.ty));
         }
         let mut order_by = Vec::with_capacity(spec.order_by.len());
         for key in &spec.order_by {
-            let SortOrder { descending, nulls_first } = sort_order(&key.options)?;
-            let typed = self.expression(&key.expr)?;
-            let typed = self.settle(typed)?;
-            order_by.push((typed.expr, typed.ty, descending, nulls_first));
+            let value = self.expression(&key.expr)?;
+            order_by.push(self.sort_key(value, key)?);
         }
         let frame = self.frame(spec.window_frame.as_ref(), exclusion, &order_by)?;
-        Ok(WindowCall { function, arguments, filter, partition_by, order_by, frame, ty })
+        Ok((WindowCall { function, arguments, filter, partition_by, order_by, frame, ty }, finalizer))
     }
 
     fn window_function(
@@ -381,7 +386,9 @@ impl Binder<'_> {
             Type::Int16 | Type::Int32 | Type::Int64 => Type::Int64,
             Type::Float4 | Type::Float8 => Type::Float8,
             Type::Numeric(_) => Type::Numeric(None),
-            Type::Date | Type::Time(_) | Type::Timestamp(_) | Type::TimestampTz(_) | Type::Interval => Type::Interval,
+            Type::Date | Type::Time(_) | Type::Timestamp(_) | Type::TimestampTz(_) | Type::Interval(_) => {
+                Type::INTERVAL
+            }
             _ => return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, unsupported)),
         };
         if !converts(&target, CastContext::Implicit) {

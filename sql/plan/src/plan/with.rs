@@ -218,6 +218,9 @@ impl Binder<'_> {
             .zip(&types)
             .map(|(column, ty)| Column::plain(column.name.clone(), ty.clone()))
             .collect();
+        if !(all && kind == SetKind::Union) {
+            types.iter().try_for_each(|ty| crate::functions::require_comparable(ty, "an equality operator"))?;
+        }
         let left = Box::new(self.converted(left, &types, &untyped_left)?);
         let right = Box::new(self.converted(right, &types, &untyped_right)?);
         Ok(SelectPlan::of_node(Node::Set { kind, all, left, right }, columns.into()))

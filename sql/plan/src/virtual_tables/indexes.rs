@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 
 use super::relations::number;
-use super::{Definition, Sources, array, server, system_table, types};
+use super::{Definition, Sources, server, system_table, types, vector};
 use crate::catalog::definition::index_definition;
 use crate::catalog::{Index, IndexKey, Role, Table, oids};
 use crate::parse::ddl::Timing;
-use crate::types::Type;
+use crate::types::Extended;
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&INDEX, &PG_INDEXES, &PROGRESS];
@@ -19,7 +19,7 @@ fn indexes<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, Cow<'a
 /// 0 for an expression.
 fn column_numbers(index: &Index) -> Value {
     let ids = index.keys.iter().map(IndexKey::column).chain(index.include.iter().copied().map(Some));
-    array(Type::Int16, ids.map(|id| number(id.map_or(0, |id| id + 1))))
+    vector(Extended::Int2Vector, ids.map(|id| number(id.map_or(0, |id| id + 1))))
 }
 
 fn expressions(sources: &Sources<'_>, table: &Table, index: &Index) -> Option<String> {
@@ -51,10 +51,10 @@ system_table! {
         "indisready" "bool" = true;
         "indislive" "bool" = true;
         "indisreplident" "bool" = false;
-        "indkey" "int2[]" = column_numbers(&index);
-        "indcollation" "oid[]" = array(Type::Oid, index.keys.iter().map(|part| Value::Oid(types::collation(&part.ty))));
-        "indclass" "oid[]" = array(Type::Oid, index.keys.iter().map(|part| Value::Oid(server::operator_class(part))));
-        "indoption" "int2[]" = array(Type::Int16, index.keys.iter().map(options));
+        "indkey" "int2vector" = column_numbers(&index);
+        "indcollation" "oidvector" = vector(Extended::OidVector, index.keys.iter().map(|part| Value::Oid(types::collation(&part.ty))));
+        "indclass" "oidvector" = vector(Extended::OidVector, index.keys.iter().map(|part| Value::Oid(server::operator_class(part))));
+        "indoption" "int2vector" = vector(Extended::Int2Vector, index.keys.iter().map(options));
         "indexprs" "text" = expressions(sources, table, &index);
         "indpred" "text" = index.predicate.as_ref().map(|text| sources.show(table, text));
     }

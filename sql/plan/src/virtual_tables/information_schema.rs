@@ -125,7 +125,7 @@ fn digits_of_seconds(ty: &Type) -> Option<i32> {
     match ty {
         Type::Date => Some(0),
         Type::Time(digits) | Type::Timestamp(digits) | Type::TimestampTz(digits) => Some(digits.map_or(6, i32::from)),
-        Type::Interval => Some(6),
+        Type::Interval(modifier) => Some(modifier.digits.unwrap_or(6).into()),
         _ => None,
     }
 }

@@ -58,7 +58,7 @@ system_table! {
     |(oid, name, handler, kind)| {
         "oid" "oid" = Value::Oid(oid);
         "amname" "name" = name;
-        "amhandler" "name" = handler;
+        "amhandler" "regproc" = crate::functions::support_function(handler);
         "amtype" "char" = kind;
     }
 }

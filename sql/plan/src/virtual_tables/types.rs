@@ -2,6 +2,7 @@
 
 use super::{Definition, Sources, system_table};
 use crate::catalog::oids;
+use crate::functions::{io_function, support_function};
 use crate::types::{Category, Type};
 use crate::value::Value;
 
@@ -20,8 +21,8 @@ pub(super) fn alignment(ty: &Type) -> &'static str {
         | Type::Time(_)
         | Type::Timestamp(_)
         | Type::TimestampTz(_)
-        | Type::Interval
-        | Type::Record => "d",
+        | Type::Interval(_)
+        | Type::Record(_) => "d",
         Type::Int16 => "s",
         Type::Bool | Type::InternalChar | Type::Name | Type::Uuid | Type::Unknown => "c",
         Type::Array(element) if alignment(element) == "d" => "d",
@@ -60,30 +61,12 @@ fn category(ty: &Type) -> &'static str {
         Category::User => "U",
         Category::Unknown => "X",
         Category::Internal => "Z",
+        Category::Network => "I",
+        Category::BitString => "V",
+        Category::Range => "R",
+        Category::Enum => "E",
+        Category::Composite => "C",
     }
-}
-
-/// The name of one of the functions that read and write a type in PostgreSQL.
-fn function(ty: &Type, suffix: &str) -> String {
-    if ty.element().is_some() {
-        return format!("array_{suffix}");
-    }
-    let name = ty.internal_name();
-    // The older types leave out the underscore in the names of in and out.
-    let joined = matches!(suffix, "in" | "out")
-        && !matches!(
-            ty,
-            Type::Date
-                | Type::Time(_)
-                | Type::Timestamp(_)
-                | Type::TimestampTz(_)
-                | Type::Interval
-                | Type::Numeric(_)
-                | Type::Uuid
-                | Type::Record
-                | Type::Void
-        );
-    if joined { format!("{name}{suffix}") } else { format!("{name}_{suffix}") }
 }
 
 /// The OID of a type's array type, 0 if it has none.
@@ -92,7 +75,7 @@ fn array_of(ty: &Type) -> u32 {
 }
 
 fn types(sources: &Sources<'_>) -> Vec<Type> {
-    const OIDS: std::ops::RangeInclusive<u32> = 1..=3000;
+    const OIDS: std::ops::RangeInclusive<u32> = 1..=5000;
     match sources.selected_types() {
         Some(oids) => oids.range(OIDS).copied().filter_map(Type::from_oid).collect(),
         None => OIDS.filter_map(Type::from_oid).collect(),
@@ -107,22 +90,22 @@ system_table! {
         "typowner" "oid" = Value::Oid(oids::USER);
         "typlen" "int2" = ty.length();
         "typbyval" "bool" = by_value(&ty);
-        "typtype" "char" = if matches!(ty, Type::Void | Type::Record | Type::Unknown) { "p" } else { "b" };
+        "typtype" "char" = if matches!(ty, Type::Void | Type::Record(_) | Type::Unknown) { "p" } else { "b" };
         "typcategory" "char" = category(&ty);
         "typispreferred" "bool" = ty.is_preferred();
         "typisdefined" "bool" = true;
         "typdelim" "char" = ",";
         "typrelid" "oid" = Value::Oid(0);
-        "typsubscript" "name" = if ty.element().is_some() { "array_subscript_handler" } else { "-" };
+        "typsubscript" "regproc" = support_function(if ty.element().is_some() { "array_subscript_handler" } else { "" });
         "typelem" "oid" = Value::Oid(ty.element().map_or(0, Type::oid));
         "typarray" "oid" = Value::Oid(array_of(&ty));
-        "typinput" "name" = function(&ty, "in");
-        "typoutput" "name" = function(&ty, "out");
-        "typreceive" "name" = function(&ty, "recv");
-        "typsend" "name" = function(&ty, "send");
-        "typmodin" "name" = "-";
-        "typmodout" "name" = "-";
-        "typanalyze" "name" = "-";
+        "typinput" "regproc" = support_function(&io_function(&ty, "in"));
+        "typoutput" "regproc" = support_function(&io_function(&ty, "out"));
+        "typreceive" "regproc" = support_function(&io_function(&ty, "recv"));
+        "typsend" "regproc" = support_function(&io_function(&ty, "send"));
+        "typmodin" "regproc" = support_function("");
+        "typmodout" "regproc" = support_function("");
+        "typanalyze" "regproc" = support_function("");
         "typalign" "char" = alignment(&ty);
         "typstorage" "char" = storage(&ty);
         "typnotnull" "bool" = false;

@@ -54,6 +54,8 @@ impl Ord for Value {
             (Value::Uuid(a), Value::Uuid(b)) => a.as_bytes().cmp(b.as_bytes()),
             (Value::Oid(a), Value::Oid(b)) => a.cmp(b),
             (Value::Array(a), Value::Array(b)) => a.cmp(b),
+            (Value::Record(a), Value::Record(b)) => a.values().cmp(b.values()),
+            (Value::Datum(a), Value::Datum(b)) => (**a).dyn_cmp(&**b),
             _ => match (self.as_i64(), other.as_i64()) {
                 (Some(a), Some(b)) => a.cmp(&b),
                 _ => shape(self).cmp(&shape(other)),
@@ -83,13 +85,15 @@ impl Hash for Value {
             Value::Interval(value) => value.hash(state),
             Value::Uuid(value) => value.hash(state),
             Value::Array(value) => value.hash(state),
+            Value::Record(value) => value.values().hash(state),
+            Value::Datum(value) => (**value).dyn_hash(state),
         }
     }
 }
 
 impl PartialEq for Array {
     fn eq(&self, other: &Self) -> bool {
-        self.values() == other.values()
+        self.cmp(other).is_eq()
     }
 }
 
@@ -103,7 +107,10 @@ impl PartialOrd for Array {
 
 impl Ord for Array {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.values().cmp(other.values())
+        self.values().cmp(other.values()).then_with(|| match self.is_plain() && other.is_plain() {
+            true => Ordering::Equal,
+            false => self.shape_order().cmp(&other.shape_order()),
+        })
     }
 }
 
@@ -130,7 +137,9 @@ fn shape(value: &Value) -> u8 {
         Value::Interval(_) => 11,
         Value::Uuid(_) => 12,
         Value::Array(_) => 13,
-        Value::Null => 14,
+        Value::Record(_) => 14,
+        Value::Datum(_) => 15,
+        Value::Null => 16,
     }
 }
 

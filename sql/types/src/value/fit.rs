@@ -1,10 +1,8 @@
 //! Fitting values to the lengths and precisions of their types: what casts, assignments and the reading of text and binary forms share.
 
-use std::sync::Arc;
-
-use super::{Array, Value, check_timestamp, is_infinite};
+use super::{Interval, USECS_PER_SEC, Value, check_timestamp, is_infinite};
 use crate::error::{Error, SqlState};
-use crate::types::Type;
+use crate::types::{IntervalFields, IntervalModifier, Type};
 
 /// Fits a value that has the type's base already to its length or precision, as an assignment does: for values that come
 /// from outside in binary form.
@@ -38,15 +36,29 @@ pub fn coerce_length(value: Value, to: &Type, explicit: bool) -> Result<Value, E
             Ok(Value::TimestampTz(check_timestamp(Some(round_micros(micros, *digits)))?))
         }
         (Type::Array(element), Value::Array(array)) if element.modifier() >= 0 => {
-            let values = array
-                .values()
-                .iter()
-                .map(|value| coerce_length(value.clone(), element, explicit))
-                .collect::<Result<_, _>>()?;
-            Ok(Value::Array(Arc::new(Array::new(array.element_type().clone(), values))))
+            Ok(array.map(array.element_type().clone(), |value| coerce_length(value.clone(), element, explicit))?.into())
+        }
+        (Type::Interval(modifier), Value::Interval(value)) => fit_interval(value, *modifier).map(Value::Interval),
+        (Type::Extended(_, Some(modifier)), Value::Datum(datum)) => {
+            Ok(datum.fit(*modifier, explicit)?.unwrap_or(Value::Datum(datum)))
         }
         (_, value) => Ok(value),
     }
+}
+
+/// Truncates an interval to the modifier's last field, and rounds its seconds.
+fn fit_interval(value: Interval, modifier: IntervalModifier) -> Result<Interval, Error> {
+    use IntervalFields as F;
+    let whole = |seconds: i64| Interval { micros: value.micros - value.micros % (seconds * USECS_PER_SEC), ..value };
+    let truncated = match modifier.fields {
+        Some(F::Year) => Interval { months: value.months / 12 * 12, days: 0, micros: 0 },
+        Some(F::Month | F::YearToMonth) => Interval { days: 0, micros: 0, ..value },
+        Some(F::Day) => Interval { micros: 0, ..value },
+        Some(F::Hour | F::DayToHour) => whole(3600),
+        Some(F::Minute | F::DayToMinute | F::HourToMinute) => whole(60),
+        Some(F::Second | F::DayToSecond | F::HourToSecond | F::MinuteToSecond) | None => value,
+    };
+    modifier.digits.map_or(Ok(truncated), |digits| truncated.round_seconds(digits.into()))
 }
 
 /// Where to cut a text of more than `n` characters; `None` if it has no more.

@@ -420,7 +420,7 @@ impl Numeric {
     ///
     /// # Errors
     /// 22003 `numeric field overflow`.
-    pub fn coerce(&self, precision: u8, scale: i8) -> Result<Numeric, Error> {
+    pub fn coerce(&self, precision: u16, scale: i16) -> Result<Numeric, Error> {
         let (precision, scale) = (i32::from(precision), i32::from(scale));
         let field_overflow = |detail: String| {
             Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow").with_detail(detail))

@@ -74,10 +74,10 @@ fn sums_and_averages() {
     assert_eq!(run("sum", &Type::Float8, [1e308, 1e308].map(Value::Float8)), Err("22003".to_owned()));
     let day = Value::Interval(Interval { months: 0, days: 1, micros: 0 });
     assert_eq!(
-        run("avg", &Type::Interval, [day.clone(), Value::Interval(Interval::default())]).as_deref(),
+        run("avg", &Type::INTERVAL, [day.clone(), Value::Interval(Interval::default())]).as_deref(),
         Ok("12:00:00")
     );
-    assert_eq!(run("sum", &Type::Interval, [day.clone(), day]).as_deref(), Ok("2 days"));
+    assert_eq!(run("sum", &Type::INTERVAL, [day.clone(), day]).as_deref(), Ok("2 days"));
 }
 
 #[test]

@@ -1,0 +1,115 @@
+//! Resolution of a function call by its name and arguments.
+
+use super::cast::{CastContext, resolve_cast};
+use super::registry::definition::Implementation;
+use super::registry::{self, Argument, Call, Declared, Match, NoMatch, Procedure, overloads};
+use super::{Body, FunctionSig, Volatility};
+use crate::error::{Error, SqlState};
+use crate::types::Type;
+
+/// A resolved call.
+pub struct ResolvedCall {
+    /// The function.
+    pub function: FunctionSig,
+    /// The source of each of [`FunctionSig::arguments`].
+    pub sources: Vec<Argument>,
+    /// Its declaration; `None` for a cast written as a function.
+    pub procedure: Option<&'static Procedure>,
+}
+
+/// Whether there is a scalar or set-returning function of this name.
+pub fn is_function(name: &str) -> bool {
+    overloads(name).iter().any(Procedure::is_function)
+}
+
+/// The function for positional arguments of these types.
+///
+/// # Errors
+/// As [`resolve_call`].
+pub fn resolve_function(name: &str, arguments: &[Type]) -> Result<FunctionSig, Error> {
+    resolve_call(name, Call::positional(arguments), &|_| true).map(|call| call.function)
+}
+
+/// The function that a call means, among those for which `is_visible` holds.
+///
+/// # Errors
+/// 42883 if there is none, 42725 if several fit equally well, 42804 if a polymorphic type cannot be determined.
+pub fn resolve_call(
+    name: &str,
+    call: Call<'_>,
+    is_visible: &dyn Fn(&Procedure) -> bool,
+) -> Result<ResolvedCall, Error> {
+    let name = name.strip_prefix("pg_catalog.").unwrap_or(name);
+    // The name of a type with one argument is a cast, unless a function fits exactly.
+    if let ([argument], []) = (call.types, call.names)
+        && registry::find_exact(name, &[argument]).is_none()
+        && let Some(function) = cast_as_function(name, argument)
+    {
+        return Ok(ResolvedCall { function, sources: vec![Argument::Given(0)], procedure: None });
+    }
+    let Match { procedure, sources, arguments, result } =
+        registry::find(name, call, |procedure| procedure.is_function() && is_visible(procedure))
+            .map_err(|reason| no_match(reason, name, call))?;
+    // A variadic parameter gets an array if it is marked VARIADIC, named, or left to its default.
+    let is_spread = !call.is_variadic && call.names.is_empty() && matches!(sources.last(), Some(Argument::Given(_)));
+    let spreads_array = procedure.is_variadic && !is_spread;
+    if spreads_array && !matches!(arguments.last(), Some(Type::Array(_))) {
+        return Err(Error::new(SqlState::DATATYPE_MISMATCH, "VARIADIC argument must be an array"));
+    }
+    let body = match procedure.definition.implementation {
+        Implementation::Function(eval) => Body::Code(eval),
+        Implementation::Typed(eval) => Body::Typed(eval),
+        _ => return Err(Error::internal(format!("{name} is not a function"))),
+    };
+    // Level 2 has no defaults, and resolves variadic calls only by their single arguments.
+    let feature_level = if spreads_array { 3 } else { procedure.feature_level };
+    let function = FunctionSig {
+        volatility: procedure.volatility(),
+        strict: procedure.is_strict(),
+        spreads_array,
+        feature_level,
+        ..FunctionSig::new(name, arguments, result, body)
+    };
+    Ok(ResolvedCall { function, sources, procedure: Some(procedure) })
+}
+
+/// The error for a call of a function or aggregate that cannot be resolved.
+#[cold]
+pub(super) fn no_match(reason: NoMatch, name: &str, call: Call<'_>) -> Error {
+    let unnamed = std::iter::repeat_n(String::new(), call.types.len() - call.names.len());
+    let labels = unnamed.chain(call.names.iter().map(|name| format!("{name} => ")));
+    let arguments: Vec<String> = labels.zip(call.types).map(|(label, ty)| label + &ty.plain_name()).collect();
+    let signature = format!("{name}({})", arguments.join(", "));
+    match reason {
+        NoMatch::Undefined => Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {signature} does not exist"))
+            .with_hint(
+                "No function matches the given name and argument types. You might need to add explicit type casts.",
+            ),
+        NoMatch::Ambiguous => Error::new(SqlState::AMBIGUOUS_FUNCTION, format!("function {signature} is not unique"))
+            .with_hint("Could not choose a best candidate function. You might need to add explicit type casts."),
+        NoMatch::Indeterminate => indeterminate(),
+    }
+}
+
+pub(super) fn indeterminate() -> Error {
+    Error::new(SqlState::DATATYPE_MISMATCH, "could not determine polymorphic type because input has type unknown")
+}
+
+/// `date(x)`, `text(x)`, `float8(x)`: only a type's name in `pg_type` works.
+fn cast_as_function(name: &str, argument: &Type) -> Option<FunctionSig> {
+    let ty = Type::from_name(name, &[]).ok().filter(|ty| ty.internal_name() == name)?.base();
+    let takes_text =
+        |procedure: &Procedure| matches!(&procedure.parameters[..], [only] if only.ty == Declared::Exact(Type::Text));
+    let needs_extension = ty.extended().is_some_and(|kind| kind.extension().is_some());
+    if needs_extension || (*argument == Type::Unknown && overloads(name).iter().any(takes_text)) {
+        return None;
+    }
+    let cast = resolve_cast(argument, &ty, CastContext::Explicit).ok()?;
+    let volatility = if cast.is_immutable() { Volatility::Immutable } else { Volatility::Stable };
+    let feature_level = ty.feature_level();
+    Some(FunctionSig {
+        volatility,
+        feature_level,
+        ..FunctionSig::new(name, vec![argument.clone()], ty, Body::Cast(cast))
+    })
+}

@@ -1,0 +1,40 @@
+//! Declarations of the functions and operators on arrays.
+
+use crate::functions::arrays;
+use crate::functions::registry::definition::{Definition, function, operator};
+
+pub(super) const LEVEL_2: &[Definition] = &[
+    function("array_to_string(anyarray, text) -> text", arrays::array_to_string).stable(),
+    function("array_to_string(anyarray, text, text) -> text", arrays::array_to_string).stable().non_strict(),
+    function("array_length(anyarray, int4) -> int4", arrays::array_length),
+    function("cardinality(anyarray) -> int4", arrays::cardinality),
+    function("array_ndims(anyarray) -> int4", arrays::array_ndims),
+    function("array_dims(anyarray) -> text", arrays::array_dims),
+    function("array_upper(anyarray, int4) -> int4", arrays::array_length),
+    function("array_lower(anyarray, int4) -> int4", arrays::array_lower),
+    function("array_append(anycompatiblearray, anycompatible) -> anycompatiblearray", |_, a| {
+        arrays::append(&a[0], &a[1])
+    })
+    .non_strict(),
+    function("array_prepend(anycompatible, anycompatiblearray) -> anycompatiblearray", |_, a| {
+        arrays::prepend(&a[0], &a[1])
+    })
+    .non_strict(),
+    function("array_cat(anycompatiblearray, anycompatiblearray) -> anycompatiblearray", |_, a| {
+        arrays::concat(&a[0], &a[1])
+    })
+    .non_strict(),
+    function("array_remove(anycompatiblearray, anycompatible) -> anycompatiblearray", arrays::remove).non_strict(),
+    function("array_replace(anycompatiblearray, anycompatible, anycompatible) -> anycompatiblearray", arrays::replace)
+        .non_strict(),
+    function("array_position(anycompatiblearray, anycompatible) -> int4", arrays::array_position).non_strict(),
+    function("array_positions(anycompatiblearray, anycompatible) -> int4[]", arrays::positions).non_strict(),
+    operator("||(anycompatiblearray, anycompatiblearray) -> anycompatiblearray", |_, a, b| arrays::concat(a, b)),
+    operator("||(anycompatiblearray, anycompatible) -> anycompatiblearray", |_, a, b| arrays::append(a, b)),
+    operator("||(anycompatible, anycompatiblearray) -> anycompatiblearray", |_, a, b| arrays::prepend(a, b)),
+];
+
+pub(super) const LEVEL_3: &[Definition] = &[function(
+    "generate_subscripts(anyarray, dim int4, reverse bool = false) -> setof int4",
+    arrays::generate_subscripts,
+)];

@@ -1,0 +1,193 @@
+//! Casts between names, OIDs and the alias types `regproc`, `regprocedure`, `regnamespace` and `regrole`, and from the
+//! vector types to arrays.
+
+use super::cast::CastContext::{Assignment, Explicit, Implicit};
+use super::registry::definition::{Definition, cast, function, typed};
+use super::{FunctionSig, Procedure, overloads, procedure_by_oid};
+use crate::catalog::{no_schema, oids};
+use crate::context::EvalContext;
+use crate::error::{Error, SqlState};
+use crate::extended::reg::{NamedOid, Vector};
+use crate::format::parse_type_name;
+use crate::keywords::quote_ident;
+use crate::parse::qualified::without_database;
+use crate::types::{Extended, Type};
+use crate::value::{Value, mismatch};
+
+type Context<'a> = &'a dyn EvalContext;
+
+macro_rules! definitions {
+    ($($name:literal)*) => {
+        &[
+            $(
+                cast(concat!("unknown -> ", $name), Implicit, from_name).stable(),
+                cast(concat!("text -> ", $name), Explicit, from_name).stable(),
+                cast(concat!("varchar -> ", $name), Explicit, from_name).stable(),
+                cast(concat!("name -> ", $name), Explicit, from_name).stable(),
+                cast(concat!("oid -> ", $name), Implicit, from_oid).stable(),
+                cast(concat!("int4 -> ", $name), Implicit, from_oid).stable(),
+                cast(concat!("int8 -> ", $name), Implicit, from_oid).stable(),
+                cast(concat!($name, " -> oid"), Implicit, |_, value, _| Ok(Value::Oid(oid_of(value)?))),
+                cast(concat!($name, " -> int4"), Assignment, |_, value, _| Ok(Value::Int32(oid_of(value)? as i32))),
+                cast(concat!($name, " -> int8"), Assignment, |_, value, _| Ok(Value::Int64(oid_of(value)?.into()))),
+                typed(concat!("to_", $name, "(text) -> ", $name), lookup_or_null).reads_catalog(),
+            )*
+            cast("regproc -> regprocedure", Implicit, from_oid),
+            cast("regprocedure -> regproc", Implicit, from_oid),
+            cast("int2vector -> int2[]", Implicit, |_, value, _| value.datum::<Vector>()?.to_array()),
+            cast("oidvector -> oid[]", Implicit, |_, value, _| value.datum::<Vector>()?.to_array()),
+            cast("int2vector -> int4[]", Implicit, vector_to_array),
+            cast("oidvector -> regtype[]", Implicit, vector_to_array),
+            function("oidvectortypes(oidvector) -> text", vector_types).stable(),
+            typed("_pg_expandarray(anyarray) -> setof (x anyelement, n int4)", expand_array),
+        ]
+    };
+}
+
+pub(super) const DEFINITIONS: &[Definition] = definitions!("regproc" "regprocedure" "regnamespace" "regrole");
+
+/// Support functions that the catalog refers to, besides those that [`io_function`] names.
+const HANDLERS: &[&str] = &[
+    "array_subscript_handler",
+    "jsonb_subscript_handler",
+    "heap_tableam_handler",
+    "bthandler",
+    "domain_in",
+    "domain_recv",
+];
+
+/// The name of a type's `in`, `out`, `recv` or `send` function in PostgreSQL.
+pub fn io_function(ty: &Type, suffix: &str) -> String {
+    let name = match ty {
+        Type::Array(_) => "array".to_owned(),
+        _ if ty.is_record() => "record".to_owned(),
+        Type::User(_) => "enum".to_owned(),
+        Type::Extended(kind, _) if kind.range_subtype().is_some() => "range".to_owned(),
+        _ => ty.internal_name(),
+    };
+    // The oldest types have no underscore in these names.
+    let is_joined = ty.is_integer()
+        || name.starts_with("reg")
+        || name.ends_with("vector")
+        || name.starts_with("float")
+        || matches!(
+            &name[..],
+            "bool" | "bytea" | "char" | "name" | "text" | "oid" | "unknown" | "bpchar" | "varchar" | "citext"
+        );
+    format!("{name}{}{suffix}", if is_joined { "" } else { "_" })
+}
+
+/// The `regproc` of a support function, which SQL cannot call. An empty name gives OID 0.
+pub fn support_function(name: &str) -> Value {
+    let oid = if name.is_empty() { 0 } else { oids::function(name.as_bytes()) };
+    Value::of(NamedOid { kind: Extended::Regproc, oid, name: name.to_owned() })
+}
+
+fn support_functions() -> impl Iterator<Item = String> {
+    let of_type = |ty: Type| ["in", "out", "recv", "send"].map(|suffix| io_function(&ty, suffix));
+    let of_enums =
+        ["enum_in", "enum_out", "enum_recv", "enum_send"].iter().chain(HANDLERS).map(|name| (*name).to_owned());
+    Type::built_in().chain([Type::Text.array()]).flat_map(of_type).chain(of_enums)
+}
+
+fn oid_of(value: &Value) -> Result<u32, Error> {
+    value.as_i64().map_or_else(|| value.datum::<NamedOid>().map(|named| named.oid), |number| Ok(number as u32))
+}
+
+fn from_oid(context: Context<'_>, value: &Value, to: &Type) -> Result<Value, Error> {
+    let (kind, oid) = (to.extended().ok_or_else(|| mismatch("an OID alias", value))?, oid_of(value)?);
+    let signature = |procedure: &Procedure| {
+        let types: Vec<String> = procedure.parameters.iter().map(|parameter| parameter.ty.to_string()).collect();
+        format!("{}({})", procedure.name, types.join(","))
+    };
+    let name = match (kind, procedure_by_oid(oid)) {
+        (Extended::Regnamespace, _) => context.catalog().and_then(|catalog| catalog.schema_name(oid)).map(quote_ident),
+        (Extended::Regrole, _) => context.rights()?.name_of(oid).map(|name| quote_ident(&name)),
+        (Extended::Regprocedure, Some(procedure)) => Some(signature(procedure)),
+        (_, Some(procedure)) if overloads(procedure.name).len() > 1 => Some(format!("pg_catalog.{}", procedure.name)),
+        (_, Some(procedure)) => Some(procedure.name.to_owned()),
+        (_, None) => support_functions().find(|name| oids::function(name.as_bytes()) == oid),
+    };
+    Ok(Value::of(NamedOid { kind, oid, name: name.unwrap_or_default() }))
+}
+
+fn unquoted(name: &str) -> String {
+    match name.strip_prefix('"').and_then(|name| name.strip_suffix('"')) {
+        Some(quoted) => quoted.replace("\"\"", "\""),
+        None => name.to_lowercase(),
+    }
+}
+
+fn from_name(context: Context<'_>, value: &Value, to: &Type) -> Result<Value, Error> {
+    let written = value.as_str().ok_or_else(|| mismatch("text", value))?.trim();
+    let oid = match (written.parse(), to.extended()) {
+        (Ok(oid), _) => oid,
+        _ if written == "-" => 0,
+        (_, Some(Extended::Regnamespace)) => {
+            let name = unquoted(written);
+            context.catalog().and_then(|catalog| catalog.schema_oid(&name)).ok_or_else(|| no_schema(&name))?
+        }
+        (_, Some(Extended::Regrole)) => {
+            let (rights, name) = (context.rights()?, unquoted(written));
+            let (oid, shown) = rights.shown(Some(&name));
+            let undefined = || Error::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"));
+            (shown == name).then_some(oid).ok_or_else(undefined)?
+        }
+        (_, kind) => function_oid(context, written, kind == Some(Extended::Regprocedure))?,
+    };
+    from_oid(context, &Value::Oid(oid), to)
+}
+
+fn function_oid(context: Context<'_>, written: &str, with_types: bool) -> Result<u32, Error> {
+    let (name, types) = match written.strip_suffix(')').and_then(|call| call.split_once('(')) {
+        Some((name, list)) if with_types => {
+            let types = list.split(',').filter(|ty| !ty.trim().is_empty()).map(|ty| Ok(parse_type_name(ty)?.oid()));
+            (name, Some(types.collect::<Result<Vec<u32>, Error>>()?))
+        }
+        _ if with_types => {
+            return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, "expected a left parenthesis"));
+        }
+        _ => (written, None),
+    };
+    let name = without_database(name.trim(), context.database())?;
+    let name = unquoted(name.strip_prefix("pg_catalog.").unwrap_or(name));
+    let has_types = |procedure: &&Procedure| {
+        types.as_ref().is_none_or(|types| procedure.parameters.iter().map(|p| p.ty.oid()).eq(types.iter().copied()))
+    };
+    match overloads(&name).iter().filter(has_types).collect::<Vec<_>>()[..] {
+        [only] => Ok(only.oid()),
+        [] if !with_types && support_functions().any(|support| support == name) => Ok(oids::function(name.as_bytes())),
+        [] => Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function \"{written}\" does not exist"))),
+        _ => Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, format!("more than one function named \"{written}\""))),
+    }
+}
+
+/// `to_regnamespace(name)` and its kin: NULL for an object that does not exist.
+fn lookup_or_null(context: Context<'_>, function: &FunctionSig, arguments: &[Value]) -> Result<Value, Error> {
+    let absent = [
+        SqlState::UNDEFINED_OBJECT,
+        SqlState::UNDEFINED_FUNCTION,
+        SqlState::AMBIGUOUS_FUNCTION,
+        SqlState::INVALID_SCHEMA_NAME,
+    ];
+    from_name(context, &arguments[0], &function.result)
+        .or_else(|error| if absent.contains(&error.code) { Ok(Value::Null) } else { Err(error) })
+}
+
+fn vector_to_array(context: Context<'_>, value: &Value, to: &Type) -> Result<Value, Error> {
+    let array = value.datum::<Vector>()?.to_array()?;
+    let from = array.as_array()?.element_type().clone().array();
+    super::cast::cast(context, array, &from, to, Explicit)
+}
+
+fn vector_types(_: Context<'_>, arguments: &[Value]) -> Result<Value, Error> {
+    let array = arguments[0].datum::<Vector>()?.to_array()?;
+    let names = array.as_array()?.values().iter().map(|oid| Ok(super::format_type(oid_of(oid)?, None)));
+    Ok(names.collect::<Result<Vec<_>, Error>>()?.join(", ").into())
+}
+
+/// `information_schema._pg_expandarray`: the elements with their positions, counted from 1.
+fn expand_array(_: Context<'_>, function: &FunctionSig, arguments: &[Value]) -> Result<Value, Error> {
+    let elements = arguments[0].as_array()?.values().iter();
+    Ok(function.rows(elements.zip(1..).map(|(element, position)| vec![element.clone(), Value::Int32(position)])))
+}

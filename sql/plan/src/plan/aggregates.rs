@@ -1,0 +1,136 @@
+//! Binding of aggregate calls.
+//!
+//! An aggregate that is computed from all of its input at once becomes two steps: an aggregate that collects the input,
+//! and a scalar function over the collected list.
+
+use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
+
+use super::binder::{Binder, Typed};
+use super::expression::Expr;
+use super::level::AggregateCall;
+use super::name_scope::Clause;
+use crate::cast::CastContext;
+use crate::error::{Error, SqlState};
+use crate::functions::{FunctionSig, ResolvedAggregate, require_comparable, resolve_aggregate_call};
+use crate::parse::{SortOrder, sort_order};
+use crate::types::Type;
+
+/// The scalar function that turns an aggregate's result into the call's, with the direct arguments.
+pub(super) struct Finalizer(Option<(FunctionSig, Vec<Expr>)>);
+
+impl Finalizer {
+    pub(super) fn apply(self, aggregated: Typed) -> Typed {
+        let Some((function, mut arguments)) = self.0 else { return aggregated };
+        arguments.push(aggregated.expr);
+        let ty = function.result.clone();
+        Typed::new(Expr::Function(Box::new(function), arguments), ty)
+    }
+}
+
+fn wrong_kind(message: String) -> Error {
+    Error::new(SqlState::WRONG_OBJECT_TYPE, message)
+}
+
+impl Binder<'_> {
+    /// A call of an aggregate without OVER.
+    pub(super) fn aggregate(&mut self, name: &str, function: &ast::Function) -> Result<Typed, Error> {
+        self.level.scope.clause.admit_aggregate()?;
+        let (call, finalizer) = self.within(Clause::Aggregate, |binder| binder.aggregate_call(name, function))?;
+        // An aggregate belongs to the innermost query whose columns its arguments, ORDER BY or FILTER use.
+        if call.parts().any(Expr::refers_out) && call.parts().all(|part| part.columns().is_empty()) {
+            return Err(Error::unsupported(
+                "an aggregate over columns of an outer query only",
+                "Compute the aggregate in a subquery in FROM.",
+            ));
+        }
+        let ty = call.function.result.clone();
+        self.level.aggregates.push(call);
+        Ok(finalizer.apply(Typed::new(Expr::Aggregate(self.level.aggregates.len() - 1), ty)))
+    }
+
+    pub(super) fn aggregate_call(
+        &mut self,
+        name: &str,
+        call: &ast::Function,
+    ) -> Result<(AggregateCall, Finalizer), Error> {
+        let needs_star = || wrong_kind(format!("{name}(*) must be used to call a parameterless aggregate function"));
+        let FunctionArguments::List(list) = &call.args else { return Err(needs_star()) };
+        let distinct = matches!(list.duplicate_treatment, Some(ast::DuplicateTreatment::Distinct));
+        let mut bound = match &list.args[..] {
+            [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)] if name == "count" && !distinct => Vec::new(),
+            [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)] => {
+                return Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {name}() does not exist")));
+            }
+            [] if name == "count" => return Err(needs_star()),
+            arguments => self.positional_arguments(arguments)?,
+        };
+        let written = bound.len();
+        for key in &call.within_group {
+            bound.push(self.expression(&key.expr)?);
+        }
+        let types: Vec<Type> = bound.iter().map(|argument| argument.ty.clone()).collect();
+        let ResolvedAggregate { aggregate: function, finalizer, direct_arguments } =
+            resolve_aggregate_call(name, &types)?;
+        match (direct_arguments, call.within_group.is_empty()) {
+            (None, false) => {
+                return Err(wrong_kind(format!(
+                    "{name} is not an ordered-set aggregate, so it cannot have WITHIN GROUP"
+                )));
+            }
+            (Some(_), true) => {
+                return Err(wrong_kind(format!("WITHIN GROUP is required for ordered-set aggregate {name}")));
+            }
+            (Some(direct), false) if direct != written || distinct || !list.clauses.is_empty() => {
+                return Err(Error::syntax(format!(
+                    "{name} takes {direct} arguments before WITHIN GROUP, without DISTINCT or ORDER BY"
+                )));
+            }
+            _ => {}
+        }
+        let direct = direct_arguments.unwrap_or(0);
+        let targets = finalizer.iter().flat_map(|finalizer| &finalizer.arguments[..direct]).chain(&function.arguments);
+        let coerced =
+            bound.into_iter().zip(targets).map(|(argument, ty)| self.coerce(argument, ty, CastContext::Implicit));
+        let mut direct_values = coerced.collect::<Result<Vec<_>, _>>()?;
+        let arguments = direct_values.split_off(direct);
+
+        let mut order_by = Vec::new();
+        for (key, (argument, ty)) in call.within_group.iter().zip(arguments.iter().zip(&function.arguments)) {
+            order_by.push(self.sort_key(Typed::new(argument.clone(), ty.clone()), key)?);
+        }
+        for clause in &list.clauses {
+            let ast::FunctionArgumentClause::OrderBy(keys) = clause else {
+                return Err(Error::unsupported(format_args!("{clause} in a call of an aggregate"), ""));
+            };
+            for key in keys {
+                let value = self.expression(&key.expr)?;
+                order_by.push(self.sort_key(value, key)?);
+            }
+        }
+        if distinct {
+            function.arguments.iter().try_for_each(|ty| require_comparable(ty, "an equality operator"))?;
+        }
+        // PostgreSQL finds distinct values by sorting, and aggregates that keep their input's order show that.
+        if distinct && order_by.is_empty() && (finalizer.is_some() || matches!(name, "string_agg" | "array_agg")) {
+            let ascending = |(argument, ty): (&Expr, &Type)| (argument.clone(), ty.clone(), false, false);
+            order_by = arguments.iter().zip(&function.arguments).map(ascending).collect();
+        }
+        let filter = match &call.filter {
+            Some(filter) => {
+                let typed = self.expression(filter)?;
+                Some(self.condition(typed, "FILTER")?)
+            }
+            None => None,
+        };
+        let finalizer = Finalizer(finalizer.map(|finalizer| (finalizer, direct_values)));
+        Ok((AggregateCall { function, arguments, distinct, filter, order_by }, finalizer))
+    }
+
+    /// A key of the ORDER BY in an aggregate or window: expression, type, descending, NULLs first.
+    pub(super) fn sort_key(&mut self, value: Typed, key: &ast::OrderByExpr) -> Result<(Expr, Type, bool, bool), Error> {
+        let SortOrder { descending, nulls_first } = sort_order(&key.options)?;
+        let Typed { expr, ty, .. } = self.settle(value)?;
+        require_comparable(&ty, "an ordering operator")?;
+        Ok((expr, ty, descending, nulls_first))
+    }
+}

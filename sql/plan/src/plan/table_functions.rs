@@ -1,0 +1,273 @@
+//! Functions in FROM, and set-returning functions in a select list.
+//!
+//! A set is an array expression whose elements are the rows. Only `generate_series` is produced incrementally.
+
+use sqlparser::ast::{self, FunctionArg};
+
+use super::binder::{Binder, Typed};
+use super::calls::Arguments;
+use super::expression::Expr;
+use super::from::rename;
+use super::joins::rows;
+use super::level::{Level, Relation};
+use super::name_scope::Clause;
+use super::records::field;
+use super::relational::Node;
+use super::select::{Source, same};
+use super::series::SeriesPlan;
+use crate::cast::{CastContext, common_type};
+use crate::error::{Error, SqlState};
+use crate::functions::{BinaryOp, is_aggregate, overloads, resolve_binary};
+use crate::parse::fold;
+use crate::types::{Field, Type};
+use crate::value::Value;
+
+/// The rows of one function call.
+struct Set {
+    array: Expr,
+    element: Type,
+}
+
+/// Whether a function returns a set.
+pub(super) fn is_set_returning(name: &str) -> bool {
+    matches!(name, "generate_series" | "unnest") || overloads(name).iter().any(|procedure| procedure.returns_set)
+}
+
+/// Gives a function that returns plain `record` the columns that the query defines for it.
+fn define_columns(set: &mut Set, fields: Vec<Field>) -> Result<(), Error> {
+    let refused = |message: &str| Err(Error::syntax(message));
+    match &set.element {
+        Type::Record(None) => {}
+        Type::Record(Some(_)) => {
+            return refused("a column definition list is redundant for a function with OUT parameters");
+        }
+        ty if ty.is_record() => {
+            return refused("a column definition list is redundant for a function returning a named composite type");
+        }
+        _ => return refused("a column definition list is only allowed for functions returning \"record\""),
+    }
+    let ty = Type::record(fields);
+    match &mut set.array {
+        Expr::Function(function, _) if is_set_returning(&function.name) => function.result = ty.clone().array(),
+        Expr::Array(element, single) if matches!(&single[..], [Expr::Function(function, _)] if function.is_typed()) => {
+            if let [Expr::Function(function, _)] = &mut single[..] {
+                function.result = ty.clone();
+            }
+            *element = ty.clone();
+        }
+        _ => {
+            return Err(Error::unsupported(
+                "a column definition list for this function",
+                "Cast its rows to a composite type.",
+            ));
+        }
+    }
+    set.element = ty;
+    Ok(())
+}
+
+impl Binder<'_> {
+    /// A function in FROM, and whether its result is a scalar. Its arguments may refer to the relations on its left.
+    pub(super) fn function_source(
+        &mut self,
+        name: &str,
+        arguments: &[FunctionArg],
+        alias: Option<&ast::TableAlias>,
+        with_ordinality: bool,
+    ) -> Result<(Source, Relation, bool), Error> {
+        self.level = Level::new(None, Clause::From);
+        let arguments = self.arguments(arguments)?;
+        if !self.level.sets.is_empty() {
+            let message = "set-returning functions must appear at top level of FROM";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        // `unnest` with several arrays gives one column for each.
+        let calls = match name {
+            "unnest" if arguments.values.len() > 1 => {
+                arguments.values.into_iter().map(|array| vec![array].into()).collect()
+            }
+            _ => vec![arguments],
+        };
+        let mut sets = calls.into_iter().map(|call| self.function_rows(name, call)).collect::<Result<Vec<_>, _>>()?;
+        let definitions = alias.map_or(&[][..], |alias| &alias.columns);
+        if let ([set], true) = (&mut sets[..], definitions.iter().any(|column| column.data_type.is_some())) {
+            define_columns(set, self.column_definitions(definitions)?)?;
+        }
+        if sets.iter().any(|set| set.element == Type::RECORD) {
+            return Err(Error::syntax("a column definition list is required for functions returning \"record\""));
+        }
+        let alias_name = alias.map(|alias| fold(&alias.name)).filter(|name| !name.is_empty());
+        let out_column = overloads(name).iter().find_map(|procedure| procedure.columns.first()?.name);
+        let scalar_name = out_column.or(alias_name.as_deref().filter(|_| sets.len() == 1)).unwrap_or(name).to_owned();
+        let is_scalar = matches!(&sets[..], [set] if !set.element.is_record()) && !with_ordinality;
+        let mut names = vec![scalar_name; sets.len()];
+        if with_ordinality {
+            let array = self.ordinality(sets.iter().map(|set| set.array.clone()).collect(), &Type::Int64)?;
+            sets.push(Set { array, element: Type::Int64 });
+            names.push("ordinality".to_owned());
+        }
+
+        let input = Node::Rows(Box::new(rows(Source::OneRow, Vec::new(), Vec::new())));
+        let mut columns: Vec<(String, Typed)> = Vec::new();
+        for (place, (set, name)) in (input.types().len()..).zip(sets.iter().zip(names)) {
+            let row = Typed::new(Expr::Column(place), set.element.clone());
+            match set.element.fields() {
+                Some(fields) => {
+                    columns.extend(fields.iter().enumerate().map(|(n, own)| (own.name.clone(), field(&row, n))))
+                }
+                None => columns.push((name, row)),
+            }
+        }
+        let named = columns.iter().map(|(name, value)| (name.clone(), value.ty.clone()));
+        let mut relation = Relation::of_columns(alias_name.unwrap_or_else(|| name.to_owned()), named);
+        rename(&mut relation, alias)?;
+        let source = match sets.pop() {
+            Some(Set { array: Expr::Series(series), .. }) if is_scalar && !series.is_relational() => {
+                Source::Series(series)
+            }
+            Some(set) if is_scalar && !set.array.is_relational() => Source::Unnest(Box::new(set.array), set.element),
+            last => {
+                let arrays = sets.into_iter().chain(last).map(|set| (set.array, set.element)).collect();
+                let input = Box::new(Node::Expand { input: Box::new(input), arrays });
+                let output = columns.into_iter().map(|(_, value)| (value.expr, value.ty)).collect();
+                Source::Relational(Box::new(Node::Project { input, output }))
+            }
+        };
+        Ok((source, relation, is_scalar))
+    }
+
+    fn column_definitions(&mut self, definitions: &[ast::TableAliasColumnDef]) -> Result<Vec<Field>, Error> {
+        let mut fields: Vec<Field> = Vec::with_capacity(definitions.len());
+        for definition in definitions {
+            let name = fold(&definition.name);
+            let written =
+                definition.data_type.as_ref().ok_or_else(|| Error::syntax(format!("column \"{name}\" has no type")))?;
+            if fields.iter().any(|field| field.name == name) {
+                return Err(Error::new(
+                    SqlState::DUPLICATE_COLUMN,
+                    format!("column name \"{name}\" specified more than once"),
+                ));
+            }
+            fields.push(Field::new(name, self.type_named(written)?));
+        }
+        Ok(fields)
+    }
+
+    /// A set-returning function in a select list.
+    pub(super) fn set_returning(&mut self, name: &str, arguments: Arguments) -> Result<Typed, Error> {
+        self.level.scope.clause.admit_set()?;
+        let mut is_nested = false;
+        for argument in &arguments.values {
+            argument.expr.walk(&mut |part| is_nested |= matches!(part, Expr::Element(_)));
+        }
+        if is_nested {
+            return Err(Error::unsupported(
+                "nesting set-returning functions",
+                "Move the inner call into a subquery in FROM.",
+            ));
+        }
+        let Set { array, element } = self.function_rows(name, arguments)?;
+        let sets = &mut self.level.sets;
+        let earlier = sets.iter().position(|(other, _)| !array.is_volatile() && same(other, &array));
+        let index = earlier.unwrap_or_else(|| {
+            sets.push((array, element.clone()));
+            sets.len() - 1
+        });
+        Ok(Typed::new(Expr::Element(index), element))
+    }
+
+    /// The rows of a call. A function that does not return a set gives one row.
+    fn function_rows(&mut self, name: &str, mut arguments: Arguments) -> Result<Set, Error> {
+        if name == "grouping" {
+            return Err(Error::syntax("GROUPING is not allowed in FROM"));
+        }
+        if is_aggregate(name) {
+            return Err(Error::new(
+                SqlState::GROUPING_ERROR,
+                "aggregate functions are not allowed in functions in FROM",
+            ));
+        }
+        if !is_set_returning(name) {
+            let value = self.named_call(name, arguments)?;
+            let Typed { expr, ty, .. } = self.settle(value)?;
+            return Ok(Set { array: Expr::Array(ty.clone(), vec![expr]), element: ty });
+        }
+        let array = match (name, arguments.values.len()) {
+            ("generate_series", 2 | 3) if arguments.is_positional() => {
+                let start = arguments.values.remove(0);
+                let (array, element) = self.series(start, arguments.values)?;
+                return Ok(Set { array, element });
+            }
+            ("unnest", 1) if arguments.values[0].ty.category() == crate::types::Category::Array => {
+                self.vector_as_array(arguments.values.remove(0))?
+            }
+            _ => self.call_with(name, arguments)?,
+        };
+        let Type::Array(element) = array.ty else { return Err(Error::internal(format!("{name} returned no set"))) };
+        Ok(Set { array: array.expr, element: *element })
+    }
+
+    /// The numbers of the elements of the longest of some arrays.
+    fn ordinality(&mut self, arrays: Vec<Expr>, ty: &Type) -> Result<Expr, Error> {
+        // The type of the elements does not matter for counting them.
+        let counts =
+            arrays.into_iter().map(|array| self.call("cardinality", vec![Typed::new(array, Type::Text.array())]));
+        let counts = counts.collect::<Result<Vec<_>, _>>()?;
+        let stop = self.named_call("greatest", counts.into())?;
+        let stop = self.coerce(stop, ty, CastContext::Implicit)?;
+        self.count_to(stop, ty)
+    }
+
+    /// The numbers from 1.
+    fn count_to(&mut self, stop: Expr, ty: &Type) -> Result<Expr, Error> {
+        let one = if *ty == Type::Int64 { Value::Int64(1) } else { Value::Int32(1) };
+        let one = Expr::Constant(one);
+        let add = resolve_binary(BinaryOp::Add, ty, ty)?;
+        Ok(Expr::Series(Box::new(SeriesPlan { start: one.clone(), stop, step: one, add, ty: ty.clone() })))
+    }
+
+    fn series(&mut self, start: Typed, rest: Vec<Typed>) -> Result<(Expr, Type), Error> {
+        let mut rest = rest.into_iter();
+        let stop = rest.next().ok_or_else(|| Error::internal("generate_series was counted wrong"))?;
+        let step = rest.next();
+        let ends = vec![start.ty.clone(), stop.ty.clone()];
+        let numeric = ends
+            .iter()
+            .chain(step.as_ref().map(|step| &step.ty))
+            .all(|ty| ty.is_integer() || matches!(ty, Type::Numeric(_) | Type::Unknown));
+        let (ty, step) = if numeric {
+            let mut types = ends;
+            types.extend(step.as_ref().map(|step| step.ty.clone()));
+            let ty = match common_type("generate_series", &types)? {
+                Type::Int16 | Type::Text => Type::Int32,
+                other => other.base(),
+            };
+            let step = step.unwrap_or(Typed::new(Expr::Constant(Value::Int32(1)), Type::Int32));
+            let step = self.coerce(step, &ty, CastContext::Implicit)?;
+            (ty, Typed::new(step, Type::Unknown))
+        } else {
+            let ty = match common_type("generate_series", &ends)? {
+                // Of the two that would do, PostgreSQL prefers this one.
+                _ if ends.iter().all(|ty| *ty == Type::Unknown) => Type::TimestampTz(None),
+                Type::Timestamp(_) => Type::Timestamp(None),
+                Type::Date | Type::TimestampTz(_) => Type::TimestampTz(None),
+                other => {
+                    let message = format!("function generate_series({other}, {other}) does not exist");
+                    return Err(Error::new(SqlState::UNDEFINED_FUNCTION, message));
+                }
+            };
+            let Some(step) = step else {
+                let message = format!("function generate_series({ty}, {ty}) does not exist");
+                return Err(Error::new(SqlState::UNDEFINED_FUNCTION, message)
+                    .with_hint("Give an interval as the third argument."));
+            };
+            let step = self.coerce(step, &Type::INTERVAL, CastContext::Implicit)?;
+            (ty, Typed::new(step, Type::INTERVAL))
+        };
+        let step_type = if matches!(step.ty, Type::Unknown) { ty.clone() } else { step.ty.clone() };
+        let add = resolve_binary(BinaryOp::Add, &ty, &step_type)?;
+        let start = self.coerce(start, &ty, CastContext::Implicit)?;
+        let stop = self.coerce(stop, &ty, CastContext::Implicit)?;
+        Ok((Expr::Series(Box::new(SeriesPlan { start, stop, step: step.expr, add, ty: ty.clone() })), ty))
+    }
+}

@@ -1,0 +1,5 @@
+//! `bit` and `bit varying`.
+
+use super::Codecs;
+
+pub(super) const CODECS: Codecs = &[];

@@ -1,0 +1,5 @@
+//! `citext`: text that compares without regard to case.
+
+use super::Codecs;
+
+pub(super) const CODECS: Codecs = &[];

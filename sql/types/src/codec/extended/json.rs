@@ -1,0 +1,5 @@
+//! `json`, `jsonb` and `jsonpath`.
+
+use super::Codecs;
+
+pub(super) const CODECS: Codecs = &[];

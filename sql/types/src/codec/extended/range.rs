@@ -1,0 +1,5 @@
+//! The built-in range types.
+
+use super::Codecs;
+
+pub(super) const CODECS: Codecs = &[];

@@ -1,0 +1,5 @@
+//! `time with time zone`.
+
+use super::Codecs;
+
+pub(super) const CODECS: Codecs = &[];
