@@ -33,7 +33,7 @@ pub struct ScanRange {
     pub bytes_max: u32,
     /// Run over the rows where they are, unless the transaction has written into the range.
     pub program: Option<ScanProgram>,
-    /// Only rows that meet it matter to the reader: see [`Search`]. Heeded from feature level 2 on, and not in views.
+    /// Only rows that meet it matter to the reader: see `Search`. Heeded from feature level 2 on, and not in views.
     pub condition: Option<Bytes>,
 }
 
