@@ -1,0 +1,1 @@
+//! Network addresses, bit strings, times with a zone, and ranges.
