@@ -14,6 +14,8 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
 
+use super::string_calls;
+
 /// `INTERVAL(p) 'text'` as the cast that it stands for. The library would drop the precision.
 fn interval_with_precision(parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
     let token = |n| &parser.peek_nth_token_ref(n).token;
@@ -261,6 +263,9 @@ impl Dialect for QuorateDialect {
         if let Some(literal) = interval_with_precision(parser) {
             return Some(literal);
         }
+        if let Some(call) = string_calls::parse(parser) {
+            return Some(call);
+        }
         // A column of this name, unless a literal follows.
         if matches!(&parser.peek_token_ref().token, Token::Word(word) if word.keyword == Keyword::INTERVAL && word.quote_style.is_none())
             && !matches!(
@@ -308,6 +313,9 @@ impl Dialect for QuorateDialect {
     }
 
     fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
+        if string_calls::sees_similar_clause(parser) {
+            return Some(Ok(self.prec_unknown()));
+        }
         self.postgresql.get_next_precedence(parser)
     }
 

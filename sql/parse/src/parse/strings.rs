@@ -14,32 +14,29 @@ use std::ops::Range;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::Positions;
+use super::unicode_escapes;
 use crate::error::Error;
 
 /// Stands for each character between two pieces of a constant.
-const BLOT: char = '\0';
+pub(super) const BLOT: char = '\0';
 
-/// How `U&'…'` writes a NUL.
-const NUL_ESCAPES: [&str; 2] = [r"\0000", r"\+000000"];
-
-/// The text with its constants in one piece each.
+/// The text with its constants in one piece each, and without Unicode escapes in `U&` tokens.
 ///
 /// # Errors
-/// 42601 for the escape of a NUL, with its position.
+/// 42601 for an invalid Unicode escape, with its position.
 pub(super) fn join_lines(text: &str) -> Result<Cow<'_, str>, Error> {
+    unicode_escapes::rewrite(join_pieces(text))
+}
+
+fn join_pieces(text: &str) -> Cow<'_, str> {
     // Some line has to begin with a quote.
     let may_go_on = text.split(['\n', '\r']).skip(1).any(|line| line.trim_start().starts_with('\''));
-    let may_have_nul = NUL_ESCAPES.iter().any(|escape| text.contains(escape));
-    if !(may_go_on || may_have_nul) || text.contains(BLOT) {
-        return Ok(Cow::Borrowed(text));
+    if !may_go_on || text.contains(BLOT) {
+        return Cow::Borrowed(text);
     }
     let scanner = Scanner::through(text);
-    if let Some(nul) = scanner.nul {
-        return Err(Error::syntax("invalid Unicode escape value").at(Positions::new(&text[..nul]).length + 1));
-    }
     if scanner.gaps.is_empty() {
-        return Ok(Cow::Borrowed(text));
+        return Cow::Borrowed(text);
     }
     let (mut joined, mut copied) = (String::with_capacity(text.len()), 0);
     for (start, end) in scanner.gaps {
@@ -48,7 +45,7 @@ pub(super) fn join_lines(text: &str) -> Result<Cow<'_, str>, Error> {
         copied = end;
     }
     joined.push_str(&text[copied..]);
-    Ok(Cow::Owned(joined))
+    Cow::Owned(joined)
 }
 
 /// How many tokens a text has, or a few more.
@@ -115,8 +112,6 @@ struct Scanner<'a> {
     at: usize,
     /// From a closing quote to behind the opening one that takes it back.
     gaps: Vec<(usize, usize)>,
-    /// The first escape of a NUL.
-    nul: Option<usize>,
     /// Words, constants, comments, and single characters besides.
     steps: usize,
 }
@@ -128,8 +123,6 @@ enum Backslash {
     Nothing,
     /// `E'…'`: it takes the next character along, a quote too.
     Escapes,
-    /// `U&'…'`: it begins a character's number, or is one of two that stand for one.
-    Numbers,
 }
 
 fn is_blank(byte: u8) -> bool {
@@ -147,7 +140,7 @@ fn is_of_word(byte: u8) -> bool {
 
 impl Scanner<'_> {
     fn new(text: &str) -> Scanner<'_> {
-        Scanner { bytes: text.as_bytes(), at: 0, gaps: Vec::new(), nul: None, steps: 0 }
+        Scanner { bytes: text.as_bytes(), at: 0, gaps: Vec::new(), steps: 0 }
     }
 
     fn through(text: &str) -> Scanner<'_> {
@@ -178,7 +171,12 @@ impl Scanner<'_> {
                     self.constant(if escapes { Backslash::Escapes } else { Backslash::Nothing });
                 } else if behind.starts_with(b"&'") && word.eq_ignore_ascii_case(b"u") {
                     self.at += 1;
-                    self.constant(Backslash::Numbers);
+                    self.constant(Backslash::Nothing);
+                } else if behind.starts_with(b"&\"") && word.eq_ignore_ascii_case(b"u") {
+                    self.at += 1;
+                    while self.bytes.get(self.at) == Some(&b'"') {
+                        self.skip_behind(1, b"\"");
+                    }
                 }
             }
             _ => self.at += 1,
@@ -239,14 +237,6 @@ impl Scanner<'_> {
             let next = self.bytes.get(self.at + 1);
             match byte {
                 b'\\' if backslash == Backslash::Escapes => self.at += 2,
-                b'\\' if backslash == Backslash::Numbers && next == Some(&b'\\') => self.at += 2,
-                b'\\' if backslash == Backslash::Numbers => {
-                    let rest = &self.bytes[self.at..];
-                    if self.nul.is_none() && NUL_ESCAPES.iter().any(|escape| rest.starts_with(escape.as_bytes())) {
-                        self.nul = Some(self.at);
-                    }
-                    self.at += 1;
-                }
                 b'\'' if next == Some(&b'\'') => self.at += 2,
                 b'\'' => match self.next_piece(self.at + 1) {
                     Some(piece) => {
