@@ -1,14 +1,12 @@
-//! LIKE, ILIKE and regular expressions.
-//!
-//! Regular expressions are those of the `regex` crate, which match in linear time; back references and look-around, which it leaves
-//! out for that reason, are refused (2201B) rather than read as something else.
+//! The pattern matching operators: LIKE, ILIKE, regular expressions, prefixes and bytewise comparisons.
 
-use std::cell::RefCell;
+mod translate;
 
-use regex::{Regex, RegexBuilder};
+use std::cmp::Ordering;
 
-use super::ascii_regex;
-use super::strings::lower_case;
+pub(super) use self::translate::{like_escape, similar_to_escape, similar_to_regex};
+use super::regexp;
+use super::strings::{bounded, bytes, lower_case};
 use crate::cancel::check_interrupt;
 use crate::context::EvalContext;
 use crate::databases::Ctype;
@@ -18,18 +16,8 @@ use crate::value::{Value, mismatch};
 type Result<T> = std::result::Result<T, Error>;
 type Context<'a> = &'a dyn EvalContext;
 
-/// Compiled expressions kept by each thread.
-const CACHED: usize = 16;
-
-/// The most memory of a compiled expression. `\w` alone takes 45 KB, for all the world's letters, and `\w{3,30}` thirty times that.
-const COMPILED_BYTES_MAX: usize = 8 << 20;
-
 /// Steps of LIKE between two looks for an interrupt: it may take one for each pair of characters of text and pattern.
 const STEPS: u64 = 1 << 16;
-
-/// One search cannot be interrupted, and may take a step for each byte of the subject and each of the pattern, or more with counted repetitions. From so many
-/// steps on it is kept from holding up other sessions at least; a pattern counts as no shorter than the second.
-const LONG_SEARCH: (usize, usize) = (1 << 20, 64);
 
 /// Whether `text` matches a LIKE pattern: `%` any characters, `_` one; `escape` (if any) takes the meaning off the next.
 ///
@@ -86,69 +74,9 @@ pub fn like_insensitive(ctype: Ctype, text: &str, pattern: &str, escape: Option<
 /// Whether a regular expression matches somewhere in `text`.
 ///
 /// # Errors
-/// 2201B for an expression that cannot be compiled.
+/// 2201B for an invalid pattern, 54000 for too much backtracking, 57014.
 pub fn regex_matches(ctype: Ctype, text: &str, pattern: &str, insensitive: bool) -> Result<bool> {
-    with_regex(ctype, text, pattern, insensitive, |regex| regex.is_match(text))
-}
-
-/// Calls `f`, which searches `subject`, with the compiled expression; each thread keeps those used last.
-pub(super) fn with_regex<T>(
-    ctype: Ctype,
-    subject: &str,
-    pattern: &str,
-    insensitive: bool,
-    f: impl FnOnce(&Regex) -> T,
-) -> Result<T> {
-    type Entry = (String, (bool, Ctype), Regex);
-    thread_local! {
-        static CACHE: RefCell<Vec<Entry>> = const { RefCell::new(Vec::new()) };
-    }
-    CACHE.with_borrow_mut(|cache| {
-        if let Some(at) = cache.iter().position(|(p, mode, _)| p == pattern && *mode == (insensitive, ctype)) {
-            let found = cache.remove(at);
-            cache.insert(0, found);
-        } else {
-            let regex = compile(ctype, pattern, insensitive)?;
-            cache.truncate(CACHED - 1);
-            cache.insert(0, (pattern.to_owned(), (insensitive, ctype), regex));
-        }
-        let search = || f(&cache[0].2);
-        let steps = subject.len().saturating_mul(pattern.len().max(LONG_SEARCH.1));
-        let found = if steps < LONG_SEARCH.0 { search() } else { quorate_budget::aside(search) };
-        // Whoever was interrupted between two searches has found only a part.
-        check_interrupt().map(|()| found)
-    })
-}
-
-fn compile(ctype: Ctype, pattern: &str, insensitive: bool) -> Result<Regex> {
-    // PostgreSQL's directors and word borders that are written differently.
-    let (literal, body) = match pattern.strip_prefix("***=") {
-        Some(rest) => (true, rest),
-        None => (false, pattern.strip_prefix("***:").unwrap_or(pattern)),
-    };
-    let translated = if literal {
-        regex::escape(body)
-    } else {
-        body.replace("[[:<:]]", r"\b{start}")
-            .replace("[[:>:]]", r"\b{end}")
-            .replace("\\m", r"\b{start}")
-            .replace("\\M", r"\b{end}")
-            .replace("\\y", r"\b")
-    };
-    let translated = match ctype {
-        Ctype::Unicode => translated,
-        Ctype::Ascii => ascii_regex::restrict(&translated, insensitive),
-    };
-    RegexBuilder::new(&translated)
-        .case_insensitive(insensitive)
-        .dot_matches_new_line(true)
-        .size_limit(COMPILED_BYTES_MAX)
-        .build()
-        .map_err(|error| {
-            let reason = error.to_string();
-            let last = reason.lines().last().unwrap_or("cannot be compiled").trim_start_matches("error: ").to_owned();
-            Error::new(SqlState::INVALID_REGULAR_EXPRESSION, format!("invalid regular expression: {last}"))
-        })
+    regexp::is_match(ctype, text, pattern, if insensitive { "i" } else { "" })
 }
 
 fn texts<'a>(a: &'a Value, b: &'a Value) -> Result<(&'a str, &'a str)> {
@@ -198,6 +126,48 @@ pub(super) fn op_not_match_insensitive(context: Context<'_>, a: &Value, b: &Valu
     regex_matches(context.ctype(), text, pattern, true).map(|matched| Value::Bool(!matched))
 }
 
+/// LIKE on byte strings, with each byte read as one character.
+fn like_bytes(a: &Value, b: &Value) -> Result<bool> {
+    let widen = |value: &Value| {
+        let data = bytes(value)?;
+        bounded(data.len()).map(|()| data.iter().copied().map(char::from).collect::<String>())
+    };
+    like(&widen(a)?, &widen(b)?, Some('\\'))
+}
+
+pub(super) fn op_like_bytes(_: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
+    like_bytes(a, b).map(Value::Bool)
+}
+
+pub(super) fn op_not_like_bytes(_: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
+    like_bytes(a, b).map(|matched| Value::Bool(!matched))
+}
+
+pub(super) fn op_starts_with(_: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
+    texts(a, b).map(|(text, prefix)| Value::Bool(text.starts_with(prefix)))
+}
+
+/// `~<~` and the like ignore collations, and so does the order of values.
+fn bytewise(a: &Value, b: &Value, holds: fn(Ordering) -> bool) -> Result<Value> {
+    Ok(Value::Bool(holds(a.cmp(b))))
+}
+
+pub(super) fn op_bytewise_less(_: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
+    bytewise(a, b, Ordering::is_lt)
+}
+
+pub(super) fn op_bytewise_less_equal(_: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
+    bytewise(a, b, Ordering::is_le)
+}
+
+pub(super) fn op_bytewise_greater_equal(_: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
+    bytewise(a, b, Ordering::is_ge)
+}
+
+pub(super) fn op_bytewise_greater(_: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
+    bytewise(a, b, Ordering::is_gt)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -245,7 +215,7 @@ mod tests {
         assert_eq!(regex_matches(Ctype::Unicode, "a.b", "***=a.b", false), Ok(true));
         assert_eq!(regex_matches(Ctype::Unicode, "axb", "***=a.b", false), Ok(false));
         assert_eq!(regex_matches(Ctype::Unicode, "one two", "\\mtwo\\M", false), Ok(true));
-        for bad in ["(", "(a)\\1", "(?=a)"] {
+        for bad in ["(", "(a)\\2", "(?=a)*"] {
             assert_eq!(
                 regex_matches(Ctype::Unicode, "a", bad, false).map_err(|e| e.code),
                 Err(SqlState::INVALID_REGULAR_EXPRESSION),

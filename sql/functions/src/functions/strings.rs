@@ -1,12 +1,18 @@
 //! Functions on strings and byte strings. Positions and lengths count characters, unless the name says otherwise.
 
+pub(super) mod binary;
+pub(super) mod encodings;
+pub(super) mod format;
+pub(super) mod identifiers;
+pub(super) mod unicode;
+
 use std::collections::BTreeMap;
 
 use crate::context::EvalContext;
 use crate::databases::Ctype;
 use crate::error::{Error, SqlState};
+pub(super) use crate::extended::citext::lower_of;
 use crate::format::to_text;
-use crate::keywords::quote_ident;
 use crate::value::{Array, Value, mismatch, row_memory};
 
 type Result<T> = std::result::Result<T, Error>;
@@ -16,13 +22,13 @@ type Context<'a> = &'a dyn EvalContext;
 const BYTES_MAX: usize = (1 << 30) - 5;
 
 /// Parts of a string that become an array at most.
-const PARTS_MAX: usize = 1 << 24;
+pub(super) const PARTS_MAX: usize = 1 << 24;
 
 pub(super) fn text(value: &Value) -> Result<&str> {
     value.as_str().ok_or_else(|| mismatch("text", value))
 }
 
-fn bytes(value: &Value) -> Result<&[u8]> {
+pub(super) fn bytes(value: &Value) -> Result<&[u8]> {
     match value {
         Value::Bytes(bytes) => Ok(bytes),
         other => Err(mismatch("bytea", other)),
@@ -39,7 +45,7 @@ pub(super) fn count(number: usize) -> Value {
 }
 
 #[cold]
-fn too_long() -> Error {
+pub(super) fn too_long() -> Error {
     Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "requested length too large")
 }
 
@@ -94,17 +100,8 @@ pub(super) fn bit_length(context: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(Value::Int32((int(&octets)? * 8).try_into().map_err(|_| Error::out_of_range("integer"))?))
 }
 
-/// One character for one, as PostgreSQL does: `ß` has no capital, and `Σ` is `σ` wherever it stands. Some that Unicode writes with several
-/// in general have a single one all the same.
-fn lower_of(c: char) -> char {
-    let mut lower = c.to_lowercase();
-    match c {
-        'İ' => 'i',
-        _ => lower.next().filter(|_| lower.next().is_none()).unwrap_or(c),
-    }
-}
-
-fn upper_of(c: char) -> char {
+/// The upper case of a character as one character, as PostgreSQL has it: `ß` stays as it is.
+pub(super) fn upper_of(c: char) -> char {
     let mut upper = c.to_uppercase();
     let single = upper.next().filter(|_| upper.next().is_none());
     // Greek vowels with a iota below have capitals with one beside, each a few places behind them.
@@ -230,16 +227,6 @@ pub(super) fn rtrim(_: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(Value::text(subject.trim_end_matches(set)))
 }
 
-pub(super) fn btrim_bytes(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    let (subject, set) = (bytes(&a[0])?, bytes(&a[1])?);
-    let mut is_in_set = [false; 256];
-    set.iter().for_each(|byte| is_in_set[usize::from(*byte)] = true);
-    let keep = |byte: &u8| !is_in_set[usize::from(*byte)];
-    let from = subject.iter().position(keep).unwrap_or(subject.len());
-    let to = subject.iter().rposition(keep).map_or(from, |last| last + 1);
-    Ok(Value::bytes(&subject[from..to]))
-}
-
 fn pad(a: &[Value]) -> Result<(String, String)> {
     let subject = text(&a[0])?;
     let wanted = int(&a[1])?.max(0) as usize;
@@ -332,17 +319,22 @@ pub(super) fn reverse(_: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(Value::text(text(&a[0])?.chars().rev().collect::<String>()))
 }
 
+/// The position after the part that `overlay` replaces.
+fn overlay_end(start: i64, length: i64) -> Result<i64> {
+    if start <= 0 {
+        return Err(Error::new(SqlState::SUBSTRING_ERROR, "negative substring length not allowed"));
+    }
+    Ok(start.saturating_add(length))
+}
+
 pub(super) fn overlay(_: Context<'_>, a: &[Value]) -> Result<Value> {
     let (subject, new, start) = (text(&a[0])?, text(&a[1])?, int(&a[2])?);
     let length = match a.get(3) {
         Some(length) => int(length)?,
         None => new.chars().count() as i64,
     };
-    if start <= 0 {
-        return Err(Error::new(SqlState::SUBSTRING_ERROR, "negative substring length not allowed"));
-    }
+    let after = substring_of(subject, overlay_end(start, length)?, None)?;
     let before = substring_of(subject, 1, Some(start - 1))?;
-    let after = substring_of(subject, start.saturating_add(length), None)?;
     Ok(Value::text(format!("{before}{new}{after}")))
 }
 
@@ -365,78 +357,6 @@ pub(super) fn concat_ws(context: Context<'_>, a: &[Value]) -> Result<Value> {
 
 fn shown(context: Context<'_>, value: &Value) -> String {
     if value.is_null() { String::new() } else { to_text(value, context.format()) }
-}
-
-/// `format(pattern, ...)`: `%s`, `%I`, `%L`, `%%`, with positions and widths.
-pub(super) fn format_function(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    if a[0].is_null() {
-        return Ok(Value::Null);
-    }
-    let bad = |message: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
-    let mut out = String::new();
-    let mut next = 1;
-    let mut rest = text(&a[0])?.chars().peekable();
-    while let Some(c) = rest.next() {
-        if c != '%' {
-            out.push(c);
-            continue;
-        }
-        if rest.peek() == Some(&'%') {
-            rest.next();
-            out.push('%');
-            continue;
-        }
-        let mut number = String::new();
-        let mut position = None;
-        let mut left = false;
-        let kind = loop {
-            match rest.next() {
-                Some(c) if c.is_ascii_digit() => number.push(c),
-                Some('$') => position = std::mem::take(&mut number).parse::<usize>().ok(),
-                Some('-') => left = true,
-                Some(c) => break c,
-                None => {
-                    let hint = "For a single \"%\" use \"%%\".";
-                    return Err(bad("unterminated format() type specifier".to_owned()).with_hint(hint));
-                }
-            }
-        };
-        let width: usize = if number.is_empty() { 0 } else { number.parse().map_err(|_| too_long())? };
-        let at = match position {
-            Some(0) => return Err(bad("format specifies argument 0, but arguments are numbered from 1".to_owned())),
-            Some(position) => position,
-            None => next,
-        };
-        next = at.saturating_add(1);
-        let argument = a.get(at).ok_or_else(|| bad("too few arguments for format()".to_owned()))?;
-        argument.admit_copy()?;
-        let shown = match (kind, argument) {
-            ('s', argument) => shown(context, argument),
-            ('I', Value::Null) => {
-                return Err(Error::new(
-                    SqlState::NULL_VALUE_NOT_ALLOWED,
-                    "null values cannot be formatted as an SQL identifier",
-                ));
-            }
-            ('I', argument) => quote_ident(&shown(context, argument)),
-            ('L', Value::Null) => "NULL".to_owned(),
-            ('L', argument) => super::quote_literal(&shown(context, argument)),
-            (other, _) => {
-                let hint = "For a single \"%\" use \"%%\".";
-                return Err(bad(format!("unrecognized format() type specifier \"{other}\"")).with_hint(hint));
-            }
-        };
-        bounded(out.len().saturating_add(width).saturating_add(shown.len()))?;
-        let fill = " ".repeat(width.saturating_sub(shown.chars().count()));
-        if left {
-            out.push_str(&shown);
-            out.push_str(&fill);
-        } else {
-            out.push_str(&fill);
-            out.push_str(&shown);
-        }
-    }
-    Ok(Value::text(out))
 }
 
 pub(super) fn md5(_: Context<'_>, a: &[Value]) -> Result<Value> {
@@ -549,15 +469,6 @@ pub(super) fn decode(_: Context<'_>, a: &[Value]) -> Result<Value> {
         other => return Err(unknown_encoding(other)),
     };
     Ok(Value::bytes(decoded))
-}
-
-pub(super) fn get_byte(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    let (data, at) = (bytes(&a[0])?, int(&a[1])?);
-    let byte = usize::try_from(at).ok().and_then(|at| data.get(at));
-    byte.map(|byte| Value::Int32(i32::from(*byte))).ok_or_else(|| {
-        let range = data.len() as i64 - 1;
-        Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, format!("index {at} out of valid range, 0..{range}"))
-    })
 }
 
 pub(super) fn string_to_array(_: Context<'_>, a: &[Value]) -> Result<Value> {
