@@ -181,6 +181,8 @@ async fn s05_s15_s33_nothing_is_restarted_that_cannot_run_or_was_not_seen_to_fai
     refused("is empty: mount its disk").await;
     let file = data.with_file_name("quorate.toml");
     let keys = std::fs::read(&file).unwrap();
+    // Naming certificates would otherwise require TLS, and the supervisor would turn this test's commands away.
+    grid.configure(1, "peer_tls", "off");
     grid.configure(1, "certificates", "/nowhere");
     // This fails unless the directory has stayed empty.
     std::fs::rename(&aside, &data).unwrap();
