@@ -1,4 +1,4 @@
-"""Django: generated migrations and the test runner, through manage.py."""
+"""Django: generated migrations, a JSONField and the test runner, through manage.py."""
 
 from programs.installers import Pip
 from programs.recipe import Context, Recipe, expect_in
@@ -24,6 +24,12 @@ def migrate(context: Context) -> None:
 def test(context: Context) -> None:
     expect_in("Found 1 test(s)", manage(context, "test", "--noinput"), "manage.py test")
     context.expect_sql(f"SELECT count(*) FROM pg_database WHERE datname = 'test_{context.database.name}'", "0")
+
+
+@RECIPE.check("json-field", after=migrate)
+def json_field(context: Context) -> None:
+    manage(context, "shell", "--command=import documents")
+    context.expect_sql("SELECT data FROM shop_document WHERE name = 'empty'", '{"title": "empty"}')
 
 
 @RECIPE.check("remove-unique-together", after=migrate)

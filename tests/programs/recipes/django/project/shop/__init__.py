@@ -1,1 +1,1 @@
-"""An application with one model."""
+"""An application with two models."""

@@ -1,6 +1,11 @@
 from django.db import models
 
 
+class Document(models.Model):
+    name = models.CharField(max_length=20)
+    data = models.JSONField(default=dict)
+
+
 class Pair(models.Model):
     a = models.IntegerField()
     b = models.IntegerField()
