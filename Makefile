@@ -18,6 +18,7 @@
 #   make bench-forum    the latency of ORM-style queries beside PostgreSQL                  (ARGS="EXISTS --scale 1 …")
 #   make bench-tpcc     TPC-C beside PostgreSQL with two synchronous standbys               (ARGS="--distribute …")
 #   make bench-catalog  CREATE TABLE and catalog queries beside 10 and 5,000 tables         (ARGS="--many 1000 …")
+#   make bench-jsonb    reading one field of stored jsonb documents, beside PostgreSQL      (ARGS="--runs 3 …")
 #   make torture  every fault of quorate-torture for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
 #   make simulate  the simulations of transactions with many seeds: 10 to 20 minutes   (RUNS=40000 FIRST=1)
 #   make soak     greedy statements on a small disk, a million generated ones, and 20,000 queries beside PostgreSQL
@@ -154,8 +155,8 @@ bench-instructions: build
 	@scripts/install-prerequisites bench
 	@exec bench/instructions --quorate "$(BIN)/quorate" $(ARGS)
 
-.PHONY: bench-forum bench-tpcc bench-catalog
-bench-forum bench-tpcc bench-catalog: bench-%: build
+.PHONY: bench-forum bench-tpcc bench-catalog bench-jsonb
+bench-forum bench-tpcc bench-catalog bench-jsonb: bench-%: build
 	@exec bench/$* --quorate "$(BIN)/quorate" $(ARGS)
 
 .PHONY: compare
