@@ -112,7 +112,7 @@ impl Default for Config {
             max_connections: 200,
             connections_bound: "max_connections".to_owned(),
             opening_connections_max: 100,
-            message_bytes_max: 16 * 1024 * 1024,
+            message_bytes_max: 64 * 1024 * 1024,
             startup_timeout: Duration::from_secs(10),
             shutdown_grace: Duration::from_secs(5),
             work_memory: 16 * 1024 * 1024,

@@ -447,8 +447,11 @@ impl Operation {
     }
 }
 
-/// The most bytes of keys and values in one staged batch.
+/// The most bytes of keys and values in a staged batch of several writes.
 pub const STAGED_BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// The most bytes of key and value in one write. Binaries below feature level 3 take only [`STAGED_BATCH_BYTES_MAX`].
+pub const WRITE_BYTES_MAX: usize = 16 << 20;
 
 /// Once so many bytes are in an answer, it ends: what was asked for behind that is to be asked for again.
 pub const ANSWER_BYTES: usize = 8 << 20;

@@ -15,6 +15,7 @@ use bytes::Bytes;
 
 use super::StatementContext;
 use super::integrity::Obligations;
+use super::row_limits;
 use super::source::{Found, KEYS_AT_ONCE};
 use crate::catalog::{Index, Role, Table, show_values};
 use crate::error::{Error, SqlState};
@@ -32,8 +33,6 @@ const CHUNK_ROWS: u64 = 500;
 const CHECKED_ROWS: u64 = 2 * CHUNK_ROWS;
 /// Beyond so many bytes, changed unique values do not wait for the end of their statement.
 const REKEYED_BYTES_MAX: usize = 16 << 20;
-/// The longest encoded row, its key included. The storage takes no longer ones.
-pub const ROW_BYTES_MAX: usize = 1 << 20;
 
 /// Who finds out that the key of an inserted row is taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,7 +162,7 @@ impl RowWriter {
         self.obligations.note(table, old.map(|old| &old.row[..]), new)?;
         let (fate, record) = match (old, new) {
             (Some(old), Some(new)) if table.key_columns().iter().all(|column| old.row[*column] == new[*column]) => {
-                let value = encode(&target, &old.key, new)?;
+                let value = encode(&target, &old.key, new, context)?;
                 (
                     Fate::Updated,
                     Some(Record { placement: old.placement, key: old.key.clone(), value, exclusive: false }),
@@ -171,7 +170,7 @@ impl RowWriter {
             }
             _ => (
                 old.map_or(Fate::Inserted, |_| Fate::Moved),
-                new.map(|new| new_row(&target, new, transaction)).transpose()?,
+                new.map(|new| new_row(&target, new, context, transaction)).transpose()?,
             ),
         };
         if let (Fate::Moved, Some(old)) = (fate, old) {
@@ -346,7 +345,7 @@ pub(super) fn twin(twins: &Twins, (key, old): Keyed<'_>, context: &StatementCont
     Ok((
         Record {
             placement: Placement::of_key(table, &key)?,
-            value: encode(&twins.target, &key, &row)?,
+            value: encode(&twins.target, &key, &row, context)?,
             key,
             exclusive: false,
         },
@@ -354,7 +353,12 @@ pub(super) fn twin(twins: &Twins, (key, old): Keyed<'_>, context: &StatementCont
     ))
 }
 
-fn new_row(target: &Target, row: &[Value], transaction: &mut dyn Transaction) -> Result<Record, Error> {
+fn new_row(
+    target: &Target,
+    row: &[Value],
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<Record, Error> {
     let table = &target.table;
     let key = match table.primary_key {
         Some(_) => table.key_of(row)?,
@@ -363,7 +367,7 @@ fn new_row(target: &Target, row: &[Value], transaction: &mut dyn Transaction) ->
     key::admit_length(key.len(), format_args!("the primary key of a row of \"{}\"", table.name))?;
     Ok(Record {
         placement: Placement::of_key(table, &key)?,
-        value: encode(target, &key, row)?,
+        value: encode(target, &key, row, context)?,
         key,
         exclusive: table.primary_key.is_some(),
     })
@@ -400,7 +404,7 @@ pub(super) fn complete(target: &Target, scope: &Scope<'_>, row: &mut [Value]) ->
 }
 
 /// What is stored under `key`.
-fn encode(target: &Target, key: &[u8], row: &[Value]) -> Result<Bytes, Error> {
+fn encode(target: &Target, key: &[u8], row: &[Value], context: &StatementContext) -> Result<Bytes, Error> {
     let Target { table, codec, .. } = target;
     let encoded = if table.layout.len() == table.columns.len() {
         codec.encode(row)?
@@ -412,15 +416,6 @@ fn encode(target: &Target, key: &[u8], row: &[Value]) -> Result<Bytes, Error> {
         }
         codec.encode(&whole)?
     };
-    let bytes = key.len() + encoded.len();
-    if bytes > ROW_BYTES_MAX {
-        let message = format!(
-            "a row of \"{}\" takes {bytes} bytes with its key, more than the {ROW_BYTES_MAX} allowed",
-            table.name
-        );
-        return Err(
-            Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Spread large values over several rows.")
-        );
-    }
+    row_limits::check(table, row, key.len() + encoded.len(), context.database.feature_level())?;
     Ok(encoded)
 }

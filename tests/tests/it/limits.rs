@@ -32,12 +32,12 @@ async fn a_row_too_large_is_refused_and_a_large_one_kept() {
     let grid = Grid::start().await;
     let mut session = grid.session(1);
     session.batch("CREATE TABLE t (id bigint PRIMARY KEY, v text)").await.unwrap();
-    // A row of 1 MiB with its key and its header is the largest.
+    // A row of 16 MiB with its key and its header is the largest.
     let insert = |id: i64, length: usize| format!("INSERT INTO t VALUES ({id}, '{}')", "x".repeat(length));
-    let fits = (1 << 20) - 64;
+    let fits = (16 << 20) - 64;
     session.batch(&insert(1, fits)).await.unwrap();
     assert_eq!(session.number("SELECT length(v) FROM t WHERE id = 1").await.unwrap(), fits as i64);
-    assert_eq!(session.refused(&insert(2, 1 << 20)).await, "54000", "a row");
+    assert_eq!(session.refused(&insert(2, 16 << 20)).await, "54000", "a row");
     // A message above its limit ends the session while the client still writes it, so that the reason may not be read.
     let failure = session.batch(&insert(2, 64 << 20)).await.expect_err("the message is too large");
     assert!(failure.code().is_none_or(|code| code == "54000"), "{failure}");

@@ -69,6 +69,7 @@ mod shortcuts;
 mod sql_basics;
 mod staged;
 mod statistics;
+mod stored_types;
 mod supervision;
 mod sysbench;
 mod topology;

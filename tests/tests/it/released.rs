@@ -21,6 +21,18 @@ const FIRST: &str = "496a7fb";
 /// The release of feature level 2.
 const SECOND: &str = "83fbcf3";
 const ACCOUNTS: i64 = 60;
+/// Statements whose result a released version could not read, with their error before the upgrade is finalized.
+const NEEDS_LEVEL_3: [(&str, &str); 9] = [
+    ("CREATE TABLE documents (doc jsonb)", "0A000"),
+    ("CREATE TYPE mood AS ENUM ('glad')", "0A000"),
+    ("ALTER TABLE plain ADD wide numeric(50)", "0A000"),
+    ("ALTER TABLE plain ADD word text COLLATE \"de-x-icu\"", "0A000"),
+    ("ALTER TABLE plain ADD CHECK (a @> '{}')", "0A000"),
+    ("CREATE INDEX ON plain (a)", "0A000"),
+    ("INSERT INTO plain (n) VALUES (1e50 + 1)", "0A000"),
+    ("INSERT INTO plain (a) VALUES ('{{1},{2}}')", "0A000"),
+    ("INSERT INTO plain (v) VALUES (repeat('x', 2000000))", "54000"),
+];
 
 /// Ends an instance as an operator would, and starts it with another program.
 async fn change_program(grid: &mut Grid, number: usize, program: Option<&Path>) {
@@ -136,6 +148,13 @@ async fn a_grid_at_level_2_keeps_its_features_while_it_is_upgraded_under_load_an
     change_program(&mut grid, 1, None).await;
     write_all_kinds(&grid, 1, "kinds").await;
     use_level_2(&grid, 1, "mixed", backups).await;
+    grid.session(1).batch("CREATE TABLE plain (n numeric, a int[], v text)").await.unwrap();
+    for (statement, code) in NEEDS_LEVEL_3 {
+        assert_eq!(grid.session(1).refused(statement).await, code, "{statement}");
+    }
+    // The gateway evaluates these itself, since the other replicas could not.
+    let new_filter = "SELECT count(*) FROM kinds WHERE to_jsonb(w) = '7' AND id < 1e50 AND ARRAY[w] && '{7}'";
+    assert_eq!(grid.session(1).number(new_filter).await.unwrap(), 4000);
     grid.verify().await;
     for number in [2, 3] {
         change_program(&mut grid, number, None).await;
@@ -163,6 +182,9 @@ async fn a_grid_at_level_2_keeps_its_features_while_it_is_upgraded_under_load_an
     grid.settled().await;
     grid.leaders_spread().await;
     use_level_2(&grid, 3, "finalized", backups).await;
+    for (statement, _) in NEEDS_LEVEL_3 {
+        grid.session(1).batch(statement).await.unwrap_or_else(|failure| panic!("{statement}: {failure}"));
+    }
     assert_eq!(contents(&grid).await, before);
     bank.finish().await.unwrap();
     grid.finish().await;

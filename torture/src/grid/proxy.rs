@@ -27,6 +27,11 @@ use super::owner::owner;
 pub enum Link {
     /// Bytes pass, each this much later than it was sent.
     Open(Duration),
+    /// Bytes pass at a limited rate.
+    Limited {
+        /// The rate of each connection.
+        bytes_per_second: u32,
+    },
     /// Bytes are held back until the link is opened again; connections stay, as with a pulled cable.
     Silent,
     /// Connections that would use the link are broken, and new ones end at once, as with a stopped machine.
@@ -217,6 +222,10 @@ where
                         () = tokio::time::sleep_until(sent + delay) => {}
                         changed = link.changed() => if changed.is_err() { return },
                     },
+                    Link::Limited { bytes_per_second } => {
+                        tokio::time::sleep(Duration::from_secs(bytes.len() as u64) / bytes_per_second).await;
+                        break;
+                    }
                     Link::Silent | Link::Refused => {
                         if link.changed().await.is_err() {
                             return;

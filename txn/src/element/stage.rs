@@ -12,7 +12,7 @@ use super::read::leader;
 use super::validate::{Claim, Purpose};
 use crate::clock::Timestamp;
 use crate::command::{Applied, Command};
-use crate::protocol::{Failure, Refusal, Reply, STAGED_BATCH_BYTES_MAX, Term, TxnId, Write};
+use crate::protocol::{Failure, Refusal, Reply, STAGED_BATCH_BYTES_MAX, Term, TxnId, WRITE_BYTES_MAX, Write};
 use crate::store::record::LoggedWrite;
 
 impl ReplicaSet {
@@ -36,10 +36,9 @@ impl ReplicaSet {
         mut writes: Arc<Vec<Write>>,
     ) -> Result<Reply, Failure> {
         let bytes = bytes_of(&writes);
-        if bytes > STAGED_BATCH_BYTES_MAX || writes.is_empty() {
-            let refusal = format!(
-                "a staged batch of {bytes} bytes; it has at least one write and at most {STAGED_BATCH_BYTES_MAX}"
-            );
+        let limit = if writes.len() == 1 { WRITE_BYTES_MAX } else { STAGED_BATCH_BYTES_MAX };
+        if bytes > limit || writes.is_empty() {
+            let refusal = format!("a staged batch of {bytes} bytes; it has at least one write and at most {limit}");
             return Err(Failure::Refused(Refusal::Limit(refusal)));
         }
         if !writes.is_sorted_by(|a, b| a.key < b.key) {

@@ -77,6 +77,18 @@ fn feature_of_level_2(table: &Table) -> Option<&'static str> {
     features.into_iter().find_map(|(there, name)| there.then_some(name))
 }
 
+fn has_types_of_level_3(table: &Table) -> bool {
+    let keys = table.indexes.iter().flat_map(|index| &index.keys).map(|key| &key.ty);
+    let changed = table.successor.iter().map(|successor| &successor.ty);
+    table.layout.iter().chain(keys).chain(changed).any(|ty| ty.feature_level() >= 3)
+}
+
+fn has_array_keys(table: &Table) -> bool {
+    let keys = table.indexes.iter().flat_map(|index| &index.keys).map(|key| &key.ty);
+    let primary = table.key_columns().iter().map(|column| &table.columns[*column].ty);
+    keys.chain(primary).any(|ty| ty.element().is_some())
+}
+
 impl Description {
     /// The id under which it is stored.
     pub fn id(&self) -> u32 {
@@ -123,7 +135,13 @@ impl Description {
                 return Some("a schema");
             }
         };
-        (*schema != SchemaName::default()).then_some("a schema").or((!comments.is_empty()).then_some("a comment"))
+        let features = [
+            (*schema != SchemaName::default(), "a schema"),
+            (!comments.is_empty(), "a comment"),
+            (matches!(self, Description::Table(table) if has_types_of_level_3(table)), "a column of this type"),
+            (matches!(self, Description::Table(table) if has_array_keys(table)), "a key or an index on an array"),
+        ];
+        features.into_iter().find_map(|(is_used, name)| is_used.then_some(name))
     }
 
     /// The lowest feature level at which every binary can decode a stored row.

@@ -17,10 +17,7 @@ use crate::coordinator::error::TxnError;
 use crate::coordinator::link::{Hold, SetLink};
 use crate::coordinator::shared::{Delivered, Shared};
 use crate::failpoint;
-use crate::protocol::{Operation, SetId, Span, TxnId, Write};
-
-/// The longest key and value of one write, together: it must fit into one staged batch.
-const WRITE_BYTES_MAX: usize = crate::protocol::STAGED_BATCH_BYTES_MAX;
+use crate::protocol::{Operation, SetId, Span, TxnId, WRITE_BYTES_MAX, Write};
 
 /// For each set, of writes that no savepoint takes back.
 const BATCHES_BUFFERED: usize = 4;

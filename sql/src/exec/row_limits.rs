@@ -1,0 +1,39 @@
+//! The limits on a stored row: its size, and values that an instance of an earlier release could not decode.
+
+use crate::catalog::Table;
+use crate::error::{Error, SqlState};
+use crate::value::Value;
+
+/// The longest encoded row, its key included. The storage takes no longer ones.
+pub const ROW_BYTES_MAX: usize = 16 << 20;
+/// The same below [`LARGE_ROWS_LEVEL`].
+const EARLIER_ROW_BYTES_MAX: usize = 1 << 20;
+const LARGE_ROWS_LEVEL: u32 = 3;
+
+const FINALIZE: &str = "Finalize the upgrade with quorate-admin gridUpgrade -finalize.";
+
+/// Checks a row that takes `bytes` with its key, in a grid at feature level `level`. Errors: 54000, 0A000.
+pub(super) fn check(table: &Table, row: &[Value], bytes: usize, level: u32) -> Result<(), Error> {
+    if bytes > ROW_BYTES_MAX {
+        return Err(too_large(table, bytes, ROW_BYTES_MAX).with_hint("Spread large values over several rows."));
+    }
+    if level >= LARGE_ROWS_LEVEL {
+        return Ok(());
+    }
+    if bytes > EARLIER_ROW_BYTES_MAX {
+        return Err(too_large(table, bytes, EARLIER_ROW_BYTES_MAX).with_hint(FINALIZE));
+    }
+    let Some((column, value)) = table.columns.iter().zip(row).find(|(_, value)| value.feature_level() > level) else {
+        return Ok(());
+    };
+    let message = format!("this value for column \"{}\" needs feature level {}", column.name, value.feature_level());
+    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+        .with_detail("Earlier releases cannot read it, such as a number of over 38 digits or an array with bounds.")
+        .with_hint(FINALIZE))
+}
+
+fn too_large(table: &Table, bytes: usize, limit: usize) -> Error {
+    let message =
+        format!("a row of \"{}\" takes {bytes} bytes with its key, more than the {limit} allowed", table.name);
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+}
