@@ -17,6 +17,7 @@ mod ascii_regex;
 mod bits;
 mod calls;
 mod catalog;
+mod collation;
 mod date_make;
 mod date_parts;
 mod dates;
@@ -59,6 +60,7 @@ pub use aggregate::{
     resolve_aggregate_call,
 };
 pub use calls::{ResolvedCall, is_function, resolve_call, resolve_function};
+pub use collation::{collated_case_mapping, collation_key, is_icu_collation, text_of_collation_key};
 pub use date_parts::extract;
 pub use operators::{require_comparable, resolve_binary, resolve_unary};
 pub use pattern::{like, like_insensitive, regex_matches};

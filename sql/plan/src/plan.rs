@@ -34,6 +34,7 @@ mod arrays;
 mod assignment;
 mod calls;
 mod choice;
+pub mod collation;
 mod corrections;
 mod create_as;
 mod deparse;

@@ -18,13 +18,15 @@ pub struct Column {
     pub table_oid: u32,
     /// The column's number in that table, else 0.
     pub column_no: i16,
+    /// The name of its ICU collation, if it has one.
+    pub collation: Option<std::sync::Arc<str>>,
 }
 
 impl Column {
     /// A column that is not one of a table.
     pub fn plain(name: impl Into<String>, ty: Type) -> Column {
         let type_modifier = ty.modifier();
-        Column { name: name.into(), ty, type_modifier, table_oid: 0, column_no: 0 }
+        Column { name: name.into(), ty, type_modifier, table_oid: 0, column_no: 0, collation: None }
     }
 }
 

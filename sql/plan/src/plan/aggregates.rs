@@ -6,12 +6,15 @@
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
 use super::binder::{Binder, Typed};
+use super::collation::Collation;
 use super::expression::Expr;
 use super::level::AggregateCall;
 use super::name_scope::Clause;
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
-use crate::functions::{FunctionSig, ResolvedAggregate, require_comparable, resolve_aggregate_call};
+use crate::functions::{
+    FunctionSig, ResolvedAggregate, require_comparable, resolve_aggregate_call, text_of_collation_key,
+};
 use crate::parse::{SortOrder, sort_order};
 use crate::types::Type;
 
@@ -68,6 +71,12 @@ impl Binder<'_> {
         for key in &call.within_group {
             bound.push(self.expression(&key.expr)?);
         }
+        let result_collation = Collation::of_all(&bound);
+        let compares_keys = matches!(name, "min" | "max") && result_collation.icu()?.is_some();
+        if compares_keys {
+            bound = bound.into_iter().map(|value| self.sortable(value, &result_collation)).collect::<Result<_, _>>()?;
+        }
+        let collations: Vec<Collation> = bound.iter().map(|argument| argument.collation.clone()).collect();
         let types: Vec<Type> = bound.iter().map(|argument| argument.ty.clone()).collect();
         let ResolvedAggregate { aggregate: function, finalizer, direct_arguments } =
             resolve_aggregate_call(name, &types)?;
@@ -94,9 +103,16 @@ impl Binder<'_> {
         let mut direct_values = coerced.collect::<Result<Vec<_>, _>>()?;
         let arguments = direct_values.split_off(direct);
 
+        let aggregated = || {
+            let typed = arguments.iter().zip(&function.arguments).zip(&collations[direct..]);
+            typed.map(|((expr, ty), collation)| Typed {
+                collation: collation.clone(),
+                ..Typed::new(expr.clone(), ty.clone())
+            })
+        };
         let mut order_by = Vec::new();
-        for (key, (argument, ty)) in call.within_group.iter().zip(arguments.iter().zip(&function.arguments)) {
-            order_by.push(self.sort_key(Typed::new(argument.clone(), ty.clone()), key)?);
+        for (key, argument) in call.within_group.iter().zip(aggregated()) {
+            order_by.push(self.sort_key(argument, key)?);
         }
         for clause in &list.clauses {
             let ast::FunctionArgumentClause::OrderBy(keys) = clause else {
@@ -112,8 +128,11 @@ impl Binder<'_> {
         }
         // PostgreSQL finds distinct values by sorting, and aggregates that keep their input's order show that.
         if distinct && order_by.is_empty() && (finalizer.is_some() || matches!(name, "string_agg" | "array_agg")) {
-            let ascending = |(argument, ty): (&Expr, &Type)| (argument.clone(), ty.clone(), false, false);
-            order_by = arguments.iter().zip(&function.arguments).map(ascending).collect();
+            for argument in aggregated() {
+                let collation = argument.collation.clone();
+                let Typed { expr, ty, .. } = self.sortable(argument, &collation)?;
+                order_by.push((expr, ty, false, false));
+            }
         }
         let filter = match &call.filter {
             Some(filter) => {
@@ -122,6 +141,8 @@ impl Binder<'_> {
             }
             None => None,
         };
+        self.operand_collation = result_collation;
+        let finalizer = finalizer.or_else(|| compares_keys.then(text_of_collation_key));
         let finalizer = Finalizer(finalizer.map(|finalizer| (finalizer, direct_values)));
         Ok((AggregateCall { function, arguments, distinct, filter, order_by }, finalizer))
     }
@@ -129,7 +150,8 @@ impl Binder<'_> {
     /// A key of the ORDER BY in an aggregate or window: expression, type, descending, NULLs first.
     pub(super) fn sort_key(&mut self, value: Typed, key: &ast::OrderByExpr) -> Result<(Expr, Type, bool, bool), Error> {
         let SortOrder { descending, nulls_first } = sort_order(&key.options)?;
-        let Typed { expr, ty, .. } = self.settle(value)?;
+        let (collation, value) = (value.collation.clone(), self.settle(value)?);
+        let Typed { expr, ty, .. } = self.sortable(value, &collation)?;
         require_comparable(&ty, "an ordering operator")?;
         Ok((expr, ty, descending, nulls_first))
     }

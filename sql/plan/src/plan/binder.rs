@@ -8,6 +8,7 @@ use std::sync::Arc;
 use sqlparser::ast;
 use sqlparser::tokenizer::Location;
 
+use super::collation::Collation;
 use super::corrections::is_read_alike;
 use super::expression::Expr;
 use super::level::Level;
@@ -46,12 +47,14 @@ pub struct Typed {
     pub ty: Type,
     /// Where a literal stands in the text, for the error that reading it may give.
     pub at: Option<u32>,
+    /// The collation of a string.
+    pub collation: Collation,
 }
 
 impl Typed {
     /// An expression of a known type.
     pub fn new(expr: Expr, ty: Type) -> Typed {
-        Typed { expr, ty, at: None }
+        Typed { expr, ty, at: None, collation: Collation::default() }
     }
 }
 
@@ -116,6 +119,8 @@ pub struct Binder<'a> {
     pub(super) readings: Option<Vec<(u32, Value)>>,
     /// The text comes from the catalog, so an earlier release may have written it.
     pub(super) binds_stored_text: bool,
+    /// The merged collations of the operands bound so far of the node that is being bound.
+    pub(super) operand_collation: Collation,
     depth: usize,
 }
 
@@ -150,6 +155,7 @@ impl<'a> Binder<'a> {
             recursions: 0,
             readings: None,
             binds_stored_text: false,
+            operand_collation: Collation::default(),
             depth: 0,
         }
     }
@@ -261,15 +267,13 @@ impl<'a> Binder<'a> {
             [schema, table, name] => (Some((Some(schema), table)), name),
             _ => return Err(Error::internal("a column reference has no name")),
         };
-        if let Some((found, ty)) =
-            self.level.find(qualifier, name, position).map_err(|e| self.locate_at(e, position))?
-        {
-            return Ok(Typed::new(found, ty));
+        if let Some(found) = self.level.find(qualifier, name, position).map_err(|e| self.locate_at(e, position))? {
+            return Ok(found);
         }
         for (levels, outer) in (1..).zip(self.outer.iter_mut().rev()) {
-            let Some((mut found, ty)) = outer.find(qualifier, name, position)? else { continue };
-            found.push_out(levels);
-            return Ok(Typed::new(found, ty));
+            let Some(mut found) = outer.find(qualifier, name, position)? else { continue };
+            found.expr.push_out(levels);
+            return Ok(found);
         }
         if let Some(row) =
             self.whole_row(qualifier.map(|(_, schema)| schema), name, position).filter(|_| names.len() < 3)
@@ -316,7 +320,7 @@ impl<'a> Binder<'a> {
     /// # Errors
     /// 42846 if there is no such cast; what reading a literal reports.
     pub fn coerce(&mut self, typed: Typed, target: &Type, context: CastContext) -> Result<Expr, Error> {
-        let Typed { expr, mut ty, at } = typed;
+        let Typed { expr, mut ty, at, .. } = typed;
         self.shows_catalog |= *target == Type::Regclass || target.is_named_oid();
         if matches!(ty, Type::Unknown) {
             match expr {
@@ -390,9 +394,10 @@ impl<'a> Binder<'a> {
         if let Expr::Parameter(n) = typed.expr
             && let Some(ty) = self.parameters[n].clone()
         {
-            return Ok(Typed::new(typed.expr, ty));
+            return Ok(Typed { ty, ..typed });
         }
-        Ok(Typed::new(self.coerce(typed, &Type::Text, CastContext::Implicit)?, Type::Text))
+        let collation = typed.collation.clone();
+        Ok(Typed { collation, ..Typed::new(self.coerce(typed, &Type::Text, CastContext::Implicit)?, Type::Text) })
     }
 
     /// Converts to boolean, as WHERE and its kin want it.

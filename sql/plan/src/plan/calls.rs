@@ -3,6 +3,7 @@
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
 use super::binder::{Binder, Prerequisite, Typed};
+use super::collation::{Collation, with_collation};
 use super::expression::{Comparison, Expr};
 use super::literals::or_empty;
 use super::records::row_items;
@@ -12,7 +13,10 @@ use super::table_functions::is_set_returning;
 use crate::answer::Column;
 use crate::cast::{CastContext, resolve_cast};
 use crate::error::{Error, SqlState};
-use crate::functions::{Argument, BinaryOp, Call, Procedure, ResolvedCall, is_aggregate, resolve_binary, resolve_call};
+use crate::functions::{
+    Argument, BinaryOp, Call, Procedure, ResolvedCall, collated_case_mapping, is_aggregate, resolve_binary,
+    resolve_call, text_of_collation_key,
+};
 use crate::parse::{fold, is_variadic_marker};
 use crate::types::{Extended, Type};
 use crate::value::Value;
@@ -129,6 +133,7 @@ impl Binder<'_> {
         let ResolvedCall { function, sources, procedure } =
             resolve_call(name, call, &|found| self.is_installed(found))?;
         self.shows_catalog |= procedure.is_some_and(Procedure::reads_catalog);
+        let collation = Collation::of_all(&given.values);
         let mut values: Vec<Option<Typed>> = given.values.into_iter().map(Some).collect();
         let mut arguments = Vec::with_capacity(sources.len());
         for (source, target) in sources.into_iter().zip(&function.arguments) {
@@ -137,6 +142,11 @@ impl Binder<'_> {
                 Argument::Default(literal) => Typed::new(Expr::Constant(Value::text(literal)), Type::Unknown),
             };
             arguments.push(self.coerce(value, target, CastContext::Implicit)?);
+        }
+        if let Some(collation) = collation.for_column()
+            && let Some(mapping) = collated_case_mapping(name).filter(|_| function.arguments == [Type::Text])
+        {
+            return Ok(with_collation(mapping, arguments.remove(0), &collation));
         }
         if matches!(name, "array_append" | "array_prepend") {
             for (argument, ty) in arguments.iter_mut().zip(&function.arguments) {
@@ -272,6 +282,15 @@ impl Binder<'_> {
             }
             ("greatest" | "least", 1..) => {
                 let greatest = name == "greatest";
+                let collation = Collation::of_all(&arguments);
+                if collation.icu()?.is_some() {
+                    let keys = arguments.into_iter().map(|argument| Ok(self.sortable(argument, &collation)?.expr));
+                    let extreme = Expr::Extreme { operands: keys.collect::<Result<_, Error>>()?, greatest };
+                    return Ok(Typed::new(
+                        Expr::Function(Box::new(text_of_collation_key()), vec![extreme]),
+                        Type::Text,
+                    ));
+                }
                 let (operands, ty) = self.alike(if greatest { "GREATEST" } else { "LEAST" }, arguments)?;
                 crate::functions::require_comparable(&ty, "a comparison function")?;
                 Ok(Typed::new(Expr::Extreme { operands, greatest }, ty))
@@ -367,6 +386,7 @@ impl Binder<'_> {
         match &plan.columns[..] {
             [column] => {
                 let ty = column.ty.clone();
+                self.operand_collation = Collation::of_column(column.collation.as_ref());
                 Ok((plan, ty))
             }
             _ => Err(Error::syntax("subquery must return only one column")),

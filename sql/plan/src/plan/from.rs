@@ -11,7 +11,6 @@ use crate::answer::Column;
 use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 use crate::parse::{TableName, fold};
-use crate::types::Type;
 use crate::virtual_tables::Resolved;
 
 impl Relation {
@@ -21,6 +20,7 @@ impl Relation {
             name: column.name.clone(),
             ty: column.ty.clone(),
             number: column.number(),
+            collation: None,
         };
         Relation {
             schema: alias.is_none().then(|| table.schema.name.to_string()),
@@ -31,8 +31,8 @@ impl Relation {
         }
     }
 
-    pub(super) fn of_columns(alias: String, columns: impl IntoIterator<Item = (String, Type)>) -> Relation {
-        let columns = columns.into_iter().map(|(name, ty)| RelationColumn { name, ty, number: 0 }).collect();
+    pub(super) fn of_columns(alias: String, columns: impl IntoIterator<Item = impl Into<RelationColumn>>) -> Relation {
+        let columns = columns.into_iter().map(Into::into).collect();
         Relation { alias, schema: None, table: 0, columns, named: None }
     }
 }
@@ -74,8 +74,7 @@ impl Binder<'_> {
                     return Err(Error::syntax("subquery in FROM must have an alias")
                         .with_hint("For example, FROM (SELECT ...) [AS] foo."));
                 };
-                let columns = plan.columns.iter().map(|column| (column.name.clone(), column.ty.clone()));
-                let mut relation = Relation::of_columns(fold(&alias.name), columns);
+                let mut relation = Relation::of_columns(fold(&alias.name), plan.columns.iter());
                 rename(&mut relation, Some(alias))?;
                 Ok((plan.into_source(), relation, false))
             }
@@ -132,19 +131,14 @@ impl Binder<'_> {
             Source::Virtual(system, _) => Source::Virtual(system, wanted.clone()),
             Source::Subquery(plan, _) => Source::Subquery(plan, wanted.clone()),
             Source::Relational(node) => {
-                let columns =
-                    relation.columns.iter().map(|column| Column::plain(column.name.clone(), column.ty.clone()));
+                let columns = relation.columns.iter().map(RelationColumn::as_result);
                 return Ok(SelectPlan::of_node(*node, columns.collect()));
             }
             _ => return Err(Error::internal("a name stands for a table")),
         };
         let column = |n: &usize| {
             let column = &relation.columns[*n];
-            Column {
-                table_oid: relation.table,
-                column_no: column.number,
-                ..Column::plain(column.name.clone(), column.ty.clone())
-            }
+            Column { table_oid: relation.table, column_no: column.number, ..column.as_result() }
         };
         Ok(SelectPlan {
             source,

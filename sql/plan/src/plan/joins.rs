@@ -285,6 +285,7 @@ impl Binder<'_> {
         let (left, right) = (side(left, "left")?, side(right, "right")?);
         let ty = common_type("JOIN/USING", &[left.ty.clone(), right.ty.clone()])?;
         let condition = self.binary(BinaryOp::Equal, left.clone(), right.clone())?.expr;
+        let collation = left.collation.merge(&right.collation);
         let left = self.coerce(left, &ty, CastContext::Implicit)?;
         let right = self.coerce(right, &ty, CastContext::Implicit)?;
         let expr = match kind {
@@ -299,7 +300,7 @@ impl Binder<'_> {
             Star::Column { relation, column } => !hides.contains(&(*relation, *column)),
             Star::Merged(n) => !merged_before.contains(n),
         });
-        self.level.merged.push(Merged { name: text, expr, ty, hides });
+        self.level.merged.push(Merged { name: text, expr, ty, collation, hides });
         Ok(condition)
     }
 

@@ -1,10 +1,15 @@
 //! One level of a query while it is bound: its relations, the columns that are used of them, and the aggregates and windows met so far.
 
+use std::sync::Arc;
+
 use sqlparser::ast;
 
+use super::binder::Typed;
+use super::collation::Collation;
 use super::expression::Expr;
 use super::name_scope::{Clause, NameScope};
 use super::relational::{Frame, WindowFunction};
+use crate::answer::Column;
 use crate::error::{Error, SqlState};
 use crate::functions::AggregateSig;
 use crate::types::Type;
@@ -18,6 +23,20 @@ pub struct RelationColumn {
     pub ty: Type,
     /// The column's number in its table, from 1; 0 if it is not one of a table.
     pub number: i16,
+    /// The name of its ICU collation, if it has one.
+    pub collation: Option<Arc<str>>,
+}
+
+impl From<(String, Type)> for RelationColumn {
+    fn from((name, ty): (String, Type)) -> RelationColumn {
+        RelationColumn { name, ty, number: 0, collation: None }
+    }
+}
+
+impl From<&Column> for RelationColumn {
+    fn from(column: &Column) -> RelationColumn {
+        RelationColumn { collation: column.collation.clone(), ..(column.name.clone(), column.ty.clone()).into() }
+    }
 }
 
 /// What FROM gives.
@@ -39,6 +58,11 @@ pub struct Relation {
 const PRESENCE: i16 = -1;
 
 impl RelationColumn {
+    /// A result column with its name, type and collation.
+    pub(super) fn as_result(&self) -> Column {
+        Column { collation: self.collation.clone(), ..Column::plain(self.name.clone(), self.ty.clone()) }
+    }
+
     pub(super) fn is_presence(&self) -> bool {
         self.number == PRESENCE
     }
@@ -71,6 +95,8 @@ pub struct Merged {
     pub expr: Expr,
     /// The type of both sides.
     pub ty: Type,
+    /// The merged collation of both sides.
+    pub collation: Collation,
     /// The columns that it stands for: relation and column. An unqualified name means it, and `*` gives it once.
     pub hides: Vec<(usize, usize)>,
 }
@@ -191,7 +217,7 @@ impl Level {
         qualifier: Option<(Option<&String>, &String)>,
         name: &str,
         position: Option<u32>,
-    ) -> Result<Option<(Expr, Type)>, Error> {
+    ) -> Result<Option<Typed>, Error> {
         let named = |relation: &Relation| {
             qualifier.is_none_or(|(schema, table)| {
                 relation.alias == *table && schema.is_none_or(|schema| relation.schema.as_ref() == Some(schema))
@@ -218,14 +244,16 @@ impl Level {
                     && found.iter().all(|column| merged.hides.contains(column))
             };
             if let Some(merged) = self.merged.iter().rev().find(stands_for_all) {
-                return Ok(Some((merged.expr.clone(), merged.ty.clone())));
+                let collation = merged.collation.clone();
+                return Ok(Some(Typed { collation, ..Typed::new(merged.expr.clone(), merged.ty.clone()) }));
             }
         }
         match found[..] {
             [] => Ok(None),
             [(relation, column)] => {
-                let ty = self.relations[relation].columns[column].ty.clone();
-                Ok(Some((Expr::Column(self.place(relation, column, position)), ty)))
+                let found = &self.relations[relation].columns[column];
+                let (ty, collation) = (found.ty.clone(), Collation::of_column(found.collation.as_ref()));
+                Ok(Some(Typed { collation, ..Typed::new(Expr::Column(self.place(relation, column, position)), ty) }))
             }
             _ => Err(Error::new(SqlState::AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"))),
         }
@@ -260,7 +288,7 @@ impl Level {
     /// The place of the key of a table's rows. No other column of the table may be used for the first time after this.
     pub(super) fn key_place(&mut self, relation: usize) -> usize {
         let columns = &mut self.relations[relation].columns;
-        columns.push(RelationColumn { name: String::new(), ty: Type::Bytea, number: 0 });
+        columns.push((String::new(), Type::Bytea).into());
         let column = columns.len() - 1;
         self.hidden_place(relation, column, None)
     }
@@ -269,7 +297,7 @@ impl Level {
     pub(super) fn presence_place(&mut self, relation: usize) -> usize {
         let columns = &mut self.relations[relation].columns;
         let column = columns.iter().position(RelationColumn::is_presence).unwrap_or_else(|| {
-            columns.push(RelationColumn { name: String::new(), ty: Type::Bool, number: PRESENCE });
+            columns.push(RelationColumn { number: PRESENCE, ..(String::new(), Type::Bool).into() });
             columns.len() - 1
         });
         self.hidden_place(relation, column, None)

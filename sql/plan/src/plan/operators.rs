@@ -3,6 +3,7 @@
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 
 use super::binder::{Binder, Typed};
+use super::collation::Collation;
 use super::expression::{Comparison, Expr, Quantified, Special};
 use super::literals::{number, or_empty, text_of};
 use super::records::row_items;
@@ -20,7 +21,7 @@ impl Binder<'_> {
     /// # Errors
     /// Unknown names, types that do not fit, forms that are refused: each with its SQLSTATE and, where known, position.
     pub fn expression(&mut self, expr: &ast::Expr) -> Result<Typed, Error> {
-        self.deeper(|binder| binder.form(expr))
+        self.deeper(|binder| binder.deriving_collation(|binder| binder.form(expr)))
             .map_err(|error| if error.position.is_some() { error } else { self.locate(error, expr) })
     }
 
@@ -118,16 +119,7 @@ impl Binder<'_> {
             ast::Expr::AnyOp { left, compare_op, right, .. } => self.quantified(left, compare_op, right, false),
             ast::Expr::AllOp { left, compare_op, right } => self.quantified(left, compare_op, right, true),
             ast::Expr::Array(array) => self.array(array, None),
-            ast::Expr::Collate { expr, collation } => match collation.to_string().to_lowercase().as_str() {
-                "\"c\"" | "\"posix\"" | "\"default\"" | "c" => self.expression(expr),
-                "pg_catalog.default" | "pg_catalog.\"default\"" | "pg_catalog.\"c\"" | "pg_catalog.\"posix\"" => {
-                    self.expression(expr)
-                }
-                other => Err(Error::unsupported(
-                    format_args!("collation {other}"),
-                    "Text is always sorted in byte order (collation \"C\").",
-                )),
-            },
+            ast::Expr::Collate { expr, collation } => self.collate(expr, collation),
             _ => self.call_form(expr),
         }
     }
@@ -138,6 +130,11 @@ impl Binder<'_> {
     /// 42883, 42725, and what reading a literal reports.
     pub fn binary(&mut self, op: BinaryOp, left: Typed, right: Typed) -> Result<Typed, Error> {
         let function = resolve_binary(op, &left.ty, &right.ty)?;
+        let collation = left.collation.merge(&right.collation);
+        if is_ordering(op) && collation.icu()?.is_some() {
+            let (left, right) = (self.sortable(left, &collation)?, self.sortable(right, &collation)?);
+            return self.binary(op, left, right);
+        }
         // || takes anything on one side, which is then converted as for storing into text.
         let context = if op == BinaryOp::Concat { CastContext::Assignment } else { CastContext::Implicit };
         let mut left = self.coerce(left, &function.left, context)?;
@@ -277,7 +274,7 @@ impl Binder<'_> {
     fn refreshed(&self, typed: Typed) -> Typed {
         match typed.expr {
             Expr::Parameter(n) if matches!(typed.ty, Type::Unknown) => {
-                Typed::new(typed.expr, self.parameters[n].clone().unwrap_or(Type::Unknown))
+                Typed { ty: self.parameters[n].clone().unwrap_or(Type::Unknown), ..typed }
             }
             _ => typed,
         }
@@ -462,6 +459,7 @@ impl Binder<'_> {
             Some(otherwise) => self.expression(otherwise)?,
             None => Typed::new(Expr::Constant(Value::Null), Type::Unknown),
         });
+        self.operand_collation = Collation::of_all(&results);
         // The type of ELSE counts first.
         results.rotate_right(1);
         let (mut results, ty) = self.alike("CASE", results)?;
@@ -504,7 +502,8 @@ impl Binder<'_> {
         let operand = self.expression(left)?;
         if let ast::Expr::Subquery(query) = unnested(right) {
             let (slot, element) = self.list_subquery(query)?;
-            return self.quantified_over(op, operand, Typed::new(slot, Type::Array(Box::new(element))), all, false);
+            let list = Typed { collation: self.operand_collation.clone(), ..Typed::new(slot, element.array()) };
+            return self.quantified_over(op, operand, list, all, false);
         }
         let array = self.expression(right)?;
         self.quantified_over(op, operand, array, all, false)
@@ -522,6 +521,10 @@ impl Binder<'_> {
         all: bool,
         negated: bool,
     ) -> Result<Typed, Error> {
+        if is_ordering(op) && operand.collation.merge(&array.collation).icu()?.is_some() {
+            let feature = "an ordering comparison with ANY or ALL in an ICU collation";
+            return Err(Error::unsupported(feature, "Compare with the minimum or maximum instead."));
+        }
         let array = self.vector_as_array(array)?;
         let element = match &array.ty {
             Type::Array(element) => (**element).clone(),
@@ -544,6 +547,10 @@ impl Binder<'_> {
             Type::Bool,
         ))
     }
+}
+
+fn is_ordering(op: BinaryOp) -> bool {
+    matches!(op, BinaryOp::Less | BinaryOp::LessEqual | BinaryOp::Greater | BinaryOp::GreaterEqual)
 }
 
 /// The expression inside any parentheses.

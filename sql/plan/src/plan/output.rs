@@ -5,6 +5,7 @@ use std::sync::Arc;
 use sqlparser::ast::{self, SelectItem};
 
 use super::binder::{Binder, Typed};
+use super::collation::Collation;
 use super::expression::Expr;
 use super::level::{Merged, Star};
 use super::name_scope::Clause;
@@ -83,8 +84,12 @@ impl Binder<'_> {
                     match star {
                         Star::Column { relation, column } => self.whole_column(relation, column, output),
                         Star::Merged(n) => {
-                            let Merged { name, expr, ty, .. } = self.level.merged[n].clone();
-                            output.push(expr, ty.clone(), Column::plain(name, ty));
+                            let Merged { name, expr, ty, collation, .. } = self.level.merged[n].clone();
+                            output.push(
+                                expr,
+                                ty.clone(),
+                                Column { collation: collation.for_column(), ..Column::plain(name, ty) },
+                            );
                         }
                     }
                 }
@@ -105,18 +110,18 @@ impl Binder<'_> {
     fn whole_column(&mut self, relation: usize, column: usize, output: &mut Output) {
         let place = self.level.place(relation, column, None);
         let (relation, origin) = self.level.column_at(place);
-        let (name, ty) = (origin.name.clone(), origin.ty.clone());
         let table_oid = if origin.number > 0 { relation.table } else { 0 };
-        let column = Column { table_oid, column_no: origin.number, ..Column::plain(name, ty.clone()) };
-        output.push(Expr::Column(place), ty, column);
+        let column = Column { table_oid, column_no: origin.number, ..origin.as_result() };
+        output.push(Expr::Column(place), origin.ty.clone(), column);
     }
 
     fn output_column(&mut self, expr: &ast::Expr, alias: Option<String>, output: &mut Output) -> Result<(), Error> {
         let typed = self.expression(expr)?;
         let untyped = matches!((&typed.expr, &typed.ty), (Expr::Constant(_), Type::Unknown));
-        let Typed { expr: bound, ty, .. } = self.settle(typed)?;
+        let Typed { expr: bound, ty, collation, .. } = self.settle(typed)?;
         let mut column =
             Column::plain(alias.or_else(|| column_name(expr)).unwrap_or_else(|| "?column?".to_owned()), ty.clone());
+        column.collation = collation.for_column();
         if let Expr::Column(place) = &bound {
             let (relation, origin) = self.level.column_at(*place);
             if origin.number > 0 {
@@ -148,23 +153,51 @@ impl Binder<'_> {
         Ok((output.exprs, output.columns.into()))
     }
 
-    pub(super) fn order_items(&mut self, query: &ast::Query, output: &mut Output) -> Result<Vec<SortKey>, Error> {
+    /// The keys of ORDER BY with their collations, which [`Binder::collated_keys`] applies.
+    pub(super) fn order_items(
+        &mut self,
+        query: &ast::Query,
+        output: &mut Output,
+    ) -> Result<Vec<(SortKey, Collation)>, Error> {
         let mut items = Vec::new();
         for key in order_expressions(query)? {
             let SortOrder { descending, nulls_first } = sort_order(&key.options)?;
-            let place = match self.output_reference(&key.expr, &output.columns, &output.exprs, "ORDER BY")? {
-                Some(place) => place,
-                None => {
-                    let typed = self.expression(&key.expr)?;
-                    let typed = self.settle(typed)?;
-                    output.place(typed)
-                }
-            };
+            let (place, collation) =
+                match self.output_reference(&key.expr, &output.columns, &output.exprs, "ORDER BY")? {
+                    Some(place) => (place, Collation::of_column(output.columns[place].collation.as_ref())),
+                    None => {
+                        let typed = self.expression(&key.expr)?;
+                        let typed = self.settle(typed)?;
+                        let collation = typed.collation.clone();
+                        (output.place(typed), collation)
+                    }
+                };
             require_comparable(&output.types[place], "an ordering operator")
                 .map_err(|error| self.locate(error, &key.expr))?;
-            items.push(SortKey { place, descending, nulls_first });
+            items.push((SortKey { place, descending, nulls_first }, collation));
         }
         Ok(items)
+    }
+
+    /// Makes each key that has an ICU collation refer to a hidden column with its sort key.
+    pub(super) fn collated_keys(
+        &mut self,
+        items: Vec<(SortKey, Collation)>,
+        output: &mut Output,
+    ) -> Result<Vec<SortKey>, Error> {
+        let mut keys = Vec::with_capacity(items.len());
+        for (mut key, collation) in items {
+            if collation.icu()?.is_some() {
+                let value = Typed::new(output.exprs[key.place].clone(), output.types[key.place].clone());
+                if value.expr.is_volatile() {
+                    let feature = "ordering a volatile expression by an ICU collation";
+                    return Err(Error::unsupported(feature, "Compute the value in a subquery in FROM."));
+                }
+                key.place = output.place(self.sortable(value, &collation)?);
+            }
+            keys.push(key);
+        }
+        Ok(keys)
     }
 
     /// The output column that a bare name or number stands for.

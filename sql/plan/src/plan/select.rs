@@ -9,6 +9,7 @@ use sqlparser::ast::{self, SetExpr};
 
 use super::access::{Access, conjuncts};
 use super::binder::Binder;
+use super::collation::Collation;
 use super::estimate::Estimates;
 use super::expression::Expr;
 use super::level::{AggregateCall, Level};
@@ -224,7 +225,7 @@ impl Binder<'_> {
         let order_by = self.within(Clause::Output, |binder| binder.order_items(query, &mut output))?;
         if let Some(on) = &on {
             let mut left: Vec<usize> = on.clone();
-            for key in &order_by {
+            for (key, _) in &order_by {
                 if left.is_empty() {
                     break;
                 }
@@ -243,6 +244,7 @@ impl Binder<'_> {
         if distinct {
             output.types.iter().try_for_each(|ty| require_comparable(ty, "an equality operator"))?;
         }
+        let order_by = self.collated_keys(order_by, &mut output)?;
         let keys = self.group_keys(select, &output)?;
         let (limit, offset) = self.limit(query)?;
         let ties = tie_keys(query, &order_by)?;
@@ -366,9 +368,8 @@ impl Binder<'_> {
 
     fn values(&mut self, query: &ast::Query, values: &ast::Values) -> Result<SelectPlan, Error> {
         self.level = Level::new(None, Clause::Values);
-        let (rows, types) = self.value_rows(values)?;
-        let columns: Vec<Column> =
-            (1..).zip(&types).map(|(n, ty)| Column::plain(format!("column{n}"), ty.clone())).collect();
+        let (rows, columns) = self.value_rows(values)?;
+        let types: Vec<Type> = columns.iter().map(|column| column.ty.clone()).collect();
         if rows.iter().flatten().any(Expr::is_relational) {
             let row = |row: Vec<Expr>| Node::Project {
                 input: Box::new(Node::Rows(Box::new(super::joins::rows(Source::OneRow, Vec::new(), Vec::new())))),
@@ -417,10 +418,27 @@ impl Binder<'_> {
                     .with_hint("Add the expression/function to every SELECT, or move the UNION into a FROM clause.")
             })?;
             require_comparable(&columns[place].ty, "an ordering operator")?;
-            keys.push(SortKey { place, descending, nulls_first });
+            let collation = Collation::of_column(columns[place].collation.as_ref());
+            keys.push((SortKey { place, descending, nulls_first }, collation));
         }
+        let mut output = Output {
+            exprs: (0..columns.len()).map(Expr::Column).collect(),
+            types: columns.iter().map(|column| column.ty.clone()).collect(),
+            ..Output::default()
+        };
+        let keys = self.collated_keys(keys, &mut output)?;
         let (limit, offset) = self.limit(query)?;
         let ties = tie_keys(query, &keys)?;
+        if output.exprs.len() > columns.len() {
+            let visible = (0..columns.len()).map(Expr::Column).zip(output.types.iter().cloned()).collect();
+            let with_keys = output.exprs.into_iter().zip(output.types).collect();
+            let mut node = Node::Project { input: Box::new(inner.into_node()), output: with_keys };
+            node = Node::Sort { input: Box::new(node), keys };
+            if limit.is_some() || offset.is_some() {
+                node = Node::Limit { input: Box::new(node), limit, offset, ties };
+            }
+            return Ok(SelectPlan::of_node(Node::Project { input: Box::new(node), output: visible }, columns));
+        }
         if !ties.is_empty() || matches!(inner.source, Source::Relational(_)) {
             let mut node = inner.into_node();
             if !keys.is_empty() {

@@ -8,10 +8,12 @@ use std::sync::Arc;
 use sqlparser::ast::{self, InsertOverriding};
 
 use super::binder::{Binder, Typed};
+use super::collation::Collation;
 use super::expression::Expr;
 use super::level::Level;
 use super::name_scope::Clause;
 use super::write::is_default;
+use crate::answer::Column;
 use crate::cast::{CastContext, common_type};
 use crate::catalog::Table;
 use crate::error::Error;
@@ -139,7 +141,7 @@ impl Binder<'_> {
     }
 
     /// Binds the VALUES list of a query, and converts each column to its common type.
-    pub(super) fn value_rows(&mut self, list: &ast::Values) -> Result<(Vec<Vec<Expr>>, Vec<Type>), Error> {
+    pub(super) fn value_rows(&mut self, list: &ast::Values) -> Result<(Vec<Vec<Expr>>, Vec<Column>), Error> {
         let width = width_of(list);
         let mut bound: Vec<Vec<Typed>> = Vec::new();
         for row in long_list::rows(list) {
@@ -153,18 +155,20 @@ impl Binder<'_> {
             }
             push(&mut bound, values)?;
         }
-        let mut types = Vec::with_capacity(width);
-        for column in 0..width {
-            types.push(common_type("VALUES", &distinct_runs(bound.iter().map(|row| &row[column].ty)))?);
+        let mut columns = Vec::with_capacity(width);
+        for n in 0..width {
+            let ty = common_type("VALUES", &distinct_runs(bound.iter().map(|row| &row[n].ty)))?;
+            let collation = Collation::of_all(bound.iter().map(|row| &row[n])).for_column();
+            columns.push(Column { collation, ..Column::plain(format!("column{}", n + 1), ty) });
         }
         let convert = |row: Vec<Typed>| {
             let mut converted = Vec::with_capacity(width);
-            for (value, ty) in row.into_iter().zip(&types) {
-                converted.push(self.coerce(value, ty, CastContext::Implicit)?);
+            for (value, column) in row.into_iter().zip(&columns) {
+                converted.push(self.coerce(value, &column.ty, CastContext::Implicit)?);
             }
             Ok(converted)
         };
-        Ok((bound.into_iter().map(convert).collect::<Result<_, Error>>()?, types))
+        Ok((bound.into_iter().map(convert).collect::<Result<_, Error>>()?, columns))
     }
 
     /// Binds the items of an IN or ARRAY list.

@@ -193,6 +193,7 @@ impl Binder<'_> {
             let (function, arguments, ty) = self.window_function(name, arguments)?;
             (function, arguments, None, ty)
         };
+        let result_collation = self.operand_collation.clone();
         let (exclusion, partition_keys) = FrameExclusion::split(&spec.partition_by);
         let mut partition_by = Vec::with_capacity(partition_keys.len());
         for expr in partition_keys {
@@ -207,6 +208,7 @@ impl Binder<'_> {
             order_by.push(self.sort_key(value, key)?);
         }
         let frame = self.frame(spec.window_frame.as_ref(), exclusion, &order_by)?;
+        self.operand_collation = result_collation;
         Ok((WindowCall { function, arguments, filter, partition_by, order_by, frame, ty }, finalizer))
     }
 

@@ -6,6 +6,7 @@
 use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
 
 use super::binder::{Binder, Prerequisite};
+use super::collation::Collation;
 use super::expression::Expr;
 use super::level::Relation;
 use super::recursion::RecursiveUnion;
@@ -21,7 +22,7 @@ use crate::types::Type;
 #[derive(Clone, Debug)]
 pub(super) struct WithQuery {
     name: String,
-    columns: Vec<(String, Type)>,
+    columns: Vec<Column>,
     plan: SelectPlan,
     /// How many levels were around it where it was planned.
     levels: usize,
@@ -87,12 +88,7 @@ impl Binder<'_> {
         Ok(())
     }
 
-    fn with_columns(
-        &self,
-        name: &str,
-        alias: &ast::TableAlias,
-        columns: &[Column],
-    ) -> Result<Vec<(String, Type)>, Error> {
+    fn with_columns(&self, name: &str, alias: &ast::TableAlias, columns: &[Column]) -> Result<Vec<Column>, Error> {
         if alias.columns.len() > columns.len() {
             let message = format!(
                 "WITH query \"{name}\" has {} columns available but {} columns specified",
@@ -103,7 +99,11 @@ impl Binder<'_> {
         }
         let given = alias.columns.iter().map(|column| fold(&column.name));
         let own = columns.iter().skip(alias.columns.len()).map(|column| column.name.clone());
-        Ok(given.chain(own).zip(columns.iter().map(|column| column.ty.clone())).collect())
+        let renamed = |(name, column): (String, &Column)| Column {
+            collation: column.collation.clone(),
+            ..Column::plain(name, column.ty.clone())
+        };
+        Ok(given.chain(own).zip(columns).map(renamed).collect())
     }
 
     fn recursive(
@@ -116,11 +116,10 @@ impl Binder<'_> {
         let all = is_all(union.quantifier)?;
         let first = self.arm(union.first)?;
         let columns = self.with_columns(name, &table.alias, &first.columns)?;
-        let types: Vec<Type> = columns.iter().map(|(_, ty)| ty.clone()).collect();
+        let types: Vec<Type> = columns.iter().map(|column| column.ty.clone()).collect();
         self.recursions += 1;
         let id = self.recursions;
-        let shown: Vec<Column> = columns.iter().map(|(name, ty)| Column::plain(name.clone(), ty.clone())).collect();
-        let work = SelectPlan::of_node(Node::Work { id, types: types.clone() }, shown.clone().into());
+        let work = SelectPlan::of_node(Node::Work { id, types: types.clone() }, columns.clone().into());
         self.with.push(WithQuery {
             name: name.to_owned(),
             columns: columns.clone(),
@@ -154,7 +153,7 @@ impl Binder<'_> {
         }
         let step = self.converted(step, &types, &[])?;
         let node = Node::Recursive { id, first: Box::new(first.into_node()), step: Box::new(step), all };
-        let mut plan = SelectPlan::of_node(node, shown.into());
+        let mut plan = SelectPlan::of_node(node, columns.clone().into());
         // It names itself once.
         if around.is_none_or(|around| mentions(around, name) > 2) {
             plan = self.kept(plan)?;
@@ -177,7 +176,7 @@ impl Binder<'_> {
         let query = self.with.iter().rev().find(|query| name.schema.is_none() && query.name == name.name);
         let Some(query) = query else { return Ok(None) };
         self.refuse_other_past(query.position, name.position)?;
-        let relation = Relation::of_columns(alias.unwrap_or_else(|| name.name.clone()), query.columns.clone());
+        let relation = Relation::of_columns(alias.unwrap_or_else(|| name.name.clone()), &query.columns);
         let mut source = query.plan.clone().into_source();
         if let Source::Relational(node) = &mut source
             && self.outer.len() > query.levels
@@ -212,12 +211,11 @@ impl Binder<'_> {
             };
             types.push(common_type(word, &[ty(a, &untyped_left), ty(b, &untyped_right)])?);
         }
-        let columns: Vec<Column> = left
-            .columns
-            .iter()
-            .zip(&types)
-            .map(|(column, ty)| Column::plain(column.name.clone(), ty.clone()))
-            .collect();
+        let mut columns = Vec::with_capacity(types.len());
+        for ((a, b), ty) in left.columns.iter().zip(right.columns.iter()).zip(&types) {
+            let merged = Collation::of_column(a.collation.as_ref()).merge(&Collation::of_column(b.collation.as_ref()));
+            columns.push(Column { collation: merged.icu()?.cloned(), ..Column::plain(a.name.clone(), ty.clone()) });
+        }
         if !(all && kind == SetKind::Union) {
             types.iter().try_for_each(|ty| crate::functions::require_comparable(ty, "an equality operator"))?;
         }

@@ -1,0 +1,19 @@
+//! The names of collations.
+
+use sqlparser::ast;
+
+use super::fold;
+use crate::error::{Error, SqlState};
+
+/// The name of a collation without its schema, which can only be `pg_catalog`.
+///
+/// # Errors
+/// 42704 for a name in another schema.
+pub fn collation_name(written: &ast::ObjectName) -> Result<String, Error> {
+    let parts: Option<Vec<String>> = written.0.iter().map(|part| part.as_ident().map(fold)).collect();
+    match parts.as_deref() {
+        Some([name]) => Ok(name.clone()),
+        Some([schema, name]) if schema == "pg_catalog" => Ok(name.clone()),
+        _ => Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("collation {written} does not exist"))),
+    }
+}

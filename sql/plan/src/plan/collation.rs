@@ -1,0 +1,154 @@
+//! The collation of an expression, and what it changes.
+//!
+//! A collation is known only while binding. As in PostgreSQL, a string takes it from its operands, and COLLATE beats a
+//! column's. Wherever order matters, the binder compares sort keys instead of the strings. The optimizer and the
+//! executors therefore know only byte order.
+
+use std::sync::Arc;
+
+use sqlparser::ast;
+
+use super::binder::{Binder, Typed};
+use super::expression::Expr;
+use crate::cast::CastContext;
+use crate::error::{Error, SqlState};
+use crate::functions::{FunctionSig, collation_key, is_icu_collation};
+use crate::parse::collation_name;
+use crate::types::{Category, Type};
+use crate::value::Value;
+
+const COLLATION_MISMATCH: SqlState = SqlState::new("42P21");
+
+/// The collation of an expression. It is one pointer wide, since a statement may have millions of literals.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Collation(Option<Arc<Derived>>);
+
+#[derive(Debug, PartialEq, Eq)]
+struct Derived {
+    name: Arc<str>,
+    is_icu: bool,
+    is_explicit: bool,
+    /// Another operand's collation that is just as strong.
+    conflict: Option<Arc<str>>,
+}
+
+impl Collation {
+    /// That of a column with this ICU collation, or with none.
+    pub(super) fn of_column(name: Option<&Arc<str>>) -> Collation {
+        let derived =
+            |name: &Arc<str>| Derived { name: name.clone(), is_icu: true, is_explicit: false, conflict: None };
+        Collation(name.map(derived).map(Arc::new))
+    }
+
+    /// The collation that a result column passes on to a query around it.
+    pub(super) fn for_column(&self) -> Option<Arc<str>> {
+        self.icu().ok().flatten().cloned()
+    }
+
+    /// The collation of an expression with both as operands.
+    pub(super) fn merge(&self, other: &Collation) -> Collation {
+        let (Some(left), Some(right)) = (&self.0, &other.0) else {
+            return Collation(self.0.clone().or_else(|| other.0.clone()));
+        };
+        if left.is_explicit != right.is_explicit {
+            return if left.is_explicit { self.clone() } else { other.clone() };
+        }
+        let mut names = left.conflict.iter().chain([&right.name]).chain(&right.conflict);
+        let conflict = names.find(|name| **name != left.name).cloned();
+        Collation(Some(Arc::new(Derived { name: left.name.clone(), conflict, ..**left })))
+    }
+
+    /// The collation of an expression with these operands.
+    pub(super) fn of_all<'a>(operands: impl IntoIterator<Item = &'a Typed>) -> Collation {
+        operands.into_iter().fold(Collation::default(), |merged, operand| merged.merge(&operand.collation))
+    }
+
+    /// The name of the ICU collation to use; `None` for byte order.
+    ///
+    /// # Errors
+    /// 42P21 or 42P22 if the operands disagree.
+    pub(super) fn icu(&self) -> Result<Option<&Arc<str>>, Error> {
+        let Some(derived) = &self.0 else { return Ok(None) };
+        match &derived.conflict {
+            None => Ok(derived.is_icu.then_some(&derived.name)),
+            Some(other) if derived.is_explicit => {
+                let message =
+                    format!("collation mismatch between explicit collations \"{}\" and \"{other}\"", derived.name);
+                Err(Error::new(COLLATION_MISMATCH, message))
+            }
+            Some(_) => Err(Error::new(
+                SqlState::INDETERMINATE_COLLATION,
+                "could not determine which collation to use for string comparison",
+            )
+            .with_hint("Use the COLLATE clause to set the collation explicitly.")),
+        }
+    }
+}
+
+/// Whether a column of this type can have a collation.
+pub fn is_collatable(ty: &Type) -> bool {
+    matches!(ty.element().unwrap_or(ty).category(), Category::String | Category::Unknown)
+}
+
+/// 42804 unless a column of this type can have a collation.
+///
+/// # Errors
+/// 42804.
+pub fn require_collatable(ty: &Type) -> Result<(), Error> {
+    if is_collatable(ty) {
+        return Ok(());
+    }
+    Err(Error::new(SqlState::DATATYPE_MISMATCH, format!("collations are not supported by type {}", ty.plain_name())))
+}
+
+/// Calls a function that takes a text and the name of a collation.
+pub(super) fn with_collation(function: FunctionSig, text: Expr, collation: &str) -> Typed {
+    let arguments = vec![text, Expr::Constant(Value::text(collation))];
+    Typed::new(Expr::Function(Box::new(function), arguments), Type::Text)
+}
+
+impl Binder<'_> {
+    /// Binds one node of an expression, and gives it the collation of its operands unless it has its own.
+    pub(super) fn deriving_collation(
+        &mut self,
+        bind: impl FnOnce(&mut Self) -> Result<Typed, Error>,
+    ) -> Result<Typed, Error> {
+        let siblings = std::mem::take(&mut self.operand_collation);
+        let bound = bind(self);
+        let operands = std::mem::replace(&mut self.operand_collation, siblings);
+        let mut typed = bound?;
+        if typed.collation.0.is_none() && operands.0.is_some() && (is_collatable(&typed.ty) || typed.ty.is_record()) {
+            typed.collation = operands;
+        }
+        if typed.collation.0.is_some() {
+            self.operand_collation = self.operand_collation.merge(&typed.collation);
+        }
+        Ok(typed)
+    }
+
+    /// `operand COLLATE name`
+    pub(super) fn collate(&mut self, operand: &ast::Expr, name: &ast::ObjectName) -> Result<Typed, Error> {
+        let name = collation_name(name)?;
+        let is_icu = is_icu_collation(&name)?;
+        let operand = self.expression(operand)?;
+        if is_icu {
+            require_collatable(&operand.ty)?;
+            self.require_level_to_store(3, "an ICU collation")?;
+        }
+        let derived = Derived { name: name.into(), is_icu, is_explicit: true, conflict: None };
+        Ok(Typed { collation: Collation(is_collatable(&operand.ty).then(|| Arc::new(derived))), ..operand })
+    }
+
+    /// A value whose ordinary order is the order of `value` in a collation.
+    pub(super) fn sortable(&mut self, value: Typed, collation: &Collation) -> Result<Typed, Error> {
+        let Some(name) = collation.icu()? else { return Ok(value) };
+        if !value.ty.is_string() && value.ty != Type::Unknown {
+            return Err(Error::unsupported(
+                format_args!("ordering values of type {} by an ICU collation", value.ty.plain_name()),
+                "Order by a text expression, or add COLLATE \"C\".",
+            ));
+        }
+        let text = self.coerce(value, &Type::Text, CastContext::Implicit)?;
+        Ok(with_collation(collation_key(), text, name))
+    }
+}
