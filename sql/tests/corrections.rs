@@ -181,6 +181,14 @@ const CONDITIONS: &[(&str, bool)] = &[
     ("at at time zone 'MSK' > '2012-01-01 00:00+00'", true),
     ("timezone('cet', at) > '2012-01-01 00:00+00'", true),
     ("at at time zone zone > '2012-01-01 00:00+00'", true),
+    ("zone ~ '^\\w+$'", true),
+    ("zone ~* 'k'", true),
+    ("'UTC' ~ zone", true),
+    ("zone ~ any('{a,b}')", true),
+    ("substring(zone from 'a|ab') = 'a'", true),
+    ("regexp_replace(zone, 'a*', '-', 'g') = '-'", true),
+    ("zone ~ '^[A-Z]{3}(/[a-z_]+|\\.)?$'", false),
+    ("regexp_replace(zone, '[^0-9]+', '', 'g') = '1'", false),
     ("v > 1", false),
     ("v is null", false),
     ("price > 0", false),
@@ -265,4 +273,71 @@ fn an_index_on_type_names_keeps_the_old_names_until_it_is_rebuilt() {
     assert_eq!(client.run(query), "char");
     let build = client.begin_rebuild("names").unwrap();
     assert_eq!((client.finish(build), client.entries(), client.run(query)), (Ok(true), vec![1], "char".to_owned()));
+}
+
+#[test]
+fn indexes_on_regular_expressions_keep_the_old_matches_until_they_are_rebuilt() {
+    let mut client = Client::at_level(2);
+    client.run(
+        r"create table t (id int primary key, name text);
+          create unique index bare on t (regexp_replace(name, 'Mr|Mrs', ''));
+          create index words on t (id) where name ~ 'Mrs\b'",
+    );
+    client.run("insert into t values (1, 'Mrs Smith'), (2, 'Mrs Jones'), (3, 'Mr Brown')");
+    let bare = "select id from t where regexp_replace(name, 'Mr|Mrs', '') = ' Smith'";
+    let words = r"select count(*) from t where name ~ 'Mrs\b'";
+    assert_eq!((client.entries(), client.run(bare), client.run(words)), (vec![3, 2], "1".into(), "0".into()));
+
+    client.database.set_feature_level(3);
+    client.run("delete from t where id = 2; insert into t values (4, 'Mrs Green')");
+    assert_eq!((client.entries(), client.outdated()), (vec![3, 2], "bare,words".to_owned()));
+    for name in ["bare", "words"] {
+        let build = client.begin_rebuild(name).unwrap();
+        assert_eq!(client.finish(build), Ok(true));
+    }
+    assert_eq!((client.entries(), client.run(bare), client.outdated()), (vec![3, 0], "1".into(), String::new()));
+    assert!(client.run(&format!("explain {bare}")).contains("bare"));
+    assert_eq!(client.refused("insert into t values (5, 'Mr Smith')"), SqlState::UNIQUE_VIOLATION);
+}
+
+#[test]
+fn stored_patterns_that_are_refused_today_keep_their_tables_writable() {
+    let mut client = Client::at_level(2);
+    client.run(
+        "create table t (name text check (name ~ '^[a-z]{1,300}$'),
+                         rest text generated always as (regexp_replace(name, '(?<first>.)', '')) stored)",
+    );
+    client.database.set_feature_level(3);
+    assert_eq!(client.run("insert into t values ('ann') returning rest"), "nn");
+    assert_eq!(client.refused("insert into t values ('4')"), SqlState::CHECK_VIOLATION);
+    assert_eq!(client.refused("select 'a' ~ 'a{1,300}'"), SqlState::INVALID_REGULAR_EXPRESSION);
+}
+
+#[test]
+fn patterns_that_count_as_unchanged_match_alike_in_both_engines() {
+    use rand::seq::IndexedRandom as _;
+    use rand::{Rng as _, SeedableRng as _};
+
+    let parts: Vec<&str> =
+        r"a a b ä m . - & ~ ] [ [^ [a-m] ( ) (?: (?i) (a|b) | * + ? {2} {1, } ^ $ \ \\ \. \< \w \b \n"
+            .split(' ')
+            .collect();
+    let (mut client, mut compared) = (Client::at_level(3), 0);
+    for seed in 0..2000 {
+        let mut random = rand::rngs::StdRng::seed_from_u64(seed);
+        let mut pick = |parts: &[&str]| -> String {
+            (0..random.random_range(1..6)).map(|_| *parts.choose(&mut random).unwrap()).collect()
+        };
+        let (pattern, text) = (pick(&parts), pick(&["a", "a", "b", "ä", "m", "-", "&", "]", "\\", "<", "\n", "²"]));
+        let test = format!("select '{text}' ~ '{pattern}'");
+        let replace = format!("select regexp_replace('{text}', '{pattern}', '<\\&>', 'g')");
+        for (uses_positions, query) in [(false, test), (true, replace)] {
+            if quorate_sql::functions::regex_is_unchanged(&pattern, uses_positions) {
+                let old = quorate_sql::corrections::Semantics::of_level(2).apply(|| client.run(&query));
+                assert_eq!(client.run(&query), old, "{query}");
+                compared += 1;
+            }
+        }
+    }
+    assert!(compared > 500, "{compared}");
 }

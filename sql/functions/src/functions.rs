@@ -66,6 +66,7 @@ pub use operators::{require_comparable, resolve_binary, resolve_unary};
 pub use pattern::{like, like_insensitive, regex_matches};
 pub use records::{ROW_CONSTRUCTOR, field_selector, record_null_test, row_constructor};
 pub use reg::{io_function, support_function};
+pub use regexp::regex_is_unchanged;
 pub use registry::{Argument, Call, Declared, Parameter, Procedure, Pseudo, listed, overloads, procedure_by_oid};
 pub use system::{format_type, quote_literal};
 

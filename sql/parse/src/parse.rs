@@ -38,8 +38,10 @@ mod source;
 mod statement;
 mod storage_options;
 pub mod stored;
+mod string_calls;
 mod strings;
 mod table;
+pub mod unicode_escapes;
 
 use std::sync::Arc;
 

@@ -377,7 +377,7 @@ fn new_row(
 pub(super) fn complete(target: &Target, scope: &Scope<'_>, row: &mut [Value]) -> Result<(), Error> {
     let table = &target.table;
     for (position, expr) in &target.generated {
-        row[*position] = expr.eval(scope, row)?;
+        row[*position] = table.columns[*position].semantics.or_on_invalid_regex(|| expr.eval(scope, row))?;
     }
     let failing = |error: Error| Err(error.with_detail(format!("Failing row contains ({}).", show_values(row))));
     if let Some((column, _)) =
@@ -394,7 +394,7 @@ pub(super) fn complete(target: &Target, scope: &Scope<'_>, row: &mut [Value]) ->
         );
     }
     for (check, condition) in table.checks.iter().zip(&target.checks) {
-        if condition.value(scope, row)?.as_bool()? == Some(false) {
+        if check.semantics.or_on_invalid_regex(|| condition.value(scope, row)?.as_bool())? == Some(false) {
             let message =
                 format!("new row for relation \"{}\" violates check constraint \"{}\"", table.name, check.name);
             return failing(table.violation(SqlState::CHECK_VIOLATION, &check.name, message));

@@ -11,6 +11,8 @@ use std::cell::Cell;
 
 use serde::{Deserialize, Serialize};
 
+use crate::error::{Error, SqlState};
+
 /// The results of operators, functions and literals at one feature level. Stored in the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Semantics(u32);
@@ -52,6 +54,18 @@ impl Semantics {
         let _restore = Restore(ACTIVE.replace(self));
         evaluate()
     }
+
+    /// Runs `evaluate` with today's semantics, and again with these if only they may accept its regular expression.
+    /// Refusing a stored pattern that its release accepted would stop all writes to the table.
+    ///
+    /// # Errors
+    /// Those of `evaluate`.
+    pub fn or_on_invalid_regex<T>(self, evaluate: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
+        evaluate().or_else(|error| match error.code {
+            SqlState::INVALID_REGULAR_EXPRESSION if self < Semantics::CURRENT => self.apply(&evaluate),
+            _ => Err(error),
+        })
+    }
 }
 
 /// A group of results that was corrected.
@@ -69,6 +83,9 @@ pub enum Correction {
     /// `to_char`, `to_date`, `to_timestamp`, `make_timestamptz` and `json_build_object`. No index can contain them,
     /// so their old results are not kept.
     Formatting,
+    /// Regular expressions had the syntax and character classes of the `regex` crate, and took the first alternative
+    /// that matched instead of the longest.
+    RegularExpressions,
 }
 
 impl Correction {
@@ -76,6 +93,7 @@ impl Correction {
     fn level(self) -> u32 {
         match self {
             Self::NumericZero | Self::ZoneAbbreviations | Self::DateTimeInput | Self::TypeNames | Self::Formatting => 3,
+            Self::RegularExpressions => 3,
         }
     }
 
@@ -92,6 +110,7 @@ impl Correction {
             Self::DateTimeInput => "date and time input",
             Self::TypeNames => "casts between regtype and text",
             Self::Formatting => "to_char, to_date, to_timestamp, make_timestamptz or json_build_object",
+            Self::RegularExpressions => "regular expressions",
         }
     }
 }

@@ -29,6 +29,7 @@ fn strong_name(expr: &ast::Expr) -> Option<String> {
             strong_name(field.unwrap_or(root))
         }
         ast::Expr::Overlay { .. } => Some("overlay".to_owned()),
+        ast::Expr::IsNormalized { negated: false, .. } => Some("is_normalized".to_owned()),
         ast::Expr::Position { .. } => Some("position".to_owned()),
         ast::Expr::Ceil { .. } => Some("ceil".to_owned()),
         ast::Expr::Floor { .. } => Some("floor".to_owned()),

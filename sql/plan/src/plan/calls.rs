@@ -106,6 +106,12 @@ impl Binder<'_> {
                 let regex = self.call_over("similar_to_escape", &parts)?;
                 self.binary(if *negated { BinaryOp::NotMatch } else { BinaryOp::Match }, text, regex)
             }
+            ast::Expr::IsNormalized { expr, form, negated } => {
+                let form = form.as_ref().map_or_else(|| "NFC".to_owned(), ToString::to_string);
+                let form = ast::Expr::value(ast::Value::SingleQuotedString(form));
+                let test = self.call_over("is_normalized", &[expr, &form])?;
+                Ok(if *negated { Typed::new(Expr::Not(Box::new(test.expr)), Type::Bool) } else { test })
+            }
             ast::Expr::GroupingSets(_) | ast::Expr::Cube(_) | ast::Expr::Rollup(_) => {
                 Err(Error::unsupported("GROUPING SETS", "Use one GROUP BY a statement."))
             }

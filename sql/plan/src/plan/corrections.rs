@@ -6,6 +6,8 @@
 //! - affected check constraints and generated columns are reported;
 //! - an affected expression is not pushed down while a replica may run an older binary.
 
+mod regex;
+
 use super::binder::Binder;
 use super::expression::{Comparison, Expr};
 use super::name_scope::Clause;
@@ -44,6 +46,9 @@ impl<'a> Analysis<'a> {
     }
 
     fn of_operation(&self, expr: &Expr) -> Option<Correction> {
+        if regex::may_differ(expr) {
+            return Some(Correction::RegularExpressions);
+        }
         let compared = |operand: &Expr, with: &Comparison| self.compares_zeros(&[operand, &with.value]);
         let compares_zeros = match expr {
             Expr::Binary(binary) if binary.0.op == BinaryOp::AtTimeZone => {
