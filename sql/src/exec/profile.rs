@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::plan::Body;
 use crate::plan::explain::{Explanation, Measurements, PlanActuals, Stage, Timing};
 use crate::storage::{Database, ReadCounters, Transaction};
-use crate::value::{Row, Value};
+use crate::value::Row;
 
 /// The measurements of one execution so far.
 #[derive(Clone, Default)]
@@ -156,7 +156,7 @@ pub async fn explain_analyze(
     };
     let measurements = Measurements { plans: plans.into_iter().map(actuals).collect(), reads, rows: rows as u64, time };
     let lines = explanation.rows(&run.plan, Some(&measurements), &run.context);
-    Ok(lines.iter().map(|line| vec![Value::text(line.as_str())]).collect())
+    run.plan.explain_result(&lines)
 }
 
 /// Returns the number of rows that the client would have received.

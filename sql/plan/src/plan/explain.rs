@@ -23,8 +23,11 @@ pub use measurements::{CHANGE_SCAN, Measurements, PlanActuals, Stage, Timing};
 use super::{Body, Plan};
 use crate::answer::Column;
 use crate::context::EvalContext;
+use crate::error::Error;
+use crate::extended::json::Json;
 use crate::parse::{ExplainFormat, ExplainOptions};
 use crate::types::Type;
+use crate::value::{Row, Value};
 
 /// The request to explain a plan.
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +57,16 @@ impl Explanation {
 }
 
 impl Plan {
+    /// The result of this EXPLAIN statement: each of its lines as a value of the column's type.
+    ///
+    /// # Errors
+    /// 54001 for a plan that is too deep for a `json` value.
+    pub fn explain_result(&self, lines: &[String]) -> Result<Vec<Row>, Error> {
+        let is_json = self.columns.as_deref().is_some_and(|columns| columns[0].ty == Type::JSON);
+        let value = |line: &str| if is_json { Json::new(line).map(Value::of) } else { Ok(Value::text(line)) };
+        lines.iter().map(|line| Ok(vec![value(line)?])).collect()
+    }
+
     /// The plan of EXPLAIN for this plan. With ANALYZE it keeps its body, so it is authorized, retried and committed as
     /// the statement itself is.
     pub(super) fn explained(self, options: ExplainOptions, planning_time: Duration, context: &dyn EvalContext) -> Plan {
