@@ -81,8 +81,12 @@ fn to_record(context: Context<'_>, object: Item<'_>, ty: &Type, base: &Value) ->
             Ok(quorate_budget::check()?)
         })?;
     }
-    let defaults = if let Value::Record(record) = base { record.values() } else { &[] };
-    let values = ty.fields().unwrap_or_default().iter().enumerate().map(|(n, field)| {
+    // Keys match the names of the base record, even where a column definition list renames the result.
+    let (fields, defaults) = match base {
+        Value::Record(record) => (record.fields(), record.values()),
+        _ => (ty.fields().unwrap_or_default(), &[][..]),
+    };
+    let values = fields.iter().enumerate().map(|(n, field)| {
         let default = defaults.get(n).unwrap_or(&Value::Null);
         let found = match object {
             Item::Text(_) => scanned.get(field.name.as_str()).copied(),
