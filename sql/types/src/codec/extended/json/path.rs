@@ -127,7 +127,9 @@ symbols! {
     /// A comparison operator.
     Comparison { Equal "==", NotEqual "!=", Less "<", LessEqual "<=", Greater ">", GreaterEqual ">=" }
     /// An item method.
-    Method { Type "type", Size "size", Double "double", Abs "abs", Floor "floor", Ceiling "ceiling", KeyValue "keyvalue" }
+    Method {
+        Type "type", Size "size", Double "double", Abs "abs", Floor "floor", Ceiling "ceiling", KeyValue "keyvalue"
+    }
 }
 
 /// The precedence of operators, lowest first.
