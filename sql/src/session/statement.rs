@@ -628,10 +628,7 @@ pub(super) async fn perform(
         }
         Body::CopyIn(plan) => Ok(Outcome::CopyIn(Box::new(CopyInState::new(plan, run)?))),
         Body::CopyOut(plan, options) => Ok(Outcome::CopyOut(Box::new(CopyOutState::new(plan, options, run)?))),
-        Body::Explain(lines) => {
-            let rows: Vec<Row> = lines.iter().map(|line| vec![Value::text(line.as_str())]).collect();
-            Ok(Outcome::Written(rows, CommandTag::plain("EXPLAIN")))
-        }
+        Body::Explain(lines) => Ok(Outcome::Written(run.plan.explain_result(lines)?, CommandTag::plain("EXPLAIN"))),
         Body::Utility(statement) => match &**statement {
             Statement::Ddl(statement) => {
                 Ok(match Box::pin(ddl_scope::run(statement, surroundings.alone, run, transaction, notices)).await? {

@@ -162,6 +162,8 @@ fn split_sign(token: &Token) -> Option<(Token, Token)> {
         "/" => Token::Div,
         "<<" => Token::ShiftLeft,
         ">>" => Token::ShiftRight,
+        "->" => Token::Arrow,
+        "->>" => Token::LongArrow,
         _ => return None,
     };
     Some((operator, sign))
