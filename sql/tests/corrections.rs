@@ -266,3 +266,26 @@ fn an_index_on_type_names_keeps_the_old_names_until_it_is_rebuilt() {
     let build = client.begin_rebuild("names").unwrap();
     assert_eq!((client.finish(build), client.entries(), client.run(query)), (Ok(true), vec![1], "char".to_owned()));
 }
+
+#[test]
+fn array_keys_and_stored_array_forms_wait_for_level_3() {
+    let mut client = Client::at_level(2);
+    client.run("create table t (id int primary key, a int[])");
+    let statements = [
+        "create table u (a int[] primary key)",
+        "create index on t (a)",
+        "create index on t ((array[id]))",
+        "alter table t add unique (a)",
+        "alter table t add check (a[1:1] <> '{}')",
+        "alter table t add check (a @> '{1}')",
+        "alter table t add check (a <> array[id, true]::int[])",
+        "alter table t alter id type int[] using array[id]",
+    ];
+    for statement in statements {
+        assert_eq!(client.refused(statement), SqlState::FEATURE_NOT_SUPPORTED, "{statement}");
+    }
+    client.database.set_feature_level(3);
+    for statement in &statements[..7] {
+        client.run(statement);
+    }
+}

@@ -1,114 +1,112 @@
-//! Functions and operators on arrays, all of one dimension.
+//! Functions and operators on arrays.
 
-use std::sync::Arc;
+pub(super) mod search;
 
+use super::FunctionSig;
 use super::strings::{bounded, count, int, text};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::to_text;
 use crate::types::Type;
-use crate::value::{Array, Value, mismatch};
+use crate::value::{Array, Dimension, SliceBounds, Value};
 
 type Result<T, E = Error> = std::result::Result<T, E>;
 type Context<'a> = &'a dyn EvalContext;
 
-/// Elements of an array that is made by putting arrays together.
-const ELEMENTS_MAX: usize = 1 << 24;
-
-fn array(value: &Value) -> Result<&Array> {
-    match value {
-        Value::Array(array) => Ok(array),
-        other => Err(mismatch("array", other)),
+/// The only dimension of an array, with length 0 for an empty one; `None` if it has several.
+fn single_dimension(array: &Array) -> Option<Dimension> {
+    match array.dimensions()[..] {
+        [] => Some(Dimension { lower: 1, length: 0 }),
+        [only] => Some(only),
+        _ => None,
     }
 }
 
-/// An array with the element type of another one.
-fn like(array: &Array, values: Vec<Value>) -> Value {
-    Value::Array(Arc::new(Array::new(array.element_type().clone(), values)))
+/// The array with one more element at `index`, and the same lower bound.
+fn inserted(array: &Array, index: usize, element: &Value) -> Result<Value> {
+    let Some(Dimension { lower, length }) = single_dimension(array) else {
+        return Err(Error::new(SqlState::DATA_EXCEPTION, "argument must be empty or one-dimensional array"));
+    };
+    Array::admit(length as usize + 1)?;
+    let (before, after) = array.values().split_at(index);
+    let values = [before, std::slice::from_ref(element), after].concat();
+    let dimensions = vec![Dimension { lower, length: length + 1 }];
+    Ok(Array::with_dimensions(array.element_type().clone(), values, dimensions)?.into())
 }
 
-/// As [`like`], for what may become longer and longer.
-fn grown(array: &Array, more: usize, values: impl Iterator<Item = Value>) -> Result<Value> {
-    if array.values().len() + more > ELEMENTS_MAX {
-        let message = format!("array size exceeds the maximum allowed ({ELEMENTS_MAX})");
-        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
-    }
-    quorate_budget::admit((array.values().len() + more) * size_of::<Value>())?;
-    Ok(like(array, values.collect()))
+/// `array || element`. The binder replaces a NULL array with an empty one.
+pub(super) fn append(array: &Value, element: &Value) -> Result<Value> {
+    let array = array.as_array()?;
+    inserted(array, array.values().len(), element)
 }
 
-/// An element more at the end. Who plans it sees to it that the array is not NULL.
-pub(super) fn append(a: &Value, element: &Value) -> Result<Value> {
-    let array = array(a)?;
-    grown(array, 1, array.values().iter().chain([element]).cloned())
+/// `element || array`, like [`append`].
+pub(super) fn prepend(element: &Value, array: &Value) -> Result<Value> {
+    inserted(array.as_array()?, 0, element)
 }
 
-pub(super) fn prepend(element: &Value, a: &Value) -> Result<Value> {
-    let array = array(a)?;
-    grown(array, 1, [element].into_iter().chain(array.values()).cloned())
-}
-
-/// NULL adds nothing.
+/// `array || array`. NULL adds nothing.
 pub(super) fn concat(a: &Value, b: &Value) -> Result<Value> {
-    match (a.is_null(), b.is_null()) {
-        (true, _) => Ok(b.clone()),
-        (false, true) => Ok(a.clone()),
-        (false, false) => {
-            let (left, right) = (array(a)?, array(b)?);
-            grown(left, right.values().len(), left.values().iter().chain(right.values()).cloned())
-        }
+    match (a, b) {
+        (Value::Null, other) | (other, Value::Null) => Ok(other.clone()),
+        _ => Ok(a.as_array()?.concat(b.as_array()?)?.into()),
     }
 }
 
-/// `array_remove(array, element)`: NULL is like NULL.
-pub(super) fn remove(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    if a[0].is_null() {
-        return Ok(Value::Null);
-    }
-    let array = array(&a[0])?;
-    Ok(like(array, array.values().iter().filter(|value| **value != a[1]).cloned().collect()))
-}
-
-/// `array_replace(array, from, to)`
-pub(super) fn replace(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    if a[0].is_null() {
-        return Ok(Value::Null);
-    }
-    let array = array(&a[0])?;
-    let new = |value: &Value| if *value == a[1] { a[2].clone() } else { value.clone() };
-    Ok(like(array, array.values().iter().map(new).collect()))
-}
-
-/// `array_positions(array, element)`: all places, from 1.
-pub(super) fn positions(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    if a[0].is_null() {
-        return Ok(Value::Null);
-    }
-    let found = (0..).zip(array(&a[0])?.values()).filter(|(_, value)| **value == a[1]);
-    let places = found.map(|(n, _)| count(n + 1)).collect();
-    Ok(Value::Array(Arc::new(Array::new(Type::Int32, places))))
-}
-
-/// `array_position(array, element)`: from 1.
-pub(super) fn array_position(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    let Value::Array(array) = &a[0] else { return Ok(Value::Null) };
-    let place = array.values().iter().position(|value| *value == a[1]);
-    Ok(place.and_then(|place| i32::try_from(place + 1).ok()).into())
-}
-
-/// `array_lower(array, dimension)`; NULL for an empty array.
-pub(super) fn array_lower(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(match &a[0] {
-        Value::Array(array) if a[1].as_i64() == Some(1) && !array.values().is_empty() => Value::Int32(1),
-        _ => Value::Null,
-    })
-}
-
-/// `array[n]`: NULL outside.
+/// `array[n]`
 pub(super) fn subscript(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    let (Value::Array(array), Some(place)) = (&a[0], a[1].as_i64()) else { return Ok(Value::Null) };
-    let found = usize::try_from(place).ok().and_then(|place| array.values().get(place.checked_sub(1)?));
-    Ok(found.cloned().unwrap_or(Value::Null))
+    let (Value::Array(array), Value::Int32(subscript)) = (&a[0], &a[1]) else { return Ok(Value::Null) };
+    Ok(array.element(&[*subscript]).cloned().into())
+}
+
+/// `trim_array(array, n)`: without the last `n` items of the first dimension.
+pub(super) fn trim(_: Context<'_>, a: &[Value]) -> Result<Value> {
+    let (array, removed) = (a[0].as_array()?, int(&a[1])?);
+    let Dimension { lower, length } = array.dimensions().first().copied().unwrap_or(Dimension { lower: 1, length: 0 });
+    if !(0..=i64::from(length)).contains(&removed) {
+        let message = format!("number of elements to trim must be between 0 and {length}");
+        return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message));
+    }
+    match Dimension::new(lower, i64::from(length) - removed)? {
+        Dimension { length: 0, .. } => Ok(Array::new(array.element_type().clone(), Vec::new()).into()),
+        kept => Ok(array.slice(&[SliceBounds { lower: None, upper: Some(kept.upper()) }])?.into()),
+    }
+}
+
+/// `array_fill(element, lengths [, lower_bounds])`
+pub(super) fn fill(_: Context<'_>, function: &FunctionSig, a: &[Value]) -> Result<Value> {
+    let null = |message: &str| Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message);
+    let mismatch = |detail: &str| {
+        Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts").with_detail(detail)
+    };
+    if a[1..].iter().any(Value::is_null) {
+        return Err(null("dimension array or low bound array cannot be null"));
+    }
+    let numbers = |list: &Value| -> Result<Vec<i32>> {
+        let list = list.as_array()?;
+        single_dimension(list).ok_or_else(|| mismatch("Dimension array must be one dimensional."))?;
+        let number = |value: &Value| if let Value::Int32(number) = value { Some(*number) } else { None };
+        list.values().iter().map(number).collect::<Option<_>>().ok_or_else(|| null("dimension values cannot be null"))
+    };
+    let lengths = numbers(&a[1])?;
+    Array::check_dimension_count(lengths.len())?;
+    let lower_bounds = a.get(2).map_or_else(|| Ok(vec![1; lengths.len()]), numbers)?;
+    if lower_bounds.len() != lengths.len() {
+        return Err(mismatch("Low bound array has different size than dimensions array."));
+    }
+    let dimensions = lower_bounds.into_iter().zip(lengths).map(|(lower, length)| Dimension::new(lower, length.into()));
+    let dimensions = dimensions.collect::<Result<Vec<_>>>()?;
+    let size = Dimension::element_count(&dimensions);
+    Array::admit(size)?;
+    // The copies share their contents here, but not once the array is stored, sent or converted.
+    quorate_budget::admit(size.saturating_mul(a[0].memory()))?;
+    Ok(Array::with_dimensions(function.arguments[0].base(), vec![a[0].clone(); size], dimensions)?.into())
+}
+
+/// The result of `array_agg(array)`, from the list of its inputs.
+pub(super) fn accumulate(_: Context<'_>, function: &FunctionSig, a: &[Value]) -> Result<Value> {
+    let element = function.result.element().unwrap_or(&function.result).base();
+    Ok(Array::accumulate(element, a[0].as_array()?.values())?.into())
 }
 
 /// `array_to_string(array, delimiter, null)`
@@ -117,9 +115,10 @@ pub(super) fn array_to_string(context: Context<'_>, a: &[Value]) -> Result<Value
         return Ok(Value::Null);
     }
     let null = a.get(2).filter(|null| !null.is_null()).map(text).transpose()?;
-    let nulls = array(&a[0])?.values().iter().filter(|value| value.is_null()).count();
+    let nulls = a[0].as_array()?.values().iter().filter(|value| value.is_null()).count();
     bounded(a[0].memory().saturating_add(nulls.saturating_mul(null.map_or(0, str::len))))?;
-    let parts: Vec<String> = array(&a[0])?
+    let parts: Vec<String> = a[0]
+        .as_array()?
         .values()
         .iter()
         .filter_map(
@@ -131,29 +130,41 @@ pub(super) fn array_to_string(context: Context<'_>, a: &[Value]) -> Result<Value
     Ok(Value::text(parts.join(delimiter)))
 }
 
-/// `array_length(array, dimension)`; NULL for an empty array.
+/// The dimension that the arguments `(array, number)` name, if the array has it.
+fn dimension(a: &[Value]) -> Result<Option<Dimension>> {
+    let index = usize::try_from(int(&a[1])?).ok().and_then(|number| number.checked_sub(1));
+    let dimensions = a[0].as_array()?.dimensions();
+    Ok(index.and_then(|index| dimensions.get(index)).copied())
+}
+
+/// `array_length(array, dimension)`
 pub(super) fn array_length(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    let length = array(&a[0])?.values().len();
-    Ok(if int(&a[1])? == 1 && length > 0 { count(length) } else { Value::Null })
+    Ok(dimension(a)?.map(|dimension| count(dimension.length as usize)).into())
 }
 
-/// `array_ndims(array)`: one, for there are no others; none of an empty array.
+/// `array_lower(array, dimension)`
+pub(super) fn array_lower(_: Context<'_>, a: &[Value]) -> Result<Value> {
+    Ok(dimension(a)?.map(|dimension| dimension.lower).into())
+}
+
+/// `array_upper(array, dimension)`
+pub(super) fn array_upper(_: Context<'_>, a: &[Value]) -> Result<Value> {
+    Ok(dimension(a)?.map(Dimension::upper).into())
+}
+
+/// `array_ndims(array)`: NULL for an empty array.
 pub(super) fn array_ndims(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(if array(&a[0])?.values().is_empty() { Value::Null } else { Value::Int32(1) })
+    Ok(Some(a[0].as_array()?.dimensions().len()).filter(|number| *number > 0).map(count).into())
 }
 
-/// `array_dims(array)`: the bounds, as text.
+/// `array_dims(array)`: NULL for an empty array.
 pub(super) fn array_dims(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    let length = array(&a[0])?.values().len();
-    Ok(if length == 0 { Value::Null } else { Value::text(format!("[1:{length}]")) })
+    Ok(Some(a[0].as_array()?.bounds_text()).filter(|bounds| !bounds.is_empty()).into())
 }
 
 /// `generate_subscripts(array, dimension, reverse)`
 pub(super) fn generate_subscripts(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    let dimensions = array(&a[0])?.dimensions();
-    let dimension = usize::try_from(int(&a[1])? - 1).ok().and_then(|index| dimensions.get(index));
-    let mut subscripts: Vec<Value> =
-        dimension.iter().flat_map(|d| (d.lower..).take(d.length as usize)).map(Value::Int32).collect();
+    let mut subscripts: Vec<Value> = dimension(a)?.iter().flat_map(|d| d.lower..=d.upper()).map(Value::Int32).collect();
     if a[2].is_true()? {
         subscripts.reverse();
     }
@@ -162,39 +173,5 @@ pub(super) fn generate_subscripts(_: Context<'_>, a: &[Value]) -> Result<Value> 
 
 /// `cardinality(array)`
 pub(super) fn cardinality(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(count(array(&a[0])?.values().len()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::context::testing::test_context;
-
-    #[test]
-    fn subscripts_begin_with_one() {
-        let array = numbers(&[Some(7), None]);
-        let at = |n: i32| subscript(&test_context(), &[array.clone(), Value::Int32(n)]);
-        assert_eq!(at(1), Ok(Value::Int32(7)));
-        for outside in [-1, 0, 2, 3] {
-            assert_eq!(at(outside), Ok(Value::Null));
-        }
-    }
-
-    fn numbers(values: &[Option<i32>]) -> Value {
-        let values = values.iter().map(|value| value.map_or(Value::Null, Value::Int32)).collect();
-        Value::Array(Arc::new(Array::new(Type::Int32, values)))
-    }
-
-    #[test]
-    fn null_is_an_element_where_elements_are_meant() {
-        let array = numbers(&[Some(1), None]);
-        assert_eq!(append(&array, &Value::Null), Ok(numbers(&[Some(1), None, None])));
-        assert_eq!(concat(&array, &Value::Null), Ok(array.clone()));
-        let call = |function: crate::functions::FunctionEval| {
-            function(&test_context(), &[array.clone(), Value::Null, Value::Int32(2)])
-        };
-        assert_eq!(call(remove), Ok(numbers(&[Some(1)])));
-        assert_eq!(call(replace), Ok(numbers(&[Some(1), Some(2)])));
-        assert_eq!(call(positions), Ok(numbers(&[Some(2)])));
-    }
+    Ok(count(a[0].as_array()?.values().len()))
 }

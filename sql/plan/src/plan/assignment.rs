@@ -1,23 +1,26 @@
-//! What UPDATE assigns: single columns, and several at once from a row of values or a subquery.
+//! The assignments of UPDATE: single columns, and several at once from a row of values or a subquery.
+
+mod parts;
+mod target;
 
 use std::borrow::Cow;
 
 use sqlparser::ast::{self, SetExpr};
 
+pub(super) use self::target::AssignmentTarget;
 use super::binder::{Binder, Prerequisite};
 use super::expression::Expr;
 use super::operators::unnested;
 use super::volatile::is_volatile;
 use crate::error::Error;
 use crate::parse::parse_expression;
-use crate::types::Type;
 
 impl Binder<'_> {
     /// One of several columns that a subquery gives. Each asks it again, so it must give the same.
-    pub(super) fn assigned_of_row(&mut self, value: &ast::Expr, name: &str, ty: &Type) -> Result<Expr, Error> {
+    pub(super) fn assigned_of_row(&mut self, value: &ast::Expr, target: &AssignmentTarget) -> Result<Expr, Error> {
         let before = self.prerequisites.len();
         let typed = self.expression(value)?;
-        let assigned = self.assign(typed, name, ty)?;
+        let assigned = self.assign_to(typed, target)?;
         let differs = |first: &Prerequisite| match first {
             Prerequisite::Scalar(plan)
             | Prerequisite::List(plan, _)

@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use sqlparser::ast::{self, InsertOverriding};
 
+use super::assignment::AssignmentTarget;
 use super::binder::{Binder, Typed};
 use super::expression::Expr;
-use super::level::Level;
-use super::name_scope::Clause;
 use super::write::is_default;
 use crate::cast::{CastContext, common_type};
 use crate::catalog::Table;
 use crate::error::Error;
 use crate::parse::long_list;
+use crate::parse::privileges::Privileges;
 use crate::types::Type;
 use crate::value::{Array, Value};
 
@@ -26,7 +26,7 @@ pub struct InsertRows {
     columns: Vec<ColumnSource>,
     /// The given values, row after row, `width` in each.
     values: Vec<Expr>,
-    pub(super) width: usize,
+    width: usize,
     count: usize,
 }
 
@@ -95,43 +95,55 @@ pub(super) fn constant_array(element: &Type, elements: Vec<Expr>) -> Result<Expr
 }
 
 impl Binder<'_> {
-    /// Binds the VALUES list of an INSERT into `columns`. `explicit`: the statement names those columns.
+    /// Binds the VALUES list of an INSERT into `targets`. `explicit`: the statement names those targets.
     pub(super) fn insert_rows(
         &mut self,
         list: &ast::Values,
         table: &Arc<Table>,
-        columns: &[usize],
+        targets: &[AssignmentTarget],
         explicit: bool,
         overriding: Option<InsertOverriding>,
     ) -> Result<InsertRows, Error> {
-        self.level = Level::new(None, Clause::Values);
         let width = width_of(list);
-        let Some(given) = columns.get(..width) else {
-            return Err(self.locate(too_many_values(), &list.rows[0].content[columns.len()]));
+        let Some(given) = targets.get(..width) else {
+            return Err(self.locate(too_many_values(), &list.rows[0].content[targets.len()]));
         };
         // Without a column list, the remaining columns get their defaults.
-        if explicit && width < columns.len() {
+        if explicit && width < targets.len() {
             return Err(too_few_values());
         }
-        let mut rows = InsertRows { width, count: 0, ..InsertRows::of_defaults(self.defaults(table, given)?) };
-        for (ordinal, column) in given.iter().enumerate() {
+        // Several targets may be parts of one column.
+        let mut columns: Vec<usize> = Vec::with_capacity(width);
+        let mut ordinals = Vec::with_capacity(width);
+        for target in given {
+            let earlier = columns.iter().position(|column| *column == target.column);
+            ordinals.push(earlier.unwrap_or(columns.len()));
+            columns.extend(earlier.is_none().then_some(target.column));
+        }
+        self.need_columns(table, Privileges::INSERT, &columns);
+        let defaults = InsertRows::of_defaults(self.defaults(table, &columns)?);
+        let mut rows = InsertRows { width: columns.len(), count: 0, ..defaults };
+        for (ordinal, column) in columns.iter().enumerate() {
             rows.columns[*column] = ColumnSource::Given(ordinal);
         }
-        rows.values.reserve(width);
+        rows.values.reserve(rows.width);
         for row in long_list::rows(list) {
             let row = row?;
             if row.len() != width {
                 return Err(uneven_rows());
             }
-            for (value, column) in row.iter().zip(given) {
-                let target = &table.columns[*column];
+            let start = rows.values.len();
+            for _ in &columns {
+                push(&mut rows.values, Expr::Constant(Value::Null))?;
+            }
+            for ((value, target), ordinal) in row.iter().zip(given).zip(&ordinals) {
                 let value = if is_default(value) {
-                    self.default_of(table, *column)?
+                    self.target_default(table, target)?
                 } else {
-                    let value = self.assigned(value, &target.name, &target.ty)?;
-                    self.inserted(value, table, *column, overriding)?
+                    let value = self.assigned(value, target)?;
+                    self.inserted(value, table, target.column, overriding)?
                 };
-                push(&mut rows.values, value)?;
+                target.store(table, &mut rows.values[start + ordinal], value);
             }
             rows.count += 1;
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sqlparser::ast::{self, InsertOverriding, SetExpr};
 
 use super::access::{Access, Path, conjuncts};
-use super::assignment::assigned_pairs;
+use super::assignment::{AssignmentTarget, assigned_pairs};
 use super::binder::{Binder, Typed};
 use super::choice::Order;
 use super::estimate::Estimate;
@@ -167,24 +167,15 @@ impl Binder<'_> {
             return Err(Error::unsupported("this clause of INSERT", ""));
         }
         let table = self.written_table(name)?;
-        let mut named = Vec::with_capacity(insert.columns.len());
-        for column in &insert.columns {
-            match column.0.last().and_then(|part| part.as_ident()) {
-                Some(ident) if column.0.len() == 1 => named.push((fold(ident), self.place_of(ident))),
-                _ => {
-                    return Err(Error::unsupported(
-                        "a qualified name in the column list of INSERT",
-                        "Leave the qualifier out.",
-                    ));
-                }
-            }
-        }
-        let columns = named_columns(&table, &named)?;
+        self.level = Level::new(None, Clause::Values);
+        let targets = self.insert_targets(&table, &insert.columns)?;
         self.need_columns(&table, Privileges::INSERT, &[]);
         let source = match &insert.source {
             // DEFAULT VALUES.
             None => InsertSource::Rows(InsertRows::of_defaults(self.defaults(&table, &[])?)),
-            Some(query) => self.insert_source(query, &table, &columns, !named.is_empty(), insert.overriding)?,
+            Some(query) => {
+                self.insert_source(query, &table, &targets, !insert.columns.is_empty(), insert.overriding)?
+            }
         };
         let reads_itself = self.reads(&table);
         let alias = insert.table_alias.as_ref().map(|alias| fold(&alias.alias));
@@ -221,17 +212,17 @@ impl Binder<'_> {
     }
 
     /// Bare parameters in the select list of an INSERT have the types of the columns.
-    fn type_parameters(&mut self, items: &[ast::SelectItem], table: &Table, columns: &[usize]) -> Result<(), Error> {
+    fn type_parameters(&mut self, items: &[ast::SelectItem], targets: &[AssignmentTarget]) -> Result<(), Error> {
         use ast::SelectItem::{ExprWithAlias, UnnamedExpr};
 
-        for (item, column) in items.iter().zip(columns) {
+        for (item, target) in items.iter().zip(targets) {
             // Behind a star the places are others.
             let (UnnamedExpr(expr) | ExprWithAlias { expr, .. }) = item else { break };
             if let ast::Expr::Value(value) = expr
                 && let ast::Value::Placeholder(text) = &value.value
             {
                 let typed = self.parameter(text)?;
-                self.coerce(typed, &table.columns[*column].ty.base(), CastContext::Assignment)?;
+                self.coerce(typed, &target.ty.base(), CastContext::Assignment)?;
             }
         }
         Ok(())
@@ -241,45 +232,35 @@ impl Binder<'_> {
         &mut self,
         query: &ast::Query,
         table: &Arc<Table>,
-        columns: &[usize],
+        targets: &[AssignmentTarget],
         explicit: bool,
         overriding: Option<InsertOverriding>,
     ) -> Result<InsertSource, Error> {
         let plain =
             query.order_by.is_none() && query.limit_clause.is_none() && query.fetch.is_none() && query.with.is_none();
         if let (SetExpr::Values(values), true) = (&*query.body, plain) {
-            let rows = self.insert_rows(values, table, columns, explicit, overriding)?;
-            self.need_columns(table, Privileges::INSERT, &columns[..rows.width]);
-            return Ok(InsertSource::Rows(rows));
+            return Ok(InsertSource::Rows(self.insert_rows(values, table, targets, explicit, overriding)?));
         }
         if let SetExpr::Select(select) = &*query.body {
-            self.type_parameters(&select.projection, table, columns)?;
+            self.type_parameters(&select.projection, targets)?;
         }
         let plan = self.query(query)?;
-        if plan.columns.len() > columns.len() {
-            return Err(too_many_values());
-        }
-        self.need_columns(table, Privileges::INSERT, &columns[..plan.columns.len()]);
-        if explicit && plan.columns.len() < columns.len() {
+        let given = targets.get(..plan.columns.len()).ok_or_else(too_many_values)?;
+        if explicit && given.len() < targets.len() {
             return Err(too_few_values());
         }
-        let given = &columns[..plan.columns.len()];
-        let mut whole = self.defaults(table, given)?;
-        for (n, (source, column)) in plan.columns.iter().zip(given).enumerate() {
-            let target = &table.columns[*column];
-            // A literal takes the column's type, as it does in VALUES.
+        let columns: Vec<usize> = given.iter().map(|target| target.column).collect();
+        self.need_columns(table, Privileges::INSERT, &columns);
+        let mut whole = self.defaults(table, &columns)?;
+        for (n, (source, target)) in plan.columns.iter().zip(given).enumerate() {
+            // A literal takes the target's type, as it does in VALUES.
             let value = match literal_item(query, n) {
-                Some(literal) => self.assigned(literal, &target.name, &target.ty)?,
-                None => self.assign(Typed::new(Expr::Column(n), source.ty.clone()), &target.name, &target.ty)?,
+                Some(literal) => self.assigned(literal, target)?,
+                None => self.assign_to(Typed::new(Expr::Column(n), source.ty.clone()), target)?,
             };
-            whole[*column] = self.inserted(value, table, *column, overriding)?;
+            target.store(table, &mut whole[target.column], self.inserted(value, table, target.column, overriding)?);
         }
         Ok(InsertSource::Query(Box::new(plan), whole))
-    }
-
-    pub(super) fn assigned(&mut self, value: &ast::Expr, name: &str, ty: &Type) -> Result<Expr, Error> {
-        let typed = self.expression(value)?;
-        self.assign(typed, name, ty).map_err(|error| self.locate(error, value))
     }
 
     /// A whole row of defaults, NULL for the columns in `given`.
@@ -396,37 +377,29 @@ impl Binder<'_> {
     /// The whole row after SET, over the old one.
     pub(super) fn new_row(&mut self, table: &Arc<Table>, assignments: &[ast::Assignment]) -> Result<Vec<Expr>, Error> {
         let mut new_row: Vec<Expr> = (0..table.columns.len()).map(Expr::Column).collect();
-        let mut changed = vec![false; table.columns.len()];
+        let mut last_targets: Vec<Option<AssignmentTarget>> = table.columns.iter().map(|_| None).collect();
         for assignment in assignments {
             for (name, value) in assigned_pairs(assignment)? {
-                let ident = name.0.first().and_then(|part| part.as_ident()).filter(|_| name.0.len() == 1);
-                let Some(ident) = ident else {
-                    return Err(Error::unsupported(
-                        "a qualified column name as the target of SET",
-                        "Leave the qualifier out.",
-                    ));
-                };
-                let (column_name, position) = (fold(ident), self.place_of(ident));
-                let column = table.find_column(&column_name).map_err(|error| error.located(position))?;
-                if std::mem::replace(&mut changed[column], true) {
-                    let message = format!("multiple assignments to same column \"{column_name}\"");
-                    return Err(self.locate_at(Error::syntax(message), position));
+                let target = self.assignment_target(table, name)?;
+                let (ordinal, column) = (target.column, &table.columns[target.column]);
+                if last_targets[ordinal].as_ref().is_some_and(|last| last.conflicts_with(&target)) {
+                    let message = format!("multiple assignments to same column \"{}\"", column.name);
+                    return Err(self.locate_at(Error::syntax(message), target.position));
                 }
-                let target = &table.columns[column];
-                new_row[column] = match &value {
-                    value if is_default(value) => self.default_of(table, column)?,
-                    _ if matches!(target.generated, Some(Generated::Stored | Generated::IdentityAlways)) => {
-                        return Err(generated_always(
-                            target,
-                            format!("column \"{column_name}\" can only be updated to DEFAULT"),
-                        ));
+                let value = match &value {
+                    value if is_default(value) => self.target_default(table, &target)?,
+                    _ if matches!(column.generated, Some(Generated::Stored | Generated::IdentityAlways)) => {
+                        let message = format!("column \"{}\" can only be updated to DEFAULT", column.name);
+                        return Err(generated_always(column, message));
                     }
-                    Cow::Borrowed(value) => self.assigned(value, &target.name, &target.ty)?,
-                    Cow::Owned(value) => self.assigned_of_row(value, &target.name, &target.ty)?,
+                    Cow::Borrowed(value) => self.assigned(value, &target)?,
+                    Cow::Owned(value) => self.assigned_of_row(value, &target)?,
                 };
+                target.store(table, &mut new_row[ordinal], value);
+                last_targets[ordinal] = Some(target);
             }
         }
-        let changed: Vec<usize> = (0..changed.len()).filter(|column| changed[*column]).collect();
+        let changed: Vec<usize> = last_targets.iter().flatten().map(|target| target.column).collect();
         self.need_columns(table, Privileges::UPDATE, &changed);
         Ok(new_row)
     }

@@ -1,25 +1,23 @@
 //! Arrays in PostgreSQL's binary format. Arrays of the types of feature level 1 are also stored in it.
 
-use std::sync::Arc;
-
 use bytes::{Buf, BufMut, BytesMut};
 
 use super::binary::{decode_binary, encode_binary, invalid};
 use crate::error::{Error, SqlState};
 use crate::types::Type;
-use crate::value::{Array, Value};
+use crate::value::{Array, Dimension, Value};
 
 pub(super) fn encode_array(array: &Array, ty: &Type, out: &mut BytesMut) -> Result<(), Error> {
     let element = ty.element().unwrap_or(array.element_type());
     let values = array.values();
-    out.put_i32(i32::from(!values.is_empty()));
+    let dimensions = array.dimensions();
+    out.put_i32(dimensions.len() as i32);
     out.put_i32(i32::from(values.iter().any(Value::is_null)));
     out.put_u32(element.oid());
-    if values.is_empty() {
-        return Ok(());
+    for dimension in dimensions.iter() {
+        out.put_u32(dimension.length);
+        out.put_i32(dimension.lower);
     }
-    out.put_i32(values.len() as i32);
-    out.put_i32(1);
     for value in values {
         if value.is_null() {
             out.put_i32(-1);
@@ -39,25 +37,25 @@ pub(super) fn decode_array(mut bytes: &[u8], element: &Type) -> Result<Value, Er
     if bytes.len() < 12 {
         return Err(short());
     }
-    let (dimensions, _nulls, oid) = (bytes.get_i32(), bytes.get_i32(), bytes.get_u32());
+    let (count, _nulls, oid) = (bytes.get_i32(), bytes.get_i32(), bytes.get_u32());
     if oid != element.oid() {
         return Err(Error::new(
             SqlState::DATATYPE_MISMATCH,
             format!("binary data has array element type {oid} instead of expected {} ({element})", element.oid()),
         ));
     }
-    let count = match dimensions {
-        0 => 0,
-        1 if bytes.len() >= 8 => {
-            let count = bytes.get_i32();
-            bytes.advance(4);
-            count
-        }
-        1 => return Err(short()),
-        _ => return Err(Error::unsupported("an array of more than one dimension", "")),
+    let count = usize::try_from(count).map_err(|_| invalid(format!("invalid number of dimensions: {count}")))?;
+    Array::check_dimension_count(count)?;
+    if bytes.len() < 8 * count {
+        return Err(short());
+    }
+    let dimension = |_| {
+        let length = bytes.get_i32();
+        Dimension::new(bytes.get_i32(), length.into())
     };
+    let dimensions = (0..count).map(dimension).collect::<Result<Vec<_>, _>>()?;
     let mut values = Vec::new();
-    for _ in 0..count {
+    for _ in 0..Dimension::element_count(&dimensions) {
         quorate_budget::check()?;
         if bytes.len() < 4 {
             return Err(short());
@@ -75,5 +73,5 @@ pub(super) fn decode_array(mut bytes: &[u8], element: &Type) -> Result<Value, Er
     if !bytes.is_empty() {
         return Err(invalid("incorrect binary data format: bytes after the last element of an array"));
     }
-    Ok(Value::Array(Arc::new(Array::new(element.base(), values))))
+    Ok(Array::with_dimensions(element.base(), values, dimensions)?.into())
 }
