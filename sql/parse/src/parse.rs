@@ -39,6 +39,7 @@ mod storage_options;
 pub mod stored;
 mod strings;
 mod table;
+mod target_subscripts;
 
 use std::sync::Arc;
 
@@ -61,6 +62,7 @@ pub use nested_clauses::FrameExclusion;
 pub use roles::{RoleStatement, Verifier};
 pub use source::Source;
 pub use statement::{Declare, Fetch, SetScope, SetValue, Statement, TableName, TransactionModes};
+pub use target_subscripts::target_subscript;
 
 use self::dialect::QuorateDialect;
 use crate::error::{Error, SqlState};
@@ -265,6 +267,7 @@ impl From<Error> for Stop {
 fn prepare(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
     compat::fetch_as_limit(tokens);
     nested_clauses::rewrite(tokens);
+    target_subscripts::rewrite(tokens);
     check::refuse_long_chains(tokens)?;
     check::refuse_repeated_reading(tokens)
 }

@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-pub use array::{Array, Dimension, MAX_DIMENSIONS};
+pub use array::{Array, Dimension, MAX_DIMENSIONS, SliceBounds};
 pub use datetime::{
     Civil, DATE_INFINITY, DATE_NEG_INFINITY, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, Timed, UNIX_EPOCH_DAYS,
     USECS_PER_DAY, USECS_PER_SEC, check_date, check_timestamp, civil_from_days, days_from_civil, days_in_month,

@@ -31,10 +31,14 @@ const MISSING: &[(&str, &str)] = &[
 /// # Errors
 /// 42704 for an unknown name, 22023 for a modifier out of bounds, 0A000 for types of PostgreSQL that do not exist here.
 pub fn data_type(written: &DataType) -> Result<Type, Error> {
-    let text = match written {
-        DataType::Array(ArrayElemTypeDef::Qualified(element, _)) => format!("{element}[]"),
-        _ => written.to_string(),
-    };
+    // Declared sizes and further dimensions are not part of an array type.
+    let (mut element, mut brackets) = (written, "");
+    while let DataType::Array(ArrayElemTypeDef::Qualified(inner, _) | ArrayElemTypeDef::SquareBracket(inner, _)) =
+        element
+    {
+        (element, brackets) = (inner, "[]");
+    }
+    let text = format!("{element}{brackets}");
     if text.contains('.') {
         super::qualified::check_parts(&super::stored::name_parts(&text), 2)?;
     }

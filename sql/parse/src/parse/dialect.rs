@@ -8,7 +8,7 @@
 use std::any::TypeId;
 use std::cell::Cell;
 
-use sqlparser::ast::{CastKind, Expr, InTarget, UnaryOperator};
+use sqlparser::ast::{CastKind, Expr, Ident, InTarget, ObjectNamePart, UnaryOperator};
 use sqlparser::dialect::{BindPlaceholderStyle, Dialect, PostgreSqlDialect, Precedence};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
@@ -180,6 +180,10 @@ impl Dialect for QuorateDialect {
         *keyword != Keyword::FOR && self.postgresql.is_column_alias(keyword, parser)
     }
 
+    fn is_identifier_generating_function_name(&self, name: &Ident, _: &[ObjectNamePart]) -> bool {
+        super::target_subscripts::is_marker(name)
+    }
+
     fn is_table_alias(&self, keyword: &Keyword, parser: &mut Parser) -> bool {
         self.postgresql.is_table_alias(keyword, parser)
     }
@@ -312,7 +316,11 @@ impl Dialect for QuorateDialect {
     }
 
     fn prec_value(&self, precedence: Precedence) -> u8 {
-        self.postgresql.prec_value(precedence)
+        match precedence {
+            // The library parses subscripts at this precedence, and they can be any expression.
+            Precedence::Colon => self.prec_unknown(),
+            _ => self.postgresql.prec_value(precedence),
+        }
     }
 
     as_postgresql! {
