@@ -341,3 +341,26 @@ fn patterns_that_count_as_unchanged_match_alike_in_both_engines() {
     }
     assert!(compared > 500, "{compared}");
 }
+
+#[test]
+fn array_keys_and_stored_array_forms_wait_for_level_3() {
+    let mut client = Client::at_level(2);
+    client.run("create table t (id int primary key, a int[])");
+    let statements = [
+        "create table u (a int[] primary key)",
+        "create index on t (a)",
+        "create index on t ((array[id]))",
+        "alter table t add unique (a)",
+        "alter table t add check (a[1:1] <> '{}')",
+        "alter table t add check (a @> '{1}')",
+        "alter table t add check (a <> array[id, true]::int[])",
+        "alter table t alter id type int[] using array[id]",
+    ];
+    for statement in statements {
+        assert_eq!(client.refused(statement), SqlState::FEATURE_NOT_SUPPORTED, "{statement}");
+    }
+    client.database.set_feature_level(3);
+    for statement in &statements[..7] {
+        client.run(statement);
+    }
+}

@@ -41,6 +41,7 @@ pub mod stored;
 mod string_calls;
 mod strings;
 mod table;
+mod target_subscripts;
 pub mod unicode_escapes;
 
 use std::sync::Arc;
@@ -65,6 +66,7 @@ pub use nested_clauses::FrameExclusion;
 pub use roles::{RoleStatement, Verifier};
 pub use source::Source;
 pub use statement::{Declare, Fetch, SetScope, SetValue, Statement, TableName, TransactionModes};
+pub use target_subscripts::target_subscript;
 
 use self::dialect::QuorateDialect;
 use crate::error::{Error, SqlState};
@@ -269,6 +271,7 @@ impl From<Error> for Stop {
 fn prepare(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
     compat::fetch_as_limit(tokens);
     nested_clauses::rewrite(tokens);
+    target_subscripts::rewrite(tokens);
     check::refuse_long_chains(tokens)?;
     check::refuse_repeated_reading(tokens)
 }
