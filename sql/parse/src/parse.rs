@@ -204,11 +204,31 @@ fn tokenize(text: &str, start: Location, positions: &Positions) -> Result<Vec<To
     if start != START {
         tokens.iter_mut().for_each(|token| token.span = Span::new(shift(token.span.start), shift(token.span.end)));
     }
+    refuse_misread(text, &tokens, positions)?;
     if is_long {
         tokens.shrink_to_fit();
         quorate_budget::admit(size_of_val(&tokens[..]))?;
     }
     Ok(tokens)
+}
+
+/// Refuses the two forms that the tokenizer silently reads as something else: it takes `0x1F` for `X'1F'`, and drops
+/// the character after `&>`.
+fn refuse_misread(text: &str, tokens: &[TokenWithSpan], positions: &Positions) -> Result<(), Error> {
+    let is_number = |TokenWithSpan { token, span }: &&TokenWithSpan| {
+        let width = span.end.column.saturating_sub(span.start.column) as usize;
+        matches!(token, Token::HexStringLiteral(digits) if span.start.line == span.end.line && width == digits.len() + 2)
+    };
+    if let Some(number) = tokens.iter().find(is_number) {
+        return Err(Error::syntax("trailing junk after numeric literal").located(positions.at(number.span.start)));
+    }
+    let loses_character = |lexeme: std::ops::Range<usize>| matches!(&text.as_bytes()[lexeme.start..], [b'&', b'>', next, ..] if !next.is_ascii_whitespace());
+    if tokens.iter().any(|token| token.token == Token::AmpersandRightAngleBracket)
+        && strings::lexemes(text).any(loses_character)
+    {
+        return Err(Error::unsupported("the operator &> without a space after it", "Write a space after &>."));
+    }
+    Ok(())
 }
 
 /// Gives an error at the end of a statement its place: at the semicolon, else behind the last character.

@@ -1,11 +1,13 @@
 //! Dates and times from numbers: `make_date` and its kin, `to_timestamp(double precision)`.
 
+use crate::cast::{CastContext, cast};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::parse_zone_offset;
-use crate::functions::dates::named_zone;
+use crate::functions::dates::{date_plus_time, named_zone};
+use crate::types::Type;
 use crate::value::{
-    TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, TimeZone, UNIX_EPOCH_DAYS, USECS_PER_SEC, Value, check_date,
+    Interval, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, TimeZone, UNIX_EPOCH_DAYS, USECS_PER_SEC, Value, check_date,
     check_timestamp, days_from_civil, days_in_month, mismatch, timestamp_from_parts,
 };
 
@@ -75,6 +77,27 @@ pub(super) fn make_timestamptz(context: Context<'_>, arguments: &[Value]) -> Res
         None => context.format().time_zone.clone(),
     };
     check_timestamp(Some(zone.to_utc(local))).map(Value::TimestampTz)
+}
+
+/// `timestamptz(date, time)`: in the session's time zone.
+pub(super) fn date_at_time(context: Context<'_>, arguments: &[Value]) -> Result<Value> {
+    let local = date_plus_time(context, &arguments[0], &arguments[1])?;
+    cast(context, local, &Type::Timestamp(None), &Type::TimestampTz(None), CastContext::Implicit)
+}
+
+pub(super) fn make_interval(_: Context<'_>, arguments: &[Value]) -> Result<Value> {
+    let [years, months, weeks, days, hours, minutes] = integers::<6>(arguments)?;
+    let Value::Float8(seconds) = arguments[6] else { return Err(mismatch("double precision", &arguments[6])) };
+    let make = || {
+        let fraction = Some((seconds * 1e6).round_ties_even()).filter(|micros| micros.abs() < 1e30)?;
+        let micros = i128::from(hours * 60 + minutes) * i128::from(60 * USECS_PER_SEC) + fraction as i128;
+        Some(Interval {
+            months: (years * 12 + months).try_into().ok()?,
+            days: (weeks * 7 + days).try_into().ok()?,
+            micros: micros.try_into().ok()?,
+        })
+    };
+    make().map(Value::Interval).ok_or_else(|| field_out_of_range("interval out of range".to_owned()))
 }
 
 /// Unlike in `AT TIME ZONE`, a number is an ISO 8601 offset here: `+02:00` is east of Greenwich.

@@ -3,8 +3,9 @@
 use crate::cast::date_to_timestamp;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
+use crate::extended::timetz::TimeTz;
 use crate::functions::dates::{infinite_date, named_zone};
-use crate::types::Type;
+use crate::types::{Extended, Type};
 use crate::value::{
     Civil, DATE_INFINITY, DATE_NEG_INFINITY, Interval, Numeric, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, TimeZone,
     Timed, UNIX_EPOCH_DAYS, USECS_PER_DAY, USECS_PER_SEC, Value, check_timestamp, civil_from_days, days_from_civil,
@@ -96,7 +97,7 @@ pub fn extract(context: &dyn EvalContext, unit: &str, value: &Value) -> Result<V
         }
         Value::Time(micros) => extract_time(name, *micros).ok_or_else(|| bad_unit(unit, &Type::Time(None))),
         Value::Interval(interval) => extract_interval(name, interval).ok_or_else(|| bad_unit(unit, &Type::INTERVAL)),
-        other => Err(mismatch("timestamp", other)),
+        other => extract_timetz(name, other.datum()?).ok_or_else(|| bad_unit(unit, &Extended::TimeTz.ty())),
     }
 }
 
@@ -195,6 +196,23 @@ fn extract_time(unit: &str, micros: i64) -> Option<Value> {
     })
 }
 
+fn extract_timetz(unit: &str, value: &TimeTz) -> Option<Value> {
+    match unit {
+        "epoch" => Some(numeric(value.utc(), 6)),
+        _ => extract_offset(unit, value.offset).or_else(|| extract_time(unit, value.time)),
+    }
+}
+
+fn extract_offset(unit: &str, offset: i32) -> Option<Value> {
+    let part = match unit {
+        "timezone" => offset,
+        "timezone_hour" => offset / 3600,
+        "timezone_minute" => offset / 60 % 60,
+        _ => return None,
+    };
+    Some(numeric(part.into(), 0))
+}
+
 fn extract_timestamp(unit: &str, local: i64, utc: i64, offset: Option<i32>) -> Option<Value> {
     if is_infinite(local) {
         return Some(match unit {
@@ -218,9 +236,7 @@ fn extract_timestamp(unit: &str, local: i64, utc: i64, offset: Option<i32>) -> O
             let part = Numeric::from(time).div(&Numeric::from(USECS_PER_DAY)).ok()?;
             Value::Numeric(day.add(&part).ok()?)
         }
-        ("timezone", Some(offset)) => numeric(i64::from(offset), 0),
-        ("timezone_hour", Some(offset)) => numeric(i64::from(offset / 3600), 0),
-        ("timezone_minute", Some(offset)) => numeric(i64::from(offset / 60 % 60), 0),
+        ("timezone" | "timezone_hour" | "timezone_minute", Some(offset)) => extract_offset(unit, offset)?,
         ("microseconds" | "milliseconds" | "second" | "minute" | "hour", _) => extract_time(unit, time)?,
         _ => numeric(date_part(unit, days)?, 0),
     })

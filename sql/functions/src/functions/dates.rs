@@ -1,5 +1,8 @@
 //! Operators and functions on dates, times and intervals.
 
+pub(super) mod overlaps;
+pub(super) mod sleep;
+
 use std::cmp::Ordering;
 
 use crate::cast::date_to_timestamp;
@@ -181,25 +184,25 @@ pub(super) fn compare(context: Context<'_>, a: &Value, b: &Value) -> Result<Orde
     Ok(instant(a)?.cmp(&instant(b)?))
 }
 
-/// `timestamp AT TIME ZONE zone` in both directions; the zone is a name or an interval east.
+/// The zone of `AT TIME ZONE`: a name, or an interval east of Greenwich.
+pub(super) fn zone_argument(zone: &Value) -> Result<TimeZone> {
+    let invalid = |message| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
+    match zone {
+        Value::Interval(interval) if interval.months != 0 || interval.days != 0 => {
+            Err(invalid("interval time zone must not include months or days"))
+        }
+        Value::Interval(interval) => {
+            let seconds = interval.micros / USECS_PER_SEC;
+            let offset = i32::try_from(seconds).ok().filter(|seconds| seconds.checked_neg().is_some());
+            offset.map(TimeZone::fixed).ok_or_else(|| invalid("interval time zone is out of range"))
+        }
+        other => named_zone(other.as_str().ok_or_else(|| mismatch("text", other))?),
+    }
+}
+
+/// `timestamp AT TIME ZONE zone` in both directions.
 pub(super) fn at_time_zone(_: Context<'_>, value: &Value, zone: &Value) -> Result<Value> {
-    let zone =
-        match zone {
-            Value::Interval(interval) if interval.months != 0 || interval.days != 0 => {
-                return Err(Error::new(
-                    SqlState::INVALID_PARAMETER_VALUE,
-                    "interval time zone must not include months or days",
-                ));
-            }
-            Value::Interval(interval) => {
-                let seconds = interval.micros / USECS_PER_SEC;
-                let offset = i32::try_from(seconds).ok().filter(|seconds| seconds.checked_neg().is_some());
-                TimeZone::fixed(offset.ok_or_else(|| {
-                    Error::new(SqlState::INVALID_PARAMETER_VALUE, "interval time zone is out of range")
-                })?)
-            }
-            other => named_zone(other.as_str().ok_or_else(|| mismatch("text", other))?)?,
-        };
+    let zone = zone_argument(zone)?;
     match value {
         Value::Timestamp(micros) | Value::TimestampTz(micros) if is_infinite(*micros) => Ok(match value {
             Value::Timestamp(micros) => Value::TimestampTz(*micros),

@@ -32,6 +32,7 @@ fn strong_name(expr: &ast::Expr) -> Option<String> {
         ast::Expr::Position { .. } => Some("position".to_owned()),
         ast::Expr::Ceil { .. } => Some("ceil".to_owned()),
         ast::Expr::Floor { .. } => Some("floor".to_owned()),
+        ast::Expr::BinaryOp { op: ast::BinaryOperator::Overlaps, .. } => Some("overlaps".to_owned()),
         ast::Expr::AtTimeZone { .. } => Some("timezone".to_owned()),
         ast::Expr::Trim { trim_where, .. } => Some(
             match trim_where {

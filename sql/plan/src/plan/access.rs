@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::functions::BinaryOp;
 use crate::row::RowCodec;
 use crate::storage::{Past, RowLock};
-use crate::types::Type;
+use crate::types::{Extended, Type};
 use crate::value::Value;
 
 /// How a table is read.
@@ -280,6 +280,15 @@ pub fn alike(column: &Type, other: &Type) -> bool {
     column.same_base(other) || (column.is_integer() && other.is_integer()) || (text(column) && text(other))
 }
 
+/// Whether comparing `operand` with a value of type `other` is a comparison of `key`, whose type is `ty`, in key order.
+fn compares_key(operand: &Expr, key: &Expr, ty: &Type, other: &Type) -> bool {
+    match operand {
+        // A `cidr` is compared as an `inet`, which has the same key encoding.
+        Expr::Cast(cast) if *ty == Extended::Cidr.ty() && cast.0.to == Extended::Inet.ty() => same(&cast.1, key),
+        _ => same(operand, key) && alike(ty, other),
+    }
+}
+
 /// Whether a value is the same for all rows of a statement.
 pub(super) fn is_fixed(value: &Expr) -> bool {
     !value.uses_columns() && !value.is_volatile()
@@ -289,11 +298,10 @@ pub(super) fn is_fixed(value: &Expr) -> bool {
 pub(super) fn bound(part: &Expr, key: &Expr, ty: &Type) -> Option<(BinaryOp, Expr)> {
     let Expr::Binary(binary) = part else { return None };
     let (function, left, right) = &**binary;
-    let is_column = |expr: &Expr| same(expr, key);
-    if is_column(left) && is_fixed(right) && alike(ty, &function.right) {
+    if compares_key(left, key, ty, &function.right) && is_fixed(right) {
         return function.op.is_comparison().then(|| (function.op, right.clone()));
     }
-    if is_column(right) && is_fixed(left) && alike(ty, &function.left) {
+    if compares_key(right, key, ty, &function.left) && is_fixed(left) {
         return Some((function.op.commuted()?, left.clone()));
     }
     None
@@ -321,7 +329,7 @@ pub(super) fn one_of(part: &Expr, key: &Expr, ty: &Type) -> Option<KeyValues> {
                 .then(|| KeyValues::List(list.iter().map(|comparison| comparison.value.clone()).collect()))
         }
         Expr::Quantified(any) if !any.all && !any.negated && any.op.op == BinaryOp::Equal => {
-            let usable = same(&any.operand, key) && is_fixed(&any.array) && alike(ty, &any.op.right);
+            let usable = compares_key(&any.operand, key, ty, &any.op.right) && is_fixed(&any.array);
             usable.then(|| KeyValues::Array(any.array.clone()))
         }
         _ => None,

@@ -7,9 +7,10 @@ use sqlparser::ast;
 use super::binder::{Binder, Typed};
 use super::expression::Expr;
 use crate::cast::CastContext;
+use crate::corrections::Semantics;
 use crate::error::Error;
-use crate::format::parse_interval_fields;
-use crate::types::{IntervalFields, Type};
+use crate::format::{FormatSettings, decode_text, parse_interval_fields};
+use crate::types::{Extended, IntervalFields, Type};
 use crate::value::{Array, Numeric, Value};
 
 impl Binder<'_> {
@@ -19,6 +20,8 @@ impl Binder<'_> {
             ast::Value::Number(text, _) => number(text)?,
             ast::Value::Boolean(value) => Typed::new(Expr::boolean(*value), Type::Bool),
             ast::Value::Null => Typed::new(Expr::Constant(Value::Null), Type::Unknown),
+            ast::Value::SingleQuotedByteStringLiteral(digits) => bit_string('b', digits)?,
+            ast::Value::HexStringLiteral(digits) => bit_string('x', digits)?,
             ast::Value::Placeholder(text) => self.parameter(text)?,
             other => match text_of(other) {
                 Some(text) => unknown(text),
@@ -48,7 +51,16 @@ impl Binder<'_> {
             let last = interval.last_field.iter().map(|last| format!(" TO {last}"));
             Error::syntax(format!("invalid interval fields: {first}{}", last.collect::<String>()))
         })?;
-        let mut value = parse_interval_fields(text, fields).map_err(|error| self.locate(error, &interval.value))?;
+        let read = || parse_interval_fields(text, fields);
+        // A stored literal keeps the value that its release gave it, because indexes may contain that value.
+        let released = Semantics::default().apply(read);
+        let mut value = match &released {
+            Ok(value) if self.binds_stored_text || self.readings.is_some() => *value,
+            _ => read().map_err(|error| self.locate(error, &interval.value))?,
+        };
+        if released.is_err() {
+            self.require_level_to_store(3, interval)?;
+        }
         if let Some(digits) = precision {
             self.require_level_to_store(3, "an interval precision")?;
             value = value.round_seconds(digits.min(6) as u32)?;
@@ -67,6 +79,12 @@ pub(super) fn text_of(value: &ast::Value) -> Option<&str> {
         ast::Value::DollarQuotedString(text) => Some(&text.value),
         _ => None,
     }
+}
+
+/// `B'1010'` or `X'A'`.
+fn bit_string(base: char, digits: &str) -> Result<Typed, Error> {
+    let ty = Extended::Bit.ty();
+    Ok(Typed::new(Expr::Constant(decode_text(&format!("{base}{digits}"), &ty, &FormatSettings::default())?), ty))
 }
 
 /// A literal whose type the context gives.

@@ -33,13 +33,20 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("age(timestamptz) -> interval", dates::age).stable(),
     function("age(timestamp, timestamp) -> interval", dates::age),
     function("age(timestamptz, timestamptz) -> interval", dates::age).stable(),
-    function("make_date(int4, int4, int4) -> date", date_make::make_date),
-    function("make_time(int4, int4, float8) -> time", date_make::make_time),
-    function("make_timestamp(int4, int4, int4, int4, int4, float8) -> timestamp", date_make::make_timestamp),
-    function("make_timestamptz(int4, int4, int4, int4, int4, float8) -> timestamptz", date_make::make_timestamptz)
-        .stable(),
+    function("make_date(year int4, month int4, day int4) -> date", date_make::make_date),
+    function("make_time(hour int4, min int4, sec float8) -> time", date_make::make_time),
     function(
-        "make_timestamptz(int4, int4, int4, int4, int4, float8, text) -> timestamptz",
+        "make_timestamp(year int4, month int4, mday int4, hour int4, min int4, sec float8) -> timestamp",
+        date_make::make_timestamp,
+    ),
+    function(
+        "make_timestamptz(year int4, month int4, mday int4, hour int4, min int4, sec float8) -> timestamptz",
+        date_make::make_timestamptz,
+    )
+    .stable(),
+    function(
+        "make_timestamptz(year int4, month int4, mday int4, hour int4, min int4, sec float8, timezone text) \
+         -> timestamptz",
         date_make::make_timestamptz,
     )
     .stable(),
@@ -92,4 +99,32 @@ pub(super) const LEVEL_2: &[Definition] = &[
     operator("AT TIME ZONE(timestamptz, interval) -> timestamp", dates::at_time_zone).stable(),
 ];
 
-pub(super) const LEVEL_3: &[Definition] = &[];
+const fn overlaps(signature: &'static str) -> Definition {
+    function(signature, dates::overlaps::overlaps).non_strict()
+}
+
+pub(super) const LEVEL_3: &[Definition] = &[
+    function(
+        "make_interval(years int4 = 0, months int4 = 0, weeks int4 = 0, days int4 = 0, hours int4 = 0, mins int4 = 0, \
+         secs float8 = 0) -> interval",
+        date_make::make_interval,
+    ),
+    function("timestamp(date, time) -> timestamp", |c, a| dates::date_plus_time(c, &a[0], &a[1])),
+    function("timestamptz(date, time) -> timestamptz", date_make::date_at_time).stable(),
+    function("pg_sleep(float8) -> void", dates::sleep::seconds).volatile(),
+    function("pg_sleep_for(interval) -> void", dates::sleep::interval).volatile(),
+    function("pg_sleep_until(timestamptz) -> void", dates::sleep::until).volatile(),
+    overlaps("overlaps(time, time, time, time) -> bool"),
+    overlaps("overlaps(time, time, time, interval) -> bool"),
+    overlaps("overlaps(time, interval, time, time) -> bool"),
+    overlaps("overlaps(time, interval, time, interval) -> bool"),
+    overlaps("overlaps(timestamp, timestamp, timestamp, timestamp) -> bool"),
+    overlaps("overlaps(timestamp, timestamp, timestamp, interval) -> bool"),
+    overlaps("overlaps(timestamp, interval, timestamp, timestamp) -> bool"),
+    overlaps("overlaps(timestamp, interval, timestamp, interval) -> bool"),
+    overlaps("overlaps(timestamptz, timestamptz, timestamptz, timestamptz) -> bool"),
+    overlaps("overlaps(timestamptz, timestamptz, timestamptz, interval) -> bool").stable(),
+    overlaps("overlaps(timestamptz, interval, timestamptz, timestamptz) -> bool").stable(),
+    overlaps("overlaps(timestamptz, interval, timestamptz, interval) -> bool").stable(),
+    overlaps("overlaps(timetz, timetz, timetz, timetz) -> bool"),
+];

@@ -144,8 +144,11 @@ pub(super) fn split(input: &str) -> Result<Vec<Field<'_>>, Fault> {
 /// Whether a word that `next` follows stands alone. PostgreSQL looks it up only before a plus or a digit.
 fn is_keyword(word: &str, next: u8) -> bool {
     const WORDS: [&str; 10] = ["t", "j", "am", "pm", "ad", "bc", "at", "on", "now", "epoch"];
-    let known =
-        || WORDS.iter().any(|known| known.eq_ignore_ascii_case(word)) || month(word).is_some() || is_day_of_week(word);
+    // Unit letters never begin a POSIX time zone, so `m2` is an error.
+    const UNITS: [&str; 6] = ["y", "m", "d", "h", "mm", "s"];
+    let is_among = |words: &[&str]| words.iter().any(|known| known.eq_ignore_ascii_case(word));
+    let is_unit = || is_among(&UNITS) && Correction::DateTimeInput.is_active();
+    let known = || is_among(&WORDS) || is_unit() || month(word).is_some() || is_day_of_week(word);
     (next == b'+' || next.is_ascii_digit()) && known()
 }
 

@@ -464,24 +464,51 @@ pub fn parse_time(input: &str, settings: &FormatSettings) -> Result<i64, Error> 
         let part = |i: usize| packed.get(2 * i..2 * i + 2).map_or(Ok(0), digits);
         return part(0).and_then(|h| time_of(h, part(1)?, part(2)?, "")).map_err(fault);
     }
-    let is_corrected = Correction::DateTimeInput.is_active();
-    let reader = match Reader::read(input, settings.date_order) {
-        // "040506.789" and "040506-08" are times here, too.
-        Err(first) if is_corrected && !input.contains(':') => {
-            Reader::read(&format!("T {input}"), settings.date_order).map_err(|_| first)
-        }
-        read => read,
+    let reader = read_time(input, settings.date_order).map_err(fault)?;
+    Ok(reader.time.filter(|_| !matches!(reader.moment, Moment::Now)).unwrap_or_else(|| time_now(settings)))
+}
+
+/// Reads a time of day and its offset in seconds east. A zone, the session's by default, gets the offset that it has
+/// on the given date, or else today.
+pub(crate) fn parse_timetz(input: &str, settings: &FormatSettings) -> Result<(i64, i32), Error> {
+    let fault = |fault: Fault| fault.error("time with time zone", input);
+    let reader = read_time(input, settings.date_order).map_err(fault)?;
+    let Some(time) = reader.time.filter(|_| !matches!(reader.moment, Moment::Now)) else {
+        return Ok((time_now(settings), settings.time_zone.offset_at(settings.now())));
     };
-    let reader = reader.map_err(fault)?;
+    let zone = match &reader.zone {
+        Some(Zone::Offset(offset)) => return Ok((time, *offset)),
+        Some(Zone::Named(zone)) => zone,
+        None => &settings.time_zone,
+    };
+    let days = reader.days().unwrap_or_else(|_| today(settings).into());
+    let local = check_timestamp(timestamp_from_parts(days, time)).map_err(|_| fault(Fault::Range))?;
+    Ok((time, ((local - zone.to_utc(local)) / USECS_PER_SEC) as i32))
+}
+
+/// Reads input that is `now` or has a time of day.
+fn read_time(input: &str, order: DateOrder) -> Result<Reader, Fault> {
+    let is_corrected = Correction::DateTimeInput.is_active();
+    let read = Reader::read(input, order);
+    let has_time = read.as_ref().is_ok_and(|reader| reader.time.is_some());
+    // "040506.789" and "040506-08" are times here.
+    let reader = if !has_time && is_corrected && !input.contains(':') {
+        Reader::read(&format!("T {input}"), order).or(read)?
+    } else {
+        read?
+    };
     if is_corrected && reader.zone_needs_date && reader.seen != WHOLE_DATE {
-        return Err(fault(Fault::Format));
+        return Err(Fault::Format);
     }
-    match (reader.moment, reader.time) {
-        (Moment::Fields, Some(time)) if is_corrected && time > USECS_PER_DAY => Err(fault(Fault::Range)),
-        (Moment::Now, _) => Ok(split_timestamp(settings.time_zone.to_local(settings.now())).1),
-        (Moment::Fields, Some(time)) => Ok(time),
-        _ => Err(fault(Fault::Format)),
+    match (&reader.moment, reader.time) {
+        (Moment::Fields, Some(time)) if is_corrected && time > USECS_PER_DAY => Err(Fault::Range),
+        (Moment::Now, _) | (Moment::Fields, Some(_)) => Ok(reader),
+        _ => Err(Fault::Format),
     }
+}
+
+fn time_now(settings: &FormatSettings) -> i64 {
+    split_timestamp(settings.time_zone.to_local(settings.now())).1
 }
 
 /// Reads a timestamp without time zone; a zone in the input is left aside, as in PostgreSQL.

@@ -18,7 +18,7 @@ pub(super) fn write_date(days: i32, out: &mut impl std::fmt::Write) -> std::fmt:
     write!(out, "{year:04}-{:02}-{:02}{}", civil.month, civil.day, if civil.year > 0 { "" } else { " BC" })
 }
 
-pub(super) fn write_time(micros: i64, out: &mut impl std::fmt::Write) -> std::fmt::Result {
+pub(crate) fn write_time(micros: i64, out: &mut impl std::fmt::Write) -> std::fmt::Result {
     let Timed { hour, minute, second, micro } = Timed::new(micros);
     write!(out, "{hour:02}:{minute:02}:")?;
     write_seconds(second, micro, true, out)
@@ -57,7 +57,7 @@ pub(super) fn write_timestamp(micros: i64, offset: Option<i32>, out: &mut impl s
 }
 
 /// `+02`, `-05:30`
-pub(super) fn write_offset(offset: i32, out: &mut impl std::fmt::Write) -> std::fmt::Result {
+pub(crate) fn write_offset(offset: i32, out: &mut impl std::fmt::Write) -> std::fmt::Result {
     let seconds = offset.abs();
     write!(out, "{}{:02}", if offset < 0 { '-' } else { '+' }, seconds / 3600)?;
     if seconds % 3600 != 0 {

@@ -1,5 +1,6 @@
 //! Reading intervals: PostgreSQL's units (`1 day 2 hours ago`), SQL's fields (`1-2 3 04:05:06`) and ISO 8601 (`P1Y2M3DT4H5M6S`).
 
+use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
 use crate::format::IntervalStyle;
 use crate::types::IntervalFields;
@@ -42,11 +43,20 @@ impl Fault {
 /// # Errors
 /// 22007, 22015.
 pub fn parse_interval(input: &str, style: IntervalStyle) -> Result<Interval, Error> {
-    let mut fields = input.split_ascii_whitespace();
+    parse_styled(input, None, style)
+}
+
+/// Reads an interval without truncating it to its fields, which say what a number without a unit means.
+pub(super) fn parse_styled(
+    input: &str,
+    fields: Option<IntervalFields>,
+    style: IntervalStyle,
+) -> Result<Interval, Error> {
+    let mut parts = input.split_ascii_whitespace();
     let all_negative = style == IntervalStyle::SqlStandard
-        && fields.next().is_some_and(|first| first.starts_with('-'))
-        && !fields.any(|field| field.starts_with(['-', '+']));
-    read(input, None, all_negative).map_err(|fault| fault.error(input))
+        && parts.next().is_some_and(|first| first.starts_with('-'))
+        && !parts.any(|part| part.starts_with(['-', '+']));
+    read(input, fields, all_negative).map_err(|fault| fault.error(input))
 }
 
 /// Reads an interval literal with fields: they say what a lone number means, and smaller parts are cut off.
@@ -166,6 +176,7 @@ fn read(input: &str, fields: Option<IntervalFields>, all_negative: bool) -> Resu
     if let Some(iso) = text.strip_prefix(['P', 'p']).filter(|rest| !rest.is_empty()) {
         return read_iso(iso);
     }
+    let is_corrected = Correction::DateTimeInput.is_active();
     let mut sum = Sum::default();
     let mut rest = text.strip_prefix('@').unwrap_or(text).trim_start();
     let (mut ago, mut any, mut seen_bare) = (false, false, false);
@@ -209,6 +220,9 @@ fn read(input: &str, fields: Option<IntervalFields>, all_negative: bool) -> Resu
             note(Unit::Hour)?;
             note(Unit::Minute)?;
             note(Unit::Second)?;
+            if is_corrected {
+                note(Unit::Milli).and(note(Unit::Micro))?;
+            }
             sum.micros += sign * clock(token, fields)?;
             rest = tail.trim_start();
             continue;
@@ -232,11 +246,16 @@ fn read(input: &str, fields: Option<IntervalFields>, all_negative: bool) -> Resu
         let after = tail.trim_start();
         let (word, next) = take(after, |b| b.is_ascii_alphabetic());
         if word.is_empty() || word.eq_ignore_ascii_case("ago") {
-            // Before a time of day it is days, at the end what the fields say.
+            // Before hours or a time of day it is days, at the end what the fields say.
             let time_follows = !after.is_empty()
                 && word.is_empty()
                 && take(after.trim_start_matches(['+', '-']), |b| b.is_ascii_digit() || b == b':').0.contains(':');
-            let unit = if time_follows { Unit::Day } else { default_unit(fields) };
+            let unit = match (time_follows, is_corrected && !after.is_empty()) {
+                (true, _) => Unit::Day,
+                (false, true) if begins_with_hours(after, fields) => Unit::Day,
+                (false, true) => return Err(Fault::Format),
+                (false, false) => default_unit(fields),
+            };
             note(unit)?;
             sum.add(&number, unit, sign)?;
             seen_bare = true;
@@ -248,10 +267,21 @@ fn read(input: &str, fields: Option<IntervalFields>, all_negative: bool) -> Resu
         if factor == 1 {
             note(unit)?;
         }
+        if is_corrected && unit == Unit::Second && number.fraction != 0.0 {
+            note(Unit::Milli).and(note(Unit::Micro))?;
+        }
         sum.add(&number.scaled(factor), unit, sign)?;
         rest = next.trim_start();
     }
     if any { sum.finish(ago) } else { Err(Fault::Format) }
+}
+
+fn begins_with_hours(text: &str, fields: Option<IntervalFields>) -> bool {
+    let (_, rest) = take(text.trim_start_matches(['+', '-']).trim_start(), |b| b.is_ascii_digit() || b == b'.');
+    match rest.trim_start() {
+        "" => default_unit(fields) == Unit::Hour,
+        rest => matches!(unit(take(rest, |b| b.is_ascii_alphabetic()).0), Some((Unit::Hour, _))),
+    }
 }
 
 fn take(text: &str, accept: impl Fn(u8) -> bool) -> (&str, &str) {
@@ -276,6 +306,7 @@ fn unit(word: &str) -> Option<(Unit, i128)> {
         "dec" | "decs" | "decade" | "decades" => (Unit::Year, 10),
         "c" | "cent" | "century" | "centuries" => (Unit::Year, 100),
         "mil" | "mils" | "millennium" | "millennia" => (Unit::Year, 1000),
+        "millenniums" if Correction::DateTimeInput.is_active() => (Unit::Year, 1000),
         _ => return None,
     })
 }
@@ -310,6 +341,15 @@ fn read_iso(text: &str) -> Result<Interval, Fault> {
     let mut sum = Sum::default();
     let (mut rest, mut in_time) = (text, false);
     while !rest.is_empty() {
+        let begins_part = rest.len() == text.len() || text[..text.len() - rest.len()].ends_with('T');
+        if begins_part && Correction::DateTimeInput.is_active() {
+            let (part, tail) = take(rest, |b| b != b'T');
+            if !part.is_empty() && !part.contains(|c: char| c.is_ascii_alphabetic()) {
+                read_iso_alternative(part, in_time, &mut sum)?;
+                rest = tail;
+                continue;
+            }
+        }
         if let Some(tail) = rest.strip_prefix(['T', 't']) {
             if in_time {
                 return Err(Fault::Format);
@@ -339,6 +379,36 @@ fn read_iso(text: &str) -> Result<Interval, Fault> {
         rest = &tail[1..];
     }
     sum.finish(false)
+}
+
+/// The date or the time in ISO 8601's alternative format: `00021015` or `0002-10-15`, `103020` or `10:30:20`.
+fn read_iso_alternative(text: &str, is_time: bool, sum: &mut Sum) -> Result<(), Fault> {
+    let (units, separator, packed_length) = match is_time {
+        true => ([Unit::Hour, Unit::Minute, Unit::Second], ':', 6),
+        false => ([Unit::Year, Unit::Month, Unit::Day], '-', 8),
+    };
+    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    let sign = if unsigned.len() < text.len() { -1 } else { 1 };
+    let (digits, after) = take(unsigned, |b| b.is_ascii_digit());
+    if digits.len() == packed_length && !after.contains(separator) {
+        let (first, rest) = digits.split_at(packed_length - 4);
+        let mut parts = [first, &rest[..2], &rest[2..]].into_iter().zip(units);
+        let add = |(part, unit)| sum.add(&Number::parse(part)?, unit, sign);
+        return if after.is_empty() { parts.try_for_each(add) } else { Err(Fault::Format) };
+    }
+    // A sign belongs to the first field only.
+    for ((part, unit), sign) in unsigned.splitn(3, separator).zip(units).zip([sign, 1, 1]) {
+        if !part.bytes().all(|b| b.is_ascii_digit() || b == b'.') {
+            return Err(Fault::Format);
+        }
+        // PostgreSQL reads the whole field as one double, which limits the precision of its fraction.
+        let value: f64 = part.parse().map_err(|_| Fault::Format)?;
+        if value > 1e15 {
+            return Err(Fault::Range);
+        }
+        sum.add(&Number { whole: value.trunc() as i128, fraction: value.fract() }, unit, sign)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

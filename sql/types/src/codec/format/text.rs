@@ -12,9 +12,9 @@ use crate::format::array_text::{parse_array, write_array};
 use crate::format::date_input::{parse_date, parse_time, parse_timestamp, parse_timestamptz};
 use crate::format::date_output::{write_date, write_interval, write_time, write_timestamp};
 use crate::format::float::{write_float4, write_float8};
-use crate::format::interval_input::{parse_interval, parse_interval_fields};
+use crate::format::interval_input::parse_styled;
 use crate::format::{ByteaOutput, FormatSettings, parse_type_name, record};
-use crate::types::{IntervalModifier, Type};
+use crate::types::Type;
 use crate::value::{Numeric, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, Value};
 
 /// Longest `name`, in bytes.
@@ -104,11 +104,7 @@ pub fn parse_value(text: &str, ty: &Type, settings: &FormatSettings) -> Result<V
         Type::Time(_) => Value::Time(parse_time(text, settings)?),
         Type::Timestamp(_) => Value::Timestamp(parse_timestamp(text, settings)?),
         Type::TimestampTz(_) => Value::TimestampTz(parse_timestamptz(text, settings)?),
-        // The fields say what a number without a unit means.
-        Type::Interval(IntervalModifier { fields: Some(fields), .. }) => {
-            Value::Interval(parse_interval_fields(text, *fields)?)
-        }
-        Type::Interval(_) => Value::Interval(parse_interval(text, settings.interval_style)?),
+        Type::Interval(modifier) => Value::Interval(parse_styled(text, modifier.fields, settings.interval_style)?),
         Type::Uuid => Value::Uuid(parse_uuid(text)?),
         Type::Oid => Value::Oid(parse_oid(text)?),
         Type::Regtype => Value::Oid(parse_regtype(text)?),
