@@ -216,13 +216,16 @@ fn tokenize(text: &str, start: Location, positions: &Positions) -> Result<Vec<To
 /// the character after `&>`.
 fn refuse_misread(text: &str, tokens: &[TokenWithSpan], positions: &Positions) -> Result<(), Error> {
     let is_number = |TokenWithSpan { token, span }: &&TokenWithSpan| {
-        let width = span.end.column.saturating_sub(span.start.column) as usize;
-        matches!(token, Token::HexStringLiteral(digits) if span.start.line == span.end.line && width == digits.len() + 2)
+        let Token::HexStringLiteral(digits) = token else { return false };
+        span.start.line == span.end.line && span.start.column + digits.len() as u64 + 2 == span.end.column
     };
     if let Some(number) = tokens.iter().find(is_number) {
         return Err(Error::syntax("trailing junk after numeric literal").located(positions.at(number.span.start)));
     }
-    let loses_character = |lexeme: std::ops::Range<usize>| matches!(&text.as_bytes()[lexeme.start..], [b'&', b'>', next, ..] if !next.is_ascii_whitespace());
+    let loses_character = |lexeme: std::ops::Range<usize>| {
+        let rest = &text.as_bytes()[lexeme.start..];
+        matches!(rest, [b'&', b'>', next, ..] if !next.is_ascii_whitespace())
+    };
     if tokens.iter().any(|token| token.token == Token::AmpersandRightAngleBracket)
         && strings::lexemes(text).any(loses_character)
     {
