@@ -47,9 +47,13 @@ pub fn resolve_call(
     {
         return Ok(ResolvedCall { function, sources: vec![Argument::Given(0)], procedure: None });
     }
-    let Match { procedure, sources, arguments, result } =
-        registry::find(name, call, |procedure| procedure.is_function() && is_visible(procedure))
-            .map_err(|reason| no_match(reason, name, call))?;
+    let find = |level: u32| {
+        registry::find(name, call, |found| found.is_function() && found.feature_level <= level && is_visible(found))
+    };
+    // A new overload must not make a released call ambiguous, as `trunc(macaddr)` would `trunc('1.5')`.
+    let Match { procedure, sources, arguments, result } = find(u32::MAX)
+        .or_else(|reason| if reason == NoMatch::Ambiguous { find(2).or(Err(reason)) } else { Err(reason) })
+        .map_err(|reason| no_match(reason, name, call))?;
     // A variadic parameter gets an array if it is marked VARIADIC, named, or left to its default.
     let is_spread = !call.is_variadic && call.names.is_empty() && matches!(sources.last(), Some(Argument::Given(_)));
     let spreads_array = procedure.is_variadic && !is_spread;
@@ -62,7 +66,7 @@ pub fn resolve_call(
         _ => return Err(Error::internal(format!("{name} is not a function"))),
     };
     // Level 2 has no defaults, and resolves variadic calls only by their single arguments.
-    let feature_level = if spreads_array { 3 } else { procedure.feature_level };
+    let feature_level = if spreads_array || !call.names.is_empty() { 3 } else { procedure.feature_level };
     let function = FunctionSig {
         volatility: procedure.volatility(),
         strict: procedure.is_strict(),
@@ -81,6 +85,9 @@ pub(super) fn no_match(reason: NoMatch, name: &str, call: Call<'_>) -> Error {
     let arguments: Vec<String> = labels.zip(call.types).map(|(label, ty)| label + &ty.plain_name()).collect();
     let signature = format!("{name}({})", arguments.join(", "));
     match reason {
+        NoMatch::Undefined if name == "range_agg" || name.ends_with("multirange") => {
+            Error::unsupported(format_args!("the multirange function {name}"), "Use an array of ranges.")
+        }
         NoMatch::Undefined => Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {signature} does not exist"))
             .with_hint(
                 "No function matches the given name and argument types. You might need to add explicit type casts.",

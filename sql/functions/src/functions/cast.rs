@@ -111,6 +111,7 @@ fn allowed(from: &Type, to: &Type) -> Option<CastContext> {
         return Some(context);
     }
     match (from, to) {
+        (Type::Void, Text | Varchar(_)) => Some(Assignment),
         (_, Unknown | Type::Void) | (Type::Void, _) => None,
         (Unknown, _) => Some(Implicit),
         (Type::Record(_), _) | (_, Type::Record(_)) if from.is_record() && to.is_record() => Some(Implicit),

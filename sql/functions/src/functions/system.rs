@@ -14,6 +14,8 @@ pub fn format_type(oid: u32, modifier: Option<i32>) -> String {
     match Type::from_oid_and_modifier(oid, modifier.unwrap_or(-1)) {
         // Without a modifier asked for, character is called by its SQL name.
         Some(Type::Char(None)) if modifier.is_none() => "character".to_owned(),
+        // Without quotes, `bit` means `bit(1)`.
+        Some(Type::Extended(crate::types::Extended::Bit, None)) if modifier.is_some() => "\"bit\"".to_owned(),
         Some(ty) => ty.to_string(),
         None if oid == 0 => "-".to_owned(),
         None => "???".to_owned(),

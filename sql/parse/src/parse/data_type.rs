@@ -60,7 +60,9 @@ fn by_text(written: &str) -> Result<Type, Error> {
     {
         return Err(Error::unsupported(format_args!("type {missing}"), *hint));
     }
-    Type::from_name(bare, &modifiers)
+    // Only the keyword BIT implies a length of 1. The catalog name, quoted or qualified, has no length.
+    let is_unsized_bit = bare.trim_end_matches("[]") == "bit" && modifiers.is_empty() && written.contains(['"', '.']);
+    Type::from_name(bare, &modifiers).map(|ty| if is_unsized_bit { ty.base() } else { ty })
 }
 
 /// A name in lower case, its quoted parts as they are. Quotes stay where they matter: `"char"` is not `char`, and no type has capitals.

@@ -334,7 +334,7 @@ impl<'a> Binder<'a> {
                     if let (Some(readings), Some(at)) = (&mut self.readings, at)
                         && matches!(
                             target.element().unwrap_or(target).category(),
-                            Category::DateTime | Category::Timespan
+                            Category::DateTime | Category::Timespan | Category::Range
                         )
                         && !(is_unambiguous(&cast, &Expr::Constant(value.clone()))
                             && value

@@ -98,7 +98,7 @@ impl<'a> Analysis<'a> {
             return Some(Correction::TypeNames);
         }
         let is_affected = is_text(source)
-            && target.category() == Category::DateTime
+            && matches!(target.category(), Category::DateTime | Category::Timespan)
             && !matches!(operand, Expr::Constant(Value::Text(text)) if is_read_alike(text, to, self.old));
         is_affected.then_some(Correction::DateTimeInput)
     }

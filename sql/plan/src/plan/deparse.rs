@@ -73,7 +73,8 @@ fn constant(value: &Value, ty: &Type) -> Piece {
 }
 
 fn type_name(ty: &Type) -> String {
-    if *ty == Type::Char(None) { "bpchar".to_owned() } else { ty.to_string() }
+    // Without quotes, `bit` means `bit(1)`.
+    if *ty == crate::types::Extended::Bit.ty() { "\"bit\"".to_owned() } else { ty.to_string() }
 }
 
 /// The type that PostgreSQL's operators take for values of this one.

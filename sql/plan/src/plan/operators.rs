@@ -40,6 +40,7 @@ impl Binder<'_> {
             }
             ast::Expr::BinaryOp { left, op: BinaryOperator::And, right } => self.junction(left, right, true),
             ast::Expr::BinaryOp { left, op: BinaryOperator::Or, right } => self.junction(left, right, false),
+            ast::Expr::BinaryOp { left, op: BinaryOperator::Overlaps, right } => self.overlaps(left, right),
             ast::Expr::BinaryOp { left, op, right } => {
                 let op = binary_operator(op)?;
                 if op.is_comparison()
@@ -150,6 +151,16 @@ impl Binder<'_> {
         }
         let ty = function.result.clone();
         Ok(Typed::new(Expr::Binary(Box::new((function, left, right))), ty))
+    }
+
+    /// `(start, end) OVERLAPS (start, end)`
+    fn overlaps(&mut self, left: &ast::Expr, right: &ast::Expr) -> Result<Typed, Error> {
+        let [left, right] = [("left", left), ("right", right)].map(|(side, period)| {
+            let wrong = || Error::syntax(format!("wrong number of parameters on {side} side of OVERLAPS expression"));
+            row_items(period).filter(|items| items.len() == 2).ok_or_else(wrong)
+        });
+        let (left, right) = (left?, right?);
+        self.call_over("overlaps", &[&left[0], &left[1], &right[0], &right[1]])
     }
 
     /// AND and OR of any length without recursion along their left side.

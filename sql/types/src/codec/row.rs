@@ -360,7 +360,7 @@ fn known_length(value: &Value) -> usize {
 fn write_varying(ty: &Type, value: &Value, out: &mut Vec<u8>) -> Result<(), Error> {
     match (ty, value) {
         (Type::Char(_), Value::Char(text)) => out.extend_from_slice(text.trim_end_matches(' ').as_bytes()),
-        (Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar, Value::Text(text)) => {
+        (Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar | Type::Void, Value::Text(text)) => {
             out.extend_from_slice(text.as_bytes())
         }
         (Type::Bytea, Value::Bytes(bytes)) => out.extend_from_slice(bytes),
@@ -387,7 +387,7 @@ fn write_varying(ty: &Type, value: &Value, out: &mut Vec<u8>) -> Result<(), Erro
 fn read_varying(ty: &Type, bytes: &[u8]) -> Result<Value, Error> {
     let text = || std::str::from_utf8(bytes).map_err(|_| damaged());
     Ok(match ty {
-        Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar => Value::Text(Arc::from(text()?)),
+        Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar | Type::Void => Value::Text(Arc::from(text()?)),
         Type::Char(length) => Value::Char(pad(text()?.to_owned(), *length).into()),
         Type::Bytea => Value::Bytes(Arc::from(bytes)),
         Type::Numeric(_) => Value::Numeric(read_numeric(bytes)?),

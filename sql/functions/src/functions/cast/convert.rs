@@ -24,7 +24,9 @@ pub(super) fn convert(
 ) -> Result<Value, Error> {
     if let (Type::Array(from), Type::Array(to)) = (from, to) {
         // The caller fits the elements to their length.
-        let cast = super::resolve_cast(from, &to.base(), CastContext::Explicit)?;
+        // An integer becomes as many bits as the target has, so that cast needs the length.
+        let target = if from.is_integer() && to.category() == Category::BitString { (**to).clone() } else { to.base() };
+        let cast = super::resolve_cast(from, &target, CastContext::Explicit)?;
         return Ok(value.as_array()?.map(to.base(), |element| cast.apply(context, element.clone()))?.into());
     }
     if let Some((_, eval, _)) = declared_cast(from, to) {
@@ -41,7 +43,9 @@ pub(super) fn convert(
         },
         _ if from.is_string() || matches!(from, Type::Unknown) => {
             let text = value.as_str().ok_or_else(|| mismatch("text", &value))?;
-            parse(context, text, to)
+            // Only in a literal do an interval's fields say what a number without a unit means.
+            let ignores_fields = from.is_string() && matches!(to, Type::Interval(_));
+            parse(context, text, if ignores_fields { &Type::INTERVAL } else { to })
         }
         _ if from.category() == Category::String || to.category() == Category::String => {
             parse(context, &text_of(context, &value, from), to)
