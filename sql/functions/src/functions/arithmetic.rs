@@ -251,7 +251,7 @@ pub(super) fn square_root(_: Context<'_>, a: &Value) -> Result {
 /// A number of any kind as `numeric`.
 pub(super) fn as_numeric(value: &Value) -> std::result::Result<Numeric, Error> {
     match value {
-        Value::Numeric(value) => Ok(*value),
+        Value::Numeric(value) => Ok(value.clone()),
         other => other.as_i64().map(Numeric::from).ok_or_else(|| mismatch("numeric", other)),
     }
 }

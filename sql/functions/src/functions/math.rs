@@ -1,7 +1,11 @@
 //! Mathematical functions on numbers.
 
+pub(super) mod degrees;
+
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
+use crate::format::encode_binary;
+use crate::functions::FunctionSig;
 use crate::functions::arithmetic::{absolute, as_numeric, float_overflow, float_underflow, power};
 use crate::value::{Numeric, Value, mismatch};
 
@@ -35,7 +39,7 @@ both!(ceil, x => x.ceil(), n => n.ceil());
 both!(floor, x => x.floor(), n => n.floor());
 both!(round, x => x.round_ties_even(), n => n.round(0));
 both!(trunc, x => x.trunc(), n => n.trunc(0));
-both!(sign, x => if x == 0.0 || x.is_nan() { x } else { x.signum() }, n => Ok::<_, Error>(if n.is_nan() { *n } else { Numeric::from(n.signum()) }));
+both!(sign, x => if x == 0.0 || x.is_nan() { x } else { x.signum() }, n => Ok::<_, Error>(if n.is_nan() { Numeric::NAN } else { Numeric::from(n.signum()) }));
 both!(exp, x => checked_exp(x)?, n => n.exp());
 both!(ln, x => checked_ln(x)?.ln(), n => n.ln());
 both!(log10, x => checked_ln(x)?.log10(), n => n.log(&Numeric::from(10i32)));
@@ -74,7 +78,7 @@ pub(super) fn abs(context: Context<'_>, arguments: &[Value]) -> Result {
 }
 
 fn places(value: &Value) -> i32 {
-    value.as_i64().map_or(0, |places| places.clamp(-2000, 2000) as i32)
+    value.as_i64().map_or(0, |places| places as i32)
 }
 
 pub(super) fn round_to(_: Context<'_>, arguments: &[Value]) -> Result {
@@ -153,16 +157,48 @@ pub(super) fn lcm(_: Context<'_>, arguments: &[Value]) -> Result {
     integer_like(&arguments[0], product.unwrap_or(u64::MAX))
 }
 
+/// The largest number whose factorial is a `numeric`.
+const FACTORIAL_MAX: i64 = 32_177;
+
 pub(super) fn factorial(_: Context<'_>, arguments: &[Value]) -> Result {
     let n = arguments[0].as_i64().unwrap_or(0);
     if n < 0 {
         return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "factorial of a negative number is undefined"));
     }
-    let mut product = Numeric::ONE;
-    for factor in 2..=n {
-        product = product.mul(&Numeric::from(factor))?;
+    if n > FACTORIAL_MAX {
+        return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "value overflows numeric format"));
     }
-    Ok(Value::Numeric(product))
+    // Factors are gathered in a machine word, which saves most multiplications of long numbers.
+    let (mut product, mut word) = (Numeric::ONE, 1i64);
+    for factor in 2..=n {
+        word = match word.checked_mul(factor) {
+            Some(word) => word,
+            None => {
+                product = product.mul(&word.into())?;
+                factor
+            }
+        };
+    }
+    product.mul(&word.into()).map(Value::Numeric)
+}
+
+pub(super) fn gcd_numeric(_: Context<'_>, arguments: &[Value]) -> Result {
+    as_numeric(&arguments[0])?.gcd(&as_numeric(&arguments[1])?).map(Value::Numeric)
+}
+
+pub(super) fn lcm_numeric(_: Context<'_>, arguments: &[Value]) -> Result {
+    as_numeric(&arguments[0])?.lcm(&as_numeric(&arguments[1])?).map(Value::Numeric)
+}
+
+pub(super) fn increment(_: Context<'_>, arguments: &[Value]) -> Result {
+    as_numeric(&arguments[0])?.add(&Numeric::ONE).map(Value::Numeric)
+}
+
+/// `float4send` and its relatives: the binary format of the argument.
+pub(super) fn send(_: Context<'_>, signature: &FunctionSig, arguments: &[Value]) -> Result {
+    let mut bytes = bytes::BytesMut::new();
+    encode_binary(&arguments[0], &signature.arguments[0], &mut bytes)?;
+    Ok(Value::bytes(&bytes[..]))
 }
 
 pub(super) fn scale(_: Context<'_>, arguments: &[Value]) -> Result {

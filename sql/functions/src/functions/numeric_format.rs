@@ -2,8 +2,6 @@
 
 mod pattern;
 
-use bigdecimal::{BigDecimal, RoundingMode};
-
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::functions::arithmetic::as_numeric;
@@ -25,7 +23,7 @@ pub(super) fn to_char(_: Context<'_>, a: &[Value]) -> Result<Value> {
         return Ok(Value::text(match (float, &a[0]) {
             (Some((value, _)), _) => scientific_float(value, &pattern),
             (None, Value::Int32(value)) => scientific_float(f64::from(*value), &pattern),
-            (None, other) => scientific(&as_numeric(other)?, &pattern)?,
+            (None, other) => scientific(&as_numeric(other)?, &pattern),
         }));
     }
     let text = match (pattern.roman_upper_case, float) {
@@ -37,27 +35,39 @@ pub(super) fn to_char(_: Context<'_>, a: &[Value]) -> Result<Value> {
     Writer::new(&pattern, &text).write().map(Value::text)
 }
 
-/// The number, shifted by `V` and rounded to the pattern's digits. The pattern may have more than a `numeric` holds.
+/// The number, shifted by `V` and rounded to the pattern's digits.
 fn numeric_text(number: &Numeric, pattern: &Pattern) -> String {
     if !number.is_finite() {
         return number.to_string();
     }
-    let scale = i64::from(number.scale()) - pattern.shift.unwrap_or(0) as i64;
+    let (digits, point) = number.digits();
     let places = pattern.fraction_digits;
-    // Zeros beyond the number's own digits are added as text, which is cheaper than multiplying.
-    let kept = scale.min(places as i64);
-    let exact = BigDecimal::new(number.coefficient().into(), scale);
-    let (rounded, _) = exact.with_scale_round(kept, RoundingMode::HalfUp).into_bigint_and_exponent();
-    let mut digits = rounded.magnitude().to_string();
-    let is_zero = digits == "0";
-    if !is_zero {
-        digits.push_str(&"0".repeat((places as i64 - kept) as usize));
+    let digits = round_digits(&digits, i64::from(point) + (pattern.shift.unwrap_or(0) + places) as i64);
+    let sign = if number.signum() < 0 && !digits.is_empty() { "-" } else { "" };
+    format!("{sign}{}", with_point(digits, places))
+}
+
+/// The integer nearest to `0.digits * 10^length`, halves rounded up; empty for zero.
+fn round_digits(digits: &str, length: i64) -> String {
+    let Some(length) = usize::try_from(length).ok().filter(|_| !digits.is_empty()) else { return String::new() };
+    let (kept, dropped) = digits.split_at(length.min(digits.len()));
+    if dropped < "5" {
+        return kept.to_owned() + &"0".repeat(length - kept.len());
     }
+    let mut rounded = kept.trim_end_matches('9').to_owned();
+    let carries = kept.len() - rounded.len();
+    let last = rounded.pop().map_or(b'0', |digit| digit as u8);
+    rounded.push(char::from(last + 1));
+    rounded + &"0".repeat(carries)
+}
+
+/// Puts a point before the last `places` digits, with at least one digit in front of it.
+fn with_point(mut digits: String, places: usize) -> String {
     digits.insert_str(0, &"0".repeat((places + 1).saturating_sub(digits.len())));
     if places > 0 {
         digits.insert(digits.len() - places, '.');
     }
-    if number.signum() < 0 && !is_zero { format!("-{digits}") } else { digits }
+    digits
 }
 
 /// The same for a float, whose exact value is rounded, halves to even. The pattern loses the digits after the point
@@ -257,18 +267,16 @@ fn scientific_float(value: f64, pattern: &Pattern) -> String {
     format!("{sign}{mantissa}{zeros}e{:+03}", exponent.parse::<i32>().unwrap_or(0))
 }
 
-fn scientific(number: &Numeric, pattern: &Pattern) -> Result<String> {
+fn scientific(number: &Numeric, pattern: &Pattern) -> String {
     if !number.is_finite() {
-        return Ok(scientific_overflow(pattern));
+        return scientific_overflow(pattern);
     }
-    let coefficient = number.coefficient().unsigned_abs();
-    let digits = coefficient.to_string();
-    let exponent = if coefficient == 0 { 0 } else { digits.len() as i32 - 1 - i32::from(number.scale()) };
-    // Rounded to the digits shown; what carries into one more stays there (10.0e+01), as in PostgreSQL.
-    let scale = digits.len() as u8 - 1;
-    let mantissa = numeric_text(&Numeric::new(coefficient as i128, scale)?, pattern);
+    let ((digits, point), places) = (number.digits(), pattern.fraction_digits);
+    let exponent = if digits.is_empty() { 0 } else { point - 1 };
+    // A carry into one more digit stays there (10.0e+01), as in PostgreSQL.
+    let mantissa = with_point(round_digits(&digits, places as i64 + 1), places);
     let sign = if number.signum() < 0 { '-' } else { ' ' };
-    Ok(format!("{sign}{mantissa}e{exponent:+03}"))
+    format!("{sign}{mantissa}e{exponent:+03}")
 }
 
 fn roman(number: i64, upper_case: bool) -> String {

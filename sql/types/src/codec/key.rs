@@ -15,6 +15,7 @@
 //! - Text, bytes: `00` becomes `00 FF`, the end is `00 00`. `character(n)` without trailing blanks.
 //! - `numeric`: class byte (-Infinity 01, negative 02, zero 03, positive 04, Infinity 05, NaN 06); then for finite values other than zero
 //!   the decimal exponent e of 0.d₁d₂… × 10^e (i16, offset 32768), pairs of digits plus one, and `00`; all complemented if negative.
+//!   An exponent of 32767 or more is `FF FF` and the exponent as an i32.
 //! - `interval`: its length in microseconds with months of 30 days (i128, sign flipped), as PostgreSQL compares it.
 //! - Extended types and enums: their [sort key](crate::extended::Encoding::write_key), encoded like bytes.
 //! - Arrays: the elements, `00`, then the number of dimensions, their lengths and their lower bounds as integers.
@@ -340,6 +341,8 @@ const NUMERIC_ZERO: u8 = 3;
 const NUMERIC_POSITIVE: u8 = 4;
 const NUMERIC_INFINITY: u8 = 5;
 const NUMERIC_NAN: u8 = 6;
+/// In place of an exponent: the real one, which is at least this, follows in four bytes.
+const NUMERIC_LONG_EXPONENT: i32 = i16::MAX as i32;
 
 fn encode_numeric(value: &Numeric, out: &mut Vec<u8>) {
     out.push(VALUE);
@@ -358,11 +361,12 @@ fn encode_numeric(value: &Numeric, out: &mut Vec<u8>) {
     let negative = value.signum() < 0;
     out.push(if negative { NUMERIC_NEGATIVE } else { NUMERIC_POSITIVE });
     let start = out.len();
-    let mut digits = value.coefficient().unsigned_abs().to_string().into_bytes();
-    let exponent = digits.len() as i32 - i32::from(value.scale());
-    digits.truncate(digits.iter().rposition(|digit| *digit != b'0').map_or(0, |last| last + 1));
-    out.extend_from_slice(&((exponent + 32768) as u16).to_be_bytes());
-    for pair in digits.chunks(2) {
+    let (digits, exponent) = value.digits();
+    out.extend_from_slice(&((exponent.min(NUMERIC_LONG_EXPONENT) + 32768) as u16).to_be_bytes());
+    if exponent >= NUMERIC_LONG_EXPONENT {
+        out.extend_from_slice(&exponent.to_be_bytes());
+    }
+    for pair in digits.as_bytes().chunks(2) {
         let low = pair.get(1).map_or(0, |digit| digit - b'0');
         out.push((pair[0] - b'0') * 10 + low + 1);
     }
@@ -384,28 +388,29 @@ fn decode_numeric(input: &mut &[u8]) -> Result<Numeric, Error> {
         _ => return Err(damaged()),
     };
     let exponent = take(input, 2)?;
-    let exponent = i32::from(u16::from_be_bytes([exponent[0] ^ flip, exponent[1] ^ flip])) - 32768;
-    let mut coefficient: i128 = 0;
-    let mut digits = 0;
-    loop {
-        let pair = take(input, 1)?[0] ^ flip;
-        if pair == 0 {
-            break;
+    let mut exponent = i32::from(u16::from_be_bytes([exponent[0] ^ flip, exponent[1] ^ flip])) - 32768;
+    if exponent == NUMERIC_LONG_EXPONENT {
+        let long: [u8; 4] = take(input, 4)?.try_into().map_err(|_| damaged())?;
+        exponent = i32::from_be_bytes(long.map(|byte| byte ^ flip));
+    }
+    let length = input.iter().position(|byte| *byte == flip).ok_or_else(damaged)?;
+    let pairs = &take(input, length + 1)?[..length];
+    // Short numbers, which nearly all are, need no allocation.
+    let (mut short, mut long) = ([0; 40], Vec::new());
+    let digits = match short.get_mut(..2 * length) {
+        Some(digits) => digits,
+        None => {
+            long.resize(2 * length, 0);
+            &mut long[..]
         }
-        coefficient = coefficient.checked_mul(100).ok_or_else(damaged)? + i128::from(pair - 1);
-        digits += 2;
+    };
+    for (two, pair) in digits.chunks_exact_mut(2).zip(pairs) {
+        let pair @ ..=99 = (pair ^ flip) - 1 else { return Err(damaged()) };
+        two.copy_from_slice(&[b'0' + pair / 10, b'0' + pair % 10]);
     }
-    let mut scale = digits - exponent;
-    if coefficient % 10 == 0 && coefficient != 0 {
-        coefficient /= 10;
-        scale -= 1;
-    }
-    while scale < 0 {
-        coefficient = coefficient.checked_mul(10).ok_or_else(damaged)?;
-        scale += 1;
-    }
-    let scale = u8::try_from(scale).map_err(|_| damaged())?;
-    Numeric::new(if flip == 0 { coefficient } else { -coefficient }, scale)
+    let count = digits.len() - usize::from(digits.last() == Some(&b'0'));
+    let scale = u16::try_from((count as i64 - i64::from(exponent)).max(0)).map_err(|_| damaged())?;
+    Numeric::from_digits(flip != 0, digits, exponent.into(), scale).map_err(|_| damaged())
 }
 
 fn take<'a>(input: &mut &'a [u8], count: usize) -> Result<&'a [u8], Error> {

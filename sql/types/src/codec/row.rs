@@ -400,25 +400,38 @@ fn read_varying(ty: &Type, bytes: &[u8]) -> Result<Value, Error> {
     })
 }
 
-/// Scale, then the coefficient, little endian without bytes that only repeat its sign. One byte alone names what is not finite.
+/// The most bytes of an inline `numeric`. Any longer one is in the long form of feature level 3.
+const SHORT_NUMERIC_MAX: usize = 17;
+
+/// A `numeric` has one of three forms, told apart by their lengths. Integers are little endian.
+///
+/// - Not finite: one byte.
+/// - Short: the scale (u8), then the coefficient without the bytes that only repeat its sign.
+/// - Long: the scale (u16), an exponent e (i32), then the integer d of `d * 10^e`, sign-extended to the form's length.
 fn write_numeric(value: &Numeric, out: &mut Vec<u8>) {
-    if !value.is_finite() {
-        out.push(if value.is_nan() {
-            0
-        } else if value.signum() < 0 {
-            1
-        } else {
-            2
-        });
-        return;
+    if let Some((coefficient, scale)) = value.inline_parts() {
+        let significant = 129 - if coefficient < 0 { coefficient.leading_ones() } else { coefficient.leading_zeros() };
+        out.push(scale);
+        out.extend_from_slice(&coefficient.to_le_bytes()[..significant.div_ceil(8) as usize]);
+    } else if let Some((digits, exponent, scale)) = value.heap_parts() {
+        let shortest_end = out.len() + SHORT_NUMERIC_MAX + 1;
+        out.extend_from_slice(&scale.to_le_bytes());
+        out.extend_from_slice(&exponent.to_le_bytes());
+        out.extend_from_slice(&digits);
+        out.resize(out.len().max(shortest_end), if value.signum() < 0 { 0xFF } else { 0 });
+    } else if value.is_nan() {
+        out.push(0);
+    } else {
+        out.push(if value.signum() < 0 { 1 } else { 2 });
     }
-    let coefficient = value.coefficient();
-    let significant = 129 - if coefficient < 0 { coefficient.leading_ones() } else { coefficient.leading_zeros() };
-    out.push(value.scale());
-    out.extend_from_slice(&coefficient.to_le_bytes()[..significant.div_ceil(8) as usize]);
 }
 
 fn read_numeric(bytes: &[u8]) -> Result<Numeric, Error> {
+    if bytes.len() > SHORT_NUMERIC_MAX {
+        let scale = u16::from_le_bytes([bytes[0], bytes[1]]);
+        let exponent = i32::from_le_bytes([bytes[2], bytes[3], bytes[4], bytes[5]]);
+        return Numeric::from_heap_parts(&bytes[6..], exponent, scale).ok_or_else(damaged);
+    }
     let (&scale, coefficient) = bytes.split_first().ok_or_else(damaged)?;
     if coefficient.is_empty() {
         return match scale {

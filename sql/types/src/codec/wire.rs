@@ -54,10 +54,16 @@ impl Serialize for Value {
             Value::Int64(value) => Datum::Int64(*value),
             Value::Float4(value) => Datum::Float4(value.to_bits()),
             Value::Float8(value) => Datum::Float8(value.to_bits()),
-            Value::Numeric(value) if value.is_finite() => Datum::Numeric(value.coefficient(), value.scale()),
-            Value::Numeric(value) if value.is_nan() => Datum::NotANumber,
-            Value::Numeric(value) if value.signum() < 0 => Datum::NegativeInfinity,
-            Value::Numeric(_) => Datum::Infinity,
+            Value::Numeric(value) => match value.inline_parts() {
+                Some((coefficient, scale)) => Datum::Numeric(coefficient, scale),
+                None if value.is_finite() => {
+                    write_value(&Type::Numeric(None), self, &mut stored).map_err(serde::ser::Error::custom)?;
+                    Datum::Stored(Type::Numeric(None), &stored)
+                }
+                None if value.is_nan() => Datum::NotANumber,
+                None if value.signum() < 0 => Datum::NegativeInfinity,
+                None => Datum::Infinity,
+            },
             Value::Text(text) => Datum::Text(text),
             Value::Char(text) => Datum::Char(text),
             Value::Bytes(bytes) => Datum::Bytes(bytes),

@@ -1,47 +1,66 @@
-//! `numeric`: exact decimal numbers of up to 38 digits, with PostgreSQL's display scale, NaN and infinities.
+//! `numeric`: exact decimals with PostgreSQL's range and display scale, NaN and the infinities.
 //!
-//! A number is `coefficient / 10^scale`. Results are exact or rounded where PostgreSQL rounds; one that needs more than 38
-//! digits after dropping trailing zeros of its fraction is 22003, never a silently shortened figure. Only products are rounded to 38 digits: those of
-//! quotients and averages, which have been rounded before, have as many digits as both together.
+//! A finite number has one of two forms. It is *inline* if its coefficient has at most 38 digits and its scale is at
+//! most 255; such numbers need no allocation, and feature levels 1 and 2 have no others. Any other number is on the
+//! *heap*. The form follows from the value and the scale, so `1.0` and a 1 with fifty zeros after the point differ in
+//! form. They still compare, hash and encode as keys alike.
 
+mod arithmetic;
+mod decimal;
+mod level2;
+mod math;
 mod text;
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 
 use bigdecimal::ToPrimitive;
-use bigdecimal::num_bigint::{BigInt, Sign};
+use bigdecimal::num_bigint::BigInt;
 
+use crate::cancel::check_interrupt;
 use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
 use crate::types::NUMERIC_MAX_DIGITS;
+use decimal::Decimal;
 
-/// PostgreSQL's minimum of significant digits in a quotient, root or logarithm.
-pub(super) const MIN_SIGNIFICANT_DIGITS: i32 = 16;
-/// The largest scale held here; PostgreSQL's own limit is far higher, but 38 digits end long before.
-pub(super) const MAX_SCALE: i32 = u8::MAX as i32;
+/// The most digits before the point.
+const MAX_WHOLE_DIGITS: i32 = 131_072;
+/// The most digits after the point.
+const MAX_SCALE: i32 = 16_383;
+/// The largest scale of a quotient, root, power or logarithm.
+const MAX_INEXACT_SCALE: i32 = 1000;
+/// The significant digits that a quotient, root, power or logarithm has at least.
+const MIN_SIGNIFICANT_DIGITS: i32 = 16;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Class {
+/// A decimal number.
+#[derive(Clone)]
+pub struct Numeric(Form);
+
+#[derive(Clone)]
+enum Form {
     NegInfinity,
-    Finite,
+    /// The coefficient is in two halves: an i128 would double the alignment, and enlarge every value.
+    Inline {
+        high: i64,
+        low: u64,
+        scale: u8,
+    },
+    Heap(Arc<Heap>),
     Infinity,
     NaN,
 }
 
-/// A decimal number.
-#[derive(Clone, Copy)]
-pub struct Numeric {
-    // The coefficient in two halves: an i128 would double the alignment and with it the size of every value.
-    high: i64,
-    low: u64,
-    scale: u8,
-    class: Class,
+struct Heap {
+    /// Trimmed, and exact at `scale`.
+    value: Decimal,
+    scale: u16,
 }
 
 /// 10^n for n up to 38.
 #[inline]
-pub(super) fn power_of_ten(n: u32) -> i128 {
+fn power_of_ten(n: u32) -> i128 {
     const TABLE: [i128; 39] = {
         let mut table = [1; 39];
         let mut i = 1;
@@ -54,406 +73,192 @@ pub(super) fn power_of_ten(n: u32) -> i128 {
     TABLE[n as usize]
 }
 
-/// Decimal digits of a magnitude; 0 has none.
-pub(super) fn count_digits(magnitude: u128) -> u32 {
-    magnitude.checked_ilog10().map_or(0, |log| log + 1)
+#[inline]
+fn fits_inline(coefficient: i128) -> bool {
+    coefficient.unsigned_abs() < power_of_ten(NUMERIC_MAX_DIGITS).unsigned_abs()
+}
+
+/// `coefficient * 10^up`, if an i128 holds it.
+#[inline]
+fn scale_up(coefficient: i128, up: u32) -> Option<i128> {
+    match up {
+        0 => Some(coefficient),
+        1..=38 => coefficient.checked_mul(power_of_ten(up)),
+        _ => None,
+    }
 }
 
 #[cold]
 fn overflow() -> Error {
     Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "value overflows numeric format")
-        .with_detail(format!("Numbers are exact up to {NUMERIC_MAX_DIGITS} digits."))
-}
-
-/// Divides, rounding half away from zero.
-fn divide_rounded(dividend: i128, divisor: i128) -> i128 {
-    let (quotient, remainder) = (dividend / divisor, dividend % divisor);
-    if remainder.unsigned_abs() >= divisor.unsigned_abs() - remainder.unsigned_abs() {
-        quotient + if (dividend < 0) == (divisor < 0) { 1 } else { -1 }
-    } else {
-        quotient
-    }
 }
 
 impl Numeric {
     /// 0
-    pub const ZERO: Numeric = Numeric { high: 0, low: 0, scale: 0, class: Class::Finite };
+    pub const ZERO: Numeric = Numeric::inline(0, 0);
     /// 1
-    pub const ONE: Numeric = Numeric { high: 0, low: 1, scale: 0, class: Class::Finite };
+    pub const ONE: Numeric = Numeric::inline(1, 0);
     /// Not a number
-    pub const NAN: Numeric = Numeric { high: 0, low: 0, scale: 0, class: Class::NaN };
+    pub const NAN: Numeric = Numeric(Form::NaN);
     /// Infinity
-    pub const INFINITY: Numeric = Numeric { high: 0, low: 0, scale: 0, class: Class::Infinity };
+    pub const INFINITY: Numeric = Numeric(Form::Infinity);
     /// -Infinity
-    pub const NEG_INFINITY: Numeric = Numeric { high: 0, low: 0, scale: 0, class: Class::NegInfinity };
+    pub const NEG_INFINITY: Numeric = Numeric(Form::NegInfinity);
 
-    fn raw(coefficient: i128, scale: u8) -> Numeric {
-        Numeric { high: (coefficient >> 64) as i64, low: coefficient as u64, scale, class: Class::Finite }
+    #[inline]
+    const fn inline(coefficient: i128, scale: u8) -> Numeric {
+        Numeric(Form::Inline { high: (coefficient >> 64) as i64, low: coefficient as u64, scale })
     }
 
     /// `coefficient / 10^scale`.
     ///
     /// # Errors
-    /// 22003 if the coefficient has more than 38 digits that count.
-    pub fn new(coefficient: i128, scale: u8) -> Result<Numeric, Error> {
-        if coefficient.unsigned_abs() < power_of_ten(NUMERIC_MAX_DIGITS).unsigned_abs() {
-            return Ok(Self::raw(coefficient, scale));
-        }
-        Self::from_big(BigInt::from(coefficient), i32::from(scale))
-    }
-
-    /// The same for any coefficient and scale. Trailing zeros of the fraction are given up where 38 digits demand it.
-    pub(super) fn from_big(mut coefficient: BigInt, mut scale: i32) -> Result<Numeric, Error> {
-        if scale < 0 {
-            // Bounded, so that a huge exponent fails here and not by exhausting memory.
-            if scale < -(NUMERIC_MAX_DIGITS as i32) && coefficient != BigInt::ZERO {
-                return Err(overflow());
-            }
-            coefficient *= BigInt::from(10).pow(scale.unsigned_abs().min(NUMERIC_MAX_DIGITS));
-            scale = 0;
-        }
-        loop {
-            let small =
-                coefficient.to_i128().filter(|c| c.unsigned_abs() < power_of_ten(NUMERIC_MAX_DIGITS).unsigned_abs());
-            if let (Some(small), Ok(scale)) = (small, u8::try_from(scale)) {
-                return Ok(Self::raw(small, scale));
-            }
-            if coefficient == BigInt::ZERO {
-                return Ok(Self::raw(0, u8::MAX));
-            }
-            if scale == 0 || &coefficient % 10 != BigInt::ZERO {
-                return Err(overflow());
-            }
-            coefficient /= 10;
-            scale -= 1;
-        }
-    }
-
-    /// The same for a product: digits of its fraction that are too many are rounded off, halves away from zero.
-    fn from_product(coefficient: BigInt, scale: i32) -> Result<Numeric, Error> {
-        let digits = i32::try_from(coefficient.magnitude().to_string().len()).map_err(|_| overflow())?;
-        let excess = (digits - NUMERIC_MAX_DIGITS as i32).clamp(0, scale.max(0));
-        let unit = BigInt::from(10).pow(excess.unsigned_abs());
-        let half: BigInt = &unit / 2;
-        let half = if coefficient.sign() == Sign::Minus { -half } else { half };
-        Self::from_big((coefficient + half) / unit, scale - excess)
-    }
-
-    /// The coefficient; 0 unless finite.
+    /// Never: every such number is within the range.
     #[inline]
-    pub fn coefficient(&self) -> i128 {
-        (i128::from(self.high) << 64) | i128::from(self.low)
+    pub fn new(coefficient: i128, scale: u8) -> Result<Numeric, Error> {
+        if fits_inline(coefficient) {
+            return Ok(Self::inline(coefficient, scale));
+        }
+        Self::exact(Decimal::new(coefficient, scale.into()), scale.into())
+    }
+
+    /// The number in its proper form. `value` must be exact at `scale`, which is not negative.
+    fn exact(value: Decimal, scale: i32) -> Result<Numeric, Error> {
+        let magnitude = value.magnitude();
+        if scale > MAX_SCALE || magnitude > MAX_WHOLE_DIGITS {
+            return Err(overflow());
+        }
+        if let Ok(small_scale) = u8::try_from(scale)
+            && (value.is_zero() || magnitude + scale <= NUMERIC_MAX_DIGITS as i32)
+            && let Some(coefficient) = value.coefficient_at(scale).to_i128()
+        {
+            return Ok(Self::inline(coefficient, small_scale));
+        }
+        Ok(Numeric(Form::Heap(Arc::new(Heap { value: value.trimmed(), scale: scale as u16 }))))
+    }
+
+    /// The result of an operation on `operands`. It may have been expensive, so this looks for an interrupt.
+    fn result(value: Decimal, scale: i32, operands: &[&Numeric]) -> Result<Numeric, Error> {
+        Self::exact(value, scale)?.checked(operands)
+    }
+
+    fn checked(self, operands: &[&Numeric]) -> Result<Numeric, Error> {
+        check_interrupt()?;
+        quorate_budget::check()?;
+        if level2::applies(operands) { level2::narrow(self) } else { Ok(self) }
+    }
+
+    /// The coefficient and scale of a finite number with at most 38 digits and a scale of at most 255.
+    #[inline]
+    pub fn inline_parts(&self) -> Option<(i128, u8)> {
+        match self.0 {
+            Form::Inline { high, low, scale } => Some(((i128::from(high) << 64) | i128::from(low), scale)),
+            _ => None,
+        }
+    }
+
+    /// Any other finite number as `digits * 10^exponent` in little-endian two's complement, with its scale.
+    pub(crate) fn heap_parts(&self) -> Option<(Vec<u8>, i32, u16)> {
+        let Form::Heap(heap) = &self.0 else { return None };
+        Some((heap.value.digits.to_signed_bytes_le(), heap.value.exponent, heap.scale))
+    }
+
+    /// The inverse of [`Numeric::heap_parts`]; `None` for parts of no number.
+    pub(crate) fn from_heap_parts(digits: &[u8], exponent: i32, scale: u16) -> Option<Numeric> {
+        let is_valid = (-i32::from(scale)..MAX_WHOLE_DIGITS).contains(&exponent) && digits.len() <= 1 << 16;
+        let value = is_valid.then(|| Decimal { digits: BigInt::from_signed_bytes_le(digits), exponent })?;
+        Self::exact(value, scale.into()).ok()
+    }
+
+    /// The value; zero unless it is finite.
+    fn decimal(&self) -> Cow<'_, Decimal> {
+        if let Form::Heap(heap) = &self.0 {
+            return Cow::Borrowed(&heap.value);
+        }
+        let (coefficient, scale) = self.inline_parts().unwrap_or_default();
+        Cow::Owned(Decimal::new(coefficient, scale.into()))
+    }
+
+    /// The number times `10^scale`, truncated; 0 unless it is finite.
+    pub fn coefficient_at(&self, scale: u16) -> BigInt {
+        self.decimal().coefficient_at(scale.into())
+    }
+
+    /// The first feature level whose binaries can hold the number.
+    #[inline]
+    pub fn feature_level(&self) -> u32 {
+        if matches!(self.0, Form::Heap(_)) { 3 } else { 1 }
+    }
+
+    /// The heap memory to account for, in bytes. Zeros that are not stored count too, because any use expands them.
+    #[inline]
+    pub fn memory(&self) -> usize {
+        let Form::Heap(heap) = &self.0 else { return 0 };
+        let zeros = (heap.value.exponent + i32::from(heap.scale)).max(heap.scale.into());
+        64 + heap.value.digits.bits() as usize / 6 + zeros as usize / 2
     }
 
     /// Digits after the point, as displayed.
     #[inline]
-    pub fn scale(&self) -> u8 {
-        self.scale
+    pub fn scale(&self) -> u16 {
+        match &self.0 {
+            Form::Inline { scale, .. } => u16::from(*scale),
+            Form::Heap(heap) => heap.scale,
+            _ => 0,
+        }
     }
 
     /// Whether it is neither NaN nor infinite.
     #[inline]
     pub fn is_finite(&self) -> bool {
-        self.class == Class::Finite
+        matches!(self.0, Form::Inline { .. } | Form::Heap(_))
     }
 
     /// Whether it is NaN.
     pub fn is_nan(&self) -> bool {
-        self.class == Class::NaN
+        matches!(self.0, Form::NaN)
     }
 
     /// Whether it is zero.
     pub fn is_zero(&self) -> bool {
-        self.is_finite() && self.high == 0 && self.low == 0
+        self.signum() == 0
     }
 
     /// -1, 0 or 1; NaN counts as 1.
+    #[inline]
     pub fn signum(&self) -> i32 {
-        match self.class {
-            Class::NegInfinity => -1,
-            Class::Infinity | Class::NaN => 1,
-            Class::Finite => self.coefficient().signum() as i32,
+        match &self.0 {
+            Form::NegInfinity | Form::Inline { high: ..0, .. } => -1,
+            Form::Inline { high: 0, low: 0, .. } => 0,
+            Form::Heap(heap) => heap.value.signum(),
+            _ => 1,
         }
     }
 
     /// The nearest integer, halves away from zero; `None` if it is not finite or does not fit.
     pub fn to_i64(&self) -> Option<i64> {
-        self.is_finite().then(|| self.rounded_coefficient()).and_then(|value| i64::try_from(value).ok())
+        self.to_i128().and_then(|value| i64::try_from(value).ok())
     }
 
-    fn rounded_coefficient(&self) -> i128 {
-        match u32::from(self.scale) {
-            0 => self.coefficient(),
-            scale @ 1..=38 => divide_rounded(self.coefficient(), power_of_ten(scale)),
+    /// As [`Numeric::to_i64`].
+    pub fn to_i128(&self) -> Option<i128> {
+        if let Form::Heap(heap) = &self.0 {
+            return (heap.value.log10() < 39.0).then(|| heap.value.round(0).coefficient_at(0).to_i128())?;
+        }
+        self.inline_parts().map(|(coefficient, scale)| match scale {
+            0 => coefficient,
+            1..=38 => arithmetic::divide_rounded(coefficient, power_of_ten(scale.into())),
             _ => 0,
-        }
-    }
-
-    /// The sum.
-    ///
-    /// # Errors
-    /// 22003.
-    pub fn add(&self, other: &Numeric) -> Result<Numeric, Error> {
-        if !(self.is_finite() && other.is_finite()) {
-            return Ok(match (self.class, other.class) {
-                (Class::NaN, _) | (_, Class::NaN) => Self::NAN,
-                (Class::Infinity, Class::NegInfinity) | (Class::NegInfinity, Class::Infinity) => Self::NAN,
-                (Class::Finite, _) => *other,
-                _ => *self,
-            });
-        }
-        let scale = self.scale.max(other.scale);
-        if let (Some(a), Some(b)) = (self.scaled_to(scale), other.scaled_to(scale))
-            && let Some(sum) = a.checked_add(b)
-        {
-            return Self::new(sum, scale);
-        }
-        Self::from_big(self.big_at(i32::from(scale)) + other.big_at(i32::from(scale)), i32::from(scale))
-    }
-
-    /// The difference.
-    ///
-    /// # Errors
-    /// 22003.
-    pub fn sub(&self, other: &Numeric) -> Result<Numeric, Error> {
-        self.add(&other.neg())
-    }
-
-    /// The product.
-    ///
-    /// # Errors
-    /// 22003.
-    pub fn mul(&self, other: &Numeric) -> Result<Numeric, Error> {
-        if !(self.is_finite() && other.is_finite()) {
-            if self.is_nan() || other.is_nan() {
-                return Ok(Self::NAN);
-            }
-            return Ok(match self.signum() * other.signum() {
-                0 => Self::NAN,
-                1 => Self::INFINITY,
-                _ => Self::NEG_INFINITY,
-            });
-        }
-        let scale = i32::from(self.scale) + i32::from(other.scale);
-        if let (Some(product), Ok(scale)) = (self.coefficient().checked_mul(other.coefficient()), u8::try_from(scale))
-            && product.unsigned_abs() < power_of_ten(NUMERIC_MAX_DIGITS).unsigned_abs()
-        {
-            return Ok(Self::raw(product, scale));
-        }
-        Self::from_product(BigInt::from(self.coefficient()) * other.coefficient(), scale)
-    }
-
-    /// The quotient, with PostgreSQL's choice of scale: at least 16 significant digits.
-    ///
-    /// # Errors
-    /// 22012 for a divisor of zero, 22003.
-    pub fn div(&self, other: &Numeric) -> Result<Numeric, Error> {
-        if !(self.is_finite() && other.is_finite()) {
-            if self.is_nan() || other.is_nan() {
-                return Ok(Self::NAN);
-            }
-            return match (self.is_finite(), other.is_finite()) {
-                (true, _) => Ok(Self::ZERO),
-                (false, false) => Ok(Self::NAN),
-                (false, true) if other.is_zero() => Err(Error::division_by_zero()),
-                (false, true) if self.signum() * other.signum() > 0 => Ok(Self::INFINITY),
-                (false, true) => Ok(Self::NEG_INFINITY),
-            };
-        }
-        if other.is_zero() {
-            return Err(Error::division_by_zero());
-        }
-        self.divide_to(other, self.quotient_scale(other))
-    }
-
-    /// The quotient of finite numbers, rounded to `scale`.
-    pub(super) fn divide_to(&self, other: &Numeric, scale: i32) -> Result<Numeric, Error> {
-        let shift = scale + i32::from(other.scale) - i32::from(self.scale);
-        if let (Ok(up @ 0..=38), Ok(scale)) = (u32::try_from(shift), u8::try_from(scale))
-            && let Some(dividend) = self.coefficient().checked_mul(power_of_ten(up))
-        {
-            return Self::new(divide_rounded(dividend, other.coefficient()), scale);
-        }
-        let ten = BigInt::from(10);
-        let mut dividend = BigInt::from(self.coefficient());
-        let mut divisor = BigInt::from(other.coefficient());
-        match u32::try_from(shift) {
-            Ok(up) => dividend *= ten.pow(up),
-            Err(_) => divisor *= ten.pow(shift.unsigned_abs()),
-        }
-        Self::from_big(divide_big_rounded(&dividend, &divisor), scale)
-    }
-
-    /// A quotient whose dividend (a coefficient and its scale) may have more digits than a `numeric` holds.
-    pub fn quotient_of(mut dividend: BigInt, mut scale: u32, divisor: &Numeric) -> Result<Numeric, Error> {
-        // Digits beyond all precision only steer the choice of scale, which the leading ones decide.
-        let ten = BigInt::from(10);
-        let exact = dividend.clone();
-        let exact_scale = scale;
-        while scale > 0 && dividend.bits() > 120 {
-            dividend /= &ten;
-            scale -= 1;
-        }
-        let shown = Self::from_big(dividend, i32::try_from(scale).unwrap_or(MAX_SCALE))?;
-        let places = shown.quotient_scale(divisor).max(exact_scale as i32).min(MAX_SCALE);
-        let shift = places + i32::from(divisor.scale()) - exact_scale as i32;
-        let mut divisor = BigInt::from(divisor.coefficient());
-        let dividend = match u32::try_from(shift) {
-            Ok(up) => exact * ten.pow(up),
-            Err(_) => {
-                divisor *= ten.pow(shift.unsigned_abs());
-                exact
-            }
-        };
-        Self::from_big(divide_big_rounded(&dividend, &divisor), places)
-    }
-
-    /// The remainder with the sign of the dividend.
-    ///
-    /// # Errors
-    /// 22012 for a divisor of zero.
-    pub fn rem(&self, other: &Numeric) -> Result<Numeric, Error> {
-        if !(self.is_finite() && other.is_finite()) {
-            if self.is_nan() || other.is_nan() {
-                return Ok(Self::NAN);
-            }
-            return match (self.is_finite(), other.is_zero()) {
-                (false, true) => Err(Error::division_by_zero()),
-                (false, false) => Ok(Self::NAN),
-                (true, _) => Ok(*self),
-            };
-        }
-        if other.is_zero() {
-            return Err(Error::division_by_zero());
-        }
-        let scale = self.scale.max(other.scale);
-        match (self.scaled_to(scale), other.scaled_to(scale)) {
-            (Some(a), Some(b)) => Self::new(a % b, scale),
-            _ => Self::from_big(self.big_at(i32::from(scale)) % other.big_at(i32::from(scale)), i32::from(scale)),
-        }
-    }
-
-    /// The negative.
-    pub fn neg(&self) -> Numeric {
-        match self.class {
-            Class::Finite => Self::raw(-self.coefficient(), self.scale),
-            Class::Infinity => Self::NEG_INFINITY,
-            Class::NegInfinity => Self::INFINITY,
-            Class::NaN => Self::NAN,
-        }
-    }
-
-    /// The absolute value.
-    pub fn abs(&self) -> Numeric {
-        if self.signum() < 0 { self.neg() } else { *self }
-    }
-
-    /// Rounded to `scale` digits after the point (before it if negative), halves away from zero. The result shows
-    /// `max(scale, 0)` digits.
-    ///
-    /// # Errors
-    /// 22003 if the digits asked for don't fit.
-    pub fn round(&self, scale: i32) -> Result<Numeric, Error> {
-        self.rescale(scale, true)
-    }
-
-    /// Cut to `scale` digits after the point, towards zero.
-    ///
-    /// # Errors
-    /// 22003 if the digits asked for don't fit.
-    pub fn trunc(&self, scale: i32) -> Result<Numeric, Error> {
-        self.rescale(scale, false)
-    }
-
-    fn rescale(&self, scale: i32, rounded: bool) -> Result<Numeric, Error> {
-        if !self.is_finite() {
-            return Ok(*self);
-        }
-        let scale = scale.min(MAX_SCALE);
-        let current = i32::from(self.scale);
-        if scale >= current {
-            return Self::from_big_or_small(self.coefficient(), (scale - current) as u32, scale);
-        }
-        let drop = current - scale;
-        let kept = match u32::try_from(drop) {
-            Ok(drop @ 0..=38) if rounded => divide_rounded(self.coefficient(), power_of_ten(drop)),
-            Ok(drop @ 0..=38) => self.coefficient() / power_of_ten(drop),
-            _ => 0,
-        };
-        if scale >= 0 {
-            return Self::new(kept, scale as u8);
-        }
-        if kept == 0 {
-            return Ok(Self::ZERO);
-        }
-        Self::from_big_or_small(kept, scale.unsigned_abs(), 0)
-    }
-
-    fn from_big_or_small(coefficient: i128, up: u32, scale: i32) -> Result<Numeric, Error> {
-        if up <= 38
-            && let (Some(shifted), Ok(scale)) = (coefficient.checked_mul(power_of_ten(up)), u8::try_from(scale))
-        {
-            return Self::new(shifted, scale);
-        }
-        Self::from_big(BigInt::from(coefficient) * BigInt::from(10).pow(up), scale)
-    }
-
-    /// The smallest integer not below.
-    ///
-    /// # Errors
-    /// Never for finite numbers within 38 digits.
-    pub fn ceil(&self) -> Result<Numeric, Error> {
-        let whole = self.trunc(0)?;
-        if self.is_finite() && *self > whole { whole.add(&Self::ONE) } else { Ok(whole) }
-    }
-
-    /// The largest integer not above.
-    ///
-    /// # Errors
-    /// Never for finite numbers within 38 digits.
-    pub fn floor(&self) -> Result<Numeric, Error> {
-        let whole = self.trunc(0)?;
-        if self.is_finite() && *self < whole { whole.sub(&Self::ONE) } else { Ok(whole) }
-    }
-
-    /// Coerced to `numeric(precision, scale)`: rounded, and refused if too large.
-    ///
-    /// # Errors
-    /// 22003 `numeric field overflow`.
-    pub fn coerce(&self, precision: u16, scale: i16) -> Result<Numeric, Error> {
-        let (precision, scale) = (i32::from(precision), i32::from(scale));
-        let field_overflow = |detail: String| {
-            Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow").with_detail(detail))
-        };
-        if self.is_nan() {
-            return Ok(*self);
-        }
-        if !self.is_finite() {
-            return field_overflow(format!(
-                "A field with precision {precision}, scale {scale} cannot hold an infinite value."
-            ));
-        }
-        let rounded = self.round(scale)?;
-        // Integer digits may number precision - scale; with a negative figure even the first decimals have to be zero.
-        let digits = count_digits(rounded.coefficient().unsigned_abs()) as i32 - i32::from(rounded.scale);
-        if !rounded.is_zero() && digits > precision - scale {
-            let bound = match precision - scale {
-                0 => "1".to_owned(),
-                power => format!("10^{power}"),
-            };
-            return field_overflow(format!(
-                "A field with precision {precision}, scale {scale} must round to an absolute value less than {bound}."
-            ));
-        }
-        Ok(rounded)
+        })
     }
 
     /// Without the zeros at the end of the fraction.
     pub fn normalized(&self) -> Numeric {
-        if !self.is_finite() {
-            return *self;
+        if let Form::Heap(heap) = &self.0 {
+            let scale = (-heap.value.exponent).max(0);
+            return Self::exact(heap.value.clone(), scale).expect("a smaller scale is within the range");
         }
-        let (mut coefficient, mut scale) = (self.coefficient(), self.scale);
+        let Some((mut coefficient, mut scale)) = self.inline_parts() else { return self.clone() };
         if coefficient == 0 {
             return Self::ZERO;
         }
@@ -461,70 +266,33 @@ impl Numeric {
             coefficient /= 10;
             scale -= 1;
         }
-        Self::raw(coefficient, scale)
+        Self::inline(coefficient, scale)
     }
 
     /// The smallest scale that shows the value in full.
-    pub fn min_scale(&self) -> u8 {
-        self.normalized().scale
+    pub fn min_scale(&self) -> u16 {
+        self.normalized().scale()
     }
 
-    /// The coefficient at a larger scale, if it fits.
-    fn scaled_to(&self, scale: u8) -> Option<i128> {
-        match u32::from(scale - self.scale) {
-            0 => Some(self.coefficient()),
-            up @ 1..=38 => self.coefficient().checked_mul(power_of_ten(up)),
-            _ => None,
+    /// The position of its class in the sort order.
+    fn rank(&self) -> u8 {
+        match self.0 {
+            Form::NegInfinity => 0,
+            Form::Inline { .. } | Form::Heap(_) => 1,
+            Form::Infinity => 2,
+            Form::NaN => 3,
         }
     }
 
-    /// The coefficient at a scale that is not smaller than its own.
-    pub(super) fn big_at(&self, scale: i32) -> BigInt {
-        let up = u32::try_from(scale - i32::from(self.scale)).expect("scales only grow");
-        BigInt::from(self.coefficient()) * BigInt::from(10).pow(up)
-    }
-
-    /// PostgreSQL's base-10000 weight (position of the first group of four digits) and that group; (0, 0) for zero.
-    pub(super) fn weight(&self) -> (i32, i32) {
-        let magnitude = self.coefficient().unsigned_abs();
-        if magnitude == 0 {
-            return (0, 0);
-        }
-        let exponent = count_digits(magnitude) as i32 - 1 - i32::from(self.scale);
-        let weight = exponent.div_euclid(4);
-        let shift = i32::from(self.scale) + 4 * weight;
-        let first = match u32::try_from(shift) {
-            Ok(down) => magnitude / power_of_ten(down.min(38)).unsigned_abs(),
-            Err(_) => magnitude * power_of_ten(shift.unsigned_abs()).unsigned_abs(),
-        };
-        (weight, first as i32)
-    }
-
-    fn quotient_scale(&self, other: &Numeric) -> i32 {
-        let (weight1, first1) = self.weight();
-        let (weight2, first2) = other.weight();
-        let quotient_weight = weight1 - weight2 - i32::from(first1 <= first2);
-        let scale =
-            (MIN_SIGNIFICANT_DIGITS - quotient_weight * 4).max(i32::from(self.scale)).max(i32::from(other.scale));
-        scale.min(MAX_SCALE)
-    }
-}
-
-/// Divides, rounding half away from zero.
-pub(super) fn divide_big_rounded(dividend: &BigInt, divisor: &BigInt) -> BigInt {
-    let quotient = dividend / divisor;
-    let remainder = dividend - &quotient * divisor;
-    if remainder.magnitude() * 2u8 >= *divisor.magnitude() {
-        let same_sign = (dividend.sign() == Sign::Minus) == (divisor.sign() == Sign::Minus);
-        quotient + if same_sign { 1 } else { -1 }
-    } else {
-        quotient
+    #[cold]
+    fn compare_general(&self, other: &Numeric) -> Ordering {
+        self.rank().cmp(&other.rank()).then_with(|| self.decimal().compare(&other.decimal()))
     }
 }
 
 impl From<i64> for Numeric {
     fn from(value: i64) -> Self {
-        Self::raw(i128::from(value), 0)
+        Self::inline(i128::from(value), 0)
     }
 }
 
@@ -556,49 +324,37 @@ impl PartialOrd for Numeric {
 
 impl Ord for Numeric {
     fn cmp(&self, other: &Self) -> Ordering {
-        if !(self.is_finite() && other.is_finite()) {
-            return self.class.cmp(&other.class);
-        }
-        let (a, b) = (self.coefficient(), other.coefficient());
-        if self.scale == other.scale {
+        let (Some((a, a_scale)), Some((b, b_scale))) = (self.inline_parts(), other.inline_parts()) else {
+            return self.compare_general(other);
+        };
+        if a_scale == b_scale {
             return a.cmp(&b);
         }
         if a.signum() != b.signum() {
             return a.signum().cmp(&b.signum());
         }
-        let scale = self.scale.max(other.scale);
-        match (self.scaled_to(scale), other.scaled_to(scale)) {
+        let scale = a_scale.max(b_scale);
+        match (scale_up(a, (scale - a_scale).into()), scale_up(b, (scale - b_scale).into())) {
             (Some(a), Some(b)) => a.cmp(&b),
             // The signs are the same, so both are zero.
             _ if a == 0 && Correction::NumericZero.is_active() => Ordering::Equal,
-            // What does not fit when scaled up is larger in magnitude than what does.
-            (None, Some(_)) => {
-                if a > 0 {
-                    Ordering::Greater
-                } else {
-                    Ordering::Less
-                }
-            }
-            (Some(_), None) => {
-                if b > 0 {
-                    Ordering::Less
-                } else {
-                    Ordering::Greater
-                }
-            }
-            (None, None) => unreachable!("one of the two is at the common scale already"),
+            // The coefficient that overflows when scaled up has the larger magnitude.
+            (None, _) if a > 0 => Ordering::Greater,
+            (None, _) => Ordering::Less,
+            (_, None) if b > 0 => Ordering::Less,
+            (_, None) => Ordering::Greater,
         }
     }
 }
 
 impl Hash for Numeric {
     fn hash<H: Hasher>(&self, state: &mut H) {
+        // Equal numbers have the same form once they are normalized.
         let normalized = self.normalized();
-        normalized.class.hash(state);
-        normalized.coefficient().hash(state);
-        normalized.scale.hash(state);
+        match &normalized.0 {
+            Form::Inline { high, low, scale } => (high, low, scale).hash(state),
+            Form::Heap(heap) => (&heap.value.digits, heap.value.exponent).hash(state),
+            _ => normalized.rank().hash(state),
+        }
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -4,6 +4,10 @@ use crate::error::Error;
 use crate::functions::aggregate::Accumulator;
 use crate::value::{Interval, Numeric, Row, Value, mismatch};
 
+fn saved_integer(sum: &Numeric) -> Result<i128, Error> {
+    sum.to_i128().ok_or_else(|| Error::internal("the state of a sum of integers is out of range"))
+}
+
 /// Sums of integers: exact in 128 bits, checked when the result is asked for; `WIDE` results are `numeric`.
 #[derive(Default)]
 pub(super) struct IntegerSum<const WIDE: bool> {
@@ -36,7 +40,7 @@ impl<const WIDE: bool> Accumulator for IntegerSum<WIDE> {
 
     fn merge(&mut self, saved: &[Value]) -> Result<(), Error> {
         if let Value::Numeric(sum) = &saved[0] {
-            self.sum += sum.coefficient();
+            self.sum += saved_integer(sum)?;
             self.any = true;
         }
         Ok(())
@@ -73,7 +77,7 @@ impl Accumulator for IntegerAverage {
 
     fn merge(&mut self, saved: &[Value]) -> Result<(), Error> {
         if let Value::Numeric(sum) = &saved[0] {
-            self.sum += sum.coefficient();
+            self.sum += saved_integer(sum)?;
         }
         self.count += saved[1].as_i64().unwrap_or(0);
         Ok(())
@@ -175,7 +179,7 @@ impl Accumulator for NumericSum {
             Value::Numeric(value) => {
                 self.sum = Some(match &self.sum {
                     Some(sum) => sum.add(value)?,
-                    None => *value,
+                    None => value.clone(),
                 });
             }
             other => return Err(mismatch("numeric", other)),
@@ -184,7 +188,11 @@ impl Accumulator for NumericSum {
     }
 
     fn finish(&self) -> Result<Value, Error> {
-        Ok(self.sum.map_or(Value::Null, Value::Numeric))
+        Ok(self.sum.clone().into())
+    }
+
+    fn memory(&self) -> usize {
+        self.sum.as_ref().map_or(0, Numeric::memory)
     }
 
     fn save(&self) -> Result<Row, Error> {
@@ -209,10 +217,14 @@ impl Accumulator for NumericAverage {
     }
 
     fn finish(&self) -> Result<Value, Error> {
-        match self.sum.sum {
+        match &self.sum.sum {
             Some(sum) => sum.div(&Numeric::from(self.count)).map(Value::Numeric),
             None => Ok(Value::Null),
         }
+    }
+
+    fn memory(&self) -> usize {
+        self.sum.memory()
     }
 
     fn save(&self) -> Result<Row, Error> {

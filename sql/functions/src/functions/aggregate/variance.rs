@@ -2,10 +2,14 @@
 
 use bigdecimal::num_bigint::BigInt;
 
+use crate::cancel::check_interrupt;
 use crate::error::Error;
 use crate::functions::aggregate::Accumulator;
 use crate::functions::arithmetic::{as_numeric, float_overflow};
 use crate::value::{Numeric, Row, Value};
+
+/// From this size of the state on, one row is enough work to look for an interrupt.
+const LONG_BITS: u64 = 4096;
 
 /// Which of the four.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,11 +38,11 @@ pub(super) fn float(kind: Kind) -> Box<dyn Accumulator> {
     Box::new(FloatVariance { kind, count: 0.0, sum: 0.0, squares: 0.0 })
 }
 
-/// Exact sums of the values (at `scale`) and of their squares (at twice that): squares soon exceed what a `numeric` holds.
+/// Exact sums of the values (at `scale`) and of their squares (at twice that): squares may exceed the range of `numeric`.
 struct NumericVariance {
     kind: Kind,
     count: i64,
-    scale: u32,
+    scale: u16,
     sum: BigInt,
     squares: BigInt,
     not_finite: bool,
@@ -55,14 +59,17 @@ impl Accumulator for NumericVariance {
             self.not_finite = true;
             return Ok(());
         }
-        let scale = u32::from(value.scale());
+        if value.memory() > 0 || self.squares.bits() > LONG_BITS {
+            check_interrupt()?;
+        }
+        let scale = value.scale();
         if scale > self.scale {
-            let factor = BigInt::from(10).pow(scale - self.scale);
+            let factor = BigInt::from(10).pow((scale - self.scale).into());
             self.squares = &self.squares * &factor * &factor;
             self.sum = &self.sum * &factor;
             self.scale = scale;
         }
-        let value = BigInt::from(value.coefficient()) * BigInt::from(10).pow(self.scale - scale);
+        let value = value.coefficient_at(self.scale);
         self.squares += &value * &value;
         self.sum += value;
         Ok(())
@@ -90,10 +97,14 @@ impl Accumulator for NumericVariance {
         Ok(Value::Numeric(result))
     }
 
+    fn memory(&self) -> usize {
+        (self.sum.bits() + self.squares.bits()) as usize / 8
+    }
+
     fn save(&self) -> Result<Row, Error> {
         Ok(vec![
             Value::Int64(self.count),
-            Value::Int32(i32::try_from(self.scale).map_err(|_| Error::out_of_range("numeric"))?),
+            Value::Int32(self.scale.into()),
             Value::text(self.sum.to_string()),
             Value::text(self.squares.to_string()),
             Value::Bool(self.not_finite),
@@ -110,9 +121,9 @@ impl Accumulator for NumericVariance {
             text.parse().map_err(|_| Error::internal("the state of a variance is no number"))
         };
         let (mut sum, mut squares) = (number(sum)?, number(squares)?);
-        let scale = u32::try_from(*scale).map_err(|_| Error::out_of_range("numeric"))?;
-        let raise = |sum: &mut BigInt, squares: &mut BigInt, by: u32| {
-            let factor = BigInt::from(10).pow(by);
+        let scale = u16::try_from(*scale).map_err(|_| Error::out_of_range("numeric"))?;
+        let raise = |sum: &mut BigInt, squares: &mut BigInt, by: u16| {
+            let factor = BigInt::from(10).pow(by.into());
             *squares = &*squares * &factor * &factor;
             *sum = &*sum * &factor;
         };

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use super::CastContext;
+use quorate_sql_types::corrections::Correction;
+
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::to_text;
@@ -224,14 +226,7 @@ fn to_float(value: &Value, to: &Type) -> Result<Value, Error> {
     let wide = match value {
         Value::Float4(value) => f64::from(*value),
         Value::Float8(value) => *value,
-        Value::Numeric(value) => {
-            let wide = value.to_f64();
-            if matches!(to, Type::Float4) && wide.is_finite() {
-                // Straight from the digits, not by way of double: one rounding only.
-                return Ok(Value::Float4(value.to_string().parse().map_err(|_| mismatch("numeric", &Value::Null))?));
-            }
-            wide
-        }
+        Value::Numeric(value) => return numeric_to_float(value, to),
         Value::Int64(number) if matches!(to, Type::Float4) => return Ok(Value::Float4(*number as f32)),
         other => other.as_i64().ok_or_else(|| mismatch("a number", other))? as f64,
     };
@@ -248,9 +243,26 @@ fn to_float(value: &Value, to: &Type) -> Result<Value, Error> {
     Ok(Value::Float4(narrow))
 }
 
+fn numeric_to_float(number: &Numeric, to: &Type) -> Result<Value, Error> {
+    let (value, wide) = if matches!(to, Type::Float4) {
+        // Straight from the digits, so that there is only one rounding.
+        let narrow: f32 = number.to_string().parse().map_err(|_| mismatch("numeric", &Value::Null))?;
+        (Value::Float4(narrow), f64::from(narrow))
+    } else {
+        let wide = number.to_f64();
+        (Value::Float8(wide), wide)
+    };
+    let is_lost = (wide.is_infinite() && number.is_finite()) || (wide == 0.0 && !number.is_zero());
+    if is_lost && (Correction::NumericRange.is_active() || number.feature_level() >= 3) {
+        let message = format!("\"{number}\" is out of range for type {to}");
+        return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message));
+    }
+    Ok(value)
+}
+
 fn to_numeric(value: &Value) -> Result<Numeric, Error> {
     match value {
-        Value::Numeric(value) => Ok(*value),
+        Value::Numeric(value) => Ok(value.clone()),
         Value::Float4(value) => Numeric::from_f32(*value),
         Value::Float8(value) => Numeric::from_f64(*value),
         other => other.as_i64().map(Numeric::from).ok_or_else(|| mismatch("a number", other)),

@@ -1,6 +1,6 @@
 //! Declarations of the arithmetic operators and mathematical functions.
 
-use crate::functions::registry::definition::{Definition, function, operator, prefix};
+use crate::functions::registry::definition::{Definition, function, operator, prefix, typed};
 use crate::functions::{arithmetic, math, numeric_format};
 
 pub(super) const LEVEL_2: &[Definition] = &[
@@ -181,4 +181,22 @@ pub(super) const LEVEL_2: &[Definition] = &[
     prefix("|/(float8) -> float8", arithmetic::square_root),
 ];
 
-pub(super) const LEVEL_3: &[Definition] = &[];
+pub(super) const LEVEL_3: &[Definition] = &[
+    function("gcd(numeric, numeric) -> numeric", math::gcd_numeric),
+    function("lcm(numeric, numeric) -> numeric", math::lcm_numeric),
+    function("numeric_inc(numeric) -> numeric", math::increment),
+    function("sind(float8) -> float8", math::degrees::sin),
+    function("cosd(float8) -> float8", math::degrees::cos),
+    function("tand(float8) -> float8", math::degrees::tan),
+    function("cotd(float8) -> float8", math::degrees::cot),
+    function("asind(float8) -> float8", math::degrees::asin),
+    function("acosd(float8) -> float8", math::degrees::acos),
+    function("atand(float8) -> float8", math::degrees::atan),
+    function("atan2d(float8, float8) -> float8", math::degrees::atan2),
+    typed("int2send(int2) -> bytea", math::send),
+    typed("int4send(int4) -> bytea", math::send),
+    typed("int8send(int8) -> bytea", math::send),
+    typed("float4send(float4) -> bytea", math::send),
+    typed("float8send(float8) -> bytea", math::send),
+    typed("numeric_send(numeric) -> bytea", math::send),
+];

@@ -150,32 +150,18 @@ fn encode_numeric(value: &Numeric, out: &mut BytesMut) {
         out.put_i16(0);
         return;
     }
-    let scale = usize::from(value.scale());
-    // Digits filled up so that the point falls between groups.
-    let mut digits = value.coefficient().unsigned_abs().to_string().into_bytes();
-    if digits.len() <= scale {
-        digits.splice(0..0, std::iter::repeat_n(b'0', scale + 1 - digits.len()));
-    }
-    let before = (4 - (digits.len() - scale) % 4) % 4;
-    digits.splice(0..0, std::iter::repeat_n(b'0', before));
-    let whole_groups = (digits.len() - scale) / 4;
-    digits.extend(std::iter::repeat_n(b'0', (4 - scale % 4) % 4));
-    let groups: Vec<i16> =
-        digits.chunks(4).map(|group| group.iter().fold(0, |n, digit| n * 10 + i16::from(digit - b'0'))).collect();
-    let first = groups.iter().position(|group| *group != 0);
-    let (weight, shown) = match first {
-        Some(first) => {
-            let last = groups.iter().rposition(|group| *group != 0).unwrap_or(first);
-            (whole_groups as i16 - 1 - first as i16, &groups[first..=last])
-        }
-        None => (0, &groups[..0]),
-    };
-    out.put_u16(shown.len() as u16);
-    out.put_i16(weight);
+    let (digits, point) = value.digits();
+    let weight = if digits.is_empty() { 0 } else { (point - 1).div_euclid(4) };
+    // Zeros in front make the point fall between two groups.
+    let padding = (-point).rem_euclid(4) as usize;
+    let count = (padding + digits.len()).div_ceil(4);
+    out.put_u16(count as u16);
+    out.put_i16(weight as i16);
     out.put_u16(if value.signum() < 0 { NUMERIC_NEGATIVE } else { 0 });
-    out.put_u16(scale as u16);
-    for group in shown {
-        out.put_i16(*group);
+    out.put_u16(value.scale());
+    let mut digits = std::iter::repeat_n(b'0', padding).chain(digits.bytes()).chain(std::iter::repeat(b'0'));
+    for _ in 0..count {
+        out.put_i16(digits.by_ref().take(4).fold(0, |group, digit| group * 10 + i16::from(digit - b'0')));
     }
 }
 
@@ -200,26 +186,16 @@ fn decode_numeric(mut bytes: &[u8]) -> Result<Numeric, Error> {
     if scale > 0x3FFF {
         return Err(invalid("invalid scale in external \"numeric\" value"));
     }
-    let mut text = String::with_capacity(count * 4 + 16);
-    if sign == NUMERIC_NEGATIVE {
-        text.push('-');
-    }
-    text.push('0');
+    let mut digits = Vec::with_capacity(count * 4);
     while bytes.has_remaining() {
         let group = bytes.get_u16();
         if group > 9999 {
             return Err(invalid("invalid digit in external \"numeric\" value"));
         }
-        text.push_str(&format!("{group:04}"));
+        digits.extend([1000, 100, 10, 1].map(|unit| b'0' + (group / unit % 10) as u8));
     }
-    let exponent = (i32::from(weight) + 1 - count as i32) * 4;
-    let value = Numeric::parse(&format!("{text}e{exponent}"))?;
-    // The scale announced governs; PostgreSQL cuts digits beyond it.
-    if i32::from(scale) < i32::from(value.scale()) {
-        value.trunc(i32::from(scale))
-    } else {
-        value.round(i32::from(scale))
-    }
+    // As in PostgreSQL, digits beyond the announced scale are dropped.
+    Numeric::from_digits(sign == NUMERIC_NEGATIVE, &digits, (i64::from(weight) + 1) * 4, scale)
 }
 
 #[cfg(test)]
