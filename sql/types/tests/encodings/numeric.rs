@@ -148,7 +148,7 @@ fn floats_convert_with_the_digits_postgres_trusts() {
     assert_eq!(n("9223372036854775807.5").to_i64(), None);
 }
 
-/// A finite number of either form. Zeros, equal values of different scales, and the edges of the inline form are common.
+/// A finite number of either form. Zeros, equal values of different scales and the inline limits are common.
 fn random_number(rng: &mut StdRng) -> Numeric {
     let length = [0, 1, 2, rng.random_range(1..40), rng.random_range(36..41), rng.random_range(1..200)];
     let alphabet = [&b"0123456789"[..], b"09", b"9", b"1"][rng.random_range(0..4)];

@@ -38,7 +38,7 @@ pub(super) fn float(kind: Kind) -> Box<dyn Accumulator> {
     Box::new(FloatVariance { kind, count: 0.0, sum: 0.0, squares: 0.0 })
 }
 
-/// Exact sums of the values (at `scale`) and of their squares (at twice that): squares may exceed the range of `numeric`.
+/// Exact sums of the values (at `scale`) and of their squares (at twice that), which may be too long for `numeric`.
 struct NumericVariance {
     kind: Kind,
     count: i64,
