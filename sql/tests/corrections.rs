@@ -119,6 +119,40 @@ fn an_outdated_index_keeps_its_results_and_answers_no_query_until_it_is_rebuilt(
 }
 
 #[test]
+fn an_index_on_a_product_keeps_38_digits_until_it_is_rebuilt() {
+    let mut client = Client::at_level(2);
+    client.run("create table t (id int primary key, a numeric); create unique index squares on t ((a * a))");
+    client.run("insert into t values (1, 1 / 3.0), (2, 2 / 3.0), (3, 7)");
+    let overflowing = "insert into t values (5, 1e30)";
+    assert_eq!(
+        client.refused(overflowing),
+        SqlState::NUMERIC_VALUE_OUT_OF_RANGE,
+        "an older binary could not delete it"
+    );
+
+    client.database.set_feature_level(3);
+    client.run("delete from t where id = 2");
+    let query = "select id from t where a * a = 0.1111111111111111111088888888888888888889";
+    assert_eq!((client.entries(), client.run(query), client.outdated()), (vec![2], "1".into(), "squares".into()));
+    let build = client.begin_rebuild("squares").unwrap();
+    assert_eq!(client.finish(build), Ok(true));
+    client.run(overflowing);
+    assert_eq!((client.entries(), client.run(query), client.outdated()), (vec![3], "1".into(), String::new()));
+    assert!(client.run(&format!("explain {query}")).contains("squares"));
+}
+
+#[test]
+fn an_index_with_a_literal_that_was_a_double_keeps_its_key_type() {
+    let mut client = Client::at_level(2);
+    // As the release of level 2 ran it.
+    let create = "create table t (a numeric); create index huge on t ((a * 1e300)); insert into t values (1), (2)";
+    quorate_sql::corrections::Semantics::of_level(2).apply(|| client.run(create));
+    client.database.set_feature_level(3);
+    client.run("delete from t where a = 1; reindex index huge; insert into t values (3)");
+    assert_eq!((client.entries(), client.run("select a from t where a * 1e300 > 2e300")), (vec![2], "3".into()));
+}
+
+#[test]
 fn a_unique_index_that_cannot_be_rebuilt_stays_in_force() {
     let mut client = Client::at_level(2);
     client.run("create table t (id int primary key, at timestamp, zone text)");
@@ -181,11 +215,22 @@ const CONDITIONS: &[(&str, bool)] = &[
     ("at at time zone 'MSK' > '2012-01-01 00:00+00'", true),
     ("timezone('cet', at) > '2012-01-01 00:00+00'", true),
     ("at at time zone zone > '2012-01-01 00:00+00'", true),
+    ("v * v > 1", true),
+    ("v + 1 > 1", true),
+    ("round(v, 2) > 1", true),
+    ("price * price * price * price > 1", true),
+    ("price ^ 2 > 1", true),
+    ("exp(price) > 1", true),
+    ("zone::numeric > 1", true),
+    ("v::real > 1", true),
     ("v > 1", false),
     ("v is null", false),
     ("price > 0", false),
     ("price * price - id > 0", false),
-    ("round(v, 2) = 0", false),
+    ("round(v) = 0", false),
+    ("v % 2 = 1", false),
+    ("price / 3 > 1", false),
+    ("round(price * 1.19, 2) + coalesce(price, 0) > 1", false),
     ("ceil(price) = 1", false),
     ("id > 0 and lower(zone) = 'utc'", false),
     ("at > '2012-01-01'", false),

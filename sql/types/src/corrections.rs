@@ -59,6 +59,8 @@ impl Semantics {
 pub enum Correction {
     /// Two numeric zeros whose scales differ by more than 38 were not equal.
     NumericZero,
+    /// A `numeric` had 38 digits: products were rounded, and other results lost trailing zeros or overflowed.
+    NumericRange,
     /// `MSK`, `ART`, `CLT` and `SGT` had one offset at all dates, `CET` and others followed daylight saving time, and
     /// most abbreviations were unknown.
     ZoneAbbreviations,
@@ -75,6 +77,7 @@ impl Correction {
     /// The feature level that introduced it.
     fn level(self) -> u32 {
         match self {
+            Self::NumericRange => 3,
             Self::NumericZero | Self::ZoneAbbreviations | Self::DateTimeInput | Self::TypeNames | Self::Formatting => 3,
         }
     }
@@ -88,6 +91,7 @@ impl Correction {
     pub fn description(self) -> &'static str {
         match self {
             Self::NumericZero => "comparison of numeric zeros with more than 38 decimal places",
+            Self::NumericRange => "numeric results with more than 38 digits",
             Self::ZoneAbbreviations => "time zone abbreviations",
             Self::DateTimeInput => "date and time input",
             Self::TypeNames => "casts between regtype and text",

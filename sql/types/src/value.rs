@@ -15,7 +15,6 @@ mod datum;
 mod fit;
 mod interval;
 mod numeric;
-mod numeric_math;
 mod record;
 mod time_zone;
 mod zone_abbreviations;
@@ -169,6 +168,7 @@ impl Value {
     /// The first feature level whose binaries can all decode the value.
     pub fn feature_level(&self) -> u32 {
         match self {
+            Value::Numeric(number) => number.feature_level(),
             Value::Record(_) | Value::Datum(_) => 3,
             Value::Array(array) if !array.is_plain() => 3,
             Value::Array(array) => {
@@ -195,6 +195,7 @@ impl Value {
         let shared = match self {
             Value::Text(text) | Value::Char(text) => text.len() + 16,
             Value::Bytes(bytes) => bytes.len() + 16,
+            Value::Numeric(number) => number.memory(),
             Value::Array(array) => array.values().iter().map(Value::memory).sum::<usize>() + 64,
             Value::Record(record) => row_memory(record.values()) + 32,
             Value::Datum(datum) => datum.memory() + 16,

@@ -6,6 +6,8 @@
 //! - affected check constraints and generated columns are reported;
 //! - an affected expression is not pushed down while a replica may run an older binary.
 
+mod numeric_range;
+
 use super::binder::Binder;
 use super::expression::{Comparison, Expr};
 use super::name_scope::Clause;
@@ -39,6 +41,9 @@ impl<'a> Analysis<'a> {
         let mut found = None;
         expr.walk(&mut |part| {
             found = found.or_else(|| self.of_operation(part).filter(|correction| !self.old.includes(*correction)));
+            if found.is_none() && !self.old.includes(Correction::NumericRange) && self.may_exceed_38_digits(part) {
+                found = Some(Correction::NumericRange);
+            }
         });
         found
     }

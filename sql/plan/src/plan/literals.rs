@@ -74,8 +74,8 @@ fn unknown(text: &str) -> Typed {
     Typed::new(Expr::Constant(Value::text(text)), Type::Unknown)
 }
 
-/// A numeric literal: the smallest of integer, bigint and numeric that holds it. What is written with an exponent and is no `numeric` here is
-/// taken for a double, as drivers write these; without one, digits would be lost that somebody wrote.
+/// A numeric literal: the smallest of integer, bigint and numeric that holds it. Under the semantics of feature level
+/// 2, a literal with an exponent that needs more than 38 digits is a double.
 pub(super) fn number(text: &str) -> Result<Typed, Error> {
     let digits = text.replace('_', "");
     if let Ok(value) = digits.parse::<i32>() {

@@ -9,7 +9,7 @@ use super::binder::{Binder, Typed};
 use super::expression::{Comparison, Expr, Scope};
 use super::level::{Level, Relation};
 use super::name_scope::Clause;
-use crate::cast::Cast;
+use crate::cast::{Cast, CastContext};
 use crate::catalog::{Column, Index, Table, entry_value};
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
@@ -20,6 +20,7 @@ use crate::parse::ddl::Indexed;
 use crate::parse::{Positions, parse_expression, stored};
 use crate::row::RowCodec;
 use crate::storage::Placement;
+use crate::types::Type;
 use crate::value::{Row, TimeZone, USECS_PER_DAY, Value};
 
 /// A table that is written, with what writing needs.
@@ -196,7 +197,15 @@ impl<'a> Binder<'a> {
     fn bind_index(&self, table: &Table, index: &Index) -> Result<BoundIndex, Error> {
         let keys = index.keys.iter().map(|part| match &part.indexed {
             Indexed::Column(id) => Ok(Expr::Column(table.position(*id))),
-            Indexed::Expression(text) => Ok(self.over(table, Clause::Index).stored(text)?.expr),
+            Indexed::Expression(text) => {
+                let mut binder = self.over(table, Clause::Index);
+                let key = binder.stored(text)?;
+                // A literal such as `1e300` was a double at feature level 2, and the index keeps that key type.
+                match (&key.ty, &part.ty) {
+                    (Type::Numeric(_), Type::Float8) => binder.coerce(key, &part.ty, CastContext::Implicit),
+                    _ => Ok(key.expr),
+                }
+            }
         });
         Ok(BoundIndex {
             index: index.clone(),
