@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as S3Key};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as S3Key, Checksum};
 use object_store::azure::{AzureConfigKey as AzureKey, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{ObjectStore, RetryConfig};
@@ -36,6 +36,10 @@ pub(crate) fn s3(environment: AmazonS3Builder, url: &Url) -> Result<Store, Error
     if let Some(endpoint) = option(url, "endpoint") {
         // The library prefers this key, which `AWS_ENDPOINT_URL_S3` sets, to `endpoint`.
         builder = builder.with_config(S3Key::S3Endpoint, endpoint);
+    }
+    if [S3Key::S3Endpoint, S3Key::Endpoint, S3Key::Checksum].iter().all(|key| builder.get_config_value(key).is_none()) {
+        // Object Lock requires a checksum. Some other S3 servers reject the header, so there it is an option.
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
     let setting = |key| builder.get_config_value(&key);
     let region = "the region (option \"region\", AWS_REGION or AWS_DEFAULT_REGION)";
@@ -179,6 +183,16 @@ mod tests {
         {
             assert_names(azure(MicrosoftAzureBuilder::new().with_config(key, "hush\r"), &location), name);
         }
+    }
+
+    #[test]
+    fn uploads_have_the_checksum_that_object_lock_requires() {
+        let has_checksum = |options: &str| {
+            let client = s3(static_keys(), &url(&format!("s3://bucket/a{options}"))).unwrap();
+            format!("{client:?}").contains("checksum: Some(SHA256)")
+        };
+        let other = "?endpoint=http://127.0.0.1:1";
+        assert_eq!(["", other, &format!("{other}&checksum_algorithm=sha256")].map(has_checksum), [true, false, true]);
     }
 
     #[test]

@@ -1,43 +1,115 @@
-//! Which backups go when new ones have come. They go by *chains*, a full one with those that build on it; and only those of the database itself, not
-//! those of an earlier one that had its name, nor those that cannot be read.
+//! Deletes backups, by retention or on an operator's request.
+//!
+//! Backups are deleted by *chains*: a full backup with the incremental ones that build on it. Retention deletes only
+//! chains of the database itself. It spares those of an earlier database with the same name, unreadable ones, and the
+//! last chain before each [loss of rows](Losses).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::Error;
-use crate::manifest::{Manifest, Name};
-use crate::repository::Repository;
+use crate::listing::ALL;
+use crate::manifest::{Epoch, Manifest, Name};
+use crate::repository::{BACKUPS, CHUNKS, DESCRIPTIONS, PENDING, Repository};
 use crate::take::readable;
 
-/// What stays; both hold.
+/// Manifests that are deleted together: the size of a bulk request to S3.
+const BATCH: usize = 1000;
+
+/// A retention policy. A chain is kept if either field needs it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Keep {
-    /// The newest chains, so many; at least one.
+    /// Number of latest chains; at least one.
     pub chains: usize,
-    /// What it takes to restore the database as it was at any time so long before its newest backup.
+    /// The database can be restored to any time in this period before its latest backup.
     pub time: Duration,
 }
 
+/// The evictions, revivals and rollbacks of a database.
+///
+/// A loss is identified twice. Its replica set identifies it independently of clocks, and its time does so for a
+/// replica set that no backup contains.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Losses {
+    /// The replica sets that were lost.
+    pub sets: Vec<u32>,
+    /// The times of the recoveries, in milliseconds since 1970.
+    pub times_ms: Vec<u64>,
+}
+
+impl Losses {
+    /// Removes the losses that an epoch precedes, and returns whether there were any.
+    fn take_later(&mut self, epoch: &Epoch) -> bool {
+        let before = self.sets.len() + self.times_ms.len();
+        self.sets.retain(|set| !epoch.sets.contains(set));
+        self.times_ms.retain(|time| *time < epoch.time_ms);
+        self.sets.len() + self.times_ms.len() < before
+    }
+}
+
+fn chains(names: &[Name]) -> impl DoubleEndedIterator<Item = &[Name]> {
+    names.chunk_by(|_, next| !next.is_full)
+}
+
 impl Repository {
-    /// `newest` has just been written.
-    pub(crate) async fn expire(&self, keep: Keep, newest: &Manifest) -> Result<(), Error> {
-        let names = self.list().await?;
-        let mut left = BTreeSet::from_iter(names.iter().map(|name| name.sequence));
-        let (mut later, mut is_covered) = (0, false);
-        for chain in names.chunk_by(|_, next: &Name| !next.is_full).rev() {
-            if readable(self.manifest(chain[0]).await)?.is_none_or(|first| first.origin != newest.origin) {
-                continue;
-            }
-            if later >= keep.chains && is_covered {
-                // The newest first and the chunks last: whatever is listed can be restored, wherever this ends.
-                for name in chain.iter().rev() {
-                    self.delete_manifest(*name).await?;
-                    left.remove(&name.sequence);
-                }
+    /// Applies a retention policy to the backups up to `latest`, which the caller has written or checked.
+    pub(crate) async fn expire(&self, keep: Keep, mut losses: Losses, latest: &Manifest) -> Result<(), Error> {
+        // `losses` may not know of a loss that precedes a later backup.
+        let names = self.list_range(0..latest.sequence + 1).await?;
+        let (mut expired, mut later, mut is_covered) = (Vec::new(), 0, false);
+        for chain in chains(&names).rev() {
+            let first = readable(self.manifest(chain[0]).await)?;
+            let Some(first) = first.filter(|first| first.origin == latest.origin) else { continue };
+            let precedes_loss = losses.take_later(&first.epoch);
+            if later >= keep.chains && is_covered && !precedes_loss {
+                expired.push(chain);
             }
             later += 1;
-            is_covered |= Duration::from_millis(newest.epoch.time_ms.saturating_sub(chain[0].time_ms)) >= keep.time;
+            is_covered |= Duration::from_millis(latest.epoch.time_ms.saturating_sub(chain[0].time_ms)) >= keep.time;
         }
-        self.delete_chunks(|sequence| sequence < newest.sequence && !left.contains(&sequence)).await
+        self.delete_chains(&names, &expired, latest.sequence).await
+    }
+
+    /// Deletes the chains that end before a time, except the latest chain; without a time, everything. Returns the
+    /// deleted backups, the oldest first. Needs no key.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub async fn delete_backups(&self, before_ms: Option<u64>, is_dry_run: bool) -> Result<Vec<Name>, Error> {
+        let names = self.list().await?;
+        let mut selected = Vec::from_iter(chains(&names));
+        let mut end = ALL.end;
+        if let Some(before) = before_ms {
+            end = selected.pop().map_or(0, |latest| latest[0].sequence);
+            selected.retain(|chain| chain.iter().all(|name| name.time_ms < before));
+        }
+        if !is_dry_run {
+            self.delete_chains(&names, &selected, end).await?;
+            if before_ms.is_none() {
+                self.delete_range(DESCRIPTIONS, ALL).await?;
+                self.delete(PENDING).await?;
+            }
+        }
+        Ok(selected.concat())
+    }
+
+    /// Deletes some chains of `all`, and then every chunk below the sequence number `end` that has no manifest.
+    async fn delete_chains(&self, all: &[Name], chains: &[&[Name]], end: u64) -> Result<(), Error> {
+        let mut remaining = BTreeSet::from_iter(all);
+        for chain in chains {
+            // A chain is deleted from its end, so an interruption leaves at most one batch of unusable manifests.
+            for batch in chain[1..].rchunks(BATCH).chain([&chain[..1]]) {
+                self.delete_all(BACKUPS, batch.iter().rev().map(Name::to_string).collect()).await?;
+            }
+            for name in *chain {
+                remaining.remove(name);
+            }
+        }
+        let mut start = 1;
+        for sequence in remaining.iter().map(|name| name.sequence).filter(|sequence| *sequence < end).chain([end]) {
+            self.delete_range(CHUNKS, start..sequence).await?;
+            start = sequence.saturating_add(1);
+        }
+        Ok(())
     }
 }

@@ -4,12 +4,16 @@
 //! any later program. An incremental one has what differs from the one before it. It exists once its manifest does, which is written last.
 //!
 //! This crate knows no SQL and no transactions: a database is a [`Source`] or a [`Destination`]. Read in this order: `manifest` (what is stored), `seal`
-//! (each object's bytes), `location`, `cloud` and `repository` (where), `take`, `restore`.
+//! (each object's bytes), `location`, `cloud`, `repository` and `listing` (where), `take`, `restore`, and then `check`,
+//! `expiry` and `maintenance`.
 
+mod check;
 mod cloud;
 mod error;
 mod expiry;
+mod listing;
 mod location;
+mod maintenance;
 mod manifest;
 mod repository;
 mod restore;
@@ -21,7 +25,7 @@ mod tests;
 use async_trait::async_trait;
 
 pub use error::Error;
-pub use expiry::Keep;
+pub use expiry::{Keep, Losses};
 pub use manifest::{Epoch, Manifest, Name, Origin, Record};
 pub use repository::Repository;
 pub use restore::{Chain, Destination};
@@ -39,5 +43,15 @@ pub trait Overseer: Send + Sync {
     /// Whether somebody reads backups of this repository, so that none may expire now.
     fn is_read(&self) -> bool {
         false
+    }
+
+    /// Whether the next backup must be a full one instead of building on `base`.
+    fn rejects_base(&self, _base: &Manifest) -> bool {
+        false
+    }
+
+    /// The losses that retention has to respect.
+    fn losses(&self) -> Losses {
+        Losses::default()
     }
 }

@@ -4,6 +4,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use object_store::ObjectStore;
 use object_store::aws::AmazonS3Builder;
@@ -16,12 +17,27 @@ use url::Url;
 use crate::{Error, cloud};
 
 /// What may stand behind `?`.
-const OPTIONS: [&str; 6] =
-    ["endpoint", "region", "account_name", "virtual_hosted_style_request", "skip_signature", "timeout"];
+const OPTIONS: [&str; 7] = [
+    "endpoint",
+    "region",
+    "account_name",
+    "virtual_hosted_style_request",
+    "skip_signature",
+    "timeout",
+    "checksum_algorithm",
+];
+/// A transfer may take this long, plus the time that its size needs at [`BYTES_PER_SECOND_MIN`].
+const TRANSFER_TIME: Duration = Duration::from_secs(30);
+const BYTES_PER_SECOND_MIN: u64 = 16 << 10;
 
 /// Where objects are.
 pub(crate) struct Location {
     pub(crate) store: Arc<dyn ObjectStore>,
+    /// A second client for reading and writing objects, whose time limit depends on their size. The library's own
+    /// limit is the same for every request.
+    transfers: Option<Arc<dyn ObjectStore>>,
+    /// The store lists objects in lexicographic order.
+    pub(crate) is_sorted: bool,
     pub(crate) root: Path,
     /// The same store, if it is the file system.
     pub(crate) files: Option<Arc<LocalFileSystem>>,
@@ -48,21 +64,54 @@ impl Location {
                 OPTIONS.join(", ")
             )));
         }
-        let store: Arc<dyn ObjectStore> = match url.scheme() {
-            "file" => return Location::directory(url.to_file_path().map_err(|()| unknown())?),
-            "s3" => cloud::s3(AmazonS3Builder::from_env(), &url)?,
-            "gs" => cloud::google(GoogleCloudStorageBuilder::from_env(), &url)?,
-            "az" => cloud::azure(MicrosoftAzureBuilder::from_env(), &url)?,
-            _ => return Err(unknown()),
+        if url.scheme() == "file" {
+            return Location::directory(url.to_file_path().map_err(|()| unknown())?);
+        }
+        let client = |url: &Url| match url.scheme() {
+            "s3" => cloud::s3(AmazonS3Builder::from_env(), url),
+            "gs" => cloud::google(GoogleCloudStorageBuilder::from_env(), url),
+            "az" => cloud::azure(MicrosoftAzureBuilder::from_env(), url),
+            _ => Err(unknown()),
         };
+        let (store, mut transfers) = (client(&url)?, None);
+        if !url.query_pairs().any(|(name, _)| name == "timeout") {
+            let mut unlimited = url.clone();
+            unlimited.query_pairs_mut().append_pair("timeout", "24h");
+            transfers = Some(client(&unlimited)?);
+        }
+        // The directory buckets of S3 Express list in no particular order.
+        let is_sorted = !url.host_str().is_some_and(|bucket| bucket.ends_with("-s3"));
         let root = Path::from_url_path(url.path()).map_err(|error| Error::Invalid(error.to_string()))?;
-        Ok(Location { store, root, files: None, directory: None })
+        Ok(Location { store, transfers, is_sorted, root, files: None, directory: None })
     }
 
     fn directory(path: PathBuf) -> Result<Location, Error> {
         check_directory(&path)?;
         let files = Arc::new(LocalFileSystem::new_with_prefix(&path)?);
-        Ok(Location { store: files.clone(), root: Path::default(), files: Some(files), directory: Some(path) })
+        let (store, root) = (files.clone(), Path::default());
+        Ok(Location { store, transfers: None, is_sorted: false, root, files: Some(files), directory: Some(path) })
+    }
+
+    /// A bucket that is served by `store`.
+    #[cfg(test)]
+    pub(crate) fn bucket(store: Arc<dyn ObjectStore>) -> Location {
+        let transfers = Some(store.clone());
+        Location { store, transfers, is_sorted: true, root: Path::default(), files: None, directory: None }
+    }
+
+    /// The client for reading and writing objects. Its requests must be wrapped in [`Location::limit`].
+    pub(crate) fn transfers(&self) -> &dyn ObjectStore {
+        &**self.transfers.as_ref().unwrap_or(&self.store)
+    }
+
+    /// Limits the time of a transfer of `bytes`.
+    pub(crate) async fn limit<T>(&self, bytes: u64, transfer: impl Future<Output = T>) -> Result<T, Error> {
+        if self.transfers.is_none() {
+            return Ok(transfer.await);
+        }
+        let limit = TRANSFER_TIME + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
+        let timed_out = |_| Error::Storage(format!("a request timed out after {} s", limit.as_secs()));
+        tokio::time::timeout(limit, transfer).await.map_err(timed_out)
     }
 
     /// To be called before something is written: the library would make a directory anew that is gone.
@@ -86,6 +135,16 @@ mod tests {
             let Err(Error::Invalid(why)) = Location::parse(text) else { panic!("{text} is taken") };
             assert!(why.starts_with("a location") && !why.contains("hush"), "{why}");
         }
+    }
+
+    #[test]
+    fn transfers_have_no_fixed_time_limit_unless_the_location_sets_one() {
+        let client = |options| {
+            let text = format!("s3://b/x?endpoint=http://127.0.0.1:1&skip_signature=true{options}");
+            format!("{:?}", Location::parse(&text).unwrap().transfers())
+        };
+        assert!(client("").contains(r#"timeout: Some(Deferred("24h"))"#), "{}", client(""));
+        assert!(client("&timeout=5s").contains(r#"timeout: Some(Deferred("5s"))"#));
     }
 
     #[test]

@@ -101,7 +101,7 @@ impl FromStr for Name {
 pub struct Manifest {
     pub(crate) sequence: u64,
     /// Which wish of an operator it was taken for.
-    pub(crate) run: u64,
+    pub run: u64,
     /// Whose it is.
     pub origin: Origin,
     /// What it shows.
@@ -127,6 +127,12 @@ impl Manifest {
     pub fn name(&self) -> Name {
         let Epoch { number: epoch, time_ms, .. } = self.epoch;
         Name { sequence: self.sequence, epoch, time_ms, is_full: self.parent.is_none() }
+    }
+
+    /// The sequence number of the full backup that it builds on, or its own. A chain is numbered without gaps.
+    #[must_use]
+    pub fn first_sequence(&self) -> u64 {
+        if self.parent.is_none() { self.sequence } else { self.sequence.saturating_sub(self.between.0 + 1) }
     }
 
     /// Its own records: rows, entries of indexes, and deletions.

@@ -1,30 +1,41 @@
-//! The backups of one database at one location: `NAME/backups/` has the manifests, `NAME/chunks/` the rows.
+//! The backups of one database at one location: `NAME/backups/` has the manifests, `NAME/chunks/` the rows, and
+//! `NAME/grid/` the latest description of the grid.
 //!
 //! An object is written whole or not at all, and is durable when that is said. One writer at a time is expected; a second one that has not noticed its
 //! end yet adds backups that are as good as any.
 
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::ObjectStoreExt as _;
 use object_store::path::Path;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::Error;
+use crate::listing::ALL;
 use crate::location::Location;
 use crate::manifest::{Chunk, Manifest, Name, Record};
 use crate::seal::{self, Key};
 
-const BACKUPS: &str = "backups";
-const CHUNKS: &str = "chunks";
+pub(crate) const BACKUPS: &str = "backups";
+pub(crate) const CHUNKS: &str = "chunks";
+pub(crate) const DESCRIPTIONS: &str = "grid";
+/// The progress of an unfinished backup.
+pub(crate) const PENDING: &str = "pending";
 const PROBE: &str = "probe";
+/// A failed read is retried this often, unless it has already taken [`RETRY_TIME`].
+const RETRIES: usize = 2;
+const RETRY_TIME: Duration = Duration::from_secs(10);
 
 /// See the module's text. Cheap to clone.
 #[derive(Clone)]
 pub struct Repository {
-    location: Arc<Location>,
+    pub(crate) location: Arc<Location>,
     database: Arc<str>,
     key: Option<Arc<Key>>,
 }
@@ -38,9 +49,17 @@ pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
     postcard::to_stdvec(value).expect("what is stored has no unserialisable parts")
 }
 
-/// The sequence number with which the name of an object begins.
-fn sequence_of(path: &Path) -> Option<u64> {
-    path.filename()?.split_once('-')?.0.parse().ok()
+/// Retries a read. The library does not retry a listing or an error response that is cut off, and checking a chain
+/// takes thousands of reads that must all succeed.
+pub(crate) async fn with_retries<T, F: Future<Output = Result<T, Error>>>(read: impl Fn() -> F) -> Result<T, Error> {
+    let began = Instant::now();
+    for _ in 0..RETRIES {
+        match read().await {
+            Err(Error::Storage(_)) if began.elapsed() < RETRY_TIME => {}
+            ended => return ended,
+        }
+    }
+    read().await
 }
 
 impl Repository {
@@ -58,33 +77,70 @@ impl Repository {
         .await
     }
 
-    fn path(&self, name: &str) -> Path {
+    #[cfg(test)]
+    pub(crate) fn in_bucket(store: Arc<dyn object_store::ObjectStore>) -> Repository {
+        Repository { location: Arc::new(Location::bucket(store)), database: "shop".into(), key: None }
+    }
+
+    /// The names of the folders at a location. Each may hold the backups of a database.
+    ///
+    /// # Errors
+    /// As for [`Repository::open`].
+    pub async fn folders(location: &str) -> Result<Vec<String>, Error> {
+        let location = location.to_owned();
+        let location = aside(move || Location::parse(&location)).await?;
+        let listed = location.store.list_with_delimiter(Some(&location.root)).await?;
+        Ok(listed.common_prefixes.iter().filter_map(|folder| folder.filename().map(str::to_owned)).collect())
+    }
+
+    pub(crate) fn path(&self, name: &str) -> Path {
         self.location.root.parts().chain([&*self.database].into_iter().chain(name.split('/')).map(Into::into)).collect()
     }
 
-    /// Finds out whether backups can be written, listed and deleted here.
+    /// Checks that backups can be written and listed here, and deleted if `must_delete`.
     ///
     /// # Errors
     /// [`Error::Storage`] if not.
-    pub async fn probe(&self) -> Result<(), Error> {
-        self.put(PROBE, Vec::new()).await?;
+    pub async fn probe(&self, must_delete: bool) -> Result<(), Error> {
+        let mut name = PROBE.to_owned();
+        if let Err(error) = self.put(&name, Vec::new()).await {
+            // A bucket that forbids deleting may also forbid replacing the object of an earlier probe.
+            if self.location.store.head(&self.path(&name)).await.is_err() {
+                return Err(error);
+            }
+            name = format!("{PROBE}-{:016x}", rand::random::<u64>());
+            self.put(&name, Vec::new()).await?;
+        }
         self.location.store.list(Some(&self.path(BACKUPS))).try_next().await?;
-        self.delete(PROBE).await
+        match self.delete(&name).await {
+            Err(Error::Storage(why)) if must_delete => {
+                Err(Error::Storage(format!("retention needs permission to delete objects: {why}")))
+            }
+            _ => Ok(()),
+        }
     }
 
-    /// All backups, the oldest first.
+    /// The latest description of the grid, whose content is the caller's concern.
+    ///
+    /// # Errors
+    /// Any that names an object.
+    pub async fn description(&self) -> Result<Option<Vec<u8>>, Error> {
+        let latest = self.scan(DESCRIPTIONS, ALL).await?.into_iter().max_by_key(|entry| entry.sequence);
+        let Some(latest) = latest else { return Ok(None) };
+        self.get(&format!("{DESCRIPTIONS}/{}", latest.name)).await.map(Some)
+    }
+
+    /// Replaces the description of the grid. It gets a new name, because a bucket may forbid overwriting.
     ///
     /// # Errors
     /// [`Error::Storage`].
-    pub async fn list(&self) -> Result<Vec<Name>, Error> {
-        let objects = self.objects(BACKUPS).await?;
-        let mut names: Vec<Name> = objects.iter().filter_map(|path| path.filename()?.parse().ok()).collect();
-        names.sort_unstable();
-        Ok(names)
-    }
-
-    async fn objects(&self, folder: &str) -> Result<Vec<Path>, Error> {
-        Ok(self.location.store.list(Some(&self.path(folder))).map_ok(|object| object.location).try_collect().await?)
+    pub async fn put_description(&self, content: Vec<u8>) -> Result<(), Error> {
+        let earlier = self.scan(DESCRIPTIONS, ALL).await?;
+        let sequence = earlier.iter().map(|entry| entry.sequence).max().unwrap_or(0) + 1;
+        self.put(&format!("{DESCRIPTIONS}/{sequence:010}-description"), content).await?;
+        // Deleting may be forbidden too.
+        drop(self.delete_all(DESCRIPTIONS, earlier.into_iter().map(|entry| entry.name).collect()).await);
+        Ok(())
     }
 
     /// One backup.
@@ -126,19 +182,19 @@ impl Repository {
         }
     }
 
-    pub(crate) async fn delete_manifest(&self, name: Name) -> Result<(), Error> {
-        self.delete(&format!("{BACKUPS}/{name}")).await
-    }
-
     pub(crate) fn has_key(&self) -> bool {
         self.key.is_some()
     }
 
-    /// Deletes the chunks of the backups whose sequence numbers are `doomed`.
-    pub(crate) async fn delete_chunks(&self, doomed: impl Fn(u64) -> bool) -> Result<(), Error> {
-        let mut chunks = self.objects(CHUNKS).await?;
-        chunks.retain(|path| sequence_of(path).is_some_and(&doomed));
-        let mut deleted = self.location.store.delete_stream(futures::stream::iter(chunks).map(Ok).boxed());
+    /// Deletes the objects of a folder with these sequence numbers.
+    pub(crate) async fn delete_range(&self, folder: &str, sequences: Range<u64>) -> Result<(), Error> {
+        self.delete_all(folder, self.scan(folder, sequences).await?.into_iter().map(|entry| entry.name).collect()).await
+    }
+
+    /// Deletes objects of a folder, by bulk requests where the store has them.
+    pub(crate) async fn delete_all(&self, folder: &str, names: Vec<String>) -> Result<(), Error> {
+        let paths = Vec::from_iter(names.iter().map(|name| Ok(self.path(&format!("{folder}/{name}")))));
+        let mut deleted = self.location.store.delete_stream(futures::stream::iter(paths).boxed());
         while let Some(result) = deleted.next().await {
             unless_missing(result.map(drop))?;
         }
@@ -153,11 +209,17 @@ impl Repository {
         postcard::from_bytes(&self.get(name).await?).map_err(|_| Error::Damaged(name.to_owned()))
     }
 
-    async fn get(&self, name: &str) -> Result<Vec<u8>, Error> {
-        let object = match self.location.store.get(&self.path(name)).await {
+    async fn download(&self, name: &str) -> Result<bytes::Bytes, Error> {
+        let location = &self.location;
+        let response = match location.limit(0, location.transfers().get(&self.path(name))).await? {
             Err(object_store::Error::NotFound { .. }) => return Err(Error::Missing(name.to_owned())),
-            found => found?.bytes().await?,
+            found => found?,
         };
+        Ok(location.limit(response.meta.size, response.bytes()).await??)
+    }
+
+    async fn get(&self, name: &str) -> Result<Vec<u8>, Error> {
+        let object = with_retries(|| self.download(name)).await?;
         let (name, key) = (name.to_owned(), self.key.clone());
         aside(move || seal::open(&name, &object, key.as_deref())).await
     }
@@ -168,7 +230,7 @@ impl Repository {
         let object = aside(move || seal::seal(&name, &content, key.as_deref())).await?;
         let (bytes, location) = (object.len() as u64, self.location.clone());
         aside(move || location.check()).await?;
-        self.location.store.put(&path, object.into()).await?;
+        self.location.limit(bytes, self.location.transfers().put(&path, object.into())).await??;
         if let Some(files) = &self.location.files {
             // The library leaves files in the page cache. The folders up to the location's own may be new as well.
             let (file, depth) = (files.path_to_filesystem(&path)?, path.parts().count());

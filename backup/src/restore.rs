@@ -50,9 +50,8 @@ impl Chain {
     /// Any that names an object.
     pub async fn of(repository: &Repository, name: Name) -> Result<Chain, Error> {
         // Each names the one before it, but there may be thousands: those that are most likely needed are read at once.
-        let mut likely = repository.list().await?;
-        likely.retain(|other| *other <= name);
-        likely.drain(..likely.iter().rposition(|other| other.is_full).unwrap_or(0));
+        let last = repository.manifest(name).await?;
+        let likely = repository.list_range(last.first_sequence()..name.sequence).await?;
         let reads = futures::stream::iter(likely).map(|name| async move {
             match repository.manifest(name).await {
                 Err(error) if error.is_transient() => Err(error),
@@ -60,6 +59,7 @@ impl Chain {
             }
         });
         let mut read: BTreeMap<_, _> = reads.buffer_unordered(READS_MAX).try_collect().await?;
+        read.insert(name, Ok(last));
         let (mut manifests, mut next) = (Vec::new(), Some(name));
         while let Some(name) = next {
             let manifest = match read.remove(&name) {

@@ -14,11 +14,11 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::manifest::{Chunk, Epoch, Manifest, Name, Origin, Record};
-use crate::repository::{Repository, encode};
-use crate::{Error, Keep, Overseer};
-
-const PENDING: &str = "pending";
+use crate::check::ChainCheck;
+use crate::maintenance::Maintenance;
+use crate::manifest::{Chunk, Epoch, Manifest, Origin, Record};
+use crate::repository::{CHUNKS, PENDING, Repository, encode};
+use crate::{Error, Keep, Losses, Overseer};
 
 /// Keys and values of one chunk, in bytes.
 const CHUNK_BYTES: usize = if cfg!(test) { 1 << 10 } else { 4 << 20 };
@@ -27,8 +27,10 @@ const UPLOADS_MAX: usize = 4;
 /// Between two notes of how far a backup is, at least; and for each chunk that it has, since the note names them all.
 const NOTE_EVERY: (Duration, Duration) =
     (Duration::from_secs(if cfg!(test) { 0 } else { 1 }), Duration::from_micros(if cfg!(test) { 0 } else { 500 }));
-/// A continuous backup lists the repository once in so many.
-const LOOK_EVERY: u64 = 600;
+/// Manifests that a continuous backup reads before it ships. It checks the rest of its chain in the background.
+const READS_BEFORE_SHIPPING: usize = if cfg!(test) { 4 } else { 256 };
+/// Time limit for deleting the chunks of a failed attempt.
+const CLEANUP_TIME: Duration = Duration::from_secs(5);
 /// A chain ends with so many incremental backups.
 const CHAIN_MAX: u64 = 20_000;
 /// Or once they are larger than their full one, and than this.
@@ -92,6 +94,14 @@ struct Pending {
     cursor: Option<Vec<u8>>,
 }
 
+/// The chunks that one attempt at a backup has written.
+#[derive(Default)]
+struct Attempt {
+    uploads: VecDeque<Upload>,
+    /// Chunks that no stored progress record names, so that no later attempt would use them.
+    unrecorded: Vec<String>,
+}
+
 /// Takes the backups of one wish. After an error it may be called again, and so may another for the same wish.
 pub struct Taker<'a> {
     repository: &'a Repository,
@@ -102,6 +112,7 @@ pub struct Taker<'a> {
     keep: Option<Keep>,
     /// What it has written last, while nothing has failed since.
     last: Option<Manifest>,
+    maintenance: Maintenance,
 }
 
 impl<'a> Taker<'a> {
@@ -112,7 +123,7 @@ impl<'a> Taker<'a> {
         overseer: &'a dyn Overseer,
         (run, kind, keep): (u64, Kind, Option<Keep>),
     ) -> Self {
-        Taker { repository, source, overseer, run, kind, keep, last: None }
+        Taker { repository, source, overseer, run, kind, keep, last: None, maintenance: Maintenance::default() }
     }
 
     /// Takes a backup, and gives it. A continuous one gives the last again while nothing has changed.
@@ -121,82 +132,103 @@ impl<'a> Taker<'a> {
     /// Those of the repository and the database; nothing is lost by them.
     pub async fn take(&mut self) -> Result<&Manifest, Error> {
         let taken = match self.last.take() {
-            None => {
-                let taken = self.first().await?;
-                self.expire(&taken).await.map(|()| taken)?
-            }
-            Some(last) => match self.source.epoch_after(&last.epoch).await? {
-                None => last,
-                Some(epoch) => {
-                    // Somebody else may remove backups, or the volume that they are on.
-                    let is_looked_at = last.sequence.is_multiple_of(LOOK_EVERY);
-                    let is_there = match is_looked_at {
-                        true => ends_whole(&self.repository.list().await?, last.name()),
-                        false => self.repository.has(last.name()).await?,
-                    };
-                    let taken = match is_there {
-                        true => self.fill(self.begin(last.sequence + 1, Some(&last), epoch).await?).await?,
-                        false => self.first().await?,
-                    };
-                    if is_looked_at || taken.parent.is_none() {
-                        self.expire(&taken).await?;
-                    }
-                    taken
-                }
-            },
+            Some(last) => self.next(last).await?,
+            None => self.start(true).await?,
         };
-        match self.kind {
-            Kind::Full if self.repository.list().await?.iter().all(|name| name.is_full) => {
-                self.source.hold(&[]).await.map(drop)?;
-            }
-            Kind::Full | Kind::Incremental => self.source.hold(&[&taken.epoch]).await.map(drop)?,
-            Kind::Continuous => {}
+        if self.kind == Kind::Continuous {
+            let retention = self.retention();
+            self.maintenance.start(self.repository, &taken, retention);
+            return Ok(self.last.insert(taken));
         }
+        if let Some((keep, losses)) = self.retention() {
+            self.repository.expire(keep, losses, &taken).await?;
+        }
+        let is_base = self.kind == Kind::Incremental || self.repository.list().await?.iter().any(|name| !name.is_full);
+        self.source.hold(is_base.then_some(&taken.epoch).as_slice()).await?;
         Ok(self.last.insert(taken))
     }
 
-    async fn expire(&self, newest: &Manifest) -> Result<(), Error> {
-        match self.keep.filter(|_| !self.overseer.is_read()) {
-            Some(keep) => self.repository.expire(keep, newest).await,
-            None => Ok(()),
-        }
+    /// The reason why a continuous backup could not check its chain or delete old backups.
+    #[must_use]
+    pub fn maintenance_error(&self) -> Option<&Error> {
+        self.maintenance.error.as_ref()
     }
 
-    /// Finds out what there is, and goes on from there.
-    async fn first(&self) -> Result<Manifest, Error> {
-        let names = self.repository.list().await?;
-        let sequence = names.last().map_or(1, |name| name.sequence + 1);
-        let newest = match names.last() {
-            Some(name) => match self.repository.manifest(*name).await {
+    fn retention(&self) -> Option<(Keep, Losses)> {
+        self.keep.filter(|_| !self.overseer.is_read()).map(|keep| (keep, self.overseer.losses()))
+    }
+
+    /// The backup after one that this taker has written.
+    async fn next(&mut self, last: Manifest) -> Result<Manifest, Error> {
+        if self.maintenance.has_found_damage(&last).await || self.overseer.rejects_base(&last) {
+            return self.start(false).await;
+        }
+        let Some(epoch) = self.source.epoch_after(&last.epoch).await? else { return Ok(last) };
+        // Somebody else may remove backups, or the volume that they are on.
+        if !self.repository.has(last.name()).await? {
+            return self.start(true).await;
+        }
+        self.fill(self.begin(last.sequence + 1, Some(&last), epoch).await?).await
+    }
+
+    /// Continues from the state of the repository: returns this run's finished backup, resumes its unfinished one, or
+    /// takes a new one. That is a full backup unless `may_build` and the latest chain is intact.
+    async fn start(&mut self, may_build: bool) -> Result<Manifest, Error> {
+        self.maintenance = Maintenance::default();
+        let name = self.repository.latest().await?;
+        let sequence = name.map_or(1, |name| name.sequence + 1);
+        let latest = match name {
+            Some(name) => match self.repository.manifest(name).await {
                 // A key that was forgotten must not put the rows there in the open.
                 Err(error @ Error::Key(..)) if !self.repository.has_key() => return Err(error),
-                // What cannot be read, such as with another key, is nothing to build on.
+                // An unreadable backup, such as one with another key, is no base.
                 read => readable(read)?,
             },
             None => None,
         };
-        let newest = newest.filter(|newest| newest.origin == self.source.origin() && ends_whole(&names, newest.name()));
-        if let Some(done) = newest.as_ref().filter(|newest| newest.run == self.run && self.kind != Kind::Continuous) {
-            return Ok(done.clone());
+        let mut base = latest.filter(|latest| {
+            let is_wanted = may_build && (self.kind != Kind::Full || latest.run == self.run);
+            is_wanted && latest.origin == self.source.origin() && !self.overseer.rejects_base(latest)
+        });
+        let reads_max = if self.kind == Kind::Continuous { READS_BEFORE_SHIPPING } else { usize::MAX };
+        if let Some(latest) = &base
+            && !ChainCheck::default().run(self.repository, latest, reads_max).await?
+        {
+            base = None;
         }
-        let pending = self.repository.read::<Pending>(PENDING).await;
-        if !matches!(pending, Err(Error::Missing(_))) {
-            let is_own = |Pending { manifest, .. }: &Pending| {
-                (manifest.run, manifest.sequence, &manifest.origin) == (self.run, sequence, &self.source.origin())
-            };
-            if let Some(pending) = readable(pending)?.filter(is_own)
-                && self.source.hold(&Vec::from_iter(pending.since.iter().chain([&pending.manifest.epoch]))).await?
-            {
-                match self.resume(pending).await {
-                    Err(Error::EpochGone) => {}
-                    ended => return ended,
-                }
-            }
-            self.repository.delete(PENDING).await?;
-            self.repository.delete_chunks(|other| other == sequence).await?;
+        if let Some(done) = base.take_if(|base| base.run == self.run && self.kind != Kind::Continuous) {
+            return Ok(done);
         }
-        let base = newest.filter(|_| self.kind != Kind::Full);
+        if let Some(resumed) = self.resume_pending(sequence, base.is_some()).await? {
+            return Ok(resumed);
+        }
         self.fill(self.begin(sequence, base.as_ref(), self.source.create_epoch().await?).await?).await
+    }
+
+    /// Finishes this run's unfinished backup if that is possible, and otherwise discards it.
+    async fn resume_pending(&self, sequence: u64, has_base: bool) -> Result<Option<Manifest>, Error> {
+        let pending = match self.repository.read::<Pending>(PENDING).await {
+            Err(Error::Missing(_)) => return Ok(None),
+            read => readable(read)?,
+        };
+        let is_own = |Pending { manifest, .. }: &Pending| {
+            (manifest.run, manifest.sequence, &manifest.origin) == (self.run, sequence, &self.source.origin())
+                && (has_base || manifest.parent.is_none())
+        };
+        if let Some(pending) = pending.filter(is_own)
+            && ChainCheck::can_resume(self.repository, &pending.manifest).await?
+            && self.source.hold(&Vec::from_iter(pending.since.iter().chain([&pending.manifest.epoch]))).await?
+        {
+            match self.resume(pending).await {
+                Err(Error::EpochGone) => {}
+                ended => return ended.map(Some),
+            }
+        }
+        // The location may forbid deleting. Leftovers only take space.
+        if self.repository.delete(PENDING).await.is_ok() {
+            drop(self.repository.delete_range(CHUNKS, sequence..sequence + 1).await);
+        }
+        Ok(None)
     }
 
     async fn resume(&self, pending: Pending) -> Result<Manifest, Error> {
@@ -249,41 +281,81 @@ impl<'a> Taker<'a> {
         Ok((Pending { manifest, since: base.map(|base| base.epoch.clone()), cursor: Some(Vec::new()) }, view, false))
     }
 
-    /// Writes the rows that a backup lacks, and then its manifest.
+    /// Writes the rows that a backup lacks, and then its manifest. A failed attempt frees the space that it took.
     async fn fill(
         &self,
         (mut pending, view, mut is_noted): (Pending, Box<dyn View + 'a>, bool),
     ) -> Result<Manifest, Error> {
+        let (mut attempt, Manifest { catalog, sequence, .. }) = (Attempt::default(), &pending.manifest);
+        if !is_noted && catalog.name.starts_with(&format!("{sequence:010}-")) {
+            attempt.unrecorded.push(catalog.name.clone());
+        }
+        if let Err(error) = self.write_chunks(&mut pending, &*view, &mut attempt, &mut is_noted).await {
+            self.clean_up(attempt).await;
+            return Err(error);
+        }
+        if let Err(error) = self.repository.put_manifest(&pending.manifest).await {
+            // A failed request to a bucket may still take effect.
+            if self.repository.location.files.is_some()
+                && self.repository.has(pending.manifest.name()).await == Ok(false)
+            {
+                self.clean_up(attempt).await;
+            }
+            return Err(error);
+        }
+        if is_noted {
+            // The location may forbid deleting. The next backup ignores the record.
+            drop(self.repository.delete(PENDING).await);
+        }
+        Ok(pending.manifest)
+    }
+
+    async fn write_chunks(
+        &self,
+        pending: &mut Pending,
+        view: &dyn View,
+        attempt: &mut Attempt,
+        is_noted: &mut bool,
+    ) -> Result<(), Error> {
         self.overseer.begin(&pending.manifest.epoch, pending.manifest.records(), None);
-        let mut uploads: VecDeque<Upload> = VecDeque::new();
         let (mut cursor, mut noted) = (pending.cursor.clone(), Instant::now());
         loop {
-            while let Some(from) = cursor.take_if(|_| uploads.len() < UPLOADS_MAX) {
+            while let Some(from) = cursor.take_if(|_| attempt.uploads.len() < UPLOADS_MAX) {
                 let records;
-                (records, cursor) = self.gather(&*view, pending.since.as_ref(), from).await?;
+                (records, cursor) = self.gather(view, pending.since.as_ref(), from).await?;
                 if !records.is_empty() {
                     let (repository, sequence) = (self.repository.clone(), pending.manifest.sequence);
                     let upload = tokio::spawn(async move { repository.put_chunk(sequence, records).await });
-                    uploads.push_back((AbortOnDropHandle::new(upload), cursor.clone()));
+                    attempt.uploads.push_back((AbortOnDropHandle::new(upload), cursor.clone()));
                 }
             }
-            let Some((upload, behind)) = uploads.pop_front() else { break };
+            let Some((upload, behind)) = attempt.uploads.pop_front() else { return Ok(()) };
             let chunk = upload.await??;
             let (rows, bytes) = (chunk.records, chunk.bytes);
+            attempt.unrecorded.push(chunk.name.clone());
             pending.manifest.chunks.push(chunk);
             pending.cursor = behind;
             let chunks = u32::try_from(pending.manifest.chunks.len()).unwrap_or(u32::MAX);
             if noted.elapsed() >= NOTE_EVERY.0 + NOTE_EVERY.1 * chunks {
-                self.repository.put(PENDING, encode(&pending)).await?;
-                (is_noted, noted) = (true, Instant::now());
+                // The record only saves work after a failure, and the location may forbid overwriting it.
+                if self.repository.put(PENDING, encode(pending)).await.is_ok() {
+                    attempt.unrecorded.clear();
+                }
+                (*is_noted, noted) = (true, Instant::now());
             }
             self.overseer.pace(rows, bytes).await;
         }
-        self.repository.put_manifest(&pending.manifest).await?;
-        if is_noted {
-            self.repository.delete(PENDING).await?;
-        }
-        Ok(pending.manifest)
+    }
+
+    /// Deletes the unrecorded chunks of a failed attempt, as far as the location allows.
+    async fn clean_up(&self, Attempt { uploads, mut unrecorded }: Attempt) {
+        let deletion = async {
+            for (upload, _) in uploads {
+                unrecorded.extend(upload.await.ok().and_then(Result::ok).map(|chunk| chunk.name));
+            }
+            self.repository.delete_all(CHUNKS, unrecorded).await
+        };
+        drop(tokio::time::timeout(CLEANUP_TIME, deletion).await);
     }
 
     /// The records of one chunk, and the cursor behind them.
@@ -305,13 +377,6 @@ impl<'a> Taker<'a> {
             self.overseer.pace(0, 0).await;
         }
     }
-}
-
-/// Whether a listing ends with a backup, and has all that this builds on.
-fn ends_whole(names: &[Name], last: Name) -> bool {
-    let mut chain =
-        names.iter().rev().zip((0..=last.sequence).rev()).take_while(|(name, wanted)| name.sequence == *wanted);
-    chain.any(|(name, _)| name.is_full)
 }
 
 /// `None` for an object that will not be read however often that is tried.

@@ -1,5 +1,8 @@
 //! Backups of a database in memory, into a directory, with failures anywhere.
 
+mod bucket;
+mod faults;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,6 +23,7 @@ type Rows = BTreeMap<Bytes, Bytes>;
 struct State {
     table: u8,
     layout: u64,
+    sets: Vec<u32>,
     rows: Rows,
 }
 
@@ -91,7 +95,7 @@ impl Source for Database {
         let mut epochs = self.epochs.lock();
         epochs.push(self.now.lock().clone());
         let number = epochs.len() as u64 - 1;
-        Ok(Epoch { number, at: number, time_ms: number, sets: Vec::new() })
+        Ok(Epoch { number, at: number, time_ms: number, sets: self.now.lock().sets.clone() })
     }
 
     async fn epoch_after(&self, _: &Epoch) -> Result<Option<Epoch>, Error> {

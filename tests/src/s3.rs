@@ -140,6 +140,9 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) -> anyhow::Resul
         range.unwrap_or_default(),
         body.len()
     );
+    if method == "HEAD" {
+        body.clear();
+    }
     let whole = [head.as_bytes(), &body].concat();
     match service {
         Service::Slow => drop(stream.read(&mut [0]).await),
@@ -179,8 +182,13 @@ fn answer(objects: &mut BTreeMap<String, Bytes>, method: &str, url: &Url, body: 
     let Some(key) = url.path()[1..].strip_prefix(BUCKET) else { return error(404, "NoSuchBucket") };
     let option = |name| url.query_pairs().find(|(other, _)| other == name).unwrap_or_default().1.into_owned();
     match (method, key.trim_start_matches('/')) {
-        ("GET", "") => (200, list(objects, &option("prefix"), &option("continuation-token")).into()),
-        ("GET", key) => objects.get(key).map_or_else(|| error(404, "NoSuchKey"), |object| (200, object.clone())),
+        ("GET", "") => {
+            let from = option("continuation-token").max(option("start-after") + "\0");
+            (200, list(objects, &option("prefix"), &from).into())
+        }
+        ("GET" | "HEAD", key) => {
+            objects.get(key).map_or_else(|| error(404, "NoSuchKey"), |object| (200, object.clone()))
+        }
         ("PUT", key) => {
             objects.insert(key.to_owned(), body);
             (200, Bytes::new())
