@@ -7,7 +7,7 @@ pub mod help;
 mod model;
 mod supervision;
 
-pub use backup::{BackupArgs, RestoreArgs, Transfer};
+pub use backup::{BackupArgs, DeleteArgs, GridBackupArgs, GridRestoreArgs, RestoreArgs, Transfer};
 use clap::{Args, Parser, Subcommand};
 pub use distribution::{DistributeArgs, Manner};
 pub use export::{ExportArgs, ImportArgs, Tables};
@@ -470,6 +470,21 @@ pub enum Command {
     /// The backup may come from another grid. The new database is loaded but not open. Use dbBackup to watch, pause or
     /// cancel a restore.
     DbRestore(RestoreArgs),
+    /// Delete backups of a database.
+    ///
+    /// Also deletes backups that retention keeps: the last one before an eviction, revival or rollback, and those of
+    /// an earlier database with the same name.
+    DbBackupDelete(DeleteArgs),
+    /// Back up all databases to one location.
+    ///
+    /// Runs dbBackup for each database in turn, and fails if one of them fails. Repeat the command to include
+    /// databases that were created later.
+    GridBackup(GridBackupArgs),
+    /// Restore all databases, roles and revocations of a lost grid into a new grid.
+    ///
+    /// The new grid must have no databases. It is secured if the lost grid was. Databases that were open are opened
+    /// when their restore is complete. Repeat the command to resume it.
+    GridRestore(GridRestoreArgs),
     /// Export tables as CSV or Parquet files.
     ///
     /// Writes one file per table on this machine, all from the same snapshot.

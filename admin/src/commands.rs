@@ -4,6 +4,7 @@ mod backup;
 mod distribution;
 mod export;
 mod failover;
+mod grid_backup;
 mod instances;
 mod managers;
 mod model;
@@ -48,6 +49,9 @@ pub async fn run(cli: &Cli) -> Exit {
         style: Style::of(&std::io::stdout(), cli.color),
         style_of_errors: Style::of(&std::io::stderr(), cli.color),
     };
+    if let Some(warning) = session.grid.pass().and_then(|pass| pass.expiry_warning()) {
+        note(&warning);
+    }
     let ran = match (pass, cli.watch) {
         (Ok(_), None) => session.run(&cli.command).await,
         (Ok(_), Some(seconds)) => session.watch(&cli.command, Duration::from_secs(seconds)).await,
@@ -248,6 +252,9 @@ impl Session {
             Command::DbVerify { database, .. } => self.db_verify(database).await,
             Command::DbBackup(args) => self.db_backup(args).await,
             Command::DbRestore(args) => self.db_restore(args).await,
+            Command::DbBackupDelete(args) => self.db_backup_delete(args).await,
+            Command::GridBackup(args) => self.grid_backup(args).await,
+            Command::GridRestore(args) => self.grid_restore(args).await,
             Command::DbExport(args) => self.db_export(args).await,
             Command::DbImport(args) => self.db_import(args).await,
             Command::DbDistribute(args) => self.db_distribute(args).await,

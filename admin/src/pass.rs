@@ -44,6 +44,15 @@ impl Pass {
         }
     }
 
+    /// A warning if the certificate expires within 30 days.
+    pub(crate) fn expiry_warning(&self) -> Option<String> {
+        let Pass::Certificate(credentials) = self else { return None };
+        let expiry = chrono::DateTime::from_timestamp(credentials.ends(), 0)?;
+        (std::time::SystemTime::from(expiry - chrono::Days::new(30)) < std::time::SystemTime::now()).then(|| {
+            format!("Warning: Your certificate expires on {}. Create a new one with quorate cert", expiry.date_naive())
+        })
+    }
+
     /// The handshake with an instance.
     pub(crate) async fn encrypt(&self, socket: TcpStream, protocol: Protocol) -> io::Result<Stream> {
         match self {

@@ -173,6 +173,7 @@ pub fn list(databases: &[pb::DatabaseStatus]) -> String {
 /// The grid and its instances.
 #[must_use]
 pub fn grid(reply: &pb::GridDisplayReply, zone: Zone) -> String {
+    let warnings: String = reply.warnings.iter().map(|warning| format!("  Warning: {warning}\n")).collect();
     let databases = if reply.databases.is_empty() { "none".to_owned() } else { reply.databases.join(", ") };
     let labels = [
         ("Grid name:", reply.name.clone()),
@@ -187,7 +188,7 @@ pub fn grid(reply: &pb::GridDisplayReply, zone: Zone) -> String {
     let lines: Vec<String> = labels.iter().map(|(label, value)| format!("{label:<width$} {value}\n")).collect();
     format!(
         "{}\n{}\nInstances as of {}\n\n{}",
-        verdict(&format!("Grid {}", reply.name), &reply.verdict, &reply.next_steps),
+        verdict(&format!("Grid {}", reply.name), &reply.verdict, &reply.next_steps) + &warnings,
         lines.concat(),
         zone.ctime(reply.as_of_ms),
         instances(&reply.instances, zone)

@@ -241,6 +241,17 @@ impl Model {
         replica_sets: Option<u32>,
         at: Millis,
     ) -> Result<Reply, Refused> {
+        self.create_database_on(|_| true, name, replica_sets, at)
+    }
+
+    /// Defines a database with its copies on the instances that are `eligible`.
+    pub(crate) fn create_database_on(
+        &mut self,
+        eligible: fn(&&Instance) -> bool,
+        name: &str,
+        replica_sets: Option<u32>,
+        at: Millis,
+    ) -> Result<Reply, Refused> {
         check_name("Database", name)?;
         if let Some(known) = self.database(name).filter(|known| !self.gives_up_name(known)) {
             return Err(match known.target {
@@ -249,10 +260,11 @@ impl Model {
             });
         }
         let k = self.k();
-        let layout = default_layout(self.staying(), k, replica_sets).or_else(|missing| match self.level {
-            FIRST_LEVEL => Err(missing),
-            _ => free_layout(self.staying(), k, replica_sets),
-        });
+        let layout =
+            default_layout(self.staying().filter(eligible), k, replica_sets).or_else(|missing| match self.level {
+                FIRST_LEVEL => Err(missing),
+                _ => free_layout(self.staying().filter(eligible), k, replica_sets),
+            });
         let layout = layout.and_then(|layout| {
             let sets = layout.iter().enumerate();
             sets.map(|(index, set)| Ok((self.first_posts(&set.instances, index)?, set.preferred)))

@@ -3,6 +3,9 @@
 //! The active manager does the work, and reports. All that it needs to go on is in the location or in the database, so its successor takes over by itself.
 //! A database has one job of each sort for a location; the record of one that has ended stays until the next.
 
+pub mod description;
+pub mod grid_restore;
+
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -10,8 +13,11 @@ use crate::command::{Refused, Reply};
 use crate::databases::{DATABASES_LEVEL, Locale};
 use crate::era::ERAS_LEVEL;
 use crate::lifecycle::Target;
-use crate::model::{Database, Millis, Model};
-use crate::upgrade::require;
+use crate::model::{Database, Isolation, Millis, Model};
+use crate::upgrade::{FeatureLevel, require};
+
+/// The feature level of grid descriptions in backups, of `gridRestore`, and of the newer fields of [`Job`].
+pub const GRID_BACKUP_LEVEL: FeatureLevel = 3;
 
 /// The most locations that are recorded for one database; those of the oldest jobs that have ended make room.
 const JOBS_MAX: usize = 16;
@@ -29,6 +35,32 @@ pub struct Place {
     pub database: String,
     /// Where management instances have the key.
     pub key_file: Option<String>,
+}
+
+impl Place {
+    /// The command that restores the latest backup here beside the database `name`.
+    pub(crate) fn restore_command(&self, name: &str) -> String {
+        const SUFFIX: &str = "_restored";
+        let quoted =
+            |text: &str| match text.chars().all(|letter| letter.is_ascii_alphanumeric() || "/:._-".contains(letter)) {
+                true => text.to_owned(),
+                false => format!("'{}'", text.replace('\'', r"'\''")),
+            };
+        let key = self.key_file.as_ref().map(|path| format!(" -keyFile {}", quoted(path))).unwrap_or_default();
+        let stem = String::from_iter(name.chars().take(crate::NAME_BYTES_MAX - SUFFIX.len()));
+        format!("quorate-admin dbRestore {} -from {}{key} -as {stem}{SUFFIX}", self.database, quoted(&self.location))
+    }
+}
+
+/// The properties of a backed-up database that its manifest records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// See [`Backups::lineage`].
+    pub lineage: u16,
+    /// Its locale.
+    pub locale: Locale,
+    /// Its number of replica sets.
+    pub replica_sets: u32,
 }
 
 /// What a job does.
@@ -83,6 +115,17 @@ pub struct Wish {
     pub bandwidth: u64,
     /// There is a warning when the last good backup there is so many seconds old; 0: never.
     pub warn_after: Option<u64>,
+    /// Password verifiers are saved even without encryption.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub with_passwords: bool,
+}
+
+impl Wish {
+    /// A job with default options.
+    #[must_use]
+    pub fn new(place: Place, work: Work) -> Wish {
+        Wish { place, work, keep: None, keep_seconds: None, bandwidth: 0, warn_after: None, with_passwords: false }
+    }
 }
 
 /// How far a job is.
@@ -135,6 +178,12 @@ pub struct Job {
     pub since_ms: Millis,
     /// Of this job or one before it.
     pub last_good: Option<Good>,
+    /// The error of an open job that keeps failing and retrying.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
+    /// The first backup of this continuous job must be a full one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub begins_full: bool,
 }
 
 impl Job {
@@ -179,7 +228,7 @@ pub struct Progress {
     pub last_good: Option<Good>,
 }
 
-/// A change: the last two are the active manager's, the others an operator's.
+/// A change: the last three are the active manager's, the others an operator's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
@@ -196,6 +245,9 @@ pub enum Change {
         /// Of the database that the backup is of.
         #[serde(default, skip_serializing_if = "Locale::is_default")]
         locale: Locale,
+        /// Its default isolation level.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        isolation: Option<Isolation>,
     },
     /// Steers the jobs of a location, or all.
     Steer {
@@ -203,6 +255,13 @@ pub enum Change {
         location: Option<String>,
         /// How.
         order: Order,
+    },
+    /// Sets [`Job::failure`].
+    Failing {
+        /// The job.
+        run: u64,
+        /// The error; `None` when the job works again.
+        failure: Option<String>,
     },
     /// A continuous backup has come so far.
     Reached(Good),
@@ -251,6 +310,9 @@ pub enum Objection {
     /// Its rows are not all there.
     #[error("Database {0} is still being created by CREATE DATABASE")]
     BeingCreated(String),
+    /// A database that the grid has.
+    #[error("gridRestore needs a grid without databases, and this one has {0}")]
+    GridInUse(String),
 }
 
 impl Objection {
@@ -262,6 +324,7 @@ impl Objection {
             Self::NoBackup(..) => 60,
             Self::NoJob(_) => 61,
             Self::BeingCreated(_) => 64,
+            Self::GridInUse(_) => 65,
         }
     }
 
@@ -280,6 +343,9 @@ impl Objection {
                     .to_owned()
             }
             Self::NoBackup(name, _) => format!("List the backups: quorate-admin dbRestore {name} -from LOCATION -list"),
+            Self::GridInUse(_) => {
+                "Use a new grid, or restore single databases: quorate-admin dbRestore NAME -from LOCATION".to_owned()
+            }
             Self::NoJob(name) => format!("List the jobs: quorate-admin dbBackup {name}"),
         }
     }
@@ -296,6 +362,20 @@ impl Backups {
         self.jobs.iter().find(|job| matches!(job.wish.work, Work::Restore(_)) && job.state != State::Done)
     }
 
+    /// The jobs that have written a backup, each with the time up to which that is known to be current.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = (&Job, Millis)> {
+        let writers = self.jobs.iter().filter(|job| job.wish.work.writes());
+        writers.filter_map(|job| Some((job, job.last_good.as_ref()?.current_ms)))
+    }
+
+    /// The backups at a place whose last verification has failed. No backup may build on them.
+    pub fn unverified(&self, place: &Place) -> impl Iterator<Item = &str> {
+        self.jobs.iter().filter_map(move |job| match (&job.wish.work, &job.state) {
+            (Work::Verify(backup), State::Failed(_)) if job.wish.place.location == place.location => Some(&**backup),
+            _ => None,
+        })
+    }
+
     /// What has failed, or is too old at `now`.
     pub(crate) fn warnings(&self, now: Millis) -> Vec<String> {
         let good_at = |job: &Job| job.last_good.as_ref().map(|good| good.current_ms);
@@ -306,6 +386,9 @@ impl Backups {
             if let State::Failed(why) = &job.state {
                 let what = if work.writes() { "the last backup to" } else { "verification of the backup at" };
                 warnings.push(format!("{what} {location} has failed: {why}"));
+            }
+            if let (Some(why), State::Running) = (&job.failure, &job.state) {
+                warnings.push(format!("the {} job for {location} keeps failing and retrying: {why}", work.word()));
             }
             // Unless more was asked of a location, a recent backup anywhere will do.
             let (limit, good) = match (warn_after, work) {
@@ -336,21 +419,36 @@ impl Database {
 impl Model {
     pub(crate) fn change_backups(&mut self, name: &str, change: &Change, at: Millis) -> Result<Reply, Refused> {
         require("A backup", ERAS_LEVEL, self.level)?;
-        if let Change::Create { lineage, replica_sets, locale, .. } = change {
+        if let Change::Create { lineage, replica_sets, locale, isolation, .. } = change {
             if !locale.is_default() {
                 require("A database with a locale of its own", DATABASES_LEVEL, self.level)?;
             }
-            self.create_database(name, *replica_sets, at)?;
+            // A restore often follows the loss of instances.
+            if self.level < GRID_BACKUP_LEVEL || self.create_database_on(|it| it.up, name, *replica_sets, at).is_err() {
+                self.create_database(name, *replica_sets, at)?;
+            }
             let number = self.existing(name)?.number;
+            self.database_mut(number).isolation = *isolation;
             self.database_mut(number).backups.lineage = lineage.wrapping_add(1);
             self.database_mut(number).options.locale = locale.clone();
         }
         let (run, number) = (self.sequence + 1, self.existing(name)?.number);
-        let database = self.database_mut(number);
+        let (level, database) = (self.level, self.database_mut(number));
         let before = database.backups.clone();
         let text = match change {
             Change::Create { wish, .. } => Some(start(database, wish, run, at)),
-            Change::Start(wish) => may_start(database, wish)?.then(|| start(database, wish, run, at)),
+            Change::Start(wish) => match continuous_job(database, wish).filter(|_| level >= GRID_BACKUP_LEVEL) {
+                Some(job) => {
+                    (job.run, job.begins_full, job.failure) = (run, true, None);
+                    Some(format!("the continuous backup to {} takes a full backup", wish.place.location))
+                }
+                None => may_start(database, wish)?.then(|| start(database, wish, run, at)),
+            },
+            Change::Failing { run, failure } => {
+                let job = database.backups.jobs.iter_mut().find(|job| job.run == *run && job.is_open());
+                job.into_iter().for_each(|job| job.failure.clone_from(failure));
+                None
+            }
             Change::Steer { location, order } => Some(steer(database, location.as_deref(), *order)?),
             Change::Reached(good) => {
                 let jobs = database.backups.jobs.iter_mut();
@@ -369,6 +467,13 @@ impl Model {
         };
         Ok(self.changed(at, format!("database {name}: {text}")))
     }
+}
+
+/// The continuous job that takes the full backup of `wish`, since a location has one writer.
+fn continuous_job<'a>(database: &'a mut Database, wish: &Wish) -> Option<&'a mut Job> {
+    let is_shipping = |job: &Job| job.wish.work == Work::Continuous && job.state == State::Running;
+    let mut jobs = database.backups.jobs.iter_mut();
+    jobs.find(|job| wish.work == Work::Full && is_shipping(job) && job.wish.place == wish.place)
 }
 
 /// `false` if the same is under way.
@@ -400,7 +505,15 @@ fn start(database: &mut Database, wish: &Wish, run: u64, at: Millis) -> String {
         jobs.iter().position(|job| !job.is_open()).map(|oldest| jobs.remove(oldest));
     }
     let (since_ms, last_good) = before.map_or((at, None), |job| (job.since_ms, job.last_good));
-    jobs.push(Job { run, wish: wish.clone(), state: State::Running, since_ms, last_good });
+    jobs.push(Job {
+        run,
+        wish: wish.clone(),
+        state: State::Running,
+        since_ms,
+        last_good,
+        failure: None,
+        begins_full: false,
+    });
     format!("job started: {}, {}", wish.work.word(), wish.place.location)
 }
 
@@ -448,7 +561,7 @@ fn end(backups: &mut Backups, run: u64, result: &Result<Good, String>) -> Option
         (State::Cancelling, Err(_)) => (State::Cancelled, format!("job cancelled: {what}")),
         (_, Err(why)) => (State::Failed(why.clone()), format!("job failed: {what}: {why}")),
     };
-    job.state = state;
+    (job.state, job.failure) = (state, None);
     Some(text)
 }
 

@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use crate::apply::check_name;
+use crate::backup::grid_restore::GridRestore;
 use crate::command::{Refused, Reply};
 use crate::lifecycle::{Status, Target};
 use crate::model::{Database, DatabaseNumber, Isolation, Millis, Model};
@@ -155,6 +156,8 @@ pub enum Change {
         /// The user, for the events.
         by: String,
     },
+    /// Creates the databases and roles of a lost grid, for `gridRestore`.
+    RestoreGrid(Box<GridRestore>),
 }
 
 /// The state of a creation that the model has accepted.
@@ -224,6 +227,7 @@ impl Model {
                 self.discard(*database);
                 Ok(self.changed(at, format!("database {name} dropped by {by:?}")))
             }
+            Change::RestoreGrid(restore) => self.restore_grid(restore, at),
             Change::Rename { database, name, by } => self.rename(*database, name, by, at),
             Change::Alter { database, connection_limit, is_template, allows_connections, by } => {
                 let name = self.visible(*database)?.name.clone();

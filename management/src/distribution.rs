@@ -6,6 +6,7 @@
 //!
 //! `resize` makes the goals that keep all rows, `loss` those that give some up.
 
+pub mod history;
 mod loss;
 mod resize;
 
@@ -14,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use self::history::{HISTORY_LEVEL, History, Orphans};
 use crate::command::{Refused, Reply};
 use crate::durability::{self, Phase};
 use crate::era::ERAS_LEVEL;
@@ -138,6 +140,9 @@ pub struct Distribution {
     pub bandwidth: u64,
     /// Of the goal before.
     pub ending: Option<Ending>,
+    /// Its losses of rows.
+    #[serde(skip_serializing_if = "History::is_empty")]
+    pub history: History,
 }
 
 impl Distribution {
@@ -183,6 +188,8 @@ pub enum Change {
     Limit(u64),
     /// Back to the map from before the goal.
     Cancel,
+    /// A check after a recovery has left this many child rows without parents.
+    Orphans(u64),
     /// The stored map is that of the goal, and no transaction needs a set that it leaves out.
     Reached {
         /// Of the goal.
@@ -425,6 +432,11 @@ impl Model {
                 }
                 "its distribution is rolled back".to_owned()
             }
+            Change::Orphans(rows) => {
+                let orphans = &mut database.distribution.history.orphans;
+                *orphans = orphans.and((*rows > 0).then_some(Orphans::Found(*rows)));
+                format!("its foreign keys were checked; child rows without a parent: {rows}")
+            }
             Change::Reached { version, notes } => self.reach(number, *version, notes, at),
         })
     }
@@ -435,6 +447,7 @@ impl Model {
 
     fn reach(&mut self, number: DatabaseNumber, version: u64, notes: &[String], at: Millis) -> String {
         let is_replacing = self.replacements(&self.databases[&number]).next().is_some();
+        let has_history = self.level >= HISTORY_LEVEL;
         let database = self.database_mut(number);
         let Some(goal) = database.distribution.goal.take_if(|goal| goal.version == version && !is_replacing) else {
             return String::new();
@@ -446,9 +459,16 @@ impl Model {
         (database.distribution.paused, database.distribution.applied) = (false, None);
         database.distribution.survivors.clear();
         let holders = database.holders();
-        let (staying, empty) =
+        let (staying, empty): (Vec<_>, Vec<_>) =
             std::mem::take(&mut database.sets).into_iter().partition(|set| holders.contains(&set.id));
         database.sets = staying;
+        if has_history {
+            let history = &mut database.distribution.history;
+            history.drained.extend(empty.iter().map(|set| set.id));
+            if goal.purpose == Purpose::Recover {
+                history.orphans = Some(Orphans::Unchecked);
+            }
+        }
         let heir = database.sets[0].preferred_leader;
         for set in &empty {
             let elements = self.end_set(number, set, None);

@@ -15,6 +15,7 @@ mod guard;
 mod loss;
 mod managers;
 mod refusal;
+mod restore;
 mod stop;
 mod switch;
 mod topology;

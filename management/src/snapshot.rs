@@ -52,11 +52,11 @@ struct Read<T> {
     body: T,
 }
 
-fn encode<T: Serialize>(format: FeatureLevel, body: &T) -> Vec<u8> {
+pub(crate) fn encode<T: Serialize>(format: FeatureLevel, body: &T) -> Vec<u8> {
     serde_json::to_vec(&Written { format, body }).expect("these types have text keys and no failing serialisers")
 }
 
-fn decode<T: for<'de> Deserialize<'de>>(what: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {
+pub(crate) fn decode<T: for<'de> Deserialize<'de>>(what: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {
     let damaged = |source| DecodeError::Damaged { what, source };
     // The version first: a newer body need not fit our types.
     let Format { format } = serde_json::from_slice(bytes).map_err(damaged)?;

@@ -12,7 +12,7 @@ use crate::command::Refused;
 use crate::durability::{Epoch, Phase};
 use crate::lifecycle::{Status, Target};
 use crate::model::{
-    Database, DatabaseNumber, Element, ElementNumber, Event, Instance, InstanceNumber, Millis, Model, SetId,
+    Database, DatabaseNumber, Element, ElementNumber, Event, Instance, InstanceNumber, Millis, Model, ReplicaSet, SetId,
 };
 use crate::repair::{LOST_FILES, will_be_replaced};
 use crate::upgrade::FeatureLevel;
@@ -62,6 +62,20 @@ pub fn warnings(model: &Model, live: &LiveView) -> Vec<String> {
              one with quorate cert instance";
         warnings.extend((left < NOTICE).then(|| format!("The certificate of {name} {when}. {advice}")));
         warnings.extend(notes.iter().map(|note| format!("{name} {note}")));
+    }
+    if model.management().count() == 1 && model.instances.len() > 1 {
+        warnings.push(
+            "The grid has only one management instance, and cannot be managed while that is down. Add two more: \
+             quorate-admin mgmtStandbyStart HOST"
+                .to_owned(),
+        );
+    }
+    if live.levels.values().any(|level| *level > model.level) {
+        warnings.push(format!(
+            "An upgrade is not finalized, so the grid still works at feature level {}. See the next step: \
+             quorate-admin gridUpgrade",
+            model.level
+        ));
     }
     warnings
 }
@@ -125,6 +139,7 @@ pub fn grid_display(model: &Model, live: &LiveView) -> Result<pb::GridDisplayRep
         databases,
         verdict,
         next_steps,
+        warnings: warnings(model, live),
     })
 }
 
@@ -212,18 +227,32 @@ impl<'a> View<'a> {
             heard_sequence: self.live.heard_sequence,
             health: verdict.health.to_owned(),
             verdict: verdict.text,
-            next_steps: verdict.next_steps,
+            next_steps: verdict.next_steps.into_iter().chain(self.restore_advice()).collect(),
             warnings: self
                 .database
                 .backups
                 .warnings(self.live.now_ms)
                 .into_iter()
                 .chain(self.without_epochs())
+                .chain(self.database.distribution.history.warning(&self.database.name))
                 .collect(),
             durability: self.durability(),
             elements: seen.iter().map(|seen| self.row(seen)).collect(),
             replica_sets: sets,
         }
+    }
+
+    /// Names the latest backup if a replica set has lost its majority.
+    fn restore_advice(&self) -> Option<String> {
+        let (job, _) = self.database.backups.sources().max_by_key(|(_, current_ms)| *current_ms)?;
+        let is_lost = |set: &ReplicaSet| {
+            let voters = self.model.members(set).filter(|member| self.is_up(member.instance) && member.can_vote());
+            voters.count() * 2 <= set.members.len()
+        };
+        (self.database.target >= Target::Loaded && self.database.sets.iter().any(is_lost)).then(|| {
+            let command = job.wish.place.restore_command(&self.database.name);
+            format!("if the missing copies do not return, restoring the backup may lose less: {command}")
+        })
     }
 
     /// A warning if epochs fail although all sets are there.

@@ -170,7 +170,8 @@ impl Survey {
         });
         format!(
             "Forced recovery removes all other management instances and continues from sequence {}. Later changes are \
-             undone: added instances and databases are forgotten, and removed ones are listed again. Sequences: {}",
+             undone: added instances and databases are forgotten, and removed ones are listed again. Dropped roles, \
+             old passwords and revoked certificates may be valid again. Sequences: {}",
             self.position.sequence,
             known.collect::<Vec<_>>().join(", ")
         )

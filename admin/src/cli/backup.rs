@@ -1,4 +1,4 @@
-//! The grammar of `dbBackup` and `dbRestore`.
+//! The grammar of the commands for backups and restores.
 
 use clap::Args;
 
@@ -44,6 +44,9 @@ pub struct BackupArgs {
     /// Make dbStatus warn when the location's last successful backup is older than HOURS; 0 means never.
     #[arg(long = "warn-after", value_name = "HOURS", requires = "to", conflicts_with_all = ["verify", "pause", "resume", "cancel"])]
     pub warn_after: Option<u32>,
+    /// Save the password verifiers of roles even without --key-file. Encrypted backups always contain them.
+    #[arg(long = "with-passwords", requires = "to", conflicts_with_all = ["verify", "pause", "resume", "cancel"])]
+    pub with_passwords: bool,
     /// What it has in common with dbRestore.
     #[command(flatten)]
     pub transfer: Transfer,
@@ -67,13 +70,82 @@ pub struct RestoreArgs {
     /// offset.
     #[arg(long, conflicts_with = "epoch", value_parser = |text: &str| Zone::of_operator().parse(text))]
     pub time: Option<i64>,
-    /// Number of replica sets, as in dbCreate. It may differ from the original database's.
+    /// Number of replica sets, as in dbCreate. Default: as many as the database had at the time of the backup.
     #[arg(long = "replica-sets", value_name = "N")]
     pub replica_sets: Option<u32>,
     /// List the backups at the location instead of restoring.
     #[arg(long, conflicts_with_all = ["new_name", "epoch", "time", "replica_sets"])]
     pub list: bool,
     /// What it has in common with dbBackup.
+    #[command(flatten)]
+    pub transfer: Transfer,
+}
+
+/// The options of `dbBackupDelete`.
+#[derive(Debug, Args)]
+pub struct DeleteArgs {
+    /// Name of the database that was backed up. It need not exist any more.
+    pub database: String,
+    /// Backup location, as given to `dbBackup --to`.
+    #[arg(long, value_name = "LOCATION")]
+    pub from: String,
+    /// Delete the backups before this time, except those that later ones build on. The latest backup is kept.
+    #[arg(long, value_name = "TIME", required_unless_present = "all", conflicts_with = "all",
+        value_parser = |text: &str| Zone::of_operator().parse(text))]
+    pub before: Option<i64>,
+    /// Delete all backups of the database at the location.
+    #[arg(long)]
+    pub all: bool,
+    /// List the backups that would be deleted, and delete nothing.
+    #[arg(long = "dry-run")]
+    pub dry_run: bool,
+}
+
+/// The options of `gridBackup`.
+#[derive(Debug, Args)]
+pub struct GridBackupArgs {
+    /// Backup location, as in dbBackup.
+    #[arg(long, value_name = "LOCATION")]
+    pub to: String,
+    /// Back up only the changes since each database's last backup at the location.
+    #[arg(long, group = "action")]
+    pub incremental: bool,
+    /// Start a continuous backup of each database.
+    #[arg(long, group = "action")]
+    pub continuous: bool,
+    /// Instead of taking backups, read back the latest one of each database.
+    #[arg(long, group = "action", conflicts_with_all = ["keep", "keep_hours", "with_passwords"])]
+    pub verify: bool,
+    /// Afterwards delete older backups, keeping the latest N full backups and their incrementals.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub keep: Option<u32>,
+    /// Afterwards delete older backups, keeping those needed to restore to any time in the last HOURS.
+    #[arg(long = "keep-hours", value_name = "HOURS")]
+    pub keep_hours: Option<u32>,
+    /// Save the password verifiers of roles even without --key-file. Encrypted backups always contain them.
+    #[arg(long = "with-passwords")]
+    pub with_passwords: bool,
+    /// The options that it shares with dbBackup.
+    #[command(flatten)]
+    pub transfer: Transfer,
+}
+
+/// The options of `gridRestore`.
+#[derive(Debug, Args)]
+pub struct GridRestoreArgs {
+    /// Backup location, as given to `gridBackup --to` or `dbBackup --to`.
+    #[arg(long, value_name = "LOCATION")]
+    pub from: String,
+    /// Restore each database's last backup at or before this time. Roles and revocations are always the latest.
+    #[arg(long, value_parser = |text: &str| Zone::of_operator().parse(text))]
+    pub time: Option<i64>,
+    /// Leave out the backups of this database; may be repeated.
+    #[arg(long, value_name = "NAME")]
+    pub skip: Vec<String>,
+    /// Show what would be restored, and change nothing. Works in any grid.
+    #[arg(long = "dry-run")]
+    pub dry_run: bool,
+    /// The options that it shares with dbRestore.
     #[command(flatten)]
     pub transfer: Transfer,
 }

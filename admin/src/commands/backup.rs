@@ -6,15 +6,21 @@ use quorate_proto::admin as pb;
 
 use super::distribution::refused;
 use super::{Session, note, note_progress};
-use crate::cli::{BackupArgs, RestoreArgs, Transfer};
+use crate::cli::{BackupArgs, DeleteArgs, RestoreArgs, Transfer};
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
 use crate::wait::Watch;
 use crate::zone::Zone;
 use crate::{Exit, plain};
 
-/// How long one request may take: the location is tried, and listed.
-const LIMIT: Duration = Duration::from_secs(120);
+/// The time limit of a request that lists a location, unless `-wait` allows more.
+const LIMIT: Duration = Duration::from_secs(600);
+/// The time limit of `dbBackupDelete`.
+const DELETE_LIMIT: Duration = Duration::from_secs(3600);
+
+pub(super) fn limit(transfer: &Transfer) -> Duration {
+    LIMIT.max(Duration::from_secs(transfer.wait.unwrap_or(0).min(u32::MAX.into())))
+}
 
 impl Session {
     pub(super) async fn db_backup(&self, args: &BackupArgs) -> Result<Exit, Failure> {
@@ -28,10 +34,15 @@ impl Session {
             bandwidth: args.transfer.bandwidth,
             warn_after_seconds: args.warn_after.map(|hours| u64::from(hours) * 3600),
             epoch: args.epoch,
+            with_passwords: args.with_passwords,
         };
         let send = async |mut client: pb::AdminClient<_>| client.db_backup(request.clone()).await;
-        let kind = if request.action.is_empty() { Kind::Question } else { Kind::Change };
-        let mut reply = self.grid.call(kind, LIMIT, send).await?;
+        let (kind, limit) = if request.action.is_empty() {
+            (Kind::Question, super::LIMIT)
+        } else {
+            (Kind::Change, limit(&args.transfer))
+        };
+        let mut reply = self.grid.call(kind, limit, send).await?;
         if reply.run != 0 {
             return self.see_job_through(reply, &args.transfer).await;
         }
@@ -57,7 +68,8 @@ impl Session {
             list: args.list,
         };
         let send = async |mut client: pb::AdminClient<_>| client.db_restore(request.clone()).await;
-        let reply = self.grid.call(if args.list { Kind::Question } else { Kind::Change }, LIMIT, send).await?;
+        let reply =
+            self.grid.call(if args.list { Kind::Question } else { Kind::Change }, limit(&args.transfer), send).await?;
         if args.list {
             self.print(&reply, || stored(&reply, self.zone))?;
             return Ok(Exit::Done);
@@ -65,26 +77,58 @@ impl Session {
         self.see_job_through(reply, &args.transfer).await
     }
 
+    pub(super) async fn db_backup_delete(&self, args: &DeleteArgs) -> Result<Exit, Failure> {
+        let request = pb::DbBackupDeleteRequest {
+            database: args.database.clone(),
+            location: args.from.clone(),
+            before_ms: args.before,
+            all: args.all,
+            dry_run: args.dry_run,
+        };
+        let send = async |mut client: pb::AdminClient<_>| client.db_backup_delete(request.clone()).await;
+        let reply = self.grid.call(Kind::Change, DELETE_LIMIT, send).await?;
+        self.print(&reply, || match (reply.stored.len(), args.dry_run) {
+            (0, _) => "No backup matches; nothing was deleted\n".to_owned(),
+            (_, true) => format!("{}These backups would be deleted. Nothing was changed\n", stored(&reply, self.zone)),
+            (count, false) => format!("{}Backups deleted: {count}\n", stored(&reply, self.zone)),
+        })?;
+        Ok(Exit::Done)
+    }
+
     /// Waits for the end of the job that has begun, and says how it was.
     async fn see_job_through(&self, began: pb::DbBackupReply, transfer: &Transfer) -> Result<Exit, Failure> {
+        let (ended, outcome) = self.follow_job(began, transfer).await?;
+        let is_restored =
+            ended.jobs.iter().any(|job| job.run == ended.run && job.work == "restore" && job.state == "done");
+        let next = if is_restored { format!("Next: quorate-admin dbOpen {}\n", ended.database) } else { String::new() };
+        self.print(&ended, || outcome + &next)?;
+        Ok(Exit::Done)
+    }
+
+    /// Waits for the job of a reply, unless `-nowait` is given. Returns the last reply, and the outcome as text.
+    pub(super) async fn follow_job(
+        &self,
+        began: pb::DbBackupReply,
+        transfer: &Transfer,
+    ) -> Result<(pb::DbBackupReply, String), Failure> {
         let (name, run, already) = (plain::text(&began.database).into_owned(), began.run, began.already);
-        let look = format!("quorate-admin dbBackup {name}");
+        let (look, notes) = (format!("quorate-admin dbBackup {name}"), began.notes.clone());
         if already {
             note("This job is already running, and keeps its original options");
         }
+        notes.iter().for_each(|text| note(&plain::text(text)));
         if transfer.nowait {
-            self.print(&began, || format!("The job continues in the background. Check its progress: {look}\n"))?;
-            return Ok(Exit::Done);
+            return Ok((began, format!("The job continues in the background. Check its progress: {look}\n")));
         }
         let ended = self.await_jobs(began, |job| job.run == run && is_under_way(job), transfer).await?;
-        let ended = pb::DbBackupReply { run, already, ..ended };
+        let ended = pb::DbBackupReply { run, already, notes, ..ended };
         let Some(job) = ended.jobs.iter().find(|job| job.run == run) else {
             return Err(refused("The job was replaced by another one", format!("Check that job: {look}")));
         };
-        let hint = if job.work == "restore" {
-            format!("See the next steps: quorate-admin dbStatus {name}")
-        } else {
-            String::new()
+        let hint = match job.work.as_str() {
+            "restore" => format!("See the next steps: quorate-admin dbStatus {name}"),
+            "verify" => "Take a full backup, then verify that".to_owned(),
+            _ => String::new(),
         };
         let good = match (job.state.as_str(), &job.last_good) {
             ("failed", _) => return Err(refused(format!("The job failed: {}", job.message), hint)),
@@ -93,8 +137,8 @@ impl Session {
         };
         let epoch = format!("epoch {} of {}", good.epoch, self.zone.event(good.current_ms));
         let (kind, location) = (if good.full { "full" } else { "incremental" }, &job.location);
-        self.print(&ended, || match job.work.as_str() {
-            "restore" => format!("Database {name} is restored to {epoch}\nNext: quorate-admin dbOpen {name}\n"),
+        let outcome = match job.work.as_str() {
+            "restore" => format!("Database {name} is restored to {epoch}\n"),
             "verify" => format!("The backup of {epoch} can be restored\n"),
             work => {
                 let more = if work == "continuous" {
@@ -108,8 +152,8 @@ impl Session {
                     size(good.bytes)
                 )
             }
-        })?;
-        Ok(Exit::Done)
+        };
+        Ok((ended, outcome))
     }
 
     async fn await_jobs(
@@ -204,6 +248,17 @@ fn stored(reply: &pb::DbBackupReply, zone: Zone) -> String {
         rows.extend(last.iter().map(row));
     }
     table::render(&[number("Epoch"), text("Time"), text("Kind")], &rows)
+}
+
+/// The lines about a backup in the question before a revival or an eviction.
+pub(super) fn advice(backup: &pb::BackupAdvice, zone: Zone) -> String {
+    format!(
+        "Restoring the backup of {} at {} may lose less. To restore it beside this database:\n  {}\n  If you continue, \
+         retention keeps that backup until you delete it with dbBackupDelete.\n",
+        zone.event(backup.time_ms),
+        backup.location,
+        backup.command
+    )
 }
 
 /// `dbStatus -epochs`.

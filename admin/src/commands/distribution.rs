@@ -276,6 +276,7 @@ fn loss(loss: &pb::Loss, zone: Zone) -> String {
     if !loss.tables_message.is_empty() {
         screen += &format!("The rows could not be counted: {}\n", loss.tables_message);
     }
+    screen.extend(loss.backup.as_ref().map(|backup| super::backup::advice(backup, zone)));
     if !loss.silent.is_empty() {
         screen += &format!(
             "Make sure that the machines of these instances are off: {}.\n  A machine that is only disconnected may \

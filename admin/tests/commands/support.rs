@@ -427,7 +427,7 @@ impl BackupPort for Group {
         Err(alone().to_string())
     }
 
-    async fn probe(&self, _: &Place) -> Result<(), String> {
+    async fn probe(&self, _: &Place, _: bool) -> Result<(), String> {
         Err(alone().to_string())
     }
 
@@ -435,7 +435,26 @@ impl BackupPort for Group {
         Err(alone().to_string())
     }
 
-    async fn origin(&self, _: &Place, _: &str) -> Result<(u16, quorate_management::databases::Locale), String> {
+    async fn origin(&self, _: &Place, _: &str) -> Result<quorate_management::backup::Origin, String> {
+        Err(alone().to_string())
+    }
+
+    async fn latest(&self, _: &Place) -> Result<Option<pb::StoredBackup>, String> {
+        Err(alone().to_string())
+    }
+
+    async fn description(
+        &self,
+        _: &Place,
+    ) -> Result<Option<quorate_management::backup::description::Description>, String> {
+        Err(alone().to_string())
+    }
+
+    async fn folders(&self, _: &str) -> Result<Vec<String>, String> {
+        Err(alone().to_string())
+    }
+
+    async fn delete(&self, _: &Place, _: Option<Millis>, _: bool) -> Result<Vec<pb::StoredBackup>, String> {
         Err(alone().to_string())
     }
 

@@ -12,7 +12,7 @@ fn loaded() -> Model {
 
 fn wish(location: &str, work: Work) -> Wish {
     let place = Place { location: location.into(), database: "demo".into(), key_file: None };
-    Wish { place, work, keep: None, keep_seconds: None, bandwidth: 0, warn_after: None }
+    Wish::new(place, work)
 }
 
 fn change(model: &mut Model, name: &str, change: Change) -> Result<bool, u32> {
@@ -39,8 +39,13 @@ fn a_location_has_one_writer_and_a_repeated_wish_follows_it() {
 #[test]
 fn a_database_is_of_no_use_until_its_restore_has_ended_well() {
     let (mut model, restore) = (loaded(), wish("/a", Work::Restore("1".into())));
-    let create =
-        || Change::Create { wish: restore.clone(), lineage: 4, replica_sets: Some(2), locale: Locale::default() };
+    let create = || Change::Create {
+        wish: restore.clone(),
+        lineage: 4,
+        replica_sets: Some(2),
+        locale: Locale::default(),
+        isolation: None,
+    };
     assert_eq!([change(&mut model, "demo", create()), change(&mut model, "copy", create())], [Err(6), Ok(true)]);
     let open = |model: &mut Model| {
         model.apply(&Command::OpenDatabase { name: "copy".into(), at_ms: THEN }).map(drop).map_err(|why| why.number())
@@ -77,4 +82,51 @@ fn what_is_too_old_or_has_failed_is_warned_of_until_it_is_forgotten() {
     change(&mut model, "demo", Change::Steer { location: Some("/daily".into()), order: Order::Cancel }).unwrap();
     finish(&mut model, "demo", Err(""));
     assert!(warnings(&model, 21).is_empty());
+}
+
+#[test]
+fn a_job_that_keeps_failing_is_a_warning_until_it_works_again() {
+    let mut model = Model { level: 3, ..loaded() };
+    change(&mut model, "demo", Change::Start(wish("/a", Work::Full))).unwrap();
+    let run = model.databases[&1].backups.jobs[0].run;
+    let mut warnings = |failure: Option<&str>| {
+        change(&mut model, "demo", Change::Failing { run, failure: failure.map(str::to_owned) }).unwrap();
+        model.databases[&1].backups.warnings(THEN)
+    };
+    assert_eq!(warnings(Some("no space")), ["the full job for /a keeps failing and retrying: no space"]);
+    assert!(warnings(None).is_empty());
+}
+
+#[test]
+fn a_continuous_job_takes_the_full_backup_that_is_requested_for_its_location() {
+    let mut model = Model { level: 3, ..loaded() };
+    let continuous = Wish { keep_seconds: Some(60), ..wish("/a", Work::Continuous) };
+    change(&mut model, "demo", Change::Start(continuous.clone())).unwrap();
+    let run = model.databases[&1].backups.jobs[0].run;
+    let mut other_key = wish("/a", Work::Full);
+    other_key.place.key_file = Some("/key".into());
+    assert_eq!(change(&mut model, "demo", Change::Start(other_key)), Err(57));
+    assert_eq!(change(&mut model, "demo", Change::Start(wish("/a", Work::Full))), Ok(true));
+    let [job] = &model.databases[&1].backups.jobs[..] else { panic!("a location has one writer") };
+    assert!(job.run > run && job.begins_full && job.wish == continuous, "{job:?}");
+}
+
+#[test]
+fn status_names_the_backup_when_a_replica_set_is_lost_and_its_restore_avoids_the_lost_instance() {
+    let mut model = Model { level: 3, ..testing::loaded(3, 1, Some(3)) };
+    let location = "s3://b/x?region=eu";
+    change(&mut model, "demo", Change::Start(wish(location, Work::Full))).unwrap();
+    finish(&mut model, "demo", Ok(THEN));
+    let advice = |model: &Model| {
+        let steps = crate::status::database_status(model, "demo", &Default::default()).unwrap().next_steps;
+        steps.into_iter().find(|step| step.contains("dbRestore"))
+    };
+    assert_eq!(advice(&model), None);
+    testing::instance_down(&mut model, 3);
+    assert!(advice(&model).unwrap().ends_with("dbRestore demo -from 's3://b/x?region=eu' -as demo_restored"));
+
+    let (wish, locale) = (wish(location, Work::Restore("1".into())), Locale::default());
+    let create = Change::Create { wish, lineage: 0, replica_sets: Some(3), locale, isolation: None };
+    change(&mut model, "demo_restored", create).unwrap();
+    assert!(!model.has_lost_set(model.database("demo_restored").unwrap()));
 }

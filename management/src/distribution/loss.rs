@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::history::HISTORY_LEVEL;
 use super::{Marks, Objection, Purpose, deal};
 use crate::command::Refused;
 use crate::durability::{Epoch, Phase};
@@ -138,6 +139,10 @@ impl Model {
         if let Some(new) = new {
             database.map.slots.iter_mut().filter(|set| **set == id).for_each(|set| *set = new.id);
             database.sets.insert(place, new);
+        }
+        if self.level >= HISTORY_LEVEL {
+            let times = &mut self.database_mut(number).distribution.history.loss_times;
+            times.extend((times.last() != Some(&at)).then_some(at));
         }
         let elements = self.end_set(number, &old, successor);
         self.evict_elements(&elements, at);

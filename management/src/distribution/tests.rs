@@ -228,3 +228,25 @@ fn a_goal_is_not_reached_before_the_named_instance_has_its_replacement() {
     carry_out(&mut model);
     assert_eq!((places(&model), &demo(&model).distribution.goal), (vec![vec![1, 5, 3]], &None));
 }
+
+#[test]
+fn an_eviction_is_recorded_and_warned_of_until_no_orphans_are_left() {
+    let mut model = Model { level: 3, ..loaded(3, 1, 3) };
+    let apply = |model: &mut Model, marks| {
+        change(model, Change::Apply(marks)).unwrap();
+        let version = model.databases[&1].distribution.goal.as_ref().unwrap().version;
+        change(model, Change::Reached { version, notes: Vec::new() }).unwrap();
+    };
+    let warnings = |model: &Model| database_status(model, "demo", &LiveView::default()).unwrap().warnings;
+    apply(&mut model, Marks { remove: [(3, None)].into(), ..Marks::default() });
+    assert!(model.databases[&1].distribution.lost_sets().is_empty() && warnings(&model).is_empty());
+
+    apply(&mut model, Marks { evict: [(2, None)].into(), ..Marks::default() });
+    let distribution = &model.databases[&1].distribution;
+    assert_eq!((distribution.lost_sets(), &distribution.history.loss_times[..]), (vec![2], &[THEN][..]));
+    assert!(warnings(&model)[0].ends_with("check: quorate-admin dbVerify demo -orphans"));
+    change(&mut model, Change::Orphans(238)).unwrap();
+    assert!(warnings(&model)[0].starts_with("238 child rows have no parent"));
+    change(&mut model, Change::Orphans(0)).unwrap();
+    assert!(warnings(&model).is_empty());
+}

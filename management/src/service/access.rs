@@ -14,7 +14,8 @@ use crate::roles::{self, Secret};
 const FINGERPRINT_DIGITS: usize = 32;
 
 impl<P: Port> AdminService<P> {
-    async fn announce(&self, command: Command) -> Result<(), PortError> {
+    /// Proposes a command, and waits a few seconds at most until the instances that are up have heard of it.
+    pub(super) async fn announce(&self, command: Command) -> Result<(), PortError> {
         let (reply, until) = (self.port.propose(command).await??, Instant::now() + ACTIVE_TIMEOUT);
         let is_unheard = || matches!(reply, Reply::Changed { sequence } if self.port.live().heard_sequence < sequence);
         while is_unheard() && Instant::now() < until {

@@ -1,43 +1,68 @@
-//! `dbBackup` and `dbRestore`: from an operator's words to jobs, and from those to what the operator is shown.
+//! `dbBackup` and `dbBackupDelete`: from an operator's words to jobs, and from those to what the operator is shown.
 //!
 //! A location is tried before anything is recorded, so that what is wrong with it is the answer to the command.
 
+use std::time::Duration;
+
+use futures::future::join_all;
 use quorate_proto::admin as pb;
 
 use super::{AdminService, Port, PortError};
-use crate::backup::{Change, Good, Job, Objection, Order, Place, Progress, State, Wish, Work};
+use crate::backup::description::Description;
+use crate::backup::{
+    Change, GRID_BACKUP_LEVEL, Good, Job, Objection, Order, Origin, Place, Progress, State, Wish, Work,
+};
 use crate::command::{Command, Refused, Reply};
-use crate::databases::Locale;
 use crate::era::ERAS_LEVEL;
+use crate::lifecycle::Target;
 use crate::model::{Database, Millis, Model};
 use crate::upgrade::require;
 
 /// The longest location, or name of a key file, in bytes.
 const LOCATION_BYTES_MAX: usize = 2048;
+/// Time limit for looking up the latest backup before a recovery.
+const ADVICE_TIME: Duration = Duration::from_secs(10);
 
 /// What the service needs for epochs and backups. Errors are for operators.
 pub trait BackupPort {
     /// The epochs of a database that is loaded.
     fn epochs(&self, database: &Database) -> impl Future<Output = Result<pb::DbEpochsReply, String>> + Send;
 
-    /// Finds out whether backups can be written to a place.
-    fn probe(&self, place: &Place) -> impl Future<Output = Result<(), String>> + Send;
+    /// Finds out whether backups can be written to a place, and deleted if `must_delete`.
+    fn probe(&self, place: &Place, must_delete: bool) -> impl Future<Output = Result<(), String>> + Send;
 
     /// The backups at a place, the oldest first.
     fn stored(&self, place: &Place) -> impl Future<Output = Result<Vec<pb::StoredBackup>, String>> + Send;
 
-    /// Reads what a backup says of itself, and gives the lineage and the locale of its database.
-    fn origin(&self, place: &Place, backup: &str) -> impl Future<Output = Result<(u16, Locale), String>> + Send;
+    /// The latest backup at a place.
+    fn latest(&self, place: &Place) -> impl Future<Output = Result<Option<pb::StoredBackup>, String>> + Send;
+
+    /// Reads the manifest of a backup.
+    fn origin(&self, place: &Place, backup: &str) -> impl Future<Output = Result<Origin, String>> + Send;
+
+    /// The description of the grid that is stored at a place.
+    fn description(&self, place: &Place) -> impl Future<Output = Result<Option<Description>, String>> + Send;
+
+    /// The names of the folders at a location.
+    fn folders(&self, location: &str) -> impl Future<Output = Result<Vec<String>, String>> + Send;
+
+    /// Deletes the backups before a time, or all, and returns them.
+    fn delete(
+        &self,
+        place: &Place,
+        before: Option<Millis>,
+        is_dry_run: bool,
+    ) -> impl Future<Output = Result<Vec<pb::StoredBackup>, String>> + Send;
 
     /// How far this instance has come with a job.
     fn job_progress(&self, run: u64) -> Option<Progress>;
 }
 
-fn unusable(why: String) -> Refused {
+pub(super) fn unusable(why: String) -> Refused {
     Objection::Unusable(why).into()
 }
 
-fn place(location: &str, database: &str, key_file: Option<&String>) -> Result<Place, Refused> {
+pub(super) fn place(location: &str, database: &str, key_file: Option<&String>) -> Result<Place, Refused> {
     crate::apply::check_name("Database", database)?;
     if [location].into_iter().chain(key_file.map(String::as_str)).any(|text| text.len() > LOCATION_BYTES_MAX) {
         return Err(unusable(format!(
@@ -48,11 +73,11 @@ fn place(location: &str, database: &str, key_file: Option<&String>) -> Result<Pl
 }
 
 /// So that two spellings are one location.
-fn spelt(location: &str) -> &str {
+pub(super) fn spelt(location: &str) -> &str {
     Some(location.trim_end_matches('/')).filter(|trimmed| !trimmed.is_empty()).unwrap_or(location)
 }
 
-fn per_second(mib: Option<u32>) -> u64 {
+pub(super) fn per_second(mib: Option<u32>) -> u64 {
     u64::from(mib.unwrap_or(0)) << 20
 }
 
@@ -76,6 +101,9 @@ impl<P: Port> AdminService<P> {
 
     async fn start(&self, model: &Model, asked: &pb::DbBackupRequest) -> Result<pb::DbBackupReply, PortError> {
         require("A backup", ERAS_LEVEL, model.level)?;
+        if asked.with_passwords {
+            require("Saving passwords in a backup", GRID_BACKUP_LEVEL, model.level)?;
+        }
         let name = &asked.database;
         let place = place(asked.location.as_deref().unwrap_or_default(), name, asked.key_file.as_ref())?;
         let is_there = |job: &&Job| job.is_open() && job.wish.place.location == place.location;
@@ -92,11 +120,11 @@ impl<P: Port> AdminService<P> {
             "full" => Work::Full,
             "incremental" => Work::Incremental,
             "continuous" => Work::Continuous,
-            "verify" => Work::Verify(self.choose(&place, asked.epoch, None).await?.0),
+            "verify" => Work::Verify(self.choose(&place, asked.epoch, None).await?.0.name),
             other => return Err(PortError::Failed(format!("unknown dbBackup action {other:?}"))),
         };
         if work.writes() {
-            self.port.probe(&place).await.map_err(unusable)?;
+            self.port.probe(&place, asked.keep.is_some() || asked.keep_seconds.is_some()).await.map_err(unusable)?;
         }
         let (keep, bandwidth) = (asked.keep.map(|keep| keep.max(1)), per_second(asked.bandwidth));
         let wish = Wish {
@@ -106,72 +134,82 @@ impl<P: Port> AdminService<P> {
             keep_seconds: asked.keep_seconds,
             bandwidth,
             warn_after: asked.warn_after_seconds,
+            with_passwords: asked.with_passwords,
         };
         let already = self.record(name, Change::Start(wish.clone())).await?;
-        Ok(pb::DbBackupReply { already, ..self.jobs(name, Some(&wish)).await? })
-    }
-
-    pub(super) async fn restore(&self, asked: &pb::DbRestoreRequest) -> Result<pb::DbBackupReply, PortError> {
-        let model = self.port.read().await?;
-        let place = place(&asked.location, &asked.database, asked.key_file.as_ref())?;
-        if asked.list {
-            let stored = self.port.stored(&place).await.map_err(unusable)?;
-            return Ok(pb::DbBackupReply { database: asked.database.clone(), stored, ..Default::default() });
+        let mut notes = Vec::new();
+        if wish.work == Work::Full && under_way.is_some_and(|job| job.wish.work == Work::Continuous) {
+            notes.push("The continuous job takes this full backup, and keeps its own options".to_owned());
+        } else if wish.work == Work::Continuous && wish.keep.is_some() && wish.keep_seconds.is_none() {
+            notes.push(
+                "A continuous job takes full backups at unpredictable times, so -keep may leave only seconds of \
+                 history. Prefer -keepHours"
+                    .to_owned(),
+            );
         }
-        require("A restore", ERAS_LEVEL, model.level)?;
-        let name = asked.new_name.as_ref().unwrap_or(&asked.database);
-        let begun = model.database(name).and_then(|database| database.backups.incomplete());
-        // A repetition goes on with the backup that was the newest then.
-        let (work, (lineage, locale)) = match begun.filter(|_| asked.epoch.is_none() && asked.time_ms.is_none()) {
-            Some(job) => (job.wish.work.clone(), Default::default()),
-            None => self
-                .choose(&place, asked.epoch, asked.time_ms)
-                .await
-                .map(|(backup, origin)| (Work::Restore(backup), origin))?,
-        };
-        let wish = Wish {
-            place,
-            work,
-            keep: None,
-            keep_seconds: None,
-            bandwidth: per_second(asked.bandwidth),
-            warn_after: None,
-        };
-        let change = match begun {
-            Some(_) => Change::Start(wish.clone()),
-            None => Change::Create { wish: wish.clone(), lineage, replica_sets: asked.replica_sets, locale },
-        };
-        let already = self.record(name, change).await?;
-        Ok(pb::DbBackupReply { already, ..self.jobs(name, Some(&wish)).await? })
+        Ok(pb::DbBackupReply { already, notes, ..self.jobs(name, Some(&wish)).await? })
     }
 
-    /// Name and origin of the backup of an epoch, of the last one at or before a time, or of the newest.
-    async fn choose(
+    pub(super) async fn delete_backups(
         &self,
-        place: &Place,
-        epoch: Option<u64>,
-        time: Option<Millis>,
-    ) -> Result<(String, (u16, Locale)), Refused> {
-        let stored = self.port.stored(place).await.map_err(unusable)?;
-        let fits = |backup: &pb::StoredBackup| {
-            epoch.is_none_or(|epoch| backup.epoch == epoch) && time.is_none_or(|time| backup.time_ms <= time)
-        };
-        if let Some(epoch) = epoch.filter(|_| stored.iter().filter(|backup| fits(backup)).count() > 1) {
-            return Err(unusable(format!(
-                "backups of several databases with this name have an epoch {epoch}; choose the backup with -time"
-            )));
+        asked: &pb::DbBackupDeleteRequest,
+    ) -> Result<pb::DbBackupReply, PortError> {
+        let (model, place) = (self.port.read().await?, place(&asked.location, &asked.database, None)?);
+        if asked.all == asked.before_ms.is_some() {
+            return Err(PortError::Failed("specify either a time or all backups".to_owned()));
         }
-        let Some(chosen) = stored.into_iter().rfind(fits) else {
-            let which =
-                epoch.map(|epoch| format!(" for epoch {epoch}")).or(time.map(|_| " from before that time".to_owned()));
-            return Err(Objection::NoBackup(place.database.clone(), which.unwrap_or_default()).into());
-        };
-        let origin = self.port.origin(place, &chosen.name).await.map_err(unusable)?;
-        Ok((chosen.name, origin))
+        let is_here =
+            |job: &&Job| (&job.wish.place.location, &job.wish.place.database) == (&place.location, &place.database);
+        let databases = model.databases.values().filter(|database| database.target != Target::Destroyed);
+        let jobs =
+            databases.flat_map(|database| database.backups.jobs.iter().filter(is_here).map(move |job| (database, job)));
+        let jobs = Vec::from_iter(jobs);
+        // A writer needs only the latest chain.
+        if let Some((database, job)) =
+            jobs.iter().find(|(_, job)| job.is_open() && (asked.all || !job.wish.work.writes()))
+        {
+            return Err(
+                Refused::from(Objection::Running(database.name.clone(), job.wish.work.word().to_owned())).into()
+            );
+        }
+        let stored = self.port.delete(&place, asked.before_ms, asked.dry_run).await.map_err(unusable)?;
+        if asked.all && !asked.dry_run {
+            // Otherwise the status would still show a good backup there.
+            for (database, _) in jobs.iter().filter(|(_, job)| job.wish.work.writes()) {
+                let location = Some(place.location.clone());
+                self.record(&database.name, Change::Steer { location, order: Order::Cancel }).await?;
+            }
+        }
+        Ok(pb::DbBackupReply { database: asked.database.clone(), stored, ..Default::default() })
+    }
+
+    /// Adds the latest backup to the description of a loss, unless the surviving copies are newer.
+    pub(super) async fn with_backup_advice(
+        &self,
+        mut reply: pb::DbDistributeReply,
+    ) -> Result<pb::DbDistributeReply, PortError> {
+        let Some(loss) = &mut reply.loss else { return Ok(reply) };
+        let model = self.port.read().await?;
+        // The model's record of a continuous backup is up to a minute old.
+        let latest = model.existing(&reply.database)?.backups.sources().map(|(job, recorded_ms)| async move {
+            match tokio::time::timeout(ADVICE_TIME, self.port.latest(&job.wish.place)).await {
+                Ok(Ok(latest)) => Some((&job.wish.place, latest?.time_ms)),
+                _ => Some((&job.wish.place, recorded_ms)),
+            }
+        });
+        let latest = join_all(Vec::from_iter(latest)).await.into_iter().flatten().max_by_key(|(_, time_ms)| *time_ms);
+        // An evicted replica set is complete up to time 0.
+        let newer = latest.filter(|(_, time_ms)| loss.replica_sets.iter().any(|set| set.complete_ms < *time_ms));
+        loss.backup = newer.map(|(place, time_ms)| pb::BackupAdvice {
+            location: place.location.clone(),
+            time_ms,
+            command: place.restore_command(&reply.database),
+        });
+        Ok(reply)
     }
 
     /// Whether it was so already.
-    async fn record(&self, name: &str, change: Change) -> Result<bool, PortError> {
+    pub(super) async fn record(&self, name: &str, change: Change) -> Result<bool, PortError> {
         let command = Command::Backup { name: name.to_owned(), change, at_ms: self.port.now_ms() };
         // An older program, which may manage beside this one, must not find it in the log.
         Model::clone(&*self.port.read().await?).apply(&command)?;
@@ -179,7 +217,7 @@ impl<P: Port> AdminService<P> {
     }
 
     /// The jobs of a database, and which of them is for `wish`.
-    async fn jobs(&self, name: &str, wish: Option<&Wish>) -> Result<pb::DbBackupReply, PortError> {
+    pub(super) async fn jobs(&self, name: &str, wish: Option<&Wish>) -> Result<pb::DbBackupReply, PortError> {
         let model = self.port.read().await?;
         let database = model.existing(name)?;
         let jobs = &database.backups.jobs;
@@ -197,9 +235,7 @@ impl<P: Port> AdminService<P> {
 
 fn shown(database: &Database, job: &Job, progress: Progress) -> pb::BackupJob {
     let (state, message) = match &job.state {
-        State::Running if database.target < crate::Target::Loaded => {
-            ("waiting", "the database is not loaded".to_owned())
-        }
+        State::Running if database.target < Target::Loaded => ("waiting", "the database is not loaded".to_owned()),
         State::Running if !progress.waiting.is_empty() => ("waiting", progress.waiting),
         State::Running => ("running", String::new()),
         State::Paused => ("paused", String::new()),

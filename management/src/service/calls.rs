@@ -13,7 +13,7 @@ use crate::examine::examine;
 use crate::lifecycle::Target;
 use crate::model::Model;
 use crate::status::{self, LiveView};
-use crate::{durability, inquiry, upgrade};
+use crate::{distribution, durability, inquiry, upgrade};
 
 /// Why an upgrade cannot be looked at yet.
 const OLD_MANAGER: &str =
@@ -93,8 +93,7 @@ impl<P: Port> pb::Admin for AdminService<P> {
         let finalize = || async {
             let model = self.port.read().await?;
             if let Some(level) = upgrade::next_level(&model, &self.port.live()).map_err(PortError::Refused)? {
-                let command = Command::FinalizeUpgrade { level, at_ms: self.port.now_ms() };
-                self.port.propose(command).await?.map_err(PortError::Refused)?;
+                self.announce(Command::FinalizeUpgrade { level, at_ms: self.port.now_ms() }).await?;
                 info!(level, "upgrade finalized");
             }
             let model = self.port.read().await?;
@@ -381,7 +380,8 @@ impl<P: Port> pb::Admin for AdminService<P> {
         request: Request<pb::DbDistributeRequest>,
     ) -> Result<Response<pb::DbDistributeReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_distribute(request).await };
-        self.inquire(&request, || self.distribute(request.get_ref()), there).await.map_err(forwarded_change)
+        let here = || async { self.with_backup_advice(self.distribute(request.get_ref()).await?).await };
+        self.inquire(&request, here, there).await.map_err(forwarded_change)
     }
 
     async fn db_revive(
@@ -389,7 +389,8 @@ impl<P: Port> pb::Admin for AdminService<P> {
         request: Request<pb::DbReviveRequest>,
     ) -> Result<Response<pb::DbDistributeReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_revive(request).await };
-        self.inquire(&request, || self.revive(request.get_ref()), there).await.map_err(forwarded_change)
+        let here = || async { self.with_backup_advice(self.revive(request.get_ref()).await?).await };
+        self.inquire(&request, here, there).await.map_err(forwarded_change)
     }
 
     async fn db_epochs(
@@ -419,6 +420,22 @@ impl<P: Port> pb::Admin for AdminService<P> {
         self.inquire(&request, || self.restore(request.get_ref()), there).await.map_err(forwarded_change)
     }
 
+    async fn db_backup_delete(
+        &self,
+        request: Request<pb::DbBackupDeleteRequest>,
+    ) -> Result<Response<pb::DbBackupReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_backup_delete(request).await };
+        self.inquire(&request, || self.delete_backups(request.get_ref()), there).await.map_err(forwarded_change)
+    }
+
+    async fn grid_restore(
+        &self,
+        request: Request<pb::GridRestoreRequest>,
+    ) -> Result<Response<pb::GridRestoreReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.grid_restore(request).await };
+        self.inquire(&request, || self.restore_grid(request.get_ref()), there).await.map_err(forwarded_change)
+    }
+
     async fn db_orphans(
         &self,
         request: Request<pb::DbOrphansRequest>,
@@ -426,7 +443,15 @@ impl<P: Port> pb::Admin for AdminService<P> {
         let pb::DbOrphansRequest { database: name, delete } = request.get_ref().clone();
         let here = || async {
             let model = self.port.read().await?;
-            let foreign_keys = self.port.orphans(loaded(&model, &name)?, delete).await.map_err(PortError::Failed)?;
+            let database = loaded(&model, &name)?;
+            let foreign_keys = self.port.orphans(database, delete).await.map_err(PortError::Failed)?;
+            if database.distribution.history.orphans.is_some() {
+                let left = if delete { 0 } else { foreign_keys.iter().map(|key| key.rows).sum() };
+                let change = distribution::Change::Orphans(left);
+                self.port
+                    .propose(Command::Distribute { name: name.clone(), change, at_ms: self.port.now_ms() })
+                    .await??;
+            }
             Ok(pb::DbOrphansReply {
                 database: name.clone(),
                 as_of_ms: self.port.now_ms(),

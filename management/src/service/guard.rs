@@ -173,6 +173,8 @@ guarded! {
         *request == pb::DbBackupRequest { database: request.database.clone(), ..Default::default() }
     };
     db_restore(DbRestoreRequest) -> DbBackupReply, |_| false;
+    db_backup_delete(DbBackupDeleteRequest) -> DbBackupReply, |_| false;
+    grid_restore(GridRestoreRequest) -> GridRestoreReply, |_| false;
     db_durability(DbDurabilityRequest) -> DbChangeReply, |_| false;
     model_show(ModelShowRequest) -> ModelShowReply, |_| true;
     failover_log(FailoverLogRequest) -> FailoverLogReply, |_| true;

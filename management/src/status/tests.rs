@@ -339,3 +339,17 @@ fn a_database_is_not_healthy_while_a_disk_hangs() {
     );
     assert_eq!(status.next_steps, ["repair the disk of instance host2.instance1, or kill its process"]);
 }
+
+#[test]
+fn a_single_manager_and_an_unfinished_upgrade_are_warnings() {
+    let mut model = crate::testing::grid(3, 3);
+    let mut live = LiveView { levels: [(1, 1), (2, 1)].into(), ..LiveView::default() };
+    let shown = |model: &Model, live: &LiveView| grid_display(model, live).unwrap().warnings;
+    model.instances.values_mut().for_each(|instance| instance.spec.management = true);
+    assert!(shown(&model, &live).is_empty());
+    model.instances.values_mut().for_each(|instance| instance.spec.management = instance.number == 1);
+    live.levels.insert(3, 2);
+    let [manager, upgrade] = &shown(&model, &live)[..] else { panic!("two warnings are expected") };
+    assert!(manager.contains("mgmtStandbyStart") && upgrade.contains("gridUpgrade"));
+    assert!(shown(&crate::testing::grid(1, 1), &LiveView::default()).is_empty(), "one instance has no alternative");
+}

@@ -4,15 +4,17 @@
 //! pass by itself is tried again for ever, and shown meanwhile; anything else ends the job, a panic too.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use quorate_backup::{
-    Chain, Epoch, Error, Keep, Kind, Manifest, Name, Origin, Overseer, Repository, Source as _, Taker,
+    Chain, Epoch, Error, Keep, Kind, Losses, Manifest, Name, Origin, Overseer, Repository, Source as _, Taker,
 };
-use quorate_management::backup::{Change, Good, Job, Place, Progress, State, Work};
+use quorate_management::backup::description::Description;
+use quorate_management::backup::{Change, GRID_BACKUP_LEVEL, Good, Job, Place, Progress, State, Work};
 use quorate_management::databases::Locale;
 use quorate_management::{Command, DatabaseNumber, Millis, Model, Target};
 use tokio::time::Instant;
@@ -34,6 +36,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 const SHIP_EVERY: Duration = Duration::from_secs(1);
 /// Between two reports of those to the model, each of which all instances write to their disks.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
+/// A job that fails for this long without getting further causes a warning.
+const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// See the module's text.
 #[derive(Default)]
@@ -54,6 +58,15 @@ struct Errand {
     job: Job,
     progress: Mutex<Progress>,
     meter: Mutex<Meter>,
+    failure: Mutex<Option<Failure>>,
+}
+
+/// A series of failed attempts.
+struct Failure {
+    since: Instant,
+    why: String,
+    /// The most rows that one of them has processed. An attempt that gets further ends the series.
+    rows: u64,
 }
 
 /// The repository of a place.
@@ -128,6 +141,7 @@ impl Backups {
                         job: job.clone(),
                         progress: Mutex::new(so_far.unwrap_or_default()),
                         meter: Mutex::default(),
+                        failure: Mutex::default(),
                     });
                     let work = errand.clone().run(gives_up);
                     (errand, AbortOnDropHandle::new(tokio::spawn(work)))
@@ -140,7 +154,13 @@ impl Backups {
 
 impl Errand {
     async fn run(self: Arc<Self>, gives_up: bool) {
-        let result = if gives_up { Err(String::new()) } else { self.persist().await };
+        let result = match gives_up {
+            true => Err(String::new()),
+            false => tokio::select! {
+                result = self.persist() => result,
+                never = self.report_failures() => match never {},
+            },
+        };
         let (database, location) = (&self.name, &self.job.wish.place.location);
         match &result {
             Ok(good) => {
@@ -183,6 +203,30 @@ impl Errand {
         }
     }
 
+    /// Keeps the model's record of lasting failures current, so that every instance can warn of them.
+    async fn report_failures(&self) -> Infallible {
+        let mut reported: Option<Instant> = None;
+        loop {
+            tokio::time::sleep(LOOK).await;
+            let model = self.manager.last_known();
+            let Some(job) = self.recorded(&model).filter(|_| model.level >= GRID_BACKUP_LEVEL) else { continue };
+            let failure =
+                self.failure.lock().as_ref().filter(|it| it.since.elapsed() >= WARN_AFTER).map(|it| it.why.clone());
+            // The text may differ with every attempt.
+            let is_due = failure != job.failure && reported.is_none_or(|at| at.elapsed() >= REPORT_EVERY);
+            if is_due || failure.is_some() != job.failure.is_some() {
+                self.report(Change::Failing { run: job.run, failure }).await;
+                reported = Some(Instant::now());
+            }
+        }
+    }
+
+    fn note_failure(&self, why: String, rows: u64) {
+        let failure = &mut *self.failure.lock();
+        let (since, most) = failure.as_ref().map_or((Instant::now(), 0), |failure| (failure.since, failure.rows));
+        *failure = Some(Failure { since, why, rows: rows.max(most) });
+    }
+
     async fn persist(&self) -> Result<Good, String> {
         let mut pause = LOOK;
         loop {
@@ -191,6 +235,8 @@ impl Errand {
                 Err(error) if error.is_transient() => error.to_string(),
                 ended => return ended.map_err(|error| error.to_string()),
             };
+            let rows = self.progress.lock().rows_done;
+            self.note_failure(why.clone(), rows);
             // It may be so for days.
             if std::mem::replace(&mut self.progress.lock().waiting, why.clone()).is_empty() {
                 tracing::info!(database = self.name, ?why, "backup or restore is waiting and will be retried");
@@ -223,12 +269,18 @@ impl Errand {
             time: Duration::from_secs(wish.keep_seconds.unwrap_or(0)),
         });
         let mut taker = Taker::new(&repository, &source, self, (self.job.run, kind, keep));
-        let mut reported: Option<Instant> = None;
+        let (mut reported, mut described): (Option<Instant>, _) = (None, None);
         loop {
             let (began, began_ms) = (Instant::now(), now_ms());
             let mut good = self.good(taker.take().await?);
+            self.save_description(&repository, &mut described).await?;
             if kind != Kind::Continuous {
                 return Ok(good);
+            }
+            match taker.maintenance_error() {
+                // No amount of shipping ends this failure.
+                Some(error) => self.note_failure(format!("could not check or delete old backups: {error}"), u64::MAX),
+                None => *self.failure.lock() = None,
             }
             {
                 let mut progress = self.progress.lock();
@@ -244,6 +296,21 @@ impl Errand {
             tokio::time::sleep_until(began + SHIP_EVERY).await;
             self.pace(0, 0).await;
         }
+    }
+
+    /// Stores the grid's roles and settings beside the backups, unless the `last` description has them.
+    async fn save_description(&self, repository: &Repository, last: &mut Option<Description>) -> Result<(), Error> {
+        let (model, wish) = (self.manager.last_known(), &self.job.wish);
+        if last.as_ref().is_some_and(|last| last.sequence == model.sequence) {
+            return Ok(());
+        }
+        let has_passwords = wish.with_passwords || wish.place.key_file.is_some();
+        let Some(description) = Description::of(&model, self.number, has_passwords, now_ms()) else { return Ok(()) };
+        if last.as_ref().is_none_or(|last| last.grid != description.grid) {
+            repository.put_description(description.encode()).await?;
+        }
+        *last = Some(description);
+        Ok(())
     }
 
     fn source(&self) -> BackedUp<'_> {
@@ -265,9 +332,11 @@ impl Errand {
 
     /// Whether operators have paused the job, and the bytes a second that they allow it.
     fn limits(&self, model: &Model) -> (bool, u64) {
-        let jobs = model.databases.get(&self.number).into_iter().flat_map(|database| &database.backups.jobs);
-        let job = jobs.into_iter().find(|job| job.run == self.job.run);
-        job.map_or((false, 0), |job| (job.state == State::Paused, job.wish.bandwidth))
+        self.recorded(model).map_or((false, 0), |job| (job.state == State::Paused, job.wish.bandwidth))
+    }
+
+    fn recorded<'m>(&self, model: &'m Model) -> Option<&'m Job> {
+        model.databases.get(&self.number)?.backups.jobs.iter().find(|job| job.run == self.job.run)
     }
 }
 
@@ -285,11 +354,28 @@ impl Overseer for Errand {
         readers.any(|place| (&place.location, &place.database) == (&own.location, &own.database))
     }
 
+    fn rejects_base(&self, base: &Manifest) -> bool {
+        let (model, chain) = (self.manager.last_known(), base.first_sequence()..=base.name().sequence);
+        let is_damaged = model.databases.get(&self.number).is_some_and(|database| {
+            let mut unverified = database.backups.unverified(&self.job.wish.place);
+            unverified.any(|backup| name_of(backup).is_ok_and(|name| chain.contains(&name.sequence)))
+        });
+        is_damaged || (self.job.begins_full && base.run != self.job.run)
+    }
+
+    fn losses(&self) -> Losses {
+        let model = self.manager.last_known();
+        let Some(database) = model.databases.get(&self.number) else { return Losses::default() };
+        let times = database.distribution.history.loss_times.iter().filter_map(|time| u64::try_from(*time).ok());
+        Losses { sets: database.distribution.lost_sets(), times_ms: times.collect() }
+    }
+
     async fn pace(&self, rows: u64, bytes: u64) {
         if rows > 0 {
             let progress = &mut *self.progress.lock();
             (progress.rows_done, progress.bytes_done) = (progress.rows_done + rows, progress.bytes_done + bytes);
             progress.waiting.clear();
+            self.failure.lock().take_if(|failure| progress.rows_done > failure.rows);
         }
         let (_, bandwidth) = self.limits(&self.manager.last_known());
         let paid_until = self.meter.lock().charge(bytes, bandwidth);

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_management::backup::description::Description;
 use quorate_management::backup::{self, Place};
-use quorate_management::databases::Locale;
 use quorate_management::distribution::Progress;
 use quorate_management::era::Position;
 use quorate_management::inquiry::{Answer, Question};
@@ -299,6 +299,16 @@ impl Port for OperatorPort {
     }
 }
 
+/// Runs work on a repository, and words its errors and panics for the operator.
+async fn with_repository<T>(work: impl Future<Output = Result<T, quorate_backup::Error>>) -> Result<T, String> {
+    backups::catch_panic(work).await.map_err(|error| error.to_string())
+}
+
+fn stored_backup(name: quorate_backup::Name) -> pb::StoredBackup {
+    let time_ms = name.time_ms.try_into().unwrap_or(0);
+    pb::StoredBackup { name: name.to_string(), epoch: name.epoch, time_ms, full: name.is_full }
+}
+
 impl BackupPort for OperatorPort {
     async fn epochs(&self, database: &Database) -> Result<pb::DbEpochsReply, String> {
         let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
@@ -306,29 +316,44 @@ impl BackupPort for OperatorPort {
         Ok(pb::DbEpochsReply { database: database.name.clone(), ..status })
     }
 
-    async fn probe(&self, place: &Place) -> Result<(), String> {
-        backups::catch_panic(async { backups::open(place).await?.probe().await })
-            .await
-            .map_err(|error| error.to_string())
+    async fn probe(&self, place: &Place, must_delete: bool) -> Result<(), String> {
+        with_repository(async { backups::open(place).await?.probe(must_delete).await }).await
     }
 
     async fn stored(&self, place: &Place) -> Result<Vec<pb::StoredBackup>, String> {
-        let names = backups::catch_panic(async { backups::open(place).await?.list().await })
-            .await
-            .map_err(|error| error.to_string())?;
-        let told = |name: quorate_backup::Name| pb::StoredBackup {
-            name: name.to_string(),
-            epoch: name.epoch,
-            time_ms: name.time_ms.try_into().unwrap_or(0),
-            full: name.is_full,
-        };
-        Ok(names.into_iter().map(told).collect())
+        let names = with_repository(async { backups::open(place).await?.list().await }).await?;
+        Ok(names.into_iter().map(stored_backup).collect())
     }
 
-    async fn origin(&self, place: &Place, backup: &str) -> Result<(u16, Locale), String> {
+    async fn latest(&self, place: &Place) -> Result<Option<pb::StoredBackup>, String> {
+        Ok(with_repository(async { backups::open(place).await?.latest().await }).await?.map(stored_backup))
+    }
+
+    async fn origin(&self, place: &Place, backup: &str) -> Result<backup::Origin, String> {
         let manifest = async { backups::open(place).await?.manifest(backups::name_of(backup)?).await };
-        let origin = backups::catch_panic(manifest).await.map_err(|error| error.to_string())?.origin;
-        Ok((origin.lineage, backups::locale_of(&origin)?))
+        let quorate_backup::Manifest { origin, epoch, .. } = with_repository(manifest).await?;
+        let replica_sets = u32::try_from(epoch.sets.len()).unwrap_or(u32::MAX);
+        Ok(backup::Origin { lineage: origin.lineage, locale: backups::locale_of(&origin)?, replica_sets })
+    }
+
+    async fn description(&self, place: &Place) -> Result<Option<Description>, String> {
+        let stored = with_repository(async { backups::open(place).await?.description().await }).await?;
+        stored.map(|bytes| Description::decode(&bytes).map_err(|error| error.to_string())).transpose()
+    }
+
+    async fn folders(&self, location: &str) -> Result<Vec<String>, String> {
+        with_repository(quorate_backup::Repository::folders(location)).await
+    }
+
+    async fn delete(
+        &self,
+        place: &Place,
+        before: Option<Millis>,
+        is_dry_run: bool,
+    ) -> Result<Vec<pb::StoredBackup>, String> {
+        let before = before.map(|time| u64::try_from(time).unwrap_or(0));
+        let deleted = with_repository(async { backups::open(place).await?.delete_backups(before, is_dry_run).await });
+        Ok(deleted.await?.into_iter().map(stored_backup).collect())
     }
 
     fn job_progress(&self, run: u64) -> Option<backup::Progress> {

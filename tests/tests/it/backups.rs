@@ -1,5 +1,7 @@
 //! A backup is one moment of a running database, and brings it back into another grid, whatever fails on the way.
 
+mod disasters;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};

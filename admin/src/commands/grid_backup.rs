@@ -1,0 +1,162 @@
+//! `gridBackup` and `gridRestore`. Both follow one job for each database, and go on with the others if one fails.
+
+use quorate_proto::admin as pb;
+
+use super::backup::limit;
+use super::distribution::refused;
+use super::{LIMIT, Session, note, show};
+use crate::cli::{GridBackupArgs, GridRestoreArgs, Transfer};
+use crate::client::{Failure, Kind};
+use crate::table::{self, number, text};
+use crate::wait::{self, Goal};
+use crate::{Exit, plain};
+
+impl Session {
+    pub(super) async fn grid_backup(&self, args: &GridBackupArgs) -> Result<Exit, Failure> {
+        let actions = [(args.incremental, "incremental"), (args.continuous, "continuous"), (args.verify, "verify")];
+        let options = pb::DbBackupRequest {
+            location: Some(args.to.clone()),
+            action: actions.into_iter().find(|(given, _)| *given).map_or("full", |(_, word)| word).to_owned(),
+            key_file: args.transfer.key_file.clone(),
+            keep: args.keep,
+            keep_seconds: args.keep_hours.map(|hours| u64::from(hours) * 3600),
+            bandwidth: args.transfer.bandwidth,
+            with_passwords: args.with_passwords,
+            ..Default::default()
+        };
+        let send = async |mut client: pb::AdminClient<_>| client.db_status(pb::DbStatusRequest::default()).await;
+        let mut databases = self.grid.call(Kind::Question, LIMIT, send).await?.databases;
+        databases.retain(|database| database.wanted != "destroyed");
+        if databases.is_empty() {
+            return Err(refused("The grid has no database to back up", String::new()));
+        }
+        let (mut replies, mut failed) = (Vec::new(), Vec::new());
+        for database in databases {
+            let request = pb::DbBackupRequest { database: database.name.clone(), ..options.clone() };
+            let send = async |mut client: pb::AdminClient<_>| client.db_backup(request.clone()).await;
+            let result = async {
+                let began = self.grid.call(Kind::Change, limit(&args.transfer), send).await?;
+                // The request has only changed the bandwidth of a running job.
+                if began.run == 0 {
+                    return Err(refused("Another job is running for that location", String::new()));
+                }
+                let (ended, outcome) = self.follow_job(began, &args.transfer).await?;
+                self.show_unless_json(&outcome);
+                Ok(ended)
+            };
+            replies.extend(unless_refused(&database.name, result.await, &mut failed)?);
+        }
+        if !failed.is_empty() {
+            return Err(refused(format!("The job failed for these databases: {}", failed.join(", ")), String::new()));
+        }
+        if !args.verify && !args.with_passwords && args.transfer.key_file.is_none() {
+            note("These backups contain no passwords. To save them, use -keyFile or -withPasswords");
+        }
+        self.print(&serde_json::json!({ "databases": replies }), String::new)?;
+        Ok(Exit::Done)
+    }
+
+    pub(super) async fn grid_restore(&self, args: &GridRestoreArgs) -> Result<Exit, Failure> {
+        let request = pb::GridRestoreRequest {
+            location: args.from.clone(),
+            key_file: args.transfer.key_file.clone(),
+            time_ms: args.time,
+            bandwidth: args.transfer.bandwidth,
+            skip: args.skip.clone(),
+            dry_run: args.dry_run,
+        };
+        let send = async |mut client: pb::AdminClient<_>| client.grid_restore(request.clone()).await;
+        let reply = self.grid.call(Kind::Change, limit(&args.transfer), send).await?;
+        self.show_unless_json(&self.restore_plan(&reply));
+        let (mut failed, waits) = (Vec::new(), !args.dry_run && !args.transfer.nowait);
+        for database in reply.databases.iter().filter(|_| waits) {
+            unless_refused(&database.name, self.finish_restore(database, &args.transfer).await, &mut failed)?;
+        }
+        if !failed.is_empty() {
+            let text = format!("These databases are not restored: {}", failed.join(", "));
+            return Err(refused(text, "Fix the cause and repeat the command, which resumes the restore".to_owned()));
+        }
+        if !reply.missing.is_empty() {
+            let text = format!("These databases of the lost grid have no backup here: {}", reply.missing.join(", "));
+            return Err(refused(
+                text,
+                "Restore them from another location with dbRestore, or pass -skip NAME".to_owned(),
+            ));
+        }
+        let end = match (args.dry_run, waits) {
+            (true, _) => "Nothing was changed\n",
+            (false, false) => {
+                "The restores continue in the background. To open the databases, repeat the command without -nowait\n"
+            }
+            (false, true) => "The grid is restored\nNext: start backups again with quorate-admin gridBackup\n",
+        };
+        self.print(&reply, || end.to_owned())?;
+        Ok(Exit::Done)
+    }
+
+    fn restore_plan(&self, reply: &pb::GridRestoreReply) -> String {
+        let row = |database: &pb::RestoredDatabase| {
+            vec![database.name.clone(), self.zone.event(database.time_ms), database.replica_sets.to_string()]
+        };
+        let columns = [text("Database"), text("Backup of"), number("Replica sets")];
+        let mut screen = table::render(&columns, &Vec::from_iter(reply.databases.iter().map(row)));
+        if reply.already {
+            return screen + "These databases exist already. Their restores are resumed, and no roles are created\n";
+        }
+        screen +=
+            &format!("Roles: {}\nPasswords required: {}\n", reply.roles, if reply.secured { "yes" } else { "no" });
+        screen.extend(reply.notes.iter().map(|text| format!("Note: {text}\n")));
+        screen
+    }
+
+    /// Waits for the restore of a database, and then gives it the state that it had in the lost grid.
+    async fn finish_restore(&self, restored: &pb::RestoredDatabase, transfer: &Transfer) -> Result<(), Failure> {
+        let (database, seconds) = (|| restored.name.clone(), transfer.wait.unwrap_or(0));
+        let request = pb::DbBackupRequest { database: database(), ..Default::default() };
+        let send = async |mut client: pb::AdminClient<_>| client.db_backup(request.clone()).await;
+        let jobs = self.grid.call(Kind::Question, LIMIT, send).await?;
+        let run = jobs.jobs.iter().find(|job| job.work == "restore").map_or(0, |job| job.run);
+        self.show_unless_json(&self.follow_job(pb::DbBackupReply { run, ..jobs }, transfer).await?.1);
+
+        let request = pb::DbStatusRequest { database: Some(database()) };
+        let send = async |mut client: pb::AdminClient<_>| client.db_status(request.clone()).await;
+        let status = self.grid.call(Kind::Question, LIMIT, send).await?;
+        // An earlier run of the command has got this far.
+        if status.databases.iter().any(|status| status.wanted == "open") {
+            return Ok(());
+        }
+        if restored.durability == 0 {
+            let request = pb::DbDurabilityRequest { database: database(), durability: 0 };
+            let send = async |mut client: pb::AdminClient<_>| client.db_durability(request.clone()).await;
+            self.grid.call(Kind::Change, LIMIT, send).await?;
+        }
+        if restored.open {
+            let request = pb::DbOpenRequest { database: database() };
+            let send = async |mut client: pb::AdminClient<_>| client.db_open(request.clone()).await;
+            let opened = self.grid.call(Kind::Change, LIMIT, send).await?;
+            wait::until_done(&self.grid, &opened, Goal::Open, seconds, super::note_progress).await?;
+        } else {
+            self.show_unless_json(&format!(
+                "It was not open in the lost grid. To open it: quorate-admin dbOpen {}\n",
+                database()
+            ));
+        }
+        Ok(())
+    }
+
+    fn show_unless_json(&self, text: &str) {
+        if !self.json {
+            // The remaining databases matter even if nobody reads the output.
+            drop(show(text));
+        }
+    }
+}
+
+/// Reports a refusal for one database and adds its name to `failed`. Other failures end the command.
+fn unless_refused<T>(name: &str, result: Result<T, Failure>, failed: &mut Vec<String>) -> Result<Option<T>, Failure> {
+    let Err(Failure::Refused(refusal)) = result else { return result.map(Some) };
+    let name = plain::text(name).into_owned();
+    note(&format!("Database {name}: {}", refusal.text));
+    failed.push(name);
+    Ok(None)
+}
