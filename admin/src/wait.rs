@@ -12,7 +12,7 @@ use quorate_proto::admin as pb;
 
 use crate::client::{Failure, Grid, Kind};
 use crate::plain;
-pub(crate) use watch::Watch;
+pub(crate) use watch::{JobWatch, Poll, Watch, is_about_database};
 
 /// How long one look may take.
 const LOOK_LIMIT: Duration = Duration::from_secs(10);
@@ -107,33 +107,27 @@ pub async fn until_done(
     change: &pb::DbChangeReply,
     goal: Goal,
     limit: u64,
-    mut progress: impl FnMut(&str),
+    progress: impl FnMut(&str),
 ) -> Result<(), Failure> {
-    let mut watch = Watch::new(limit);
     let mut steps: Vec<String> = Vec::new();
-    loop {
-        let mut state = "no majority of the management instances answers".to_owned();
+    let poll = async || {
+        let (mut state, mut unanswered) = ("no majority of the management instances answers".to_owned(), None);
         match look(grid, &change.database).await {
             Ok(Some(status)) if status.sequence >= change.sequence => {
-                watch.hear();
                 if judge(&status, change, goal)? {
-                    return Ok(());
+                    return Ok(Poll::Done(()));
                 }
                 state = describe(&status, goal);
                 steps = status.next_steps;
                 // The others are for when this change is done.
                 steps.retain(|step| !step.starts_with("quorate-admin "));
             }
-            Ok(Some(_)) => watch.hear(),
-            Ok(None) => {}
-            Err(failure @ Failure::Unreachable { .. }) => {
-                if limit == 0 && watch.is_out_of_patience() {
-                    return Err(failure);
-                }
-                "no instance answers".clone_into(&mut state);
-            }
+            Ok(_) => {}
+            Err(failure @ Failure::Unreachable { .. }) => (state, unanswered) = unreachable(failure, limit),
             // Nothing is left of it, not even its name.
-            Err(Failure::Refused(refused)) if goal == Goal::Destroyed && refused.number == NO_DATABASE => return Ok(()),
+            Err(Failure::Refused(refused)) if goal == Goal::Destroyed && refused.number == NO_DATABASE => {
+                return Ok(Poll::Done(()));
+            }
             Err(failure) => return Err(failure),
         }
         let look = format!(
@@ -141,8 +135,14 @@ pub async fn until_done(
             change.database
         );
         let steps = steps.iter().map(|step| format!("Next: {}", plain::text(step))).chain([look]);
-        watch.pause(&state, &steps.collect::<Vec<_>>().join("\n  "), &mut progress).await?;
-    }
+        Ok(Poll::Pending { state, hint: steps.collect::<Vec<_>>().join("\n  "), unanswered })
+    };
+    Watch::new(limit).until(progress, poll).await
+}
+
+/// The state and the failure of a poll that reached no instance. A wait with a time limit uses all of it.
+fn unreachable(failure: Failure, limit: u64) -> (String, Option<Failure>) {
+    ("no instance answers".to_owned(), (limit == 0).then_some(failure))
 }
 
 /// Whether the goal is reached.
@@ -237,11 +237,10 @@ pub async fn until_disconnected(
     grid: &Grid,
     change: &pb::DbChangeReply,
     limit: u64,
-    mut progress: impl FnMut(&str),
+    progress: impl FnMut(&str),
 ) -> Result<(), Failure> {
-    let mut watch = Watch::new(limit);
-    loop {
-        let state = match disconnect_status(grid, &change.database).await {
+    let poll = async || {
+        let (state, unanswered) = match disconnect_status(grid, &change.database).await {
             Ok(status) if status.sequence > change.sequence => {
                 let text = format!("A newer dbDisconnect of database {} has replaced this one", status.database);
                 return Err(refused(
@@ -249,21 +248,19 @@ pub async fn until_disconnected(
                     format!("Check its progress: quorate-admin dbDisconnectStatus {}", status.database),
                 ));
             }
-            Ok(status) if status.sequence == change.sequence && status.overall == "Complete" => return Ok(()),
+            Ok(status) if status.sequence == change.sequence && status.overall == "Complete" => {
+                return Ok(Poll::Done(()));
+            }
             Ok(status) => {
-                watch.hear();
                 let waiting = status.instances.iter().filter(|instance| {
                     // The message says why one is not waited for.
                     instance.status == "Disconnecting" && instance.message.is_empty()
                 });
                 let names: Vec<String> =
                     waiting.map(|instance| format!("{}.{}", instance.host, instance.instance)).collect();
-                format!("still waiting for {}", names.join(", "))
+                (format!("still waiting for {}", names.join(", ")), None)
             }
-            Err(failure @ Failure::Unreachable { .. }) if limit == 0 && watch.is_out_of_patience() => {
-                return Err(failure);
-            }
-            Err(Failure::Unreachable { .. }) => "no instance answers".to_owned(),
+            Err(failure @ Failure::Unreachable { .. }) => unreachable(failure, limit),
             Err(failure) => return Err(failure),
         };
         let hint = format!(
@@ -271,8 +268,9 @@ pub async fn until_disconnected(
              list the remaining sessions: quorate-admin dbStatus {0} -connections",
             change.database
         );
-        watch.pause(&state, &hint, &mut progress).await?;
-    }
+        Ok(Poll::Pending { state, hint, unanswered })
+    };
+    Watch::new(limit).until(progress, poll).await
 }
 
 #[cfg(test)]

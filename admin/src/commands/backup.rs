@@ -9,7 +9,7 @@ use super::{Session, note, note_progress};
 use crate::cli::{BackupArgs, DeleteArgs, RestoreArgs, Transfer};
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
-use crate::wait::Watch;
+use crate::wait::{JobWatch, is_about_database};
 use crate::zone::Zone;
 use crate::{Exit, plain};
 
@@ -158,7 +158,7 @@ impl Session {
 
     async fn await_jobs(
         &self,
-        mut now: pb::DbBackupReply,
+        now: pb::DbBackupReply,
         is_awaited: impl Fn(&pb::BackupJob) -> bool,
         transfer: &Transfer,
     ) -> Result<pb::DbBackupReply, Failure> {
@@ -168,21 +168,9 @@ impl Session {
             "The job continues in the background. Check its progress: quorate-admin dbBackup {}",
             plain::text(&now.database)
         );
-        let mut watch = Watch::paced(transfer.wait.unwrap_or(0));
-        while let Some(job) = now.jobs.iter().find(|job| is_awaited(job)) {
-            watch.pause(&progress(job), &hint, note_progress).await?;
-            match self.grid.call(Kind::Question, super::LIMIT, look).await {
-                Ok(reply) => {
-                    now = reply;
-                    watch.hear();
-                }
-                // It has a number if it is about the database, which may have been destroyed.
-                Err(Failure::Refused(refusal)) if refusal.number != 0 => return Err(Failure::Refused(refusal)),
-                Err(failure) if watch.is_out_of_patience() => return Err(failure),
-                Err(_) => {}
-            }
-        }
-        Ok(now)
+        let watch = JobWatch { seconds: transfer.wait.unwrap_or(0), hint: &hint, is_fatal: is_about_database };
+        let ask = async |_: &_| self.grid.call(Kind::Question, super::LIMIT, look).await;
+        watch.follow(now, note_progress, ask, |now| now.jobs.iter().find(|job| is_awaited(job)).map(progress)).await
     }
 }
 

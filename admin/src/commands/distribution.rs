@@ -12,7 +12,7 @@ use super::{Session, VERIFY_LIMIT, note, note_progress, show};
 use crate::cli::{DistributeArgs, Manner};
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
-use crate::wait::Watch;
+use crate::wait::{JobWatch, is_about_database};
 use crate::zone::Zone;
 use crate::{Exit, plain};
 
@@ -148,34 +148,26 @@ impl Session {
         Ok(if rolled_back && !cancels { Exit::Refused } else { Exit::Done })
     }
 
-    async fn await_goal(&self, mut now: pb::DbDistributeReply, seconds: u64) -> Result<pb::DbDistributeReply, Failure> {
+    async fn await_goal(&self, now: pb::DbDistributeReply, seconds: u64) -> Result<pb::DbDistributeReply, Failure> {
         let request = pb::DbDistributeRequest { database: now.database.clone(), ..Default::default() };
         let name = plain::text(&request.database);
         let look = async |mut client: pb::AdminClient<_>| client.db_distribute(request.clone()).await;
         let hint = format!(
             "The distribution continues in the background. Check its progress: quorate-admin dbDistribute {name} -list"
         );
-        let (goal, mut watch) = (now.goal, Watch::paced(seconds));
-        while now.goal != 0 && now.version < goal {
-            watch.pause(&progress(&now), &hint, note_progress).await?;
-            match self.grid.call(Kind::Question, super::LIMIT, look).await {
-                Ok(reply) => {
-                    now = reply;
-                    watch.hear();
-                }
-                // It has a number if it is about the database, which may have been destroyed.
-                Err(Failure::Refused(refusal)) if refusal.number != 0 => return Err(Failure::Refused(refusal)),
-                Err(_) if watch.is_out_of_patience() => {
-                    let hint = format!(
-                        "The distribution continues when management is available again. Then run: quorate-admin \
-                         dbDistribute {name} -resync"
-                    );
-                    return Err(refused(LOST_SIGHT, hint));
-                }
-                Err(_) => "management does not answer".clone_into(&mut now.state),
+        let (goal, watch) = (now.goal, JobWatch { seconds, hint: &hint, is_fatal: is_about_database });
+        let ask = async |_: &_| self.grid.call(Kind::Question, super::LIMIT, look).await;
+        let pending = |now: &pb::DbDistributeReply| (now.goal != 0 && now.version < goal).then(|| progress(now));
+        watch.follow(now, note_progress, ask, pending).await.map_err(|failure| {
+            if is_about_database(&failure) || matches!(failure, Failure::TimedOut { .. }) {
+                return failure;
             }
-        }
-        Ok(now)
+            let hint = format!(
+                "The distribution continues when management is available again. Then run: quorate-admin \
+                 dbDistribute {name} -resync"
+            );
+            refused(LOST_SIGHT, hint)
+        })
     }
 
     pub(super) async fn db_orphans(&self, database: &str, delete: bool) -> Result<Exit, Failure> {

@@ -6,7 +6,7 @@ use super::{LIMIT, Session};
 use crate::Exit;
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
-use crate::wait::Watch;
+use crate::wait::{Poll, Watch};
 use crate::zone::Zone;
 
 /// The number of the refusal of a configuration.
@@ -66,18 +66,14 @@ impl Session {
         let send = async |mut client: pb::AdminClient<_>| client.db_switch(request.clone()).await;
         // Said twice, it is the same.
         let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
-        let (mut watch, question) =
-            (Watch::new(seconds), pb::DbStatusRequest { database: Some(reply.database.clone()) });
+        let question = pb::DbStatusRequest { database: Some(reply.database.clone()) };
         let look = async |mut client: pb::AdminClient<_>| client.db_status(question.clone()).await;
-        loop {
+        let poll = async || {
             let status = self.grid.call(Kind::Question, LIMIT, look).await?;
             let sets = status.databases.iter().flat_map(|database| &database.replica_sets);
             let led: Vec<_> = sets.filter(|set| reply.elements.contains(&set.leader)).map(|set| set.number).collect();
             if led.len() == reply.elements.len() {
-                let line =
-                    |set| format!("Replica set {set} of database {} is led by {}\n", reply.database, reply.instance);
-                self.print(&reply, || led.iter().map(line).collect())?;
-                return Ok(Exit::Done);
+                return Ok(Poll::Done(led));
             }
             let state = format!("{} leads {} of {} replica sets", reply.instance, led.len(), reply.elements.len());
             let hint = format!(
@@ -85,8 +81,12 @@ impl Session {
                  dbStatus {} -details",
                 reply.database
             );
-            watch.pause(&state, &hint, |_| {}).await?;
-        }
+            Ok(Poll::Pending { state, hint, unanswered: None })
+        };
+        let led = Watch::new(seconds).until(|_| {}, poll).await?;
+        let line = |set| format!("Replica set {set} of database {} is led by {}\n", reply.database, reply.instance);
+        self.print(&reply, || led.iter().map(line).collect())?;
+        Ok(Exit::Done)
     }
 
     pub(super) async fn config_check(&self) -> Result<Exit, Failure> {

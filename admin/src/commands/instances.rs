@@ -6,7 +6,7 @@ use super::{LIMIT, Session, show};
 use crate::Exit;
 use crate::cli::WaitArgs;
 use crate::client::{Failure, Kind};
-use crate::wait::Watch;
+use crate::wait::{Poll, Watch};
 
 impl Session {
     pub(super) async fn instance_stop(
@@ -23,22 +23,23 @@ impl Session {
         })?;
         let Some(seconds) = wait.wait.filter(|_| before.up) else { return Ok(Exit::Done) };
         // The operator may know no other instance than the one that stops.
-        let (grid, mut watch) = (self.grid.with(&reply.others), Watch::new(seconds));
+        let grid = self.grid.with(&reply.others);
         let look = async |mut client: pb::AdminClient<_>| client.grid_display(pb::GridDisplayRequest {}).await;
         // Whoever supervises it may have started it again between two looks.
         let still_runs = |now: &pb::Instance| now.up && (now.number, now.since_ms) == (before.number, before.since_ms);
-        loop {
+        let poll = async || {
             match grid.call(Kind::Question, LIMIT, look).await {
                 Ok(shown) if shown.instances.iter().any(still_runs) => {}
                 // It was the last one that knew the grid.
-                Ok(_) | Err(Failure::Unreachable { .. }) => break,
+                Ok(_) | Err(Failure::Unreachable { .. }) => return Ok(Poll::Done(())),
                 Err(failure) => return Err(failure),
             }
             let hint = format!(
                 "The instance stops after its drain_timeout. To stop it immediately: quorate-admin instanceStop {name}"
             );
-            watch.pause(&format!("instance {name} is still running"), &hint, |_| {}).await?;
-        }
+            Ok(Poll::Pending { state: format!("instance {name} is still running"), hint, unanswered: None })
+        };
+        Watch::new(seconds).until(|_| {}, poll).await?;
         if !self.json {
             show(&format!("Instance {name} is stopped\n"))?;
         }

@@ -6,7 +6,7 @@ use super::{LIMIT, Session, note, note_progress, show};
 use crate::cli::{ApplyArgs, WaitArgs};
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
-use crate::wait::Watch;
+use crate::wait::JobWatch;
 use crate::{Exit, plain};
 
 impl Session {
@@ -47,21 +47,15 @@ impl Session {
         let Some(seconds) = limit else { return Ok(Exit::Done) };
         let look = async |mut client: pb::AdminClient<_>| client.grid_balance(pb::GridBalanceRequest::default()).await;
         let hint = "The change continues in the background. Check its progress: quorate-admin gridBalance";
-        let (mut now, mut watch) = (began.clone(), Watch::paced(seconds));
-        while !is_complete(&now) {
-            watch.pause(&now.state, hint, note_progress).await?;
+        let ask = async |now: &pb::TopologyReply| {
             // The instance that the operator named may be the one that goes.
             let up = now.instances.iter().filter(|instance| instance.status == "up");
             let grid = self.grid.with(&up.map(|instance| instance.peer_address.clone()).collect::<Vec<_>>());
-            match grid.call(Kind::Question, LIMIT, look).await {
-                Ok(reply) => {
-                    now = reply;
-                    watch.hear();
-                }
-                Err(failure) if watch.is_out_of_patience() => return Err(failure),
-                Err(_) => "management does not answer".clone_into(&mut now.state),
-            }
-        }
+            grid.call(Kind::Question, LIMIT, look).await
+        };
+        let pending = |now: &pb::TopologyReply| (!is_complete(now)).then(|| now.state.clone());
+        let watch = JobWatch { seconds, hint, is_fatal: |_| false };
+        let now = watch.follow(began.clone(), note_progress, ask, pending).await?;
         let undone = |wish: &&pb::InstanceLoad| match wish.status.as_str() {
             "leaving" => now.instances.iter().any(|instance| instance.number == wish.number),
             "expected" => now.instances.iter().all(|instance| instance.name != wish.name),

@@ -1,4 +1,5 @@
-//! What all waiting for the grid has in common: the time limit, the pace of looks, lines of progress, and patience with a grid that does not answer.
+//! The polling loop of every command that waits for the grid: its time limit, its progress lines, and how long it
+//! tolerates a grid that does not answer.
 
 use std::time::Duration;
 
@@ -7,60 +8,142 @@ use tokio::time::Instant;
 use crate::client::Failure;
 use crate::plain;
 
-/// Between two looks.
+/// The pause between two polls.
 const INTERVAL: Duration = Duration::from_millis(150);
-/// How long nobody may answer before a wait gives up.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Between two lines of progress at least, where that is a number which changes all the time.
+/// A wait fails when its polls have been unanswered for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// The shortest interval between two progress lines of a job, whose counters change all the time.
 const PACE: Duration = Duration::from_secs(1);
+
+/// The result of one poll.
+pub(crate) enum Poll<T> {
+    /// The wait is over.
+    Done(T),
+    /// The goal is not reached.
+    Pending {
+        /// The progress line.
+        state: String,
+        /// The advice if the time limit ends the wait.
+        hint: String,
+        /// Why the poll got no answer. The wait ends with this failure after [`SILENCE_MAX`].
+        unanswered: Option<Failure>,
+    },
+}
 
 /// One wait.
 pub(crate) struct Watch {
-    /// The limit; 0: none.
+    /// The time limit; 0: none.
     seconds: u64,
-    start: Instant,
-    answered: Instant,
-    /// The last line of progress, and when the next may come.
-    said: (String, Instant),
+    /// The shortest interval before a progress line.
     pace: Duration,
 }
 
 impl Watch {
-    /// One that tells of every change of the state.
+    /// A wait that reports every change of the state.
     pub(crate) fn new(seconds: u64) -> Watch {
-        let start = Instant::now();
-        Watch { seconds, start, answered: start, said: (String::new(), start), pace: Duration::ZERO }
+        Watch { seconds, pace: Duration::ZERO }
     }
 
-    /// One that tells of a change once a second at most, and of none in its first second.
-    pub(crate) fn paced(seconds: u64) -> Watch {
-        Watch { said: (String::new(), Instant::now() + PACE), pace: PACE, ..Watch::new(seconds) }
-    }
-
-    /// A look was answered.
-    pub(crate) fn hear(&mut self) {
-        self.answered = Instant::now();
-    }
-
-    /// Whether none has been for too long.
-    pub(crate) fn is_out_of_patience(&self) -> bool {
-        self.answered.elapsed() > PATIENCE
-    }
-
-    /// To be called after a look that has found the goal not reached. Hands the `state` to `progress` if that is due, and waits for the next look.
+    /// Polls until the goal is reached, and passes changes of the state to `progress`.
     ///
     /// # Errors
-    /// [`Failure::TimedOut`], with the state and the `hint`.
-    pub(crate) async fn pause(&mut self, state: &str, hint: &str, progress: impl FnOnce(&str)) -> Result<(), Failure> {
-        let (state, seconds) = (plain::text(state).into_owned(), self.seconds);
-        if seconds != 0 && self.start.elapsed().as_secs() >= seconds {
-            return Err(Failure::TimedOut { seconds, state, hint: hint.to_owned() });
+    /// An error of `poll`, or [`Failure::TimedOut`].
+    pub(crate) async fn until<T>(
+        self,
+        mut progress: impl FnMut(&str),
+        mut poll: impl AsyncFnMut() -> Result<Poll<T>, Failure>,
+    ) -> Result<T, Failure> {
+        let (Watch { seconds, pace }, start) = (self, Instant::now());
+        let (mut answered, mut reported, mut reported_at) = (start, String::new(), start);
+        loop {
+            let (state, hint, unanswered) = match poll().await? {
+                Poll::Done(result) => return Ok(result),
+                Poll::Pending { state, hint, unanswered } => (plain::text(&state).into_owned(), hint, unanswered),
+            };
+            match unanswered {
+                Some(failure) if answered.elapsed() > SILENCE_MAX => return Err(failure),
+                Some(_) => {}
+                None => answered = Instant::now(),
+            }
+            if seconds != 0 && start.elapsed().as_secs() >= seconds {
+                return Err(Failure::TimedOut { seconds, state, hint });
+            }
+            if state != reported && reported_at.elapsed() >= pace {
+                progress(&state);
+                (reported, reported_at) = (state, Instant::now());
+            }
+            tokio::time::sleep(INTERVAL).await;
         }
-        if state != self.said.0 && Instant::now() >= self.said.1 {
-            progress(&state);
-            self.said = (state, Instant::now() + self.pace);
-        }
-        tokio::time::sleep(INTERVAL).await;
-        Ok(())
+    }
+}
+
+/// A wait for a job that the active manager runs in the background.
+pub(crate) struct JobWatch<'a> {
+    /// The time limit; 0: none.
+    pub(crate) seconds: u64,
+    /// The advice if the time limit ends the wait.
+    pub(crate) hint: &'a str,
+    /// Whether a failed request ends the wait at once.
+    pub(crate) is_fatal: fn(&Failure) -> bool,
+}
+
+impl JobWatch<'_> {
+    /// Follows the job from the reply that started it, until `pending` returns no progress line. `request` gets the
+    /// previous reply. Returns the last reply.
+    ///
+    /// # Errors
+    /// An error of `request` that is fatal or persists, or [`Failure::TimedOut`].
+    pub(crate) async fn follow<R: Clone>(
+        self,
+        mut reply: R,
+        progress: impl FnMut(&str),
+        request: impl AsyncFn(&R) -> Result<R, Failure>,
+        pending: impl Fn(&R) -> Option<String>,
+    ) -> Result<R, Failure> {
+        let mut is_first = true;
+        let poll = async || {
+            let waiting = |state, unanswered| Poll::Pending { state, hint: self.hint.to_owned(), unanswered };
+            if !std::mem::take(&mut is_first) {
+                reply = match request(&reply).await {
+                    Ok(next) => next,
+                    Err(failure) if (self.is_fatal)(&failure) => return Err(failure),
+                    Err(failure) => return Ok(waiting("management does not answer".to_owned(), Some(failure))),
+                };
+            }
+            Ok(pending(&reply).map_or_else(|| Poll::Done(reply.clone()), |state| waiting(state, None)))
+        };
+        Watch { seconds: self.seconds, pace: PACE }.until(progress, poll).await
+    }
+}
+
+/// Whether a request was refused because of its database, which may have been destroyed. Such refusals have a number.
+pub(crate) fn is_about_database(failure: &Failure) -> bool {
+    matches!(failure, Failure::Refused(refusal) if refusal.number != 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Follows a job whose reply is a counter, up to 400. Requests fail during the `outage`, in seconds.
+    async fn count(seconds: u64, outage: std::ops::Range<u64>) -> (Result<u32, Failure>, Vec<String>) {
+        let (start, mut lines) = (Instant::now(), Vec::new());
+        let request = async |count: &u32| match outage.contains(&start.elapsed().as_secs()) {
+            true => Err(Failure::Other("silence".to_owned())),
+            false => Ok(count + 1),
+        };
+        let watch = JobWatch { seconds, hint: "", is_fatal: is_about_database };
+        let pending = |count: &u32| (*count < 400).then(|| count.to_string());
+        (watch.follow(0, |line| lines.push(line.to_owned()), request, pending).await, lines)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wait_outlasts_a_short_outage_and_ends_with_a_long_one_or_its_time_limit() {
+        let (result, lines) = count(0, 40..60).await;
+        assert_eq!(result.unwrap(), 400);
+        assert_eq!(lines.iter().filter(|line| *line == "management does not answer").count(), 1);
+        assert!((50..=62).contains(&lines.len()), "one line a second: {lines:?}");
+        assert!(matches!(count(0, 5..40).await.0, Err(Failure::Other(_))));
+        assert!(matches!(count(10, 0..0).await.0, Err(Failure::TimedOut { seconds: 10, .. })));
     }
 }
