@@ -61,7 +61,7 @@ NEXTEST := cargo nextest run $(CARGO_SCOPE) $(if $(QUORATE_RELEASED),,-E 'not te
 # .config/nextest.toml says which tests each target runs, and how many at once.
 .PHONY: test test-long
 test test-long:
-	@scripts/install-prerequisites build test nextest
+	@scripts/install-prerequisites build test nextest $(if $(filter test-long,$@),prometheus)
 	cargo build $(CARGO_SCOPE) --bins --tests --example manuals
 	$(NEXTEST) --profile $(if $(filter test-long,$@),long,default) $(ARGS)
 	$(if $(QUORATE_RELEASED),,@echo "Skipped the released:: tests, because QUORATE_RELEASED is not set.")

@@ -2,6 +2,20 @@
 groups:
   - name: quorate
     rules:
+      - alert: QuorateGridDown
+        expr: absent(quorate_ready)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No instance reports metrics: the grid is down, or Prometheus cannot reach it"
+          next: "quorate-admin gridDisplay"
+      - alert: QuorateScrapeFailing
+        expr: up == 0 and on (job, instance) last_over_time(quorate_ready[1d])
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has stopped reporting metrics"
+          next: "quorate-admin gridDisplay"
       - alert: QuorateInstanceDown
         expr: min by (name) (quorate_instance_up) == 0
         for: 1m
@@ -91,8 +105,15 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "A backup of database {{ $labels.database }} has failed, or is too old"
-          next: "quorate-admin dbBackup {{ $labels.database }}"
+          summary: "Database {{ $labels.database }} has a warning, such as a failing or overdue backup"
+          next: "quorate-admin dbStatus {{ $labels.database }}"
+      - alert: QuorateGridWarning
+        expr: max(quorate_grid_warnings) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The grid has a warning, such as a single management instance or an unfinished upgrade"
+          next: "quorate-admin gridDisplay"
       - alert: QuorateCertificateEnding
         expr: quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         for: 0m

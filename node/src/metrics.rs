@@ -92,17 +92,23 @@ metrics! {
         MANAGEMENT_AVAILABLE: gauge quorate_management_available()
             "1 if this instance is reporting to an active management instance.";
         INSTANCE_UP: gauge quorate_instance_up(name)
-            "1 if management considers the named instance to be up.";
+            "1 if management considers the named instance to be up. While management is unavailable, 1 if this \
+             instance is connected to it.";
+        GRID_WARNINGS: gauge quorate_grid_warnings()
+            "Number of warnings that gridDisplay shows, such as an upgrade that is not finalized. Only the active \
+             management instance reports it.";
         FAILOVERS: counter quorate_failovers_total()
             "Times that this instance became a leader through a failover. Planned leadership transfers are not \
              counted.";
         UNAVAILABLE_REPLICA_SETS: gauge quorate_database_unavailable_replica_sets(database)
             "Number of the database's replica sets that have no majority. 0 for a database that was unloaded on \
-             purpose.";
+             purpose. While management is unavailable, it is derived from this instance's connections.";
         FAILED_ELEMENTS: gauge quorate_database_failed_elements(database)
-            "Number of elements in the database's replica sets with a failed status, such as load failed.";
+            "Number of elements in the database's replica sets with a failed status, such as load failed. \
+             Absent while management is unavailable.";
         DATABASE_WARNINGS: gauge quorate_database_warnings(database)
-            "Number of warnings that dbStatus shows for the database, such as a failed or overdue backup.";
+            "Number of warnings that dbStatus shows for the database, such as a failed or overdue backup. \
+             Absent while management is unavailable.";
     }
     "Elements (replicas) on this instance" {
         ELEMENT_LEADER: gauge quorate_element_leader(database, replica_set, element)

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use quorate_gateway::Gateway;
 use quorate_gateway::metrics::BOUNDS;
-use quorate_management::Status;
 use quorate_management::orders::Goal;
-use quorate_management::status::LiveView;
+use quorate_management::status::{self, LiveView};
+use quorate_management::{Instance, Status, Target};
 use quorate_proto::admin::{DatabaseStatus, ElementDetails};
 use quorate_tls::Credentials;
 use tokio::sync::watch;
@@ -173,26 +173,48 @@ impl Observed {
         text.family(metrics::REFUSED_CONNECTIONS, refusals);
     }
 
-    /// What management has last told this instance.
+    /// The state of the grid. Without an active manager the model is stale, and this instance's connections count.
     fn of_grid(&self, text: &mut Text) {
         let Some(running) = self.running.borrow().clone() else { return };
         let disk = running.elements.disk();
         text.counter(metrics::FAILOVERS, running.failovers.unplanned());
+        let is_current = running.seat.active().is_some();
         let flags = [
-            (metrics::MANAGEMENT_AVAILABLE, running.seat.active().is_some()),
+            (metrics::MANAGEMENT_AVAILABLE, is_current),
             (metrics::DISK_SHORT, disk.room() == Room::Short),
             (metrics::COMPACTIONS_DEFERRED, disk.is_put_off()),
         ];
         flags.into_iter().for_each(|(metric, is)| text.gauge(metric, Some(u8::from(is))));
+        let manager = running.seat.member().filter(|member| member.group().term().is_some());
+        let warnings = manager.map(|manager| status::warnings(&manager.last_known(), &manager.live()).len());
+        text.gauge(metrics::GRID_WARNINGS, warnings);
         let orders = running.seat.orders();
         let Some(model) = orders.as_ref().and_then(|orders| orders.model.as_ref()) else { return };
+        let incoming = running.peers.incoming().borrow().clone();
+        let is_up = |instance: &Instance| match instance.number {
+            _ if is_current => Some(instance.up),
+            number if number == running.membership.instance || incoming.contains_key(&number) => Some(true),
+            number => running.peers.unreachable(number).map(|is_unreachable| !is_unreachable),
+        };
         // Names of hosts and instances have nothing that needs escaping either.
-        let up = model.instances.values().map(|it| (format!("{{name=\"{}\"}}", it.full_name()), u8::from(it.up)));
+        let label = |instance: &Instance| format!("{{name=\"{}\"}}", instance.full_name());
+        let up = model.instances.values().filter_map(|instance| Some((label(instance), u8::from(is_up(instance)?))));
         text.family(metrics::INSTANCE_UP, up);
+        let label = |database: &str| format!("{{database=\"{database}\"}}");
+        if !is_current {
+            let is_down = |member| is_up(&model.instances[&model.elements[member].instance]) == Some(false);
+            let unavailable = model.databases.values().map(|database| {
+                let sets = database.sets.iter().filter(|_| database.target >= Target::Loaded);
+                let lost =
+                    sets.filter(|set| set.members.iter().filter(|it| is_down(*it)).count() * 2 >= set.members.len());
+                (label(&database.name), lost.count())
+            });
+            return text.family(metrics::UNAVAILABLE_REPLICA_SETS, unavailable);
+        }
         let live = LiveView { now_ms: crate::management::group::now_ms(), ..LiveView::default() };
-        let databases = quorate_management::status::all_statuses(model, &live).unwrap_or_default();
+        let databases = status::all_statuses(model, &live).unwrap_or_default();
         let mut each = |metric, value: fn(&DatabaseStatus) -> usize| {
-            text.family(metric, databases.iter().map(|it| (format!("{{database=\"{}\"}}", it.name), value(it))));
+            text.family(metric, databases.iter().map(|it| (label(&it.name), value(it))));
         };
         each(metrics::UNAVAILABLE_REPLICA_SETS, |it| {
             it.replica_sets.iter().filter(|set| !set.available && it.wanted != "unloaded").count()

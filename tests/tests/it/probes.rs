@@ -1,5 +1,7 @@
 //! What supervisors and Prometheus are told.
 
+mod alerts;
+
 use anyhow::{Context as _, ensure};
 use quorate_tests::grid::{Grid, SETTLE};
 use quorate_tests::wait::eventually;
@@ -72,5 +74,12 @@ async fn an_instance_says_whether_it_is_ready_and_what_it_has_done() {
     (2..=3).for_each(|number| grid.kill(number));
     assert!(until("/ready", 503).await.contains("of database demo"));
     until("/live", 200).await;
+    eventually("the last state that management recorded is not shown as current", SETTLE, async || {
+        let metrics = get(&address, "/metrics").await?.1;
+        ensure!(metrics.contains("quorate_database_unavailable_replica_sets{database=\"demo\"} 3"), "{metrics}");
+        ensure!(metrics.contains("quorate_instance_up{name=\"localhost.instance2\"} 0"), "{metrics}");
+        Ok(())
+    })
+    .await;
     grid.finish().await;
 }
