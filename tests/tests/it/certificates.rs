@@ -136,3 +136,16 @@ async fn the_key_of_an_instance_that_was_deleted_lets_nobody_join() {
     grid.all_joined().await;
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_is_warned_before_the_certificate_expires() {
+    let grid = secured(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+    for (days, is_warned) in [(10, true), (40, false)] {
+        let (directory, validity) = (grid.folder().join(format!("days{days}")), authority::for_days(days));
+        let request = authority::Request { kind: Kind::Operator, name: "ann", addresses: &[], validity };
+        authority::issue(&grid.folder().join("authority"), &request, &directory).unwrap();
+        let ended = grid.admin().showing(Some(&directory)).run(&["gridDisplay"]).await;
+        assert_eq!((ended.code, ended.err.contains("Your certificate expires on")), (0, is_warned), "{ended:?}");
+    }
+    grid.finish().await;
+}
