@@ -348,11 +348,11 @@ impl Conversation {
             };
             debug_assert!(batch.len() <= left, "the stream gives no more than it was asked for");
             for (at, column) in rows.columns().iter().enumerate() {
-                if column.ty == Type::Regclass && !formats.is_binary(at) {
+                if matches!(column.ty, Type::Regclass | Type::Regtype) && !formats.is_binary(at) {
                     batch
                         .iter_mut()
                         .filter_map(|row| row.get_mut(at))
-                        .for_each(|value| self.session.name_relation(value));
+                        .for_each(|value| self.session.name_object(&column.ty, value));
                 }
             }
             for row in &batch {

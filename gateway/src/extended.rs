@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::session::{CommandTag, Execution, Prepared, RowStream, TransactionStatus};
+use quorate_sql::session::{CommandTag, Execution, Prepared, RowStream, TransactionStatus, parameter_type};
 use quorate_sql::types::Type;
 use quorate_sql::value::Value;
 
@@ -97,18 +97,7 @@ fn missing(name: &str) -> Error {
 impl Conversation {
     pub(crate) async fn parse(&mut self, body: &Bytes) -> Result<(), Trouble> {
         let parse = Parse::decode(body)?;
-        let types = parse
-            .type_oids
-            .iter()
-            .map(|&oid| match oid {
-                0 => Ok(None),
-                oid => match Type::from_oid(oid) {
-                    Some(Type::Unknown) => Ok(None),
-                    Some(known) => Ok(Some(known)),
-                    None => Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist"))),
-                },
-            })
-            .collect::<Result<Vec<_>, Error>>()?;
+        let types = parse.type_oids.iter().map(|oid| parameter_type(*oid)).collect::<Result<Vec<_>, Error>>()?;
         let statement = self.io.drive(self.session.prepare(parse.sql, &types)).await?;
         self.session.store_statement(parse.name, statement)?;
         reply::parse_complete(&mut self.io.output);

@@ -59,5 +59,8 @@ pub fn put_row(
 
 /// A parameter's value.
 pub fn decode(bytes: &[u8], ty: &Type, binary: bool, settings: &FormatSettings) -> Result<Value, Error> {
+    if let Some(value) = quorate_sql::session::encoded_parameter(bytes, ty, binary) {
+        return value;
+    }
     if binary { format::decode_binary(bytes, ty) } else { format::decode_text(message::utf8(bytes)?, ty, settings) }
 }

@@ -24,7 +24,7 @@ use quorate_query::{Engine, Options};
 use quorate_sql::error::Error;
 use quorate_sql::format::{decode_text, encode_text};
 use quorate_sql::memory::MemoryDatabase;
-use quorate_sql::session::{Environment, Execution, Prepared, Session, Timer, TransactionStatus};
+use quorate_sql::session::{Environment, Execution, Prepared, Session, Timer, TransactionStatus, encoded_parameter};
 use quorate_sql::storage::Database as _;
 use quorate_sql::value::Value;
 
@@ -180,8 +180,11 @@ impl Client {
     ) -> Result<(), Error> {
         let mut parameters = Vec::new();
         for (text, ty) in values.iter().zip(statement.parameter_types()) {
-            let value =
-                if *text == "NULL" { Value::Null } else { decode_text(text, ty, self.session.format_settings())? };
+            let value = match encoded_parameter(text.as_bytes(), ty, false) {
+                _ if *text == "NULL" => Value::Null,
+                Some(value) => value?,
+                None => decode_text(text, ty, self.session.format_settings())?,
+            };
             parameters.push(value);
         }
         let execution = self.session.execute(statement, parameters, sync).await?;

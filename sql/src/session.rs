@@ -22,6 +22,7 @@ mod explain;
 mod indexes;
 mod losses;
 mod others;
+mod parameters;
 mod prepared;
 mod repeat;
 mod roles;
@@ -49,6 +50,7 @@ pub use statement::HELD_BACK_BYTES_MAX;
 pub use streams::{CopyIn, CopyOut, Execution, RowStream, Script};
 
 use cursors::Cursor;
+pub use parameters::{encoded_parameter, parameter_type};
 use prepared::{Cache, single};
 use savepoints::Savepoint;
 use statement::End;
@@ -60,6 +62,7 @@ use crate::coordination::Coordination;
 use crate::error::{Error, SqlState};
 use crate::exec::context::{Identity, Remembered};
 use crate::format::FormatSettings;
+use crate::functions::user_type_name;
 use crate::parse::TransactionModes;
 use crate::settings::Settings;
 use crate::storage::{Database, Past};
@@ -300,10 +303,12 @@ impl Session {
     }
 
     /// Makes a `regclass` that goes out as text the name of its relation.
-    pub fn name_relation(&self, value: &mut Value) {
+    pub fn name_object(&self, ty: &Type, value: &mut Value) {
         let Value::Oid(oid) = *value else { return };
         let catalog = self.open.as_ref().and_then(|open| open.catalog.clone()).unwrap_or_else(|| self.cached_catalog());
-        if let Some(name) = self.surroundings().context(&catalog, self.now()).relation_name(oid) {
+        let context = self.surroundings().context(&catalog, self.now());
+        let name = if *ty == Type::Regtype { user_type_name(&context, oid) } else { context.relation_name(oid) };
+        if let Some(name) = name {
             *value = name.into();
         }
     }

@@ -1,4 +1,4 @@
-//! The schemas, tables and sequences of a database, as one immutable value per version.
+//! The schemas, tables, sequences and types of a database, as one immutable value per version.
 //!
 //! A [`Catalog`] is shared by `Arc` and never changes. DDL derives a new one, which shares all unchanged parts, and
 //! hands it to the transaction. The server stores one row per object ([`Description`]).
@@ -12,8 +12,10 @@ pub mod definition;
 mod dependency;
 mod description;
 mod edit;
+mod extension;
 mod index;
 mod keys;
+mod labels;
 mod lookup;
 mod object;
 pub mod oids;
@@ -25,6 +27,7 @@ mod sequence;
 mod successor;
 pub mod temporary;
 pub mod testing;
+mod user_type;
 mod versions;
 
 use std::sync::Arc;
@@ -38,8 +41,10 @@ pub use constraint::{Check, Constraint, ForeignKey, Link, Reference};
 pub use dependency::{Dependency, DependencyKind};
 pub use description::{DESCRIPTOR_LEVEL, Description, NameRow, TableStatistics};
 pub use edit::admit_key;
+pub use extension::{AVAILABLE_EXTENSIONS, AvailableExtension, Extension, PLPGSQL};
 pub use index::{Index, IndexKey, Role, Statistics, entry_value, split_entry_value};
 pub use keys::show_values;
+pub use labels::{LabelEntry, Labels, MAX_LABELS};
 pub use object::{Address, Comments, Object, Part};
 pub use outdated::{OutdatedKind, OutdatedObject};
 pub use roles::{GridRole, Rights, Roles, RolesChange};
@@ -49,6 +54,7 @@ pub use search_path::SearchPath;
 pub use sequence::Sequence;
 pub use sequence::Steps;
 pub use successor::Successor;
+pub use user_type::{CatalogType, TypeDefinition, TypeKind, no_type, text_in_new_version, user_type_of};
 
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
@@ -77,6 +83,10 @@ pub struct Catalog {
     schema_ids: RedBlackTreeMapSync<String, u32>,
     /// By schema, name and OID. The OID is part of the key because primary keys may share a name.
     relations: RedBlackTreeMapSync<(u32, String, u32), RelationKind>,
+    /// The user-defined types by schema, name and id.
+    types: RedBlackTreeMapSync<(u32, String, u32), ()>,
+    /// The ids of the installed extensions.
+    extensions: RedBlackTreeMapSync<String, u32>,
     /// The table of each constraint, by schema, name and id.
     constraints: RedBlackTreeMapSync<(u32, String, u32), u32>,
     /// The table of each index and constraint, by OID.
@@ -147,6 +157,9 @@ pub struct Column {
     pub name: String,
     /// Its type.
     pub ty: Type,
+    /// The id of the domain that it was declared with; `ty` is then the base type.
+    #[serde(skip)]
+    pub domain: Option<u32>,
     /// NULL is refused.
     pub not_null: bool,
     /// DEFAULT, or what GENERATED works out, as SQL text.

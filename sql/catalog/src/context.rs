@@ -165,6 +165,11 @@ pub trait EvalContext: Send + Sync {
     ) -> Result<std::sync::Arc<crate::table_statistics::TableStatistics>, Error> {
         self.table_statistics(table).ok_or_else(|| Error::internal("sampling a table outside a session"))
     }
+    /// Whether the open transaction added this label to the enum with this OID.
+    fn is_uncommitted_label(&self, _oid: u32, _label: &crate::types::EnumLabel) -> bool {
+        false
+    }
+
     /// The tables; `None` where there are none to tell of.
     fn catalog(&self) -> Option<&Catalog> {
         None

@@ -23,6 +23,7 @@ mod sequences;
 mod server;
 mod statistics;
 mod types;
+mod user_types;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -206,6 +207,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         sequences::TABLES,
         dependencies::TABLES,
         types::TABLES,
+        user_types::TABLES,
         procedures::TABLES,
         schemas::TABLES,
         server::TABLES,

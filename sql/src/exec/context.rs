@@ -1,6 +1,6 @@
 //! What functions may ask of the session while a statement runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use futures::FutureExt as _;
@@ -27,7 +27,7 @@ use crate::settings::{DEFAULT_SEARCH_PATH, SERVER_VERSION, View, Wishes, check_p
 use crate::statistics::{Shown, StatementUse, TableUse};
 use crate::storage::{Database, blocking, repeated};
 use crate::table_statistics::{Purpose, TableStatistics};
-use crate::types::Type;
+use crate::types::{EnumLabel, Type};
 use crate::value::Value;
 use crate::virtual_tables::{self, Progress, Resolved, Selection, VirtualTable};
 
@@ -61,11 +61,18 @@ pub(crate) struct Remembered {
     pub coordination: Coordination,
     pub temporary: Arc<crate::temporary::TemporaryStore>,
     deferred: Mutex<Deferred>,
+    /// The labels that the open transaction added, by their enum and sort key.
+    new_labels: Mutex<BTreeSet<(u32, Vec<u8>)>>,
 }
 
 impl Remembered {
     pub(crate) fn new(coordination: Coordination) -> Remembered {
-        Remembered { numbers: Numbers::default(), coordination, temporary: Arc::default(), deferred: Mutex::default() }
+        let (numbers, temporary, deferred, new_labels) = Default::default();
+        Remembered { numbers, coordination, temporary, deferred, new_labels }
+    }
+
+    pub(crate) fn new_labels(&self) -> MutexGuard<'_, BTreeSet<(u32, Vec<u8>)>> {
+        self.new_labels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn deferred(&self) -> MutexGuard<'_, Deferred> {
@@ -77,6 +84,7 @@ impl Remembered {
         self.numbers.forget_epochs();
         self.coordination.restore(Mark::default());
         *self.deferred() = Deferred::default();
+        self.new_labels().clear();
     }
 }
 
@@ -281,6 +289,11 @@ impl EvalContext for StatementContext {
 
     fn outdated_objects(&self) -> Vec<OutdatedObject> {
         self.binder().outdated_objects()
+    }
+
+    fn is_uncommitted_label(&self, oid: u32, label: &EnumLabel) -> bool {
+        let labels = self.remembered.new_labels();
+        !labels.is_empty() && labels.contains(&(oid, label.sort_key.clone()))
     }
 
     fn catalog(&self) -> Option<&Catalog> {

@@ -9,7 +9,9 @@ mod analyze;
 mod columns;
 mod comments;
 mod constraints;
+mod domains;
 mod drop;
+mod extensions;
 mod indexes;
 mod locks;
 mod names;
@@ -19,13 +21,14 @@ mod schemas;
 mod sequences;
 mod tables;
 mod types;
+mod user_types;
 
 use std::sync::Arc;
 
 use super::source::TableRows;
 use super::{Build, StatementContext};
 use crate::answer::Notice;
-use crate::catalog::{Catalog, DESCRIPTOR_LEVEL, Description, Rights, Sequence, Table};
+use crate::catalog::{Catalog, DESCRIPTOR_LEVEL, Description, Object, Rights, Sequence, Table, TypeDefinition};
 use crate::context::EvalContext as _;
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
@@ -77,14 +80,15 @@ pub(crate) async fn run(
         Change::Analyze(names) => editor.analyze(names).await?,
         Change::Grant(grant) => editor.grant(grant)?,
         Change::Owner(owned, to) => editor.change_owner(owned, to)?,
-        Change::DropOwned { roles, cascade } => editor.drop_owned_by(roles, *cascade)?,
+        Change::DropOwned { roles, cascade } => editor.drop_owned_by(roles, *cascade).await?,
         Change::CreateSchema { name, if_not_exists, owner } => {
             editor.create_schema(name.as_deref(), *if_not_exists, owner.as_ref()).await?
         }
         Change::RenameSchema { name, to } => editor.rename_schema(name, to)?,
-        Change::DropSchemas { names, if_exists, cascade } => editor.drop_schemas(names, *if_exists, *cascade)?,
+        Change::DropSchemas { names, if_exists, cascade } => editor.drop_schemas(names, *if_exists, *cascade).await?,
         Change::SetSchema { kind, name, if_exists, to } => editor.set_schema(*kind, name, *if_exists, to)?,
         Change::Comment(target, text) => editor.comment(target, text.as_deref())?,
+        Change::Type(statement) => Box::pin(editor.type_statement(statement)).await?,
     }
     editor.publish().await?;
     Ok(editor.build)
@@ -112,9 +116,9 @@ impl Editor<'_> {
         self.context.catalog.clone()
     }
 
-    /// A copy to edit.
+    /// A copy to edit, of a table or of the shape of a type.
     fn table(&self, id: u32) -> Table {
-        (**self.context.catalog.table_by_id(id).expect("ids come from this catalog")).clone()
+        self.context.catalog.object(id).and_then(Object::shape).expect("ids come from this catalog").clone()
     }
 
     fn sequence(&self, id: u32) -> Sequence {
@@ -131,7 +135,10 @@ impl Editor<'_> {
         table.version += 1;
         table.check()?;
         table.prune_comments();
-        self.store(Description::Table(table));
+        self.store(match self.context.catalog.type_definition(table.id) {
+            Some(old) => Description::Type(TypeDefinition { shape: table, kind: old.kind.clone() }),
+            None => Description::Table(table),
+        });
         Ok(())
     }
 

@@ -6,9 +6,9 @@ use crate::answer::{CommandTag, Notice};
 use crate::catalog::temporary::{SCHEMA_ID, moved_across};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
-use crate::parse::ddl::{Change, CommentTarget, CreateTable, Filling, is_temporary_schema};
+use crate::parse::ddl::{Change, CommentTarget, CreateTable, Filling, TypeStatement, is_temporary_schema};
 use crate::parse::privileges::Privileges;
-use crate::parse::{Ddl, TableName, stored};
+use crate::parse::{Ddl, TableName, stored, type_references};
 use crate::storage::Transaction;
 use crate::temporary::DdlScope;
 use crate::virtual_tables::resolve;
@@ -25,7 +25,10 @@ pub(crate) async fn run(
     let scope = if creates_temporary(&statement.change, context)? {
         require_temporary_privilege(context, transaction).await?;
         store.create_schema();
-        let is_local = !matches!(&statement.change, Change::CreateTable(create) if names_other_relations(create));
+        let is_local = match &statement.change {
+            Change::CreateTable(create) => !names_other_objects(create),
+            other => !matches!(other, Change::Type(_)),
+        };
         DdlScope { temporary_ids: true, is_local }
     } else {
         scope_of_existing(&statement.change, context)?
@@ -45,17 +48,21 @@ pub(crate) async fn run(
     result
 }
 
-/// Whether a statement creates a temporary table or sequence.
+/// Whether a statement creates a temporary table, sequence or type.
 pub(crate) fn creates_temporary(change: &Change, context: &StatementContext) -> Result<bool, Error> {
-    let (Change::CreateTable(CreateTable { name, .. }) | Change::CreateSequence { name, .. }) = change else {
+    let (Change::CreateTable(CreateTable { name, .. })
+    | Change::CreateSequence { name, .. }
+    | Change::Type(TypeStatement::Create(name, _))) = change
+    else {
         return Ok(false);
     };
     Ok(context.search_path()?.creates_temporary(&context.catalog, name.schema.as_deref()))
 }
 
-fn names_other_relations(create: &CreateTable) -> bool {
+fn names_other_objects(create: &CreateTable) -> bool {
     let mut fillings = create.columns.iter().filter_map(|column| column.filling.as_ref());
     !create.likes.is_empty()
+        || create.columns.iter().any(|column| type_references::name_of(&column.ty).is_some())
         || fillings.any(|filling| matches!(filling, Filling::Default(text) if !stored::relations(text).is_empty()))
 }
 

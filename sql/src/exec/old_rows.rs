@@ -16,6 +16,8 @@ pub(super) fn violated_by_some_row(table: &Table, check: &str) -> Error {
 /// What writing a row has reported, in the words for an old one.
 pub(super) fn of_old_row(table: &Table, mut error: Error) -> Error {
     match (&error.column, &error.constraint) {
+        // The violation of a domain does not name the row.
+        _ if error.data_type.is_some() => error,
         (Some(column), _) if error.code == SqlState::NOT_NULL_VIOLATION => contains_nulls(table, column),
         (_, Some(check)) if error.code == SqlState::CHECK_VIOLATION => violated_by_some_row(table, check),
         (_, Some(index)) if error.code == SqlState::UNIQUE_VIOLATION => {

@@ -375,6 +375,7 @@ pub(super) fn complete(target: &Target, scope: &Scope<'_>, row: &mut [Value]) ->
     for (position, expr) in &target.generated {
         row[*position] = expr.eval(scope, row)?;
     }
+    target.domain_checks.iter().try_for_each(|check| check.value(scope, row).map(drop))?;
     let failing = |error: Error| Err(error.with_detail(format!("Failing row contains ({}).", show_values(row))));
     if let Some((column, _)) =
         table.columns.iter().zip(&*row).find(|(column, value)| column.not_null && value.is_null())

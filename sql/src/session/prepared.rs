@@ -157,7 +157,9 @@ impl Prepared {
 
 /// Whether results of these columns look the same to a client.
 fn alike(described: &[Column], columns: &[Column]) -> bool {
-    let alike = |(a, b): (&Column, &Column)| a.name == b.name && a.ty == b.ty;
+    // A user-defined type stays the same when it is renamed or gets a label.
+    let wire_type = |column: &Column| (column.ty.oid(), column.ty.modifier());
+    let alike = |(a, b): (&Column, &Column)| a.name == b.name && (a.ty == b.ty || wire_type(a) == wire_type(b));
     columns.len() == described.len() && columns.iter().zip(described).all(alike)
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::losses::partial_notice;
 use super::others::set_default;
+use super::parameters::decoded;
 use super::prepared::Compiled;
 use super::repeat::repeatably;
 use super::roles::authorize;
@@ -460,6 +461,10 @@ pub(super) async fn plan(
         {
             planned = Err(refusal);
         }
+        let values = planned.as_ref().map_or(Ok(Vec::new()), |it| decoded(parameters, &it.parameters, &context.format));
+        if let Err(error) = &values {
+            planned = Err(error.clone());
+        }
         if let Ok(plan) = &planned
             && open.transaction.meets_ddl()
             && open.transaction.await_tables(&plan.tables, !only_reads(plan)).await?
@@ -480,8 +485,8 @@ pub(super) async fn plan(
             for table in &plan.tables {
                 open.transaction.uses_table(table);
             }
-            for row in &plan.names.rows {
-                open.transaction.uses_catalog_row(*row);
+            for row in plan.names.rows() {
+                open.transaction.uses_catalog_row(row);
             }
             open.catalog = Some(catalog);
             open.transaction.allow_partial(surroundings.settings.partial_results() && only_reads(&plan));
@@ -493,7 +498,7 @@ pub(super) async fn plan(
             return Ok(Box::new(Run {
                 plan,
                 context,
-                parameters: parameters.to_vec(),
+                parameters: values?,
                 slots: Vec::new(),
                 work_memory: surroundings.work_memory,
                 engine: surroundings.engine.clone(),

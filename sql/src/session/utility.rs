@@ -5,6 +5,7 @@ use std::sync::Arc;
 use sqlparser::ast;
 
 use super::Session;
+use super::parameters::is_user_defined;
 use super::prepared::{Compiled, Prepared};
 use super::streams::{Execution, RowStream};
 use crate::answer::{Column, CommandTag, Notice};
@@ -175,13 +176,15 @@ impl Session {
             let message = format!("wrong number of parameters for prepared statement \"{name}\"");
             return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_detail(detail));
         }
-        let catalog = self.cached_catalog();
+        let catalog = self.open.as_ref().and_then(|open| open.catalog.clone()).unwrap_or_else(|| self.cached_catalog());
         let context = self.surroundings().context(&catalog, self.now());
         let mut binder = Binder::new(&catalog, &context, positions, &[]);
         let mut values = Vec::with_capacity(arguments.len());
         for (argument, ty) in arguments.iter().zip(&prepared.parameters) {
             let typed = binder.within(Clause::Execute, |binder| binder.expression(argument))?;
-            let expr = binder.coerce(typed, ty, CastContext::Assignment)?;
+            // A literal of a user-defined type is decoded when the statement is planned.
+            let is_literal = typed.ty == Type::Unknown && is_user_defined(ty);
+            let expr = if is_literal { typed.expr } else { binder.coerce(typed, ty, CastContext::Assignment)? };
             if !binder.prerequisites.is_empty() || !binder.parameters.is_empty() {
                 return Err(Error::unsupported(
                     "a subquery or parameter in EXECUTE",

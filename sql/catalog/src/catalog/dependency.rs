@@ -3,7 +3,7 @@
 //! The edges of an object follow from its definition, so they cannot disagree with it, and rows of earlier releases
 //! have them too. The catalog indexes the edges between different objects in both directions.
 
-use super::{Address, Catalog, Constraint, Object, Part, Table};
+use super::{Address, Catalog, Constraint, IndexKey, Object, Part, Table};
 use crate::parse::stored;
 
 /// An edge of the graph.
@@ -58,7 +58,10 @@ impl Catalog {
             add(Part::Whole, Address::whole(schema.id), Normal);
         }
         match object {
-            Object::Schema(_) => {}
+            Object::Schema(_) | Object::Extension(_) => {}
+            Object::Type(definition) => {
+                self.shape_references(&definition.shape, definition.domain_value().is_some(), add)
+            }
             Object::Sequence(sequence) => {
                 if let Some((table, column)) = sequence.owner {
                     let kind = if self.identity_of(sequence).is_some() { Internal } else { Automatic };
@@ -66,14 +69,7 @@ impl Catalog {
                 }
             }
             Object::Table(table) => {
-                let defaults = table
-                    .columns
-                    .iter()
-                    .filter_map(|column| Some((Part::Default(column.id), column.default.as_ref()?)));
-                let checks = table.checks.iter().map(|check| (Part::Constraint(check.id), &check.expression));
-                for (part, text) in defaults.chain(checks) {
-                    self.relations_in(text).for_each(|relation| add(part, relation, Normal));
-                }
+                self.shape_references(table, false, &mut add);
                 for key in &table.foreign_keys {
                     let index = self.link(table.id, key.id).ok().map(|link| Part::Index(link.visible_index().0));
                     for part in index.into_iter().chain(key.referenced.iter().copied().map(Part::Column)) {
@@ -83,6 +79,29 @@ impl Catalog {
             }
         }
         edges
+    }
+
+    /// The edges from columns and expressions. A domain as a whole depends on its base type.
+    fn shape_references(&self, shape: &Table, is_domain: bool, mut add: impl FnMut(Part, Address, DependencyKind)) {
+        let types = shape.columns.iter().map(|column| (column, column.domain.or_else(|| self.provider_of(&column.ty))));
+        let new_type = shape.successor.iter().map(|new| (&shape.columns[new.column], self.provider_of(&new.ty)));
+        for (column, provider) in types.chain(new_type) {
+            let part = if is_domain { Part::Whole } else { Part::Column(column.id) };
+            provider.into_iter().for_each(|id| add(part, Address::whole(id), Normal));
+        }
+        let defaults =
+            shape.columns.iter().filter_map(|column| Some((Part::Default(column.id), column.default.as_ref()?)));
+        let checks = shape.checks.iter().map(|check| (Part::Constraint(check.id), &check.expression));
+        for (part, text) in defaults.chain(checks) {
+            self.relations_in(text).for_each(|relation| add(part, relation, Normal));
+            self.providers_in(text).into_iter().for_each(|id| add(part, Address::whole(id), Normal));
+        }
+        for index in &shape.indexes {
+            for text in index.keys.iter().filter_map(IndexKey::expression).chain(index.predicate.as_deref()) {
+                let providers = self.providers_in(text).into_iter();
+                providers.for_each(|id| add(Part::Index(index.id), Address::whole(id), Normal));
+            }
+        }
     }
 
     /// The existing relations that a stored expression names.

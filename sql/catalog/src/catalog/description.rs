@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{DatabaseAcl, Schema, SchemaName, Sequence, Statistics, Table, oids};
+use super::{DatabaseAcl, Extension, Schema, SchemaName, Sequence, Statistics, Table, TypeDefinition, oids};
 use crate::error::Error;
 use positional::{take, write};
 
@@ -46,6 +46,10 @@ pub enum Description {
     InitialSchemaDropped,
     /// The objects that have a name.
     Names(NameRow),
+    /// An enum, a composite type or a domain.
+    Type(TypeDefinition),
+    /// An installed extension.
+    Extension(Extension),
 }
 
 /// The schemas, tables and sequences whose names hash to one id ([`oids::name_row`]).
@@ -88,6 +92,8 @@ impl Description {
             Description::Schema(schema) => schema.id,
             Description::InitialSchemaDropped => Schema::INITIAL,
             Description::Names(names) => names.id,
+            Description::Type(definition) => definition.shape.id,
+            Description::Extension(extension) => extension.id,
         }
     }
 
@@ -110,6 +116,7 @@ impl Description {
             Description::Statistics(_) => Some("ANALYZE"),
             Description::Acl(_) => Some("a privilege"),
             Description::Schema(_) | Description::InitialSchemaDropped | Description::Names(_) => None,
+            Description::Type(_) | Description::Extension(_) => None,
         }
     }
 
@@ -119,6 +126,8 @@ impl Description {
             Description::Table(table) => (&table.schema, &table.comments),
             Description::Sequence(sequence) => (&sequence.schema, &sequence.comments),
             Description::Statistics(_) | Description::Acl(_) => return None,
+            Description::Type(_) => return Some("a user-defined type"),
+            Description::Extension(_) => return Some("an extension"),
             Description::Schema(_) | Description::InitialSchemaDropped | Description::Names(_) => {
                 return Some("a schema");
             }
@@ -144,6 +153,8 @@ impl Description {
             Description::Table(table) => descriptor::encode_table(table),
             Description::Sequence(sequence) => descriptor::encode_sequence(sequence),
             Description::Schema(schema) => descriptor::encode_schema(schema),
+            Description::Type(definition) => descriptor::encode_type(definition),
+            Description::Extension(extension) => descriptor::encode_extension(extension),
             Description::Acl(acl) => write(ACL, acl),
             Description::Statistics(statistics) => write(STATISTICS, statistics),
             Description::Names(names) => write(NAMES, names),

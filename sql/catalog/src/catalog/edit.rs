@@ -101,6 +101,7 @@ impl Table {
             id: self.layout.len(),
             name: definition.name.clone(),
             ty: definition.ty.clone(),
+            domain: None,
             not_null: definition.not_null,
             default: None,
             missing: None,

@@ -46,7 +46,7 @@ impl Catalog {
     pub fn owners_of_oid(&self, oid: u32) -> impl Iterator<Item = u32> {
         let last = self.objects.last().map_or(0, |(id, _)| *id);
         let schema = self.schema_by_oid(oid).map(|schema| schema.id);
-        let owners = [self.object(oid).map(Object::id), schema, self.parts.get(&oid).copied()];
+        let owners = [self.object(oids::owner_of_type(oid)).map(Object::id), schema, self.parts.get(&oid).copied()];
         owners.into_iter().flatten().chain(tables_of_default(oid).take_while(move |id| *id <= last))
     }
 
@@ -176,9 +176,9 @@ impl Catalog {
         Some((table, table.visible_indexes().find(|index| index.id == oid)?))
     }
 
-    /// A constraint by its OID.
+    /// A constraint of a table or a domain by its OID.
     pub fn constraint(&self, oid: u32) -> Option<(&Table, Constraint<'_>)> {
-        let table = self.table_by_id(*self.parts.get(&oid)?)?;
+        let table = self.object(*self.parts.get(&oid)?)?.shape()?;
         Some((table, table.constraints().find(|constraint| oids::constraint(constraint.id()) == oid)?))
     }
 
@@ -198,7 +198,7 @@ impl Catalog {
     /// The address of a table, a sequence or an index.
     pub fn relation_address(&self, oid: u32) -> Option<Address> {
         match self.object(oid) {
-            Some(object) => object.schema().map(|_| Address::whole(oid)),
+            Some(object) => matches!(object, Object::Table(_) | Object::Sequence(_)).then_some(Address::whole(oid)),
             None => self.index(oid).map(|(table, _)| Address { object: table.id, part: Part::Index(oid) }),
         }
     }

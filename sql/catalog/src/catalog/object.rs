@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Acl, Description, Schema, SchemaName, Sequence, Table};
+use super::{Acl, Description, Extension, Schema, SchemaName, Sequence, Table, TypeDefinition};
 use crate::parse::privileges::ObjectKind;
 
 /// An object of any kind.
@@ -15,6 +15,8 @@ pub enum Object {
     Schema(Arc<Schema>),
     Table(Arc<Table>),
     Sequence(Arc<Sequence>),
+    Type(Arc<TypeDefinition>),
+    Extension(Arc<Extension>),
 }
 
 /// An object as a whole, or one of its parts by that part's id.
@@ -50,6 +52,8 @@ impl Object {
             Object::Schema(schema) => schema.id,
             Object::Table(table) => table.id,
             Object::Sequence(sequence) => sequence.id,
+            Object::Type(definition) => definition.shape.id,
+            Object::Extension(extension) => extension.id,
         }
     }
 
@@ -58,6 +62,8 @@ impl Object {
             Object::Schema(_) => ObjectKind::Schema,
             Object::Table(_) => ObjectKind::Table,
             Object::Sequence(_) => ObjectKind::Sequence,
+            Object::Type(_) => ObjectKind::Type,
+            Object::Extension(_) => ObjectKind::Extension,
         }
     }
 
@@ -66,15 +72,19 @@ impl Object {
             Object::Schema(schema) => &schema.name,
             Object::Table(table) => &table.name,
             Object::Sequence(sequence) => &sequence.name,
+            Object::Type(definition) => &definition.shape.name,
+            Object::Extension(extension) => &extension.name,
         }
     }
 
-    /// The schema that contains it; `None` for a schema.
+    /// The schema that contains it; `None` for a schema, and for an extension in `pg_catalog`.
     pub fn schema(&self) -> Option<&SchemaName> {
         match self {
             Object::Schema(_) => None,
             Object::Table(table) => Some(&table.schema),
             Object::Sequence(sequence) => Some(&sequence.schema),
+            Object::Type(definition) => Some(&definition.shape.schema),
+            Object::Extension(extension) => extension.schema.as_ref(),
         }
     }
 
@@ -84,6 +94,8 @@ impl Object {
             Object::Schema(schema) => &schema.acl,
             Object::Table(table) => &table.acl,
             Object::Sequence(sequence) => &sequence.acl,
+            Object::Type(definition) => &definition.shape.acl,
+            Object::Extension(extension) => &extension.acl,
         }
     }
 
@@ -92,6 +104,17 @@ impl Object {
             Object::Schema(schema) => &schema.comments,
             Object::Table(table) => &table.comments,
             Object::Sequence(sequence) => &sequence.comments,
+            Object::Type(definition) => &definition.shape.comments,
+            Object::Extension(extension) => &extension.comments,
+        }
+    }
+
+    /// The columns and checks of a table or of a user-defined type.
+    pub fn shape(&self) -> Option<&Table> {
+        match self {
+            Object::Table(table) => Some(table),
+            Object::Type(definition) => Some(&definition.shape),
+            Object::Schema(_) | Object::Sequence(_) | Object::Extension(_) => None,
         }
     }
 
@@ -101,6 +124,8 @@ impl Object {
             Object::Schema(schema) => Description::Schema((**schema).clone()),
             Object::Table(table) => Description::Table((**table).clone()),
             Object::Sequence(sequence) => Description::Sequence((**sequence).clone()),
+            Object::Type(definition) => Description::Type((**definition).clone()),
+            Object::Extension(extension) => Description::Extension((**extension).clone()),
         }
     }
 }

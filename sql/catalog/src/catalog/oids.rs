@@ -70,7 +70,12 @@ pub fn row_type(table: u32) -> u32 {
     ROW_TYPES | table
 }
 
-/// The array type of a table's row type.
+/// The id of the table or user-defined type that a type or an array type with this OID would belong to.
+pub fn owner_of_type(oid: u32) -> u32 {
+    if matches!(oid & RANGE, ROW_TYPES | ROW_ARRAY_TYPES) { oid & !RANGE } else { oid }
+}
+
+/// The array type of a table's row type, or of a user-defined type.
 pub fn row_array_type(table: u32) -> u32 {
     ROW_ARRAY_TYPES | table
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
 
-use super::{Acl, Catalog, DatabaseAcl, Description, Object, Schema, Sequence, Table};
+use super::{Acl, Catalog, DatabaseAcl, Description, Object, Schema, Sequence, Table, TypeDefinition};
 use crate::error::Error;
 use crate::parse::ddl::TEMPORARY_SCHEMA;
 use crate::parse::privileges::Privileges;
@@ -50,7 +50,15 @@ impl Catalog {
 
     /// This stored catalog with a session's temporary objects.
     pub fn merged(&self, overlay: &Overlay) -> Catalog {
-        self.refreshed(self.version(), &[], overlay.values().map(Object::description))
+        let current = |object: &Object| {
+            let mut description = object.description();
+            // Another session may have changed a type, and cannot rewrite this session's objects.
+            if let Description::Table(shape) | Description::Type(TypeDefinition { shape, .. }) = &mut description {
+                shape.refresh_types(self);
+            }
+            description
+        };
+        self.refreshed(self.version(), &[], overlay.values().map(current))
     }
 
     /// Splits the edits that led from the merged catalog `before` to this one between `stored` and `overlay`. `stored`

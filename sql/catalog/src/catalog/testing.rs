@@ -9,6 +9,7 @@ pub fn table(id: u32, name: &str) -> Table {
         id,
         name: name.to_owned(),
         ty: Type::Int32,
+        domain: None,
         not_null,
         default: None,
         missing: None,

@@ -31,6 +31,10 @@ pub(super) struct Edit {
 
 /// The ids of the name rows for an object and its indexes.
 fn name_rows_of(object: &Object) -> Vec<u32> {
+    if let Object::Extension(extension) = object {
+        // Its name is unique in the database, and is also the name of its type.
+        return ["", extension.schema_name()].map(|schema| oids::name_row(schema, Some(&extension.name))).into();
+    }
     let Some(schema) = object.schema() else { return vec![oids::name_row(object.name(), None)] };
     let mut rows = vec![oids::name_row(&schema.name, Some(object.name()))];
     if let Object::Table(table) = object {
@@ -56,6 +60,8 @@ impl Catalog {
             has_implicit_schema: true,
             schema_ids: Default::default(),
             relations: Default::default(),
+            types: Default::default(),
+            extensions: Default::default(),
             constraints: Default::default(),
             parts: Default::default(),
             name_rows: Default::default(),
@@ -171,6 +177,8 @@ impl Catalog {
             Description::Schema(schema) => self.insert_object(Object::Schema(Arc::new(schema))),
             Description::Table(table) => self.insert_object(Object::Table(Arc::new(table))),
             Description::Sequence(sequence) => self.insert_object(Object::Sequence(Arc::new(sequence))),
+            Description::Type(definition) => self.insert_object(Object::Type(Arc::new(definition))),
+            Description::Extension(extension) => self.insert_object(Object::Extension(Arc::new(extension))),
             Description::Statistics(TableStatistics { table, by_index }) => {
                 let Some(mut table) = self.table_by_id(table).map(|table| Table::clone(table)) else { return };
                 for index in &mut table.indexes {
@@ -216,10 +224,14 @@ impl Catalog {
                     self.relations.insert_mut((schema, index.name.clone(), index.id), RelationKind::Index);
                     self.parts.insert_mut(index.id, id);
                 }
-                for constraint in table.constraints() {
-                    self.constraints.insert_mut((schema, constraint.name().to_owned(), constraint.id()), id);
-                    self.parts.insert_mut(oids::constraint(constraint.id()), id);
-                }
+            }
+            Object::Type(it) => self.types.insert_mut((it.shape.schema.id, it.shape.name.clone(), id), ()),
+            Object::Extension(extension) => self.extensions.insert_mut(extension.name.clone(), id),
+        }
+        if let Some(shape) = object.shape() {
+            for constraint in shape.constraints() {
+                self.constraints.insert_mut((shape.schema.id, constraint.name().to_owned(), constraint.id()), id);
+                self.parts.insert_mut(oids::constraint(constraint.id()), id);
             }
         }
         self.objects.insert_mut(id, object);
@@ -232,11 +244,14 @@ impl Catalog {
         for row in name_rows_of(&object) {
             self.name_rows.remove_mut(&(row, id));
         }
-        match object.schema() {
-            Some(schema) => self.relations.remove_mut(&(schema.id, object.name().to_owned(), id)),
-            None => self.schema_ids.remove_mut(object.name()),
+        let key = (object.schema().map_or(0, |schema| schema.id), object.name().to_owned(), id);
+        match object {
+            Object::Schema(_) => self.schema_ids.remove_mut(object.name()),
+            Object::Table(_) | Object::Sequence(_) => self.relations.remove_mut(&key),
+            Object::Type(_) => self.types.remove_mut(&key),
+            Object::Extension(_) => self.extensions.remove_mut(object.name()),
         };
-        if let Object::Table(table) = &object {
+        if let Some(table) = object.shape() {
             for index in table.visible_indexes() {
                 self.relations.remove_mut(&(table.schema.id, index.name.clone(), index.id));
                 self.parts.remove_mut(&index.id);

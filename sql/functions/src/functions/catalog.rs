@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
+use super::user_types::{is_undefined, type_oid};
 use crate::catalog::{Address, Catalog, Part, Table, definition};
 use crate::context::EvalContext;
-use crate::error::{Error, SqlState};
-use crate::format::parse_type_name;
+use crate::error::Error;
 use crate::functions::{Procedure, procedure_by_oid};
 use crate::keywords::Class;
-use crate::parse::qualified::without_database;
 use crate::parse::stored;
 use crate::types::Type;
 use crate::value::{Array, Value};
@@ -99,6 +98,8 @@ pub(super) fn object_comment(context: Context<'_>, a: &[Value]) -> Result<Value>
         let candidates = [
             ("pg_class", catalog.relation_address(oid)),
             ("pg_namespace", catalog.schema_by_oid(oid).map(|schema| Address::whole(schema.id))),
+            ("pg_type", catalog.type_definition(oid).map(|_| Address::whole(oid))),
+            ("pg_extension", catalog.extensions().find(|it| it.id == oid).map(|_| Address::whole(oid))),
             ("pg_constraint", constraint.map(|(object, part)| Address { object, part })),
         ];
         let mut asked = candidates.into_iter().filter(|(table, _)| listed_in.is_none_or(|name| name == *table));
@@ -188,12 +189,9 @@ pub(super) fn keywords(_: Context<'_>, function: &super::FunctionSig, _: &[Value
 
 /// `to_regtype(name)`: NULL for a type that does not exist. Bad syntax is an error, as in PostgreSQL.
 pub(super) fn to_type(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    match parse_type_name(without_database(a[0].as_str().unwrap_or(""), context.database())?) {
-        Ok(ty) => Ok(Value::Oid(ty.oid())),
-        Err(error) if [SqlState::UNDEFINED_OBJECT, SqlState::INVALID_SCHEMA_NAME].contains(&error.code) => {
-            Ok(Value::Null)
-        }
-        Err(error) => Err(error),
+    match type_oid(context, a[0].as_str().unwrap_or("")) {
+        Err(error) if is_undefined(&error) => Ok(Value::Null),
+        found => found.map(Value::Oid),
     }
 }
 

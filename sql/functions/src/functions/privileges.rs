@@ -112,6 +112,15 @@ pub(super) fn on_schema(context: Context<'_>, a: &[Value]) -> Result<Value, Erro
     })
 }
 
+pub(super) fn on_type(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
+    ask(context, a, |rights, catalog, [ty, list]| {
+        let oid = ty.as_str().map_or(Ok(oid(ty)), |name| super::user_types::type_oid(context, name))?;
+        let definition = catalog.type_by_oid(oid).and_then(|found| found.definition());
+        let of_others = Acl::for_all(Privileges::USAGE);
+        has(rights, definition.map_or(&of_others, |it| &it.shape.acl), ObjectKind::Type, list, |_| false)
+    })
+}
+
 /// NULL for another database, whose privileges lie there.
 pub(super) fn on_database(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
     ask(context, a, |rights, catalog, [database, list]| {

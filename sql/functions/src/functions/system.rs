@@ -20,8 +20,11 @@ pub fn format_type(oid: u32, modifier: Option<i32>) -> String {
     }
 }
 
-pub(super) fn format_type_function(_: Context<'_>, a: &[Value]) -> Result<Value> {
+pub(super) fn format_type_function(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let Some(oid) = a[0].as_i64() else { return Ok(Value::Null) };
+    if let Some(name) = super::user_type_name(context, oid as u32) {
+        return Ok(name.into());
+    }
     Ok(Value::text(format_type(oid as u32, a[1].as_i64().map(|modifier| modifier as i32))))
 }
 

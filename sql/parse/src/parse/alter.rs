@@ -2,9 +2,9 @@
 
 use sqlparser::tokenizer::Token;
 
-use super::data_type::data_type;
 use super::ddl::{AlterOperation, Change, ColumnChange, Generated, RelationKind, SequenceOptions, TypeChange};
 use super::privileges::Owned;
+use super::type_references::type_or_reference;
 use super::{Reader, Stop};
 use crate::error::Error;
 
@@ -98,7 +98,7 @@ impl Reader<'_> {
             if !self.word("TYPE") && !self.words(&["SET", "DATA", "TYPE"]) {
                 return Ok(AlterOperation::AlterColumn(column, self.column_change()?));
             }
-            let ty = data_type(&self.parser.parse_data_type()?)?;
+            let ty = type_or_reference(&self.parser.parse_data_type()?)?;
             self.collation()?;
             AlterOperation::AlterType(TypeChange {
                 column,

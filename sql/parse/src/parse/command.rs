@@ -5,10 +5,10 @@ use std::sync::Arc;
 use sqlparser::ast;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::data_type::data_type;
 use super::ddl::{Change, Ddl};
 use super::statement::{SetScope, SetValue, Statement, TransactionModes};
 use super::strings::text_of;
+use super::type_references::type_or_reference;
 use super::{Reader, Stop, is_word};
 use crate::error::{Error, SqlState};
 use crate::format::{IntervalStyle, parse_interval, parse_interval_fields};
@@ -333,7 +333,7 @@ impl Reader<'_> {
         let mut types = Vec::new();
         if self.parser.consume_token(&Token::LParen) {
             loop {
-                types.push(data_type(&self.parser.parse_data_type()?)?);
+                types.push(type_or_reference(&self.parser.parse_data_type()?)?);
                 if !self.parser.consume_token(&Token::Comma) {
                     break;
                 }

@@ -2,11 +2,11 @@
 
 use sqlparser::ast::ColumnOption;
 
-use super::data_type::data_type;
 use super::ddl::{
     Action, ColumnDefinition, ConstraintDefinition, Filling, ForeignKeyDefinition, IndexDefinition, IndexElement,
     Indexed, Names, Rule, Timing,
 };
+use super::type_references::type_or_reference;
 use super::{Reader, Stop, stored};
 use crate::error::Error;
 use crate::types::Type;
@@ -21,7 +21,7 @@ impl Reader<'_> {
             "smallserial" | "serial2" => (Type::Int16, Some(Filling::Serial)),
             "serial" | "serial4" => (Type::Int32, Some(Filling::Serial)),
             "bigserial" | "serial8" => (Type::Int64, Some(Filling::Serial)),
-            _ => (data_type(&written).map_err(|error| error.located(position))?, None),
+            _ => (type_or_reference(&written).map_err(|error| error.located(position))?, None),
         };
         let mut not_null = false;
         loop {
@@ -44,7 +44,7 @@ impl Reader<'_> {
         }
     }
 
-    fn filling(&mut self) -> Result<Option<Filling>, Stop> {
+    pub(super) fn filling(&mut self) -> Result<Option<Filling>, Stop> {
         if self.sees("DEFAULT") {
             // The library knows that NOT NULL ends the expression here.
             let Some(ColumnOption::Default(default)) = self.parser.parse_optional_column_option()? else {
@@ -96,12 +96,12 @@ impl Reader<'_> {
         }
     }
 
-    fn constraint_name(&mut self) -> Result<Option<String>, Stop> {
+    pub(super) fn constraint_name(&mut self) -> Result<Option<String>, Stop> {
         self.word("CONSTRAINT").then(|| self.identifier()).transpose()
     }
 
     /// What a constraint says; `column` is the one at which it is written.
-    fn rule(&mut self, column: Option<Names>) -> Result<Option<Rule>, Stop> {
+    pub(super) fn rule(&mut self, column: Option<Names>) -> Result<Option<Rule>, Stop> {
         let at_column = column.is_some();
         let columns = |reader: &mut Self| column.map_or_else(|| reader.names_in_parentheses(), Ok);
         Ok(Some(if self.words(&["PRIMARY", "KEY"]) {

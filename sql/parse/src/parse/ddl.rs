@@ -2,8 +2,10 @@
 
 mod comment;
 mod schema;
+mod types;
 
 use serde::{Deserialize, Serialize};
+pub use types::{DOMAIN_VALUE, DomainChange, LabelChange, NewType, TypeAction, TypeName, TypeStatement};
 
 use super::TableName;
 use super::privileges::{Grant, Owned};
@@ -96,6 +98,7 @@ pub enum Change {
     },
     /// `None` removes the comment.
     Comment(CommentTarget, Option<String>),
+    Type(TypeStatement),
 }
 
 /// The object of COMMENT ON.
@@ -105,6 +108,8 @@ pub enum CommentTarget {
     Column(TableName, String),
     Constraint(TableName, String),
     Schema(String),
+    Type(TypeName),
+    Extension(String),
 }
 
 /// What shares the names of a schema.

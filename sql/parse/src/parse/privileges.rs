@@ -5,7 +5,7 @@ use std::ops::BitOr;
 use serde::{Deserialize, Serialize};
 use sqlparser::tokenizer::Token;
 
-use super::ddl::{Change, Ddl};
+use super::ddl::{Change, Ddl, TypeName};
 use super::roles::RoleName;
 use super::{Reader, Statement, Stop, TableName};
 use crate::error::{Error, SqlState};
@@ -86,6 +86,8 @@ pub enum ObjectKind {
     Sequence,
     Schema,
     Database,
+    Type,
+    Extension,
 }
 
 impl ObjectKind {
@@ -96,6 +98,8 @@ impl ObjectKind {
             ObjectKind::Sequence => "sequence",
             ObjectKind::Schema => "schema",
             ObjectKind::Database => "database",
+            ObjectKind::Type => "type",
+            ObjectKind::Extension => "extension",
         }
     }
 
@@ -108,6 +112,8 @@ impl ObjectKind {
             ObjectKind::Sequence => P::SELECT | P::UPDATE | P::USAGE,
             ObjectKind::Schema => P::USAGE | P::CREATE,
             ObjectKind::Database => P::CREATE | P::TEMPORARY | P::CONNECT,
+            ObjectKind::Type => P::USAGE,
+            ObjectKind::Extension => P::default(),
         }
     }
 
@@ -142,7 +148,8 @@ pub enum Objects {
     Future(ObjectKind, Vec<RoleName>, Vec<String>),
     Schemas(Vec<String>),
     Database(String),
-    /// All functions or types: users have none, and scripts name them.
+    Types(Vec<TypeName>),
+    /// All functions, or future types: scripts name them, and their privileges are not stored.
     Nothing,
 }
 
@@ -263,7 +270,7 @@ impl Reader<'_> {
     }
 
     fn objects(&mut self) -> Result<Objects, Stop> {
-        const OTHERS: [&str; 7] = ["FUNCTION", "PROCEDURE", "ROUTINE", "TYPE", "DOMAIN", "LANGUAGE", "TABLESPACE"];
+        const OTHERS: [&str; 5] = ["FUNCTION", "PROCEDURE", "ROUTINE", "LANGUAGE", "TABLESPACE"];
         // A table may be called so.
         let is_kind = ["TO", "FROM"].iter().all(|word| !super::is_word(self.parser.peek_nth_token_ref(1), word))
             && matches!(self.parser.peek_nth_token_ref(1).token, Token::Word(_));
@@ -276,6 +283,9 @@ impl Reader<'_> {
             self.list(Self::identifier).map(Objects::Schemas)
         } else if is_kind && self.word("DATABASE") {
             self.identifier().map(Objects::Database)
+        } else if is_kind && (self.sees("TYPE") || self.sees("DOMAIN")) {
+            let is_domain = !self.word("TYPE") && self.word("DOMAIN");
+            self.list(|reader| reader.type_name(is_domain)).map(Objects::Types)
         } else if let Some(other) = OTHERS.iter().find(|word| is_kind && self.sees(word)) {
             Err(Error::unsupported(
                 format_args!("a privilege on a {}", other.to_lowercase()),

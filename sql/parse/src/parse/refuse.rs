@@ -19,12 +19,9 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
     (&["CREATE", "FOREIGN"], "CREATE FOREIGN TABLE", NO_HINT),
     (&["ALTER", "GROUP"], "ALTER GROUP", "Use GRANT and REVOKE."),
     (&["CREATE", "TRIGGER"], "CREATE TRIGGER", NO_HINT),
-    (&["CREATE", "EXTENSION"], "CREATE EXTENSION", NO_HINT),
     (&["CREATE", "FUNCTION"], "CREATE FUNCTION", NO_HINT),
     (&["CREATE", "OR"], "CREATE OR REPLACE", NO_HINT),
     (&["CREATE", "PROCEDURE"], "CREATE PROCEDURE", NO_HINT),
-    (&["CREATE", "TYPE"], "CREATE TYPE", "Use one of the built-in types."),
-    (&["CREATE", "DOMAIN"], "CREATE DOMAIN", "Use one of the built-in types."),
     (&["CREATE", "RULE"], "CREATE RULE", NO_HINT),
     (&["CREATE", "POLICY"], "CREATE POLICY", NO_HINT),
     (&["CREATE", "PUBLICATION"], "CREATE PUBLICATION", NO_HINT),
@@ -49,8 +46,6 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
     (&["SET", "SESSION", "AUTHORIZATION"], "SET SESSION AUTHORIZATION", "Use SET ROLE."),
     (&["DROP", "VIEW"], "DROP VIEW", "There are no views."),
     (&["DROP", "FUNCTION"], "DROP FUNCTION", "There are no user-defined functions."),
-    (&["DROP", "TYPE"], "DROP TYPE", "There are no user-defined types."),
-    (&["DROP", "EXTENSION"], "DROP EXTENSION", "There are no extensions."),
 ];
 
 /// The refusal of a statement that begins with `tokens`, if it is one of those above.

@@ -22,6 +22,8 @@ impl Reader<'_> {
         let mut concurrently = false;
         let (tag, change) = match first {
             "CREATE" | "ALTER" | "DROP" if self.word("SCHEMA") => self.schema_statement(first)?,
+            "CREATE" | "ALTER" | "DROP" if self.sees("TYPE") || self.sees("DOMAIN") => self.type_statement(first)?,
+            "CREATE" | "ALTER" | "DROP" if self.word("EXTENSION") => self.extension_statement(first)?,
             "COMMENT" => ("COMMENT", self.comment()?),
             "CREATE" => match self.create_relation()? {
                 Some(created) => created,

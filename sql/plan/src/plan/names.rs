@@ -7,7 +7,7 @@ use std::sync::Arc;
 use sqlparser::ast;
 
 use super::binder::Binder;
-use crate::catalog::{Catalog, Rights, SearchPath, Table};
+use crate::catalog::{Catalog, Description, Rights, SearchPath, Table};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::parse::{TableName, stored};
@@ -22,7 +22,9 @@ pub struct NameLookups {
     found: Vec<(String, Option<u32>)>,
     /// The catalog rows that change if one of those names appears earlier on the path. A gateway's catalog may be
     /// stale, so the transaction must compare them.
-    pub rows: Vec<u32>,
+    rows: Vec<u32>,
+    /// The catalog rows of the types and extensions that it names, and those that decided how their names resolved.
+    type_rows: Vec<(u32, Option<Description>)>,
 }
 
 #[derive(Clone)]
@@ -38,6 +40,11 @@ impl std::fmt::Debug for Session {
 }
 
 impl NameLookups {
+    /// The ids of the catalog rows that the transaction must compare.
+    pub fn rows(&self) -> impl Iterator<Item = u32> {
+        self.rows.iter().copied().chain(self.type_rows.iter().map(|(id, _)| *id))
+    }
+
     /// Whether the search path and the role's privileges are the same.
     pub(super) fn fit_session(&self, path: &SearchPath<'_>) -> bool {
         self.session.as_ref().is_none_or(|Session { search_path, rights }| {
@@ -54,16 +61,31 @@ impl NameLookups {
         let mut rows = Vec::new();
         self.found.iter().all(|(name, oid)| search(catalog, path, name, &mut rows).map(Resolved::oid) == *oid)
             && rows == self.rows
+            && self.type_rows.iter().all(|(id, row)| catalog.description(*id) == *row)
     }
 }
 
-impl Binder<'_> {
+impl<'a> Binder<'a> {
+    /// The session's search path; the plan relies on it.
+    pub(super) fn relied_path(&mut self) -> Result<SearchPath<'a>, Error> {
+        let path = self.context.search_path()?;
+        let session = || Session { search_path: path.setting.to_owned(), rights: path.rights.clone() };
+        self.names.session.get_or_insert_with(session);
+        Ok(path)
+    }
+
+    /// Makes the plan rely on these catalog rows.
+    pub(super) fn rely_on_rows(&mut self, ids: impl IntoIterator<Item = u32>) {
+        for id in ids {
+            if self.names.type_rows.iter().all(|(known, _)| *known != id) {
+                self.names.type_rows.push((id, self.catalog.description(id)));
+            }
+        }
+    }
+
     /// The relation that a name means; the plan relies on the result.
     pub(super) fn resolve(&mut self, name: &TableName) -> Result<Option<Resolved>, Error> {
-        let (path, lookups) = (self.context.search_path()?, &mut self.names);
-        lookups
-            .session
-            .get_or_insert_with(|| Session { search_path: path.setting.to_owned(), rights: path.rights.clone() });
+        let (path, lookups) = (self.relied_path()?, &mut self.names);
         if name.schema.is_some() {
             return Ok(resolve(self.catalog, &path, name.schema.as_deref(), &name.name));
         }
@@ -106,9 +128,9 @@ impl Binder<'_> {
         }
     }
 
-    /// An expression as the session wrote it, with its relations named as stored text names them.
+    /// An expression as the session wrote it, with its relations and types named as stored text names them.
     pub fn with_stored_names(&self, text: &str) -> String {
-        stored::with_relations(text, |written| {
+        stored::with_relations(&self.with_stored_type_names(text), |written| {
             let oid = written.parse().ok().or_else(|| self.context.relation_oid(written).ok()?)?;
             relation_name(self.catalog, oid).map(|(schema, name)| stored::relation_literal(schema, &name))
         })

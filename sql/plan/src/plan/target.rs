@@ -31,6 +31,8 @@ pub struct Target {
     pub indexes: Vec<BoundIndex>,
     /// One for each of the table's checks.
     pub checks: Vec<Expr>,
+    /// Each fails for a row in which a column violates its domain.
+    pub domain_checks: Vec<Expr>,
     /// Stored generated columns by their positions.
     pub generated: Vec<(usize, Expr)>,
     pub twins: Option<Twins>,
@@ -238,6 +240,7 @@ impl<'a> Binder<'a> {
             codec: codec(&table),
             indexes,
             checks: checks.collect::<Result<_, _>>()?,
+            domain_checks: self.domain_checks(&table)?,
             generated,
             table,
         }))

@@ -1,56 +1,175 @@
 //! Resolution of the names of types and functions, which may depend on the catalog.
 
-use std::sync::Arc;
-
 use sqlparser::ast;
 
 use super::binder::{Binder, Typed};
+use super::name_scope::Clause;
 use crate::cast::CastContext;
-use crate::catalog::{Table, oids};
+use crate::catalog::{Catalog, CatalogType, Object, Table, no_schema, text_in_new_version, user_type_of};
 use crate::error::{Error, SqlState};
-use crate::functions::Procedure;
+use crate::functions::{Procedure, overloads};
+use crate::parse::ddl::Indexed;
 use crate::parse::qualified::check_parts;
-use crate::parse::{data_type, fold};
-use crate::types::{Field, Type, UserKind, UserType};
+use crate::parse::type_references::{Name, type_or_reference, with_names};
+use crate::parse::{Positions, fold, stored};
+use crate::types::Type;
 
 /// The composite type of a table's rows.
 pub(super) fn row_type(table: &Table) -> Type {
-    let fields = table.columns.iter().map(|column| Field::new(&column.name, column.ty.clone())).collect();
-    Type::User(Arc::new(UserType {
-        oid: oids::row_type(table.id),
-        array_oid: oids::row_array_type(table.id),
-        schema: table.schema.name.to_string(),
-        name: table.name.clone(),
-        kind: UserKind::Composite(fields),
-    }))
+    table.row_type()
 }
 
-impl Binder<'_> {
-    /// The type that a statement names.
+impl<'a> Binder<'a> {
+    /// The type that a statement names. For a domain this is its base type.
     pub(super) fn type_named(&mut self, written: &ast::DataType) -> Result<Type, Error> {
-        data_type(written)
+        self.present_type(&type_or_reference(written)?)
+    }
+
+    /// The type that a reference means, or the present version of a user-defined type.
+    ///
+    /// # Errors
+    /// 42704; 3F000 and 42501 for the schema.
+    pub fn present_type(&mut self, ty: &Type) -> Result<Type, Error> {
+        Ok(self.catalog_type(ty)?.map_or_else(|| ty.clone(), CatalogType::value_type))
+    }
+
+    /// Finds a type that is not built in; the plan relies on the result.
+    ///
+    /// # Errors
+    /// As [`Binder::present_type`]; 0A000 for an array of a domain.
+    pub fn catalog_type(&mut self, ty: &Type) -> Result<Option<CatalogType<'a>>, Error> {
+        let (catalog, mut rows): (&'a Catalog, _) = (self.catalog, Vec::new());
+        let found = catalog.resolve_type(ty, |schema, name| {
+            match catalog.stored_type(schema, name).filter(|_| self.binds_stored_text && schema.is_some()) {
+                Some(found) => Ok(found),
+                None => catalog.find_type(&self.relied_path()?, schema, name, &mut rows),
+            }
+        })?;
+        let Some(found) = found else { return Ok(None) };
+        if found.is_array && found.domain().is_some() {
+            return Err(Error::unsupported("an array of a domain", "Use a domain over an array type."));
+        }
+        if self.readings.is_some() && matches!(found.object, Object::Table(_)) {
+            return Err(Error::unsupported("a table's row type in a stored expression", "Use a composite type."));
+        }
+        rows.extend(catalog.domain_chain(found.object.id()).skip(1).map(|base| base.shape.id));
+        self.rely_on_rows(rows.into_iter().chain([found.object.id()]));
+        Ok(Some(found))
+    }
+
+    /// Resolves the types that the client gave for the parameters.
+    pub(super) fn resolve_parameter_types(&mut self) -> Result<(), Error> {
+        for at in 0..self.parameters.len() {
+            if let Some(ty) = self.parameters[at].take() {
+                self.parameters[at] = Some(self.present_type(&ty)?);
+            }
+        }
+        Ok(())
     }
 
     /// `operand::written`
     pub(super) fn cast_to(&mut self, operand: Typed, written: &ast::DataType) -> Result<Typed, Error> {
-        let target = self.type_named(written)?;
-        Ok(Typed::new(self.coerce(operand, &target, CastContext::Explicit)?, target))
+        let named = type_or_reference(written)?;
+        let found = self.catalog_type(&named)?;
+        let target = found.map_or(named, CatalogType::value_type);
+        let value = self.coerce(operand, &target, CastContext::Explicit)?;
+        match found.and_then(CatalogType::domain) {
+            Some(domain) => Ok(Typed::new(self.checked_by_domain(value, domain.shape.id)?, target)),
+            None => Ok(Typed::new(value, target)),
+        }
+    }
+
+    /// The name of a type as the session would write it, with its modifier.
+    pub(super) fn visible_type_name(&self, ty: &Type) -> String {
+        match (self.catalog.type_by_oid(ty.oid()), self.context.search_path()) {
+            (Some(found), Ok(path)) => self.catalog.visible_type_name(&path, found),
+            _ => ty.to_string(),
+        }
+    }
+
+    /// The session's name for the domain that `written` names, if it names one.
+    pub(super) fn visible_domain_name(&mut self, written: &ast::DataType) -> Option<String> {
+        let found = self.catalog_type(&type_or_reference(written).ok()?).ok()??;
+        found.domain().and(Some(self.catalog.visible_type_name(&self.context.search_path().ok()?, found)))
     }
 
     /// The registry's name for a function that a statement names, perhaps with its schema.
     pub(super) fn function_name(&mut self, written: &ast::ObjectName) -> Result<String, Error> {
         let parts: Option<Vec<String>> = written.0.iter().map(|part| part.as_ident().map(fold)).collect();
         check_parts(parts.as_deref().unwrap_or_default(), 2)?;
-        match parts.as_deref() {
-            Some([name]) => Ok(name.clone()),
-            Some([schema, name]) if schema == "pg_catalog" => Ok(name.clone()),
-            Some([schema, name]) if schema == "information_schema" && name.starts_with("_pg_") => Ok(name.clone()),
-            _ => Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {written} does not exist"))),
-        }
+        let name = match parts.as_deref() {
+            Some([name]) => name,
+            Some([schema, name]) if schema == "pg_catalog" => name,
+            Some([schema, name]) if schema == "information_schema" && name.starts_with("_pg_") => name,
+            Some([schema, name]) if self.is_in_extension_schema(schema, name) => {
+                self.relied_path()?.require_usage(self.catalog, Some(schema))?;
+                name
+            }
+            Some([schema, _]) if self.catalog.schema_oid(schema).is_none() => return Err(no_schema(schema)),
+            _ => return Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {written} does not exist"))),
+        };
+        self.rely_on_rows(self.catalog.extension_of_function(name).map(|extension| extension.id));
+        Ok(name.clone())
+    }
+
+    /// Whether an extension that is installed in this schema has a function of this name.
+    fn is_in_extension_schema(&self, schema: &str, name: &str) -> bool {
+        // pgcrypto has its own copy of this built-in function.
+        let copy = (name == "gen_random_uuid").then_some("pgcrypto");
+        let providers = overloads(name).iter().filter_map(Procedure::extension).chain(copy);
+        providers.filter_map(|name| self.catalog.extension(name)).any(|found| found.schema_name() == schema)
     }
 
     /// Whether a built-in exists in this database.
     pub(super) fn is_installed(&self, procedure: &Procedure) -> bool {
-        procedure.extension().is_none()
+        procedure.extension().is_none_or(|name| self.catalog.extension(name).is_some())
+    }
+
+    /// An expression as the session wrote it, with its types and functions named as stored text names them.
+    pub(super) fn with_stored_type_names(&self, text: &str) -> String {
+        with_names(text, |Name { is_function, schema, name }| {
+            if is_function {
+                return self.is_in_extension_schema(schema?, name).then(|| crate::keywords::quote_ident(name));
+            }
+            let found =
+                self.catalog.find_type(&self.context.search_path().ok()?, schema, name, &mut Vec::new()).ok()?;
+            Some(if found.is_array { found.stored_name() + "[]" } else { found.stored_name() })
+        })
+    }
+
+    /// Rewrites the literals of user-defined types in a table's stored expressions, so that they mean the same values
+    /// in the catalog `after`.
+    ///
+    /// # Errors
+    /// Those of binding the expressions.
+    pub fn rewrite_literals(&self, table: &mut Table, after: &Catalog) -> Result<(), Error> {
+        let old = table.clone();
+        let rewrite = |text: &mut String, ty: Option<&Type>| -> Result<(), Error> {
+            let positions = Positions::new(text);
+            let mut binder = Binder::new(self.catalog, self.context, &positions, &[]);
+            binder.level = self.over(&old, Clause::Check).level;
+            (binder.readings, binder.binds_stored_text) = (Some(Vec::new()), true);
+            let typed = binder.stored(text)?;
+            ty.map(|ty| binder.coerce(typed, ty, CastContext::Assignment)).transpose()?;
+            let readings = binder.readings.unwrap_or_default();
+            *text = stored::with_constants(text, &|place| {
+                let (_, value) = readings.iter().find(|(at, _)| *at == place)?;
+                let ty = user_type_of(value)?;
+                text_in_new_version(value, &ty, &after.current_type(&ty))
+            });
+            Ok(())
+        };
+        for column in &mut table.columns {
+            column.default.iter_mut().try_for_each(|text| rewrite(text, Some(&column.ty)))?;
+        }
+        for index in &mut table.indexes {
+            for key in &mut index.keys {
+                if let Indexed::Expression(text) = &mut key.indexed {
+                    rewrite(text, None)?;
+                }
+            }
+            index.predicate.iter_mut().try_for_each(|text| rewrite(text, None))?;
+        }
+        table.checks.iter_mut().try_for_each(|check| rewrite(&mut check.expression, None))
     }
 }

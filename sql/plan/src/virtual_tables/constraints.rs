@@ -27,6 +27,16 @@ fn all<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Option<Link<'a>>, 
     constraints(sources).map(|(table, constraint)| (link_of(sources.catalog, table, &constraint), table, constraint))
 }
 
+/// The constraints of tables and the checks of domains.
+fn with_domains<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {
+    let shapes = sources.type_definitions().map(|definition| &definition.shape);
+    all(sources).chain(shapes.flat_map(|shape| shape.constraints().map(move |check| (None, shape, check))))
+}
+
+fn is_domain(sources: &Sources<'_>, owner: &Table) -> bool {
+    sources.catalog.type_definition(owner.id).is_some()
+}
+
 fn keys<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {
     all(sources).filter(|(.., constraint)| check_of(constraint).is_none())
 }
@@ -48,7 +58,7 @@ fn letter(action: Action) -> &'static str {
 
 system_table! {
     CONSTRAINT = "pg_catalog"."pg_constraint"(2606, PerObject(2)),
-    |sources| all(sources),
+    |sources| with_domains(sources),
     |(link, table, constraint)| {
         "oid" "oid" by Oid = Value::Oid(oids::constraint(constraint.id()));
         "conname" "name" by ConstraintName = constraint.name();
@@ -57,8 +67,8 @@ system_table! {
         "condeferrable" "bool" = constraint.timing() != Timing::NotDeferrable;
         "condeferred" "bool" = constraint.timing() == Timing::InitiallyDeferred;
         "convalidated" "bool" = constraint.is_valid();
-        "conrelid" "oid" by OwnerOid = Value::Oid(table.id);
-        "contypid" "oid" = Value::Oid(0);
+        "conrelid" "oid" by OwnerOid = Value::Oid(if is_domain(sources, table) { 0 } else { table.id });
+        "contypid" "oid" by OwnerOid = Value::Oid(if is_domain(sources, table) { table.id } else { 0 });
         "conindid" "oid" by ReferencedOid = Value::Oid(match &constraint {
             Constraint::Key(index) => index.id,
             _ => link.map_or(0, |link| link.visible_index().0),
@@ -71,7 +81,7 @@ system_table! {
         "conislocal" "bool" = true;
         "coninhcount" "int4" = 0;
         "connoinherit" "bool" = check_of(&constraint).is_none();
-        "conkey" "int2[]" = column_numbers(&constraint.columns(table));
+        "conkey" "int2[]" = (!is_domain(sources, table)).then(|| column_numbers(&constraint.columns(table)));
         "confkey" "int2[]" = link.map(|link| column_numbers(&link.key.referenced));
         "conpfeqop" "oid[]" = Value::Null;
         "conppeqop" "oid[]" = Value::Null;
@@ -170,7 +180,7 @@ system_table! {
 
 system_table! {
     CHECKS = "information_schema"."check_constraints"(13010, PerObject(1)),
-    |sources| all(sources).filter_map(|(_, table, constraint)| Some((table, check_of(&constraint)?))),
+    |sources| with_domains(sources).filter_map(|(_, table, constraint)| Some((table, check_of(&constraint)?))),
     |(table, check)| {
         "constraint_catalog" "name" = sources.database;
         "constraint_schema" "name" by SchemaName = &*table.schema.name;

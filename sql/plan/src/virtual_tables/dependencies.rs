@@ -3,8 +3,10 @@
 use super::constraints::CONSTRAINT;
 use super::relations::{CLASS, DEFAULTS};
 use super::schemas::NAMESPACE;
+use super::types::TYPE;
+use super::user_types::EXTENSION;
 use super::{Definition, Sources, system_table};
-use crate::catalog::{Address, Catalog, Dependency, DependencyKind, Part, oids};
+use crate::catalog::{Address, Catalog, Dependency, DependencyKind, Object, Part, oids};
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&DEPEND, &DESCRIPTION];
@@ -19,8 +21,10 @@ struct Identity {
 }
 
 fn identity(catalog: &Catalog, Address { object, part }: Address) -> Identity {
-    let (table, oid, column) = match (part, catalog.schema_by_id(object)) {
-        (_, Some(schema)) => (&NAMESPACE, schema.oid(), 0),
+    let (table, oid, column) = match (part, catalog.object(object)) {
+        (_, Some(Object::Schema(schema))) => (&NAMESPACE, schema.oid(), 0),
+        (_, Some(Object::Extension(_))) => (&EXTENSION, object, 0),
+        (Part::Whole | Part::Default(_), Some(Object::Type(_))) => (&TYPE, object, 0),
         (Part::Whole, _) => (&CLASS, object, 0),
         (Part::Column(id), _) => (&CLASS, object, id as i32 + 1),
         (Part::Default(id), _) => (&DEFAULTS, oids::default(object, id as u32 + 1), 0),

@@ -17,19 +17,11 @@ const fn standard(name: &'static str, oid: u32, columns: &'static str) -> Defini
 }
 
 pub(super) static TABLES: &[Definition] = &[
-    catalog("pg_available_extensions", 12081, "name name, default_version text, installed_version text, comment text"),
     catalog("pg_db_role_setting", 2964, "setdatabase oid, setrole oid, setconfig text[]"),
-    catalog("pg_enum", 3501, "oid oid, enumtypid oid, enumsortorder float4, enumlabel name"),
     catalog(
         "pg_event_trigger",
         3466,
         "oid oid, evtname name, evtevent name, evtowner oid, evtfoid oid, evtenabled char, evttags text[]",
-    ),
-    catalog(
-        "pg_extension",
-        3079,
-        "oid oid, extname name, extowner oid, extnamespace oid, extrelocatable bool, extversion text, \
-         extconfig oid[], extcondition text[]",
     ),
     catalog(
         "pg_foreign_data_wrapper",
@@ -84,12 +76,6 @@ pub(super) static TABLES: &[Definition] = &[
         "pg_publication_tables",
         12068,
         "pubname name, schemaname name, tablename name, attnames name[], rowfilter text",
-    ),
-    catalog(
-        "pg_range",
-        3541,
-        "rngtypid oid, rngsubtype oid, rngmultitypid oid, rngcollation oid, rngsubopc oid, rngcanonical name, \
-         rngsubdiff name",
     ),
     catalog(
         "pg_replication_slots",
@@ -152,17 +138,6 @@ pub(super) static TABLES: &[Definition] = &[
     ),
     catalog("pg_user_mapping", 1418, "oid oid, umuser oid, umserver oid, umoptions text[]"),
     catalog("pg_views", 12028, "schemaname name, viewname name, viewowner name, definition text"),
-    standard(
-        "domains",
-        13012,
-        "domain_catalog name, domain_schema name, domain_name name, data_type varchar, \
-         character_maximum_length int4, character_octet_length int4, character_set_catalog name, \
-         character_set_schema name, character_set_name name, collation_catalog name, collation_schema name, \
-         collation_name name, numeric_precision int4, numeric_precision_radix int4, numeric_scale int4, \
-         datetime_precision int4, interval_type varchar, interval_precision int4, domain_default varchar, \
-         udt_catalog name, udt_schema name, udt_name name, scope_catalog name, scope_schema name, scope_name name, \
-         maximum_cardinality int4, dtd_identifier name",
-    ),
     standard(
         "element_types",
         13013,

@@ -2,7 +2,7 @@
 
 use super::relations::kind_of;
 use super::{Definition, Sources, system_table};
-use crate::catalog::{Sequence, system_schema};
+use crate::catalog::{Sequence, Table, system_schema};
 use crate::parse::ddl::Generated;
 use crate::types::Type;
 use crate::value::Value;
@@ -55,6 +55,7 @@ struct Place<'a> {
     number: i32,
     name: &'a str,
     ty: Type,
+    domain: Option<&'a Table>,
     not_null: bool,
     default: Option<String>,
     generated: Option<Generated>,
@@ -71,6 +72,7 @@ fn columns<'a>(sources: &'a Sources<'_>) -> Vec<Place<'a>> {
             number: column.number().into(),
             name: &column.name,
             ty: column.ty.clone(),
+            domain: column.domain.and_then(|id| sources.catalog.object(id)?.shape()),
             not_null: column.not_null,
             default: sources.default_of(table, column),
             generated: column.generated,
@@ -86,6 +88,7 @@ fn columns<'a>(sources: &'a Sources<'_>) -> Vec<Place<'a>> {
             number,
             name,
             ty,
+            domain: None,
             not_null: false,
             default: None,
             generated: None,
@@ -93,6 +96,24 @@ fn columns<'a>(sources: &'a Sources<'_>) -> Vec<Place<'a>> {
         }));
     }
     found
+}
+
+/// The columns that name a type.
+pub(super) struct TypeColumns<'a> {
+    pub data_type: String,
+    pub udt_schema: &'a str,
+}
+
+impl<'a> TypeColumns<'a> {
+    pub fn of(sources: &Sources<'a>, ty: &Type) -> TypeColumns<'a> {
+        let defined = sources.catalog.type_by_oid(ty.oid());
+        let data_type = match defined {
+            _ if ty.element().is_some() => "ARRAY".to_owned(),
+            Some(_) => "USER-DEFINED".to_owned(),
+            None => ty.plain_name(),
+        };
+        TypeColumns { data_type, udt_schema: defined.map_or("pg_catalog", |found| found.schema_name()) }
+    }
 }
 
 /// Precision, its radix, and scale of a number.
@@ -110,7 +131,7 @@ pub(super) fn precision(ty: &Type) -> (Option<i32>, Option<i32>, Option<i32>) {
 }
 
 /// Most characters, and most bytes, of a string.
-fn lengths(ty: &Type) -> (Option<i32>, Option<i32>) {
+pub(super) fn lengths(ty: &Type) -> (Option<i32>, Option<i32>) {
     match ty {
         Type::Char(Some(length)) | Type::Varchar(Some(length)) => {
             let length = i32::try_from(*length).ok();
@@ -121,7 +142,7 @@ fn lengths(ty: &Type) -> (Option<i32>, Option<i32>) {
     }
 }
 
-fn digits_of_seconds(ty: &Type) -> Option<i32> {
+pub(super) fn digits_of_seconds(ty: &Type) -> Option<i32> {
     match ty {
         Type::Date => Some(0),
         Type::Time(digits) | Type::Timestamp(digits) | Type::TimestampTz(digits) => Some(digits.map_or(6, i32::from)),
@@ -138,8 +159,8 @@ system_table! {
         "column_name" "name" = column.name;
         "ordinal_position" "int4" = column.number;
         "column_default" "varchar" = column.default.as_deref().filter(|_| column.generated.is_none());
-        "is_nullable" "varchar" = yes(!column.not_null);
-        "data_type" "varchar" = if column.ty.element().is_some() { "ARRAY".to_owned() } else { column.ty.plain_name() };
+        "is_nullable" "varchar" = yes(!column.not_null && !column.domain.is_some_and(|it| it.columns[0].not_null));
+        "data_type" "varchar" = TypeColumns::of(sources, &column.ty).data_type;
         "character_maximum_length" "int4" = lengths(&column.ty).0;
         "character_octet_length" "int4" = lengths(&column.ty).1;
         "numeric_precision" "int4" = precision(&column.ty).0;
@@ -154,11 +175,11 @@ system_table! {
         "collation_catalog" "name" = Value::Null;
         "collation_schema" "name" = Value::Null;
         "collation_name" "name" = Value::Null;
-        "domain_catalog" "name" = Value::Null;
-        "domain_schema" "name" = Value::Null;
-        "domain_name" "name" = Value::Null;
+        "domain_catalog" "name" = column.domain.map(|_| column.database);
+        "domain_schema" "name" = column.domain.map(|domain| &*domain.schema.name);
+        "domain_name" "name" = column.domain.map(|domain| domain.name.as_str());
         "udt_catalog" "name" = column.database;
-        "udt_schema" "name" = "pg_catalog";
+        "udt_schema" "name" = TypeColumns::of(sources, &column.ty).udt_schema;
         "udt_name" "name" = column.ty.internal_name();
         "scope_catalog" "name" = Value::Null;
         "scope_schema" "name" = Value::Null;

@@ -2,7 +2,7 @@
 
 use super::statistics::RelationSize;
 use super::{Definition, Sources, system_table, types};
-use crate::catalog::{Column, Distribution, SchemaName, Table, oids, system_schema};
+use crate::catalog::{Column, Distribution, SchemaName, Table, TypeKind, oids, system_schema};
 use crate::parse::ddl::Generated;
 use crate::parse::privileges::ObjectKind;
 use crate::types::Type;
@@ -50,6 +50,10 @@ pub(super) fn kind_of(schema: &str) -> &'static str {
     if schema == "information_schema" { "v" } else { "r" }
 }
 
+fn composite_types<'a>(sources: &Sources<'a>) -> impl Iterator<Item = &'a Table> + use<'a> {
+    sources.type_definitions().filter(|it| it.kind == TypeKind::Composite).map(|it| &it.shape)
+}
+
 fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
     let stored = |schema: &SchemaName, oid, name: &str, kind, columns, storage| Relation {
         oid,
@@ -87,6 +91,10 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
         acl: Some(&sequence.acl),
         ..stored(&sequence.schema, sequence.id, &sequence.name, "S", SEQUENCE_COLUMNS.len(), sequence.id)
     }));
+    found.extend(composite_types(sources).map(|shape| Relation {
+        acl: Some(&shape.acl),
+        ..stored(&shape.schema, shape.id, &shape.name, "c", shape.columns.len(), 0)
+    }));
     found.extend(sources.system_tables().map(|table| Relation {
         oid: oids::system_table(table.oid),
         name: table.name.to_owned(),
@@ -106,7 +114,11 @@ system_table! {
         "oid" "oid" by Oid = Value::Oid(relation.oid);
         "relname" "name" by Name = relation.name.as_str();
         "relnamespace" "oid" by SchemaOid = Value::Oid(relation.schema);
-        "reltype" "oid" = Value::Oid(0);
+        "reltype" "oid" = Value::Oid(match relation.table {
+            Some(table) => oids::row_type(table.id),
+            None if relation.kind == "c" => relation.oid,
+            None => 0,
+        });
         "reloftype" "oid" = Value::Oid(0);
         "relowner" "oid" = Value::Oid(sources.owner(relation.acl).0);
         "relam" "oid" = Value::Oid(relation.method());
@@ -154,6 +166,12 @@ struct Attribute<'a> {
     is_dropped: bool,
 }
 
+impl Attribute<'_> {
+    fn declared_type(&self) -> (u32, i32) {
+        self.column.map_or_else(|| (self.ty.oid(), self.ty.modifier()), types::declared_type)
+    }
+}
+
 fn numbered<'a>(
     relation: u32,
     columns: impl IntoIterator<Item = (impl Into<String>, Type)>,
@@ -170,7 +188,7 @@ fn numbered<'a>(
 
 fn attributes<'a>(sources: &'a Sources<'_>) -> Vec<Attribute<'a>> {
     let mut found = Vec::new();
-    for table in sources.tables() {
+    for table in sources.tables().map(|table| &**table).chain(composite_types(sources)) {
         let mut columns = table.columns.iter().peekable();
         found.extend((1..).zip(&table.layout).map(|(number, ty)| {
             let column = columns.next_if(|column| column.id + 1 == number);
@@ -187,14 +205,14 @@ fn attributes<'a>(sources: &'a Sources<'_>) -> Vec<Attribute<'a>> {
 system_table! {
     ATTRIBUTE = "pg_catalog"."pg_attribute"(1249, PerObject(8)), |sources| attributes(sources), |attribute| {
         "attrelid" "oid" by OwnerOid = Value::Oid(attribute.relation);
-        "attname" "name" = attribute.name;
-        "atttypid" "oid" = Value::Oid(if attribute.is_dropped { 0 } else { attribute.ty.oid() });
+        "attname" "name" = attribute.name.as_str();
+        "atttypid" "oid" = Value::Oid(if attribute.is_dropped { 0 } else { attribute.declared_type().0 });
         "attstattarget" "int4" = -1;
         "attlen" "int2" = attribute.ty.length();
         "attnum" "int2" = number(attribute.number);
         "attndims" "int4" = i32::from(attribute.ty.element().is_some());
         "attcacheoff" "int4" = -1;
-        "atttypmod" "int4" = attribute.ty.modifier();
+        "atttypmod" "int4" = attribute.declared_type().1;
         "attbyval" "bool" = types::by_value(&attribute.ty);
         "attalign" "char" = types::alignment(&attribute.ty);
         "attstorage" "char" = types::storage(&attribute.ty);

@@ -1,14 +1,15 @@
 //! Narrows a system table to the catalog objects that can have a row with a given value in a lookup column.
 //!
-//! Every row of a table that grows with the catalog comes from one object: a schema, a table with its parts, a sequence
-//! or a system table. A [`Selection`] may contain too many objects, because the query's filter checks every row. It
-//! must never contain too few.
+//! Every row of a table that grows with the catalog comes from one object: a schema, a table with its parts, a sequence,
+//! a type or a system table. A [`Selection`] may contain too many objects, because the query's filter checks every row.
+//! It must never contain too few.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::types::built_in_types;
 use super::{Definition, Sources, definitions};
-use crate::catalog::{Catalog, Object, SYSTEM_SCHEMAS, Sequence, Table, oids};
+use crate::catalog::{Catalog, Object, SYSTEM_SCHEMAS, Sequence, Table, TypeDefinition, oids};
 use crate::name_pattern::NamePattern;
 
 /// The meaning of a lookup column, which tells how to find the objects for a value.
@@ -16,7 +17,7 @@ use crate::name_pattern::NamePattern;
 pub(crate) enum Key {
     /// The OID of the object or part that the row describes.
     Oid,
-    /// The OID of the relation that the row belongs to.
+    /// The OID of the relation or type that the row belongs to. 0 stands for none.
     OwnerOid,
     /// The OID of the object, of one that it depends on, or of a part of these. 0 stands for none.
     ReferencedOid,
@@ -33,8 +34,10 @@ pub(crate) enum Key {
     SchemaName,
     /// The name of the schema that the row describes.
     OwnSchemaName,
-    /// The OID of the built-in type that the row describes.
+    /// The OID of the type that the row describes.
     TypeOid,
+    /// The name of the type that the row describes.
+    TypeName,
 }
 
 impl Key {
@@ -62,8 +65,11 @@ impl Selection {
     /// Adds the objects for an OID; `None` if any object may have a row with it.
     pub(crate) fn add_oid(&mut self, catalog: &Catalog, key: Key, oid: u32) -> Option<()> {
         match key {
-            Key::ReferencedOid if oid == 0 => return None,
-            Key::TypeOid => self.types.extend([oid]),
+            Key::OwnerOid | Key::ReferencedOid if oid == 0 => return None,
+            Key::TypeOid => {
+                self.types.insert(oid);
+                self.stored.extend(catalog.type_by_oid(oid).map(|found| found.object.id()));
+            }
             Key::SchemaOid => {
                 self.add_stored(catalog, key, catalog.schema_by_oid(oid).map(|schema| schema.id));
                 if let Some((_, schema)) = SYSTEM_SCHEMAS.into_iter().find(|(known, _)| *known == oid) {
@@ -82,6 +88,18 @@ impl Selection {
     pub(crate) fn add_names(&mut self, catalog: &Catalog, key: Key, pattern: &NamePattern) {
         match key {
             Key::ConstraintName => self.add_stored(catalog, key, catalog.owners_of_constraints(pattern)),
+            Key::TypeName => {
+                let built_in = built_in_types().filter(|ty| pattern.matches(&ty.internal_name()));
+                self.types.extend(built_in.map(|ty| ty.oid()));
+                // The name of an array type is not indexed, so only an exact one can be traced to its element.
+                let Some(name) = pattern.as_exact() else {
+                    return self.stored.extend(catalog.objects().map(Object::id));
+                };
+                for pattern in [&name[..], name.strip_prefix('_').unwrap_or(&name)].map(NamePattern::exact) {
+                    self.stored.extend(catalog.owners_of_relations(&pattern).chain(catalog.types_named(&pattern)));
+                }
+                self.stored.extend(catalog.extensions().map(|extension| extension.id));
+            }
             Key::SchemaName | Key::OwnSchemaName => {
                 self.add_stored(catalog, key, catalog.matching_schemas(pattern));
                 if key == Key::SchemaName {
@@ -89,7 +107,7 @@ impl Selection {
                 }
             }
             _ => {
-                self.add_stored(catalog, key, catalog.owners_of_relations(pattern));
+                self.add_stored(catalog, key, catalog.owners_of_relations(pattern).chain(catalog.types_named(pattern)));
                 self.add_system(|table| pattern.matches(table.name));
             }
         }
@@ -133,12 +151,16 @@ impl<'a> Sources<'a> {
         self.objects().filter_map(|object| if let Object::Sequence(sequence) = object { Some(sequence) } else { None })
     }
 
+    pub(super) fn type_definitions(&self) -> impl Iterator<Item = &'a Arc<TypeDefinition>> + use<'a> {
+        self.objects().filter_map(|object| if let Object::Type(definition) = object { Some(definition) } else { None })
+    }
+
     pub(super) fn system_tables(&self) -> impl Iterator<Item = &'static Definition> + use<'a> {
         let selection = self.selection;
         definitions().filter(move |table| selection.is_none_or(|it| it.system.contains(&oids::system_table(table.oid))))
     }
 
-    /// `None` stands for all types.
+    /// The OIDs of built-in types; `None` stands for all.
     pub(super) fn selected_types(&self) -> Option<&'a BTreeSet<u32>> {
         self.selection.map(|selection| &selection.types)
     }

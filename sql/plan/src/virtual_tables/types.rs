@@ -1,12 +1,16 @@
-//! Types and what belongs to them: `pg_type` and `pg_collation`.
+//! Types and what belongs to them: `pg_type`, `pg_range` and `pg_collation`.
 
-use super::{Definition, Sources, system_table};
-use crate::catalog::oids;
+use std::sync::LazyLock;
+
+use super::{Definition, Sources, array, system_table};
+use crate::catalog::{Acl, CatalogType, Column, Extension, Object, SchemaName, Table, TypeDefinition, oids};
 use crate::functions::{io_function, support_function};
-use crate::types::{Category, Type};
+use crate::keywords::quote_ident;
+use crate::parse::privileges::ObjectKind;
+use crate::types::{Category, Extended, Type};
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] = &[&TYPE, &COLLATION];
+pub(super) const TABLES: &[&Definition] = &[&TYPE, &RANGE, &COLLATION];
 
 /// `typbyval`: whether PostgreSQL passes values of the type by value.
 pub(super) fn by_value(ty: &Type) -> bool {
@@ -23,6 +27,7 @@ pub(super) fn alignment(ty: &Type) -> &'static str {
         | Type::TimestampTz(_)
         | Type::Interval(_)
         | Type::Record(_) => "d",
+        Type::User(_) if ty.is_record() => "d",
         Type::Int16 => "s",
         Type::Bool | Type::InternalChar | Type::Name | Type::Uuid | Type::Unknown => "c",
         Type::Array(element) if alignment(element) == "d" => "d",
@@ -42,7 +47,7 @@ pub(super) fn storage(ty: &Type) -> &'static str {
 /// `typcollation`: strings are in the database's collation, names in `C`.
 pub(super) fn collation(ty: &Type) -> u32 {
     match ty {
-        Type::Text | Type::Varchar(_) | Type::Char(_) => oids::DEFAULT_COLLATION,
+        Type::Text | Type::Varchar(_) | Type::Char(_) | Type::Extended(Extended::Citext, _) => oids::DEFAULT_COLLATION,
         Type::Name => oids::C_COLLATION,
         Type::Array(element) => collation(element),
         _ => 0,
@@ -74,48 +79,156 @@ fn array_of(ty: &Type) -> u32 {
     if ty.element().is_some() { 0 } else { Type::Array(Box::new(ty.clone())).oid() }
 }
 
-fn types(sources: &Sources<'_>) -> Vec<Type> {
-    const OIDS: std::ops::RangeInclusive<u32> = 1..=5000;
-    match sources.selected_types() {
-        Some(oids) => oids.range(OIDS).copied().filter_map(Type::from_oid).collect(),
-        None => OIDS.filter_map(Type::from_oid).collect(),
+/// The built-in types and their array types in the order of their OIDs, without those of extensions.
+pub(super) fn built_in_types() -> impl Iterator<Item = &'static Type> {
+    static ALL: LazyLock<Vec<Type>> = LazyLock::new(|| {
+        let scalars = Type::built_in().filter(|ty| Extension::of_type(ty).is_none());
+        let mut all: Vec<Type> = scalars.flat_map(|ty| [ty.clone().array(), ty]).filter(|ty| ty.oid() != 0).collect();
+        all.sort_by_key(Type::oid);
+        all
+    });
+    ALL.iter()
+}
+
+/// A row of `pg_type`.
+struct TypeRow<'a> {
+    /// The type of the values; for a domain, its base type.
+    ty: Type,
+    /// `None` for a built-in type.
+    source: Option<CatalogType<'a>>,
+}
+
+impl<'a> TypeRow<'a> {
+    fn oid(&self) -> u32 {
+        self.source.map_or_else(|| self.ty.oid(), CatalogType::oid)
+    }
+
+    /// The object that defines it, unless it is an array type.
+    fn object(&self) -> Option<&'a Object> {
+        self.source.filter(|source| !source.is_array).map(|source| source.object)
+    }
+
+    fn domain(&self) -> Option<(&'a Table, &'a Column)> {
+        let Object::Type(definition) = self.object()? else { return None };
+        Some((&definition.shape, definition.domain_value()?))
+    }
+
+    fn kind(&self) -> &'static str {
+        match self.ty.category() {
+            _ if self.domain().is_some() => "d",
+            Category::Pseudo | Category::Unknown => "p",
+            Category::Enum => "e",
+            Category::Composite => "c",
+            Category::Range => "r",
+            _ => "b",
+        }
+    }
+
+    fn element(&self) -> u32 {
+        match self.source {
+            Some(source) if source.is_array => CatalogType { is_array: false, ..source }.oid(),
+            Some(_) => 0,
+            None => {
+                let of_vector = || self.ty.extended()?.vector_element();
+                self.ty.element().cloned().or_else(of_vector).map_or(0, |element| element.oid())
+            }
+        }
+    }
+
+    fn array(&self) -> u32 {
+        match self.source {
+            Some(source) if !source.is_array => source.array().oid(),
+            _ => array_of(&self.ty),
+        }
+    }
+
+    fn input_function(&self, suffix: &str) -> Value {
+        let name = self.domain().map_or_else(|| io_function(&self.ty, suffix), |_| format!("domain_{suffix}"));
+        support_function(&name)
+    }
+
+    fn subscript_handler(&self) -> &'static str {
+        match self.ty {
+            _ if self.element() != 0 => "array_subscript_handler",
+            Type::Extended(Extended::Jsonb, _) if self.source.is_none() => "jsonb_subscript_handler",
+            _ => "",
+        }
+    }
+
+    /// The privileges, unless they are those of a new type.
+    fn acl(&self) -> Option<&'a Acl> {
+        let Object::Type(definition) = self.object()? else { return None };
+        Some(&definition.shape.acl).filter(|acl| **acl != TypeDefinition::initial_acl(acl.owner.clone()))
     }
 }
 
+fn types<'a>(sources: &Sources<'a>) -> impl Iterator<Item = TypeRow<'a>> + use<'a> {
+    let selected = sources.selected_types();
+    let built_in = built_in_types().filter(move |ty| selected.is_none_or(|oids| oids.contains(&ty.oid())));
+    let defined = sources.objects().filter_map(CatalogType::of).flat_map(|source| {
+        let ty = source.value_type();
+        [TypeRow { ty: ty.clone(), source: Some(source) }, TypeRow { ty: ty.array(), source: Some(source.array()) }]
+    });
+    built_in.map(|ty| TypeRow { ty: ty.clone(), source: None }).chain(defined)
+}
+
 system_table! {
-    TYPE = "pg_catalog"."pg_type"(1247), |sources| types(sources), |ty| {
-        "oid" "oid" by TypeOid = Value::Oid(ty.oid());
-        "typname" "name" = ty.internal_name();
-        "typnamespace" "oid" = Value::Oid(oids::PG_CATALOG);
-        "typowner" "oid" = Value::Oid(oids::USER);
-        "typlen" "int2" = ty.length();
-        "typbyval" "bool" = by_value(&ty);
-        "typtype" "char" = if matches!(ty, Type::Void | Type::Record(_) | Type::Unknown) { "p" } else { "b" };
-        "typcategory" "char" = category(&ty);
-        "typispreferred" "bool" = ty.is_preferred();
+    TYPE = "pg_catalog"."pg_type"(1247, PerObject(2)), |sources| types(sources), |row| {
+        "oid" "oid" by TypeOid = Value::Oid(row.oid());
+        "typname" "name" by TypeName = row.source.map_or_else(|| row.ty.internal_name(), CatalogType::internal_name);
+        "typnamespace" "oid" = Value::Oid(row.source.and_then(|it| it.object.schema()).map_or(oids::PG_CATALOG, SchemaName::oid));
+        "typowner" "oid" = Value::Oid(row.source.map_or(oids::USER, |it| sources.owner(Some(it.object.acl())).0));
+        "typlen" "int2" = row.ty.length();
+        "typbyval" "bool" = by_value(&row.ty);
+        "typtype" "char" = row.kind();
+        "typcategory" "char" = category(&row.ty);
+        "typispreferred" "bool" = row.source.is_none() && row.ty.is_preferred();
         "typisdefined" "bool" = true;
         "typdelim" "char" = ",";
-        "typrelid" "oid" = Value::Oid(0);
-        "typsubscript" "regproc" = support_function(if ty.element().is_some() { "array_subscript_handler" } else { "" });
-        "typelem" "oid" = Value::Oid(ty.element().map_or(0, Type::oid));
-        "typarray" "oid" = Value::Oid(array_of(&ty));
-        "typinput" "regproc" = support_function(&io_function(&ty, "in"));
-        "typoutput" "regproc" = support_function(&io_function(&ty, "out"));
-        "typreceive" "regproc" = support_function(&io_function(&ty, "recv"));
-        "typsend" "regproc" = support_function(&io_function(&ty, "send"));
+        "typrelid" "oid" = Value::Oid(row.object().filter(|_| row.kind() == "c").map_or(0, Object::id));
+        "typsubscript" "regproc" = support_function(row.subscript_handler());
+        "typelem" "oid" = Value::Oid(row.element());
+        "typarray" "oid" = Value::Oid(row.array());
+        "typinput" "regproc" = row.input_function("in");
+        "typoutput" "regproc" = support_function(&io_function(&row.ty, "out"));
+        "typreceive" "regproc" = row.input_function("recv");
+        "typsend" "regproc" = support_function(&io_function(&row.ty, "send"));
         "typmodin" "regproc" = support_function("");
         "typmodout" "regproc" = support_function("");
         "typanalyze" "regproc" = support_function("");
-        "typalign" "char" = alignment(&ty);
-        "typstorage" "char" = storage(&ty);
-        "typnotnull" "bool" = false;
-        "typbasetype" "oid" = Value::Oid(0);
-        "typtypmod" "int4" = -1;
-        "typndims" "int4" = 0;
-        "typcollation" "oid" = Value::Oid(collation(&ty));
-        "typdefaultbin" "text" = Value::Null;
-        "typdefault" "text" = Value::Null;
-        "typacl" "text[]" = Value::Null;
+        "typalign" "char" = alignment(&row.ty);
+        "typstorage" "char" = storage(&row.ty);
+        "typnotnull" "bool" = row.domain().is_some_and(|(_, value)| value.not_null);
+        "typbasetype" "oid" = Value::Oid(row.domain().map_or(0, |(_, value)| declared_type(value).0));
+        "typtypmod" "int4" = row.domain().map_or(-1, |(_, value)| declared_type(value).1);
+        "typndims" "int4" = i32::from(row.domain().is_some() && row.ty.element().is_some());
+        "typcollation" "oid" = Value::Oid(collation(&row.ty));
+        "typdefaultbin" "text" = row.domain().and_then(|(domain, value)| sources.default_of(domain, value));
+        "typdefault" "text" = row.domain().and_then(|(domain, value)| sources.default_of(domain, value));
+        "typacl" "text[]" = row.acl().map(|acl| {
+            let owner = sources.owner(Some(acl)).1;
+            let items = acl.items(owner, Ok(ObjectKind::Type));
+            let items = if items.is_empty() { vec![format!("{0}=U/{0}", quote_ident(owner))] } else { items };
+            array(Type::Text, items.into_iter().map(Value::from))
+        });
+    }
+}
+
+/// The OID and modifier of the type that a column was declared with.
+pub(super) fn declared_type(column: &Column) -> (u32, i32) {
+    column.domain.map_or_else(|| (column.ty.oid(), column.ty.modifier()), |domain| (domain, -1))
+}
+
+system_table! {
+    RANGE = "pg_catalog"."pg_range"(3541),
+    |_sources| Extended::ALL.iter().filter_map(|kind| Some((kind.ty(), kind.range_subtype()?))), |(range, subtype)| {
+        "rngtypid" "oid" = Value::Oid(range.oid());
+        "rngsubtype" "oid" = Value::Oid(subtype.oid());
+        "rngmultitypid" "oid" = Value::Oid(0);
+        "rngcollation" "oid" = Value::Oid(0);
+        "rngsubopc" "oid" = Value::Oid(0);
+        "rngcanonical" "regproc" = support_function("");
+        "rngsubdiff" "regproc" = support_function("");
     }
 }
 

@@ -63,7 +63,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Whether it was added. Rows are rewritten only if they get different values.
+    /// Whether it was added. Rows are rewritten only if they get different values, or a domain must check them.
     pub(super) async fn add_column(
         &mut self,
         id: u32,
@@ -72,7 +72,7 @@ impl Editor<'_> {
     ) -> Result<bool, Error> {
         let mut table = self.table(id);
         let position = table.columns.len();
-        match table.add_column(definition) {
+        match self.append_column(&mut table, definition) {
             Err(error) if if_not_exists && error.code == SqlState::DUPLICATE_COLUMN => {
                 self.notice("42701", format!("{}, skipping", error.message));
                 return Ok(false);
@@ -82,13 +82,14 @@ impl Editor<'_> {
         self.set_filling(&mut table, position, definition.filling.as_ref()).await?;
         self.check_fillings(&table)?;
         let default = self.context.binder().default_of(&table, position)?;
-        if default.is_volatile() || table.columns[position].generated.is_some() {
+        let column = &table.columns[position];
+        if default.is_volatile() || column.generated.is_some() || column.domain.is_some() {
             return self.rewrite(table, &[(position, default)]).await.map(|()| true);
         }
         let value = default.eval(&Scope::of(&self.context), &[])?;
         if !value.is_null() {
             let mut text = bytes::BytesMut::new();
-            encode_text(&value, &definition.ty, &FormatSettings::default(), &mut text);
+            encode_text(&value, &column.ty, &FormatSettings::default(), &mut text);
             table.columns[position].missing = Some(String::from_utf8_lossy(&text).into_owned());
         } else if definition.not_null {
             self.refuse_nulls(&table, position).await?;

@@ -21,6 +21,11 @@ impl Editor<'_> {
         match catalog.object(address.object) {
             Some(Object::Schema(schema)) => self.edit_schema(schema.id, |schema| change(&mut schema.comments)),
             Some(Object::Table(table)) => self.edit(table.id, |table| change(&mut table.comments)),
+            Some(Object::Type(_)) => self.edit(address.object, |shape| change(&mut shape.comments)),
+            Some(Object::Extension(extension)) => {
+                self.edit_extension(extension, |extension| change(&mut extension.comments));
+                Ok(())
+            }
             Some(Object::Sequence(sequence)) => {
                 self.edit_sequence(sequence.id, |sequence| change(&mut sequence.comments));
                 Ok(())
@@ -32,6 +37,8 @@ impl Editor<'_> {
     fn address_of(&self, target: &CommentTarget) -> Result<Address, Error> {
         Ok(match target {
             CommentTarget::Schema(name) => Address::whole(self.own_schema(name)?.id),
+            CommentTarget::Type(name) => Address::whole(self.own_type(name)?.shape.id),
+            CommentTarget::Extension(name) => Address::whole(self.own_extension(name)?.id),
             CommentTarget::Relation(kind, name) => {
                 let oid = of_kind(*kind, name, self.find(name)?)?;
                 self.context.catalog.relation_address(oid).unwrap_or(Address::whole(oid))

@@ -1,4 +1,4 @@
-//! Drops schemas, relations, columns and constraints. Parts go with their object; other dependents need CASCADE.
+//! Drops schemas, relations, types, columns and constraints. Parts go with their object; other dependents need CASCADE.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use super::names::of_kind;
 use crate::catalog::{Address, Constraint, DependencyKind, Distribution, Object, Part, Role, oids};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
+use crate::functions::user_type_name;
 use crate::parse::ddl::RelationKind;
 use crate::parse::{TableName, stored};
 
@@ -21,13 +22,19 @@ impl Editor<'_> {
     fn describe(&self, Address { object, part }: Address) -> String {
         let catalog = &self.context.catalog;
         let relation = |kind: &str, oid| format!("{kind} {}", self.context.relation_name(oid).unwrap_or_default());
+        let owner = || match user_type_name(&self.context, object) {
+            Some(name) => format!("type {name}"),
+            None => relation("table", object),
+        };
         let column = |id| {
-            let name = catalog.table_by_id(object).map_or("", |table| &table.column_by_id(id).name);
-            format!("column {name} of {}", relation("table", object))
+            let name = catalog.object(object).and_then(Object::shape).map_or("", |it| &it.column_by_id(id).name);
+            format!("column {name} of {}", owner())
         };
         match (part, catalog.object(object)) {
             (_, None) => String::new(),
             (_, Some(Object::Schema(schema))) => format!("schema {}", schema.name),
+            (_, Some(Object::Extension(extension))) => format!("extension {}", extension.name),
+            (Part::Whole, Some(Object::Type(_))) => owner(),
             (Part::Whole, Some(whole)) => relation(whole.kind().word(), object),
             (Part::Column(id), _) => column(id),
             (Part::Default(id), _) => format!("default value for {}", column(id)),
@@ -35,7 +42,7 @@ impl Editor<'_> {
             (Part::Constraint(id), _) => {
                 let found = catalog.constraint(oids::constraint(id));
                 let name = found.as_ref().map_or("", |(_, constraint)| constraint.name());
-                format!("constraint {name} on {}", relation("table", object))
+                format!("constraint {name} on {}", owner())
             }
         }
     }
@@ -86,10 +93,35 @@ impl Editor<'_> {
         })
     }
 
-    /// Drops objects of any kind, and follows the dependency graph to everything that depends on them.
+    /// Drops relations, and follows the dependency graph to everything that depends on them.
     pub(super) fn drop_objects(&mut self, named: &[u32], cascade: bool) -> Result<(), Error> {
+        let dropped = self.objects_to_drop(named, cascade)?;
+        self.drop_all(dropped, cascade)
+    }
+
+    /// As [`Editor::drop_objects`], for objects of any kind: columns may depend on them too.
+    pub(super) async fn drop_with_columns(&mut self, named: &[u32], cascade: bool) -> Result<(), Error> {
         let (catalog, dropped) = (self.catalog(), self.objects_to_drop(named, cascade)?);
-        let mut parts = BTreeSet::new();
+        let edges = dropped.iter().flat_map(|id| catalog.dependents(*id));
+        for edge in Vec::from_iter(edges.filter(|edge| !dropped.contains(&edge.dependent.object))) {
+            let Address { object, part: Part::Column(id) } = edge.dependent else { continue };
+            let table = self.table(object);
+            // A generated column may have gone with an earlier one.
+            let Some(column) = table.columns.iter().find(|column| column.id == id) else { continue };
+            self.cascade_to(edge.dependent, &self.describe(edge.referenced), cascade)?;
+            if catalog.type_definition(object).is_some() {
+                let hint = format!("Drop type {} first.", table.name);
+                return Err(Error::unsupported("dropping an attribute of a composite type", hint));
+            }
+            self.context.remembered.temporary.use_temporary_ids(table.is_temporary());
+            Box::pin(self.drop_column(object, &column.name, cascade)).await?;
+        }
+        self.drop_all(dropped, cascade)
+    }
+
+    /// Drops objects together with the parts of others, except for columns, that depend on them.
+    fn drop_all(&mut self, dropped: BTreeSet<u32>, cascade: bool) -> Result<(), Error> {
+        let (catalog, mut parts) = (self.catalog(), BTreeSet::new());
         for id in &dropped {
             for edge in catalog.dependents(*id) {
                 if !dropped.contains(&edge.dependent.object) && parts.insert(edge.dependent) {
@@ -97,7 +129,12 @@ impl Editor<'_> {
                 }
             }
         }
-        parts.into_iter().try_for_each(|part| self.drop_dependent_part(part))?;
+        for part in parts {
+            self.drop_dependent_part(part)?;
+            if catalog.type_definition(part.object).is_some() {
+                self.renew_dependents(part.object)?;
+            }
+        }
         for table in dropped.iter().filter_map(|id| catalog.table_by_id(*id)) {
             for key in table.foreign_keys.iter().filter(|key| !dropped.contains(&key.parent)) {
                 self.edit(key.parent, |parent| parent.references.retain(|known| known.foreign_key != key.id))?;
@@ -140,13 +177,14 @@ impl Editor<'_> {
         Ok(dropped)
     }
 
-    /// Drops a default, a check or a foreign key: the parts that can depend on other objects.
+    /// Drops a default, an index, a check or a foreign key: the parts that can depend on other objects.
     fn drop_dependent_part(&mut self, Address { object, part }: Address) -> Result<(), Error> {
         match part {
             Part::Default(id) => self.edit(object, |table| {
                 let position = table.position(id);
                 (table.columns[position].default, table.columns[position].generated) = (None, None);
             }),
+            Part::Index(id) => self.edit(object, |table| table.indexes.retain(|index| index.id != id)),
             Part::Constraint(id) if self.context.catalog.link(object, id).is_ok() => self.drop_foreign_key(object, id),
             Part::Constraint(id) => self.edit(object, |table| table.checks.retain(|check| check.id != id)),
             _ => Err(Error::internal(format!("{part:?} of object {object} depends on another object"))),

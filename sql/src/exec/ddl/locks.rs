@@ -6,7 +6,7 @@
 use super::Editor;
 use crate::error::Error;
 use crate::parse::TableName;
-use crate::parse::ddl::{Change, CommentTarget};
+use crate::parse::ddl::{Change, CommentTarget, TypeName, TypeStatement};
 use crate::parse::privileges::{Grant, Objects, Owned};
 use crate::storage::locked_catalog;
 
@@ -31,6 +31,7 @@ impl Editor<'_> {
         let catalog = &self.context.catalog;
         let relation = |name: &TableName| Some(catalog.relation_address(self.find(name).ok()?.1)?.object);
         let schema = |name: &String| self.own_schema(name).ok().map(|schema| schema.id);
+        let own_type = |name: &TypeName| self.own_type(name).ok().map(|found| found.shape.id);
         match change {
             Change::CreateIndex { table: name, .. }
             | Change::AlterTable { name, .. }
@@ -48,6 +49,11 @@ impl Editor<'_> {
             }
             Change::RenameSchema { name, .. } => Vec::from_iter(schema(name)),
             Change::DropSchemas { names, .. } => names.iter().filter_map(schema).collect(),
+            Change::Type(TypeStatement::Alter(name, _)) | Change::Comment(CommentTarget::Type(name), _) => {
+                Vec::from_iter(own_type(name))
+            }
+            Change::Type(TypeStatement::Drop { names, .. })
+            | Change::Grant(Grant { on: Objects::Types(names), .. }) => names.iter().filter_map(own_type).collect(),
             // The others create objects, or check privileges only as they go.
             _ => Vec::new(),
         }

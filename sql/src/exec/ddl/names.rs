@@ -1,12 +1,12 @@
 //! Names of relations and constraints: finding them, making them up as PostgreSQL does, and changing them.
 
-use std::collections::BTreeSet;
-
 use super::Editor;
-use crate::catalog::{Catalog, Constraint, Object, Role, SchemaName, Table, no_schema};
+use super::user_types::with_dependents;
+use crate::catalog::{Catalog, Constraint, Role, SchemaName, Table, no_schema};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::RelationKind;
+use crate::parse::type_references::{Name, with_names};
 use crate::parse::{MAX_NAME_BYTES, TableName, stored};
 use crate::plan::names::no_table;
 use crate::virtual_tables::{Resolved, VirtualTable, resolve};
@@ -98,6 +98,7 @@ impl Editor<'_> {
         let before = self.catalog();
         before.relation_schema(id).map(|schema| self.is_free(schema, to, false)).transpose()?;
         if kind == RelationKind::Table {
+            self.admit_type_name(&self.table(id).schema, to)?;
             self.edit(id, |table| table.name = to.to_owned())?;
         } else {
             self.edit_sequence(id, |sequence| sequence.name = to.to_owned());
@@ -105,20 +106,25 @@ impl Editor<'_> {
         self.follow_new_names(&before, [id])
     }
 
-    /// Rewrites the stored expressions that name objects which were `renamed` or moved since `before`.
+    /// Updates the stored expressions and column types that refer to objects which changed since `before`.
     pub(super) fn follow_new_names(
         &mut self,
         before: &Catalog,
         renamed: impl IntoIterator<Item = u32>,
     ) -> Result<(), Error> {
-        let affected = renamed.into_iter().flat_map(|id| before.dependent_objects(id).map(Object::id).chain([id]));
         let after = self.catalog();
-        for old in BTreeSet::from_iter(affected).into_iter().filter_map(|id| after.table_by_id(id)) {
+        let new_name = |Name { is_function, schema, name }: Name<'_>| {
+            let old = before.stored_type(schema, name).filter(|_| !is_function)?;
+            Some(after.type_by_oid(old.oid())?.stored_name()).filter(|new| *new != old.stored_name())
+        };
+        for old in with_dependents(before, renamed).into_iter().filter_map(|id| after.object(id)?.shape()) {
             let mut table = Table::clone(old);
             for text in table.expressions_mut() {
                 *text = stored::with_relations(text, |literal| after.stored_name(before.stored_relation(literal)?));
+                *text = with_names(text, new_name);
             }
-            if table != **old {
+            table.refresh_types(&after);
+            if table != *old {
                 self.save(table)?;
             }
         }

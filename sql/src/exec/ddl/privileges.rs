@@ -49,8 +49,9 @@ impl Editor<'_> {
             | Change::RenameSchema { .. }
             | Change::DropSchemas { .. }
             | Change::Owner(Owned::Schema(_), _)
-            | Change::Comment(CommentTarget::Schema(_), _)
-            | Change::Grant(Grant { on: Objects::Nothing | Objects::Schemas(_), .. }) => Ok(()),
+            | Change::Type(_)
+            | Change::Comment(CommentTarget::Schema(_) | CommentTarget::Type(_) | CommentTarget::Extension(_), _)
+            | Change::Grant(Grant { on: Objects::Nothing | Objects::Schemas(_) | Objects::Types(_), .. }) => Ok(()),
             Change::Grant(Grant { on: Objects::Database(name), .. }) | Change::Owner(Owned::Database(name), _) => {
                 self.context.require_own_database(name)?;
                 self.rights.require_owner(&self.context.catalog.acl().database, "database", name)
@@ -119,7 +120,7 @@ impl Editor<'_> {
     }
 
     /// An object whose privileges stay the same is not written: that would abort the transactions that use it.
-    fn edit_acl(&mut self, id: u32, change: impl FnOnce(&mut Acl)) -> Result<(), Error> {
+    pub(super) fn edit_acl(&mut self, id: u32, change: impl FnOnce(&mut Acl)) -> Result<(), Error> {
         let old = self.context.catalog.object(id).map(Object::acl).or_else(|| self.context.catalog.acl_of(id));
         let old = old.cloned().unwrap_or_default();
         let mut acl = old.clone();
@@ -127,7 +128,8 @@ impl Editor<'_> {
         match self.catalog().object(id) {
             _ if acl == old => {}
             Some(Object::Schema(_)) => self.edit_schema(id, |schema| schema.acl = acl)?,
-            Some(Object::Table(_)) => self.edit(id, |table| table.acl = acl)?,
+            Some(Object::Table(_) | Object::Type(_)) => self.edit(id, |table| table.acl = acl)?,
+            Some(Object::Extension(extension)) => self.edit_extension(extension, |extension| extension.acl = acl),
             Some(Object::Sequence(_)) => self.edit_sequence(id, |sequence| sequence.acl = acl),
             None => {
                 let message = "an index has no owner or privileges of its own; change those of its table";
@@ -198,6 +200,12 @@ impl Editor<'_> {
                 return names
                     .iter()
                     .try_for_each(|name| self.edit_acl(self.own_schema(name)?.id, |acl| apply(acl, &all)));
+            }
+            Objects::Types(names) => {
+                let all = self.granted(grant, ObjectKind::Type, None)?;
+                return names
+                    .iter()
+                    .try_for_each(|name| self.edit_acl(self.own_type(name)?.shape.id, |acl| apply(acl, &all)));
             }
             Objects::Database(_) => {
                 let all = self.granted(grant, ObjectKind::Database, None)?;
@@ -306,9 +314,9 @@ impl Editor<'_> {
     }
 
     /// DROP OWNED: their objects, and all that they were granted.
-    pub(super) fn drop_owned_by(&mut self, roles: &[RoleName], cascade: bool) -> Result<(), Error> {
+    pub(super) async fn drop_owned_by(&mut self, roles: &[RoleName], cascade: bool) -> Result<(), Error> {
         let roles = roles.iter().map(|role| self.rights.existing(role)).collect::<Result<Vec<_>, _>>()?;
-        self.drop_objects(&self.owned_by(&roles), cascade)?;
+        self.drop_with_columns(&self.owned_by(&roles), cascade).await?;
         let (catalog, rights) = (self.catalog(), self.rights.clone());
         for object in catalog.objects().filter(|object| rights.owns(object.acl())) {
             self.edit_acl(object.id(), |acl| acl.revoke_all(&roles))?;

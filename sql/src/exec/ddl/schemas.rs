@@ -76,6 +76,8 @@ impl Editor<'_> {
         match object {
             Object::Schema(_) => {}
             Object::Table(table) => self.edit(table.id, |table| table.schema = schema.clone())?,
+            Object::Type(definition) => self.edit(definition.shape.id, |shape| shape.schema = schema.clone())?,
+            Object::Extension(extension) => self.edit_extension(extension, |it| it.schema = Some(schema.clone())),
             Object::Sequence(sequence) => self.edit_sequence(sequence.id, |sequence| sequence.schema = schema.clone()),
         }
         Ok(())
@@ -137,7 +139,7 @@ impl Editor<'_> {
         self.follow_new_names(&before, before.dependent_objects(id).map(Object::id))
     }
 
-    pub(super) fn drop_schemas(&mut self, names: &[String], if_exists: bool, cascade: bool) -> Result<(), Error> {
+    pub(super) async fn drop_schemas(&mut self, names: &[String], if_exists: bool, cascade: bool) -> Result<(), Error> {
         let mut ids = Vec::new();
         for name in names {
             if system_schema(name).is_some() {
@@ -149,7 +151,7 @@ impl Editor<'_> {
         if !ids.is_empty() {
             self.require_descriptors("DROP SCHEMA")?;
         }
-        self.drop_objects(&ids, cascade)
+        self.drop_with_columns(&ids, cascade).await
     }
 
     /// SET SCHEMA. The indexes, constraints and owned sequences of a table move with it; no row moves.
@@ -183,6 +185,7 @@ impl Editor<'_> {
             let message = format!("relation \"{taken}\" already exists in schema \"{to}\"");
             return Err(Error::new(SqlState::DUPLICATE_TABLE, message));
         }
+        before.table_by_id(id).map(|table| self.admit_type_name(&schema, &table.name)).transpose()?;
         moved.iter().filter_map(|id| before.object(*id)).try_for_each(|object| self.place_in(object, &schema))?;
         self.follow_new_names(&before, moved.iter().copied())
     }

@@ -25,6 +25,7 @@ fn turn(constraint: &ConstraintDefinition) -> u8 {
 impl Editor<'_> {
     pub(super) async fn create_table(&mut self, create: &CreateTable) -> Result<(), Error> {
         let Some(schema) = self.may_create(&create.name, create.if_not_exists)? else { return Ok(()) };
+        self.admit_type_name(&schema, &create.name.name)?;
         let (definitions, likes) = self.expand_likes(create)?;
         let id = self.transaction.new_storage_id().await?;
         (self.created, self.alone) = (Some(id), false);
@@ -38,7 +39,7 @@ impl Editor<'_> {
             Some(action) => self.context.remembered.temporary.set_on_commit(id, action),
             None => {}
         }
-        definitions.iter().try_for_each(|column| table.add_column(column))?;
+        definitions.iter().try_for_each(|column| self.append_column(&mut table, column))?;
         // A default may name the sequence of a later column.
         let mut columns: Vec<_> = definitions.iter().enumerate().collect();
         columns.sort_by_key(|(_, column)| matches!(column.filling, Some(Filling::Default(_))));

@@ -6,6 +6,7 @@ use crate::error::{Error, SqlState};
 use crate::keywords::quote_ident;
 use crate::parse::ddl::{SequenceOptions, Timing, TypeChange};
 use crate::parse::stored;
+use crate::parse::type_references::stored_name;
 use crate::plan::expression::Expr;
 use crate::plan::name_scope::Clause;
 use crate::types::Type;
@@ -57,15 +58,21 @@ impl Editor<'_> {
         table.indexes =
             old.indexes.iter().map(|index| self.typed_index(&table, index.clone())).collect::<Result<_, _>>()?;
         converted.retain(|(at, value)| {
-            !(is_cast(value, *at, &table.columns[*at].ty) && widens(&old.columns[*at].ty, &table.columns[*at].ty))
+            let (was, new) = (&old.columns[*at], &table.columns[*at]);
+            let has_new_domain = new.domain.is_some() && new.domain != was.domain;
+            has_new_domain || !(is_cast(value, *at, &new.ty) && widens(&was.ty, &new.ty))
         });
         if let ([change], [(position, value)]) = (changes, &converted[..]) {
-            let (from, to) = (&old.columns[*position].ty, &change.ty);
+            let (from, to) = (&old.columns[*position].ty, &table.columns[*position].ty);
+            // A successor does not record a domain.
+            let has_domain = old.columns[*position].domain.or(table.columns[*position].domain).is_some();
             // All integers are alike in keys.
             let keys_stay =
                 is_cast(value, *position, to) && from.is_integer() && to.is_integer() && from.length() < to.length();
-            if value.is_immutable() && may_have_twins(&old, *position, keys_stay) && self.goes_online(&old).await? {
-                return self.rewrite_online(table, *position, &conversion(change)).await;
+            let is_convertible = value.is_immutable() && !has_domain && may_have_twins(&old, *position, keys_stay);
+            if is_convertible && self.goes_online(&old).await? {
+                let using = self.context.binder().with_stored_names(&conversion(change));
+                return self.rewrite_online(table, *position, &using).await;
             }
         }
         if converted.is_empty() {
@@ -109,6 +116,7 @@ impl Editor<'_> {
     fn retype(&self, old: &Table, table: &mut Table, change: &TypeChange) -> Result<(usize, Expr), Error> {
         let TypeChange { column: name, ty, using } = change;
         let position = old.find_column(name)?;
+        let (ty, domain) = &self.column_type(ty)?;
         if !ty.is_storable() {
             return Err(Error::new(
                 SqlState::INVALID_TABLE_DEFINITION,
@@ -127,6 +135,7 @@ impl Editor<'_> {
                 "cannot alter type of a column used by a generated column",
             ));
         }
+        table.columns[position].domain = *domain;
         (table.columns[position].ty, table.layout[old.columns[position].id]) = (ty.clone(), ty.clone());
         match self
             .context
@@ -151,7 +160,7 @@ impl Editor<'_> {
         else {
             return Ok(());
         };
-        let (Column { name, ty, .. }, old) = (&*column, was.ty.base());
+        let (Column { name, ty, .. }, old) = (&*column, stored_name(&was.ty.base()));
         let text = if stored::is_bare_literal(text) { format!("{text}::{old}") } else { text.clone() };
         let pinned =
             stored::with_relations(&text, |name| Some(self.context.catalog.stored_relation(name)?.to_string()));

@@ -9,12 +9,12 @@ use serde::de::DeserializeOwned;
 use super::positional::take;
 use super::{DESCRIPTOR, Description};
 use crate::catalog::{
-    Acl, Check, Column, Comments, Distribution, ForeignKey, Granted, Index, IndexKey, Part, PrimaryKey, Reference,
-    Schema, SchemaName, Sequence, Steps, Successor, Table,
+    Acl, Check, Column, Comments, Distribution, Extension, ForeignKey, Granted, Index, IndexKey, LabelEntry, Labels,
+    Part, PrimaryKey, Reference, Schema, SchemaName, Sequence, Steps, Successor, Table, TypeDefinition, TypeKind,
 };
 use crate::error::Error;
 use crate::parse::ddl::Indexed;
-use crate::types::Type;
+use crate::types::{EnumLabel, Type};
 use messages::Body;
 
 pub(super) fn encode_schema(schema: &Schema) -> Vec<u8> {
@@ -49,6 +49,25 @@ pub(super) fn encode_sequence(sequence: &Sequence) -> Vec<u8> {
     encode(sequence.id, Some(&sequence.schema), &sequence.name, &sequence.acl, &sequence.comments, body)
 }
 
+pub(super) fn encode_type(TypeDefinition { shape, kind }: &TypeDefinition) -> Vec<u8> {
+    let label = |LabelEntry { label, number, sort_order }: &LabelEntry| messages::Label {
+        name: label.name.clone(),
+        sort_key: label.sort_key.clone(),
+        number: *number,
+        sort_order: *sort_order,
+    };
+    let body = match kind {
+        TypeKind::Enum(labels) => Body::Enum(messages::Enum { labels: labels.iter().map(label).collect() }),
+        TypeKind::Composite => Body::Composite(Box::new(table_message(shape))),
+        TypeKind::Domain => Body::Domain(Box::new(table_message(shape))),
+    };
+    encode(shape.id, Some(&shape.schema), &shape.name, &shape.acl, &shape.comments, body)
+}
+
+pub(super) fn encode_extension(Extension { id, name, schema, acl, comments }: &Extension) -> Vec<u8> {
+    encode(*id, schema.as_ref(), name, acl, comments, Body::Extension(messages::Extension {}))
+}
+
 fn encode(id: u32, schema: Option<&SchemaName>, name: &str, acl: &Acl, comments: &Comments, body: Body) -> Vec<u8> {
     let descriptor = messages::Descriptor {
         id,
@@ -74,6 +93,27 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Description, Error> {
             Description::Schema(Schema { id, name: name.into(), acl, defaults, comments })
         }
         Body::Table(stored) => Description::Table(Table { id, name, acl, schema, comments, ..read_table(*stored)? }),
+        Body::Enum(stored) => {
+            let entry = |messages::Label { name, sort_key, number, sort_order }| LabelEntry {
+                label: EnumLabel { name, sort_key },
+                number,
+                sort_order,
+            };
+            let kind = TypeKind::Enum(Labels(stored.labels.into_iter().map(entry).collect()));
+            Description::Type(TypeDefinition { shape: Table { acl, schema, comments, ..Table::new(id, &name) }, kind })
+        }
+        Body::Composite(stored) => {
+            let shape = Table { id, name, acl, schema, comments, ..read_table(*stored)? };
+            Description::Type(TypeDefinition { shape, kind: TypeKind::Composite })
+        }
+        Body::Domain(stored) => {
+            let shape = Table { id, name, acl, schema, comments, ..read_table(*stored)? };
+            Description::Type(TypeDefinition { shape, kind: TypeKind::Domain })
+        }
+        Body::Extension(_) => {
+            let schema = Some(schema).filter(|schema| schema.id != 0);
+            Description::Extension(Extension { id, name, schema, acl, comments })
+        }
         Body::Sequence(stored) => {
             let messages::Sequence { increment, min, max, cycle, cache, .. } = stored;
             Description::Sequence(Sequence {
@@ -167,6 +207,7 @@ fn table_message(table: &Table) -> messages::Table {
     let column = |column: &Column| messages::Column {
         id: narrow(column.id),
         name: column.name.clone(),
+        domain: column.domain,
         not_null: column.not_null,
         default_text: column.default.clone(),
         missing: column.missing.clone(),
@@ -202,6 +243,7 @@ fn read_table(stored: messages::Table) -> Result<Table, Error> {
         Ok(Column {
             id: column.id as usize,
             name: column.name,
+            domain: column.domain,
             ty: layout.get(column.id as usize).cloned().ok_or_else(|| damaged("a column has no type"))?,
             not_null: column.not_null,
             default: column.default_text,

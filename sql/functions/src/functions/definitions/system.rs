@@ -2,7 +2,7 @@
 
 use crate::functions::registry::definition::{Definition, function, typed};
 use crate::functions::sessions::{EXCLUSIVE, SESSION, SHARED, TRANSACTION};
-use crate::functions::{catalog, privileges, sequences, sessions, sizes, system};
+use crate::functions::{catalog, privileges, sequences, sessions, sizes, system, user_types};
 use crate::value::Value;
 
 pub(super) const LEVEL_2: &[Definition] = &[
@@ -19,7 +19,7 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("current_setting(text, bool) -> text", system::current_setting).stable(),
     function("set_config(text, text, bool) -> text", system::set_config).volatile(),
     function("gen_random_uuid() -> uuid", system::gen_random_uuid).volatile(),
-    function("format_type(oid, int4) -> text", system::format_type_function).stable().non_strict(),
+    function("format_type(oid, int4) -> text", system::format_type_function).reads_catalog().non_strict(),
     function("quote_ident(text) -> text", system::quote_ident_function),
     function("quote_literal(text) -> text", system::quote_literal_function),
     function("quote_literal(any) -> text", system::quote_literal_function).stable(),
@@ -27,7 +27,7 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("quote_nullable(any) -> text", system::quote_nullable).stable().non_strict(),
     function("to_regclass(text) -> regclass", system::to_regclass).reads_catalog(),
     function("pg_table_is_visible(oid) -> bool", catalog::table_is_visible).reads_catalog(),
-    function("pg_type_is_visible(oid) -> bool", system::always_true).stable(),
+    function("pg_type_is_visible(oid) -> bool", user_types::is_visible).reads_catalog(),
     function("pg_function_is_visible(oid) -> bool", system::always_true).stable(),
     function("pg_is_in_recovery() -> bool", system::always_false).stable(),
     function("pg_advisory_lock(int8) -> text", sessions::lock::<SESSION, EXCLUSIVE>).volatile(),
@@ -63,7 +63,7 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("inet_server_port() -> int4", catalog::nothing).stable(),
     function("inet_client_port() -> int4", catalog::nothing).stable(),
     function("current_schemas(bool) -> text[]", catalog::current_schemas).reads_catalog(),
-    function("to_regtype(text) -> regtype", catalog::to_type).stable(),
+    function("to_regtype(text) -> regtype", catalog::to_type).reads_catalog(),
     function("pg_get_userbyid(oid) -> name", catalog::user_by_id).stable(),
     function("pg_get_expr(text, oid) -> text", catalog::expression).stable(),
     function("pg_get_expr(text, oid, bool) -> text", catalog::expression).stable(),
@@ -136,8 +136,8 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("has_tablespace_privilege(any, any, text) -> bool", system::always_true).stable(),
     function("has_language_privilege(any, text) -> bool", system::always_true).stable(),
     function("has_language_privilege(any, any, text) -> bool", system::always_true).stable(),
-    function("has_type_privilege(any, text) -> bool", system::always_true).stable(),
-    function("has_type_privilege(any, any, text) -> bool", system::always_true).stable(),
+    function("has_type_privilege(any, text) -> bool", privileges::on_type).reads_catalog(),
+    function("has_type_privilege(any, any, text) -> bool", privileges::on_type).reads_catalog(),
     function("pg_has_role(any, text) -> bool", privileges::of_role).stable(),
     function("pg_has_role(any, any, text) -> bool", privileges::of_role).stable(),
     function("has_column_privilege(any, any, text) -> bool", privileges::on_column).stable(),

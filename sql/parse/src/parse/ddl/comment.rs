@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Token;
 use super::{Change, CommentTarget, RelationKind};
 use crate::error::Error;
 use crate::parse::strings::text_of;
-use crate::parse::{Reader, Stop, TableName, fold};
+use crate::parse::{Reader, Stop, TableName, fold, is_word};
 
 impl Reader<'_> {
     /// The rest of a statement that begins with COMMENT.
@@ -29,6 +29,11 @@ impl Reader<'_> {
             Ok(CommentTarget::Relation(kind, self.table_name()?))
         } else if self.word("SCHEMA") {
             Ok(CommentTarget::Schema(self.identifier()?))
+        } else if self.sees("TYPE") || self.sees("DOMAIN") {
+            let is_domain = !self.word("TYPE") && self.word("DOMAIN");
+            Ok(CommentTarget::Type(self.type_name(is_domain)?))
+        } else if self.word("EXTENSION") {
+            Ok(CommentTarget::Extension(self.identifier()?))
         } else if self.word("COLUMN") {
             let mut table = self.parser.parse_object_name(false)?;
             let Some(column) = table.0.pop().filter(|_| !table.0.is_empty()).and_then(|part| part.as_ident().map(fold))
@@ -39,9 +44,13 @@ impl Reader<'_> {
         } else if self.word("CONSTRAINT") {
             let name = self.identifier()?;
             self.expect_word("ON")?;
+            if self.sees("DOMAIN") && !is_word(self.parser.peek_nth_token_ref(1), "IS") {
+                return Err(Error::unsupported("a comment on the constraint of a domain", "").into());
+            }
             Ok(CommentTarget::Constraint(self.table_name()?, name))
         } else if let Token::Word(kind) = &self.parser.peek_token_ref().token {
-            let hint = "Tables, columns, indexes, sequences, constraints and schemas can have comments.";
+            let hint =
+                "Tables, columns, indexes, sequences, constraints, schemas, types and extensions can have comments.";
             Err(Error::unsupported(format_args!("COMMENT ON {}", kind.value.to_uppercase()), hint).into())
         } else {
             self.unexpected()

@@ -8,6 +8,7 @@ use crate::parse::ddl::{
     LikeOption, Rule, SequenceOptions, Timing,
 };
 use crate::parse::privileges::{ObjectKind, Privileges};
+use crate::parse::type_references;
 
 /// Each LIKE clause with the table that it names.
 type Sources<'c> = Vec<(&'c Like, Table)>;
@@ -27,7 +28,7 @@ impl Editor<'_> {
             columns.extend(source.columns.iter().map(|column| ColumnDefinition {
                 name: column.name.clone(),
                 position: None,
-                ty: column.ty.clone(),
+                ty: column.domain.map_or_else(|| column.ty.clone(), type_references::by_oid),
                 not_null: column.not_null,
                 filling: self.copied_filling(like, &source, column),
             }));

@@ -18,7 +18,7 @@ pub(super) struct Descriptor {
     pub acl: Option<Acl>,
     #[prost(message, repeated, tag = "6")]
     pub comments: Vec<Comment>,
-    #[prost(oneof = "Body", tags = "16, 17, 18")]
+    #[prost(oneof = "Body", tags = "16, 17, 18, 19, 20, 21, 22")]
     pub body: Option<Body>,
 }
 
@@ -30,7 +30,39 @@ pub(super) enum Body {
     Table(Box<Table>),
     #[prost(message, tag = "18")]
     Sequence(Sequence),
+    #[prost(message, tag = "19")]
+    Enum(Enum),
+    #[prost(message, boxed, tag = "20")]
+    Composite(Box<Table>),
+    #[prost(message, boxed, tag = "21")]
+    Domain(Box<Table>),
+    #[prost(message, tag = "22")]
+    Extension(Extension),
 }
+
+/// The body of an enum.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Enum {
+    #[prost(message, repeated, tag = "1")]
+    pub labels: Vec<Label>,
+}
+
+/// A label of an enum.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Label {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(bytes = "vec", tag = "2")]
+    pub sort_key: Vec<u8>,
+    #[prost(uint32, tag = "3")]
+    pub number: u32,
+    #[prost(float, tag = "4")]
+    pub sort_order: f32,
+}
+
+/// The body of an extension, which has only the properties of every object.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Extension {}
 
 /// An owner and the privileges that it granted.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -117,6 +149,8 @@ pub(super) struct Column {
     pub id: u32,
     #[prost(string, tag = "2")]
     pub name: String,
+    #[prost(uint32, optional, tag = "15")]
+    pub domain: Option<u32>,
     #[prost(bool, tag = "3")]
     pub not_null: bool,
     #[prost(string, optional, tag = "4")]

@@ -1,0 +1,84 @@
+//! The names of types that a database defines, and the check of a domain's constraints.
+
+use super::catalog::oid;
+use super::{Body, FunctionSig};
+use crate::catalog::{CatalogType, Extension, no_type};
+use crate::context::EvalContext;
+use crate::error::{Error, SqlState};
+use crate::format::parse_type_name;
+use crate::parse::qualified::without_database;
+use crate::parse::{parse_expression, type_references};
+use crate::types::Type;
+use crate::value::Value;
+
+/// The OID of the type that a string names, as `regtype` reads it.
+pub(super) fn type_oid(context: &dyn EvalContext, written: &str) -> Result<u32, Error> {
+    let written = without_database(written, context.database())?;
+    let error = match parse_type_name(written) {
+        Ok(ty) if Extension::of_type(&ty).is_none() => return Ok(ty.oid()),
+        Ok(_) => no_type(None, written),
+        Err(error) if is_undefined(&error) => error,
+        Err(error) => return Err(error),
+    };
+    // The text has the syntax of a type name, or `parse_type_name` has stopped at its schema.
+    let reference = parse_expression(&format!("NULL::{written}")).ok().as_ref().and_then(type_references::of_null_cast);
+    let (Some(catalog), Some(reference)) = (context.catalog(), reference) else { return Err(error) };
+    let path = context.search_path()?;
+    match catalog.resolve_type(&reference, |schema, name| catalog.find_type(&path, schema, name, &mut Vec::new())) {
+        Ok(Some(found)) => Ok(found.oid()),
+        Err(other) if other.code != error.code => Err(other),
+        _ => Err(error),
+    }
+}
+
+/// Whether an error says that a type or its schema does not exist.
+pub(super) fn is_undefined(error: &Error) -> bool {
+    [SqlState::UNDEFINED_OBJECT, SqlState::INVALID_SCHEMA_NAME].contains(&error.code)
+}
+
+fn catalog_type(context: &dyn EvalContext, oid: u32) -> Option<CatalogType<'_>> {
+    context.catalog()?.type_by_oid(oid)
+}
+
+/// The name of a type that is not built in, as the session would write it.
+pub fn user_type_name(context: &dyn EvalContext, oid: u32) -> Option<String> {
+    let found = catalog_type(context, oid)?;
+    Some(context.catalog()?.visible_type_name(&context.search_path().ok()?, found))
+}
+
+/// `pg_type_is_visible(oid)`: NULL if there is no such type.
+pub(super) fn is_visible(context: &dyn EvalContext, arguments: &[Value]) -> Result<Value, Error> {
+    let oid = oid(&arguments[0]);
+    Ok(match context.catalog().zip(catalog_type(context, oid)) {
+        Some((catalog, found)) => catalog.type_is_visible(&context.search_path()?, found).into(),
+        None => Type::from_oid(oid).map(|_| true).into(),
+    })
+}
+
+/// Takes a value, the OID of a domain, and for each constraint its name (NULL for NOT NULL) and whether it holds.
+/// Returns the value, or fails for the first constraint that is false. It is never pushed down.
+pub fn domain_check(base: Type, constraints: usize) -> FunctionSig {
+    let pairs = std::iter::repeat_n([Type::Text, Type::Bool], constraints).flatten();
+    let arguments = [base.clone(), Type::Oid].into_iter().chain(pairs).collect();
+    let body =
+        Body::Code(|context, arguments| match arguments[2..].chunks(2).find(|pair| pair[1] == Value::Bool(false)) {
+            Some(pair) => Err(domain_violation(context, oid(&arguments[1]), pair[0].as_str())),
+            None => Ok(arguments[0].clone()),
+        });
+    FunctionSig { strict: false, ..FunctionSig::new("domain_check", arguments, base, body) }
+}
+
+fn domain_violation(context: &dyn EvalContext, oid: u32, check: Option<&str>) -> Error {
+    let name = user_type_name(context, oid).unwrap_or_else(|| oid.to_string());
+    let mut error = match check {
+        Some(check) => {
+            let message = format!("value for domain {name} violates check constraint \"{check}\"");
+            Error::new(SqlState::CHECK_VIOLATION, message).with_constraint(check)
+        }
+        None => Error::new(SqlState::NOT_NULL_VIOLATION, format!("domain {name} does not allow null values")),
+    };
+    if let Some(domain) = catalog_type(context, oid) {
+        (error.schema, error.data_type) = (Some(domain.schema_name().to_owned()), Some(domain.internal_name()));
+    }
+    error
+}

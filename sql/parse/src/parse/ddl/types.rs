@@ -1,0 +1,291 @@
+//! CREATE, ALTER and DROP for types, domains and extensions.
+
+use sqlparser::tokenizer::Token;
+
+use super::{Change, ColumnDefinition, ConstraintDefinition, Filling, Rule, Timing};
+use crate::error::{Error, SqlState};
+use crate::parse::roles::RoleName;
+use crate::parse::strings::text_of;
+use crate::parse::type_references::type_or_reference;
+use crate::parse::{Reader, Stop, TableName};
+
+/// The name by which the constraints of a domain refer to its value.
+pub const DOMAIN_VALUE: &str = "value";
+
+/// The name of an existing type.
+#[derive(Clone, Debug)]
+pub struct TypeName {
+    pub name: TableName,
+    /// The statement says DOMAIN, so no other kind of type will do.
+    pub is_domain: bool,
+}
+
+/// A statement about types or extensions.
+#[derive(Clone, Debug)]
+pub enum TypeStatement {
+    Create(TableName, NewType),
+    Alter(TypeName, TypeAction),
+    Drop { names: Vec<TypeName>, if_exists: bool, cascade: bool },
+    CreateExtension { name: String, if_not_exists: bool, schema: Option<String>, version: Option<String> },
+    DropExtensions { names: Vec<String>, if_exists: bool, cascade: bool },
+}
+
+/// The definition in CREATE TYPE or CREATE DOMAIN.
+#[derive(Clone, Debug)]
+pub enum NewType {
+    Enum(Vec<String>),
+    Composite(Vec<ColumnDefinition>),
+    /// The column [`DOMAIN_VALUE`], and checks.
+    Domain(ColumnDefinition, Vec<ConstraintDefinition>),
+}
+
+/// The action of ALTER TYPE or ALTER DOMAIN.
+#[derive(Clone, Debug)]
+pub enum TypeAction {
+    Rename(String),
+    SetSchema(String),
+    Owner(RoleName),
+    Labels(LabelChange),
+    Domain(DomainChange),
+}
+
+/// A change of an enum's labels.
+#[derive(Clone, Debug)]
+pub enum LabelChange {
+    /// Without a neighbor the label comes last.
+    Add {
+        label: String,
+        if_not_exists: bool,
+        neighbor: Option<String>,
+        is_before: bool,
+    },
+    Rename {
+        from: String,
+        to: String,
+    },
+}
+
+/// A change of a domain's default or constraints.
+#[derive(Clone, Debug)]
+pub enum DomainChange {
+    Default(Option<String>),
+    NotNull(bool),
+    AddCheck(ConstraintDefinition),
+    DropCheck { name: String, if_exists: bool },
+    RenameCheck { from: String, to: String },
+    ValidateCheck(String),
+}
+
+fn require_check(constraint: &ConstraintDefinition) -> Result<(), Error> {
+    let kind = match constraint.rule {
+        Rule::Check(_) if constraint.timing == Timing::NotDeferrable => return Ok(()),
+        Rule::Check(_) => return Err(Error::unsupported("a deferrable constraint on a domain", "")),
+        Rule::PrimaryKey(_) => "primary key",
+        Rule::Unique(_) | Rule::UniqueUsingIndex(_) => "unique",
+        Rule::ForeignKey(_) => "foreign key",
+    };
+    Err(Error::syntax(format!("{kind} constraints not possible for domains")))
+}
+
+impl Reader<'_> {
+    /// The rest of a statement that begins with `first` and TYPE or DOMAIN, with its command tag.
+    pub(in crate::parse) fn type_statement(&mut self, first: &str) -> Result<(&'static str, Change), Stop> {
+        let is_domain = !self.word("TYPE") && self.word("DOMAIN");
+        let (tags, statement) = match first {
+            "CREATE" => {
+                let name = self.table_name()?;
+                let definition = if is_domain { self.new_domain()? } else { self.new_type()? };
+                (["CREATE TYPE", "CREATE DOMAIN"], TypeStatement::Create(name, definition))
+            }
+            "ALTER" => {
+                let name = self.type_name(is_domain)?;
+                (["ALTER TYPE", "ALTER DOMAIN"], TypeStatement::Alter(name, self.type_action(is_domain)?))
+            }
+            _ => {
+                let (if_exists, names) = (self.words(&["IF", "EXISTS"]), self.list(|it| it.type_name(is_domain))?);
+                (["DROP TYPE", "DROP DOMAIN"], TypeStatement::Drop { names, if_exists, cascade: self.cascade() })
+            }
+        };
+        Ok((tags[usize::from(is_domain)], Change::Type(statement)))
+    }
+
+    pub(in crate::parse) fn type_name(&mut self, is_domain: bool) -> Result<TypeName, Stop> {
+        Ok(TypeName { name: self.table_name()?, is_domain })
+    }
+
+    fn new_type(&mut self) -> Result<NewType, Stop> {
+        let hint = "Enums, composite types and domains can be created.";
+        if self.at_end() || self.sees_parenthesis() {
+            return Err(Error::unsupported("CREATE TYPE for a base or shell type", hint).into());
+        }
+        self.expect_word("AS")?;
+        if self.sees("RANGE") {
+            return Err(Error::unsupported("CREATE TYPE AS RANGE", hint).into());
+        }
+        if self.word("ENUM") {
+            return self.optional_list(Self::label).map(NewType::Enum);
+        }
+        let attribute = |reader: &mut Self| {
+            let (position, name) = (reader.position(), reader.identifier()?);
+            let attribute = reader.plain_column(name, position)?;
+            reader.default_collation().map(|()| attribute)
+        };
+        self.optional_list(attribute).map(NewType::Composite)
+    }
+
+    /// A list in parentheses that may be empty.
+    fn optional_list<T>(&mut self, item: impl FnMut(&mut Self) -> Result<T, Stop>) -> Result<Vec<T>, Stop> {
+        if self.parser.consume_tokens(&[Token::LParen, Token::RParen]) {
+            return Ok(Vec::new());
+        }
+        self.in_parentheses(|reader| reader.list(item))
+    }
+
+    fn label(&mut self) -> Result<String, Stop> {
+        let Some(label) = text_of(&self.parser.peek_token_ref().token).map(str::to_owned) else {
+            return self.unexpected();
+        };
+        self.parser.next_token();
+        Ok(label)
+    }
+
+    /// A column with the type that comes next.
+    fn plain_column(&mut self, name: String, position: Option<u32>) -> Result<ColumnDefinition, Stop> {
+        let ty = type_or_reference(&self.parser.parse_data_type()?)?;
+        Ok(ColumnDefinition { name, position, ty, not_null: false, filling: None })
+    }
+
+    /// Skips a COLLATE clause that names the byte order, and refuses any other.
+    fn default_collation(&mut self) -> Result<(), Stop> {
+        if self.word("COLLATE") && !matches!(&self.table_name()?.name[..], "C" | "POSIX" | "default") {
+            let hint = "Set the collation on the column or the expression.";
+            return Err(Error::unsupported("a collation in a domain or composite type", hint).into());
+        }
+        Ok(())
+    }
+
+    fn new_domain(&mut self) -> Result<NewType, Stop> {
+        self.word("AS");
+        let (mut value, mut checks) = (self.plain_column(DOMAIN_VALUE.to_owned(), None)?, Vec::new());
+        let mut not_null = None;
+        loop {
+            self.default_collation()?;
+            let name = self.constraint_name()?;
+            if self.sees("NOT") || self.sees("NULL") {
+                let written = self.word("NOT");
+                self.expect_word("NULL")?;
+                if *not_null.get_or_insert(written) != written {
+                    return Err(Error::syntax("conflicting NULL/NOT NULL constraints").into());
+                }
+            } else if self.sees("DEFAULT") {
+                let default: Option<Filling> = self.filling()?;
+                if std::mem::replace(&mut value.filling, default).is_some() {
+                    return Err(Error::syntax("multiple default expressions").into());
+                }
+            } else if let Some(rule) = self.rule(Some(Vec::new()))? {
+                let check = ConstraintDefinition { name, rule, timing: Timing::NotDeferrable, valid: true };
+                require_check(&check)?;
+                checks.push(check);
+            } else if name.is_some() {
+                return self.unexpected();
+            } else {
+                value.not_null = not_null == Some(true);
+                return Ok(NewType::Domain(value, checks));
+            }
+        }
+    }
+
+    fn type_action(&mut self, is_domain: bool) -> Result<TypeAction, Stop> {
+        Ok(if self.words(&["RENAME", "TO"]) {
+            TypeAction::Rename(self.identifier()?)
+        } else if self.words(&["SET", "SCHEMA"]) {
+            TypeAction::SetSchema(self.identifier()?)
+        } else if self.words(&["OWNER", "TO"]) {
+            TypeAction::Owner(self.role_name()?)
+        } else if is_domain {
+            TypeAction::Domain(self.domain_change()?)
+        } else {
+            TypeAction::Labels(self.label_change()?)
+        })
+    }
+
+    fn label_change(&mut self) -> Result<LabelChange, Stop> {
+        if self.words(&["ADD", "VALUE"]) {
+            let (if_not_exists, label) = (self.words(&["IF", "NOT", "EXISTS"]), self.label()?);
+            let is_before = self.word("BEFORE");
+            let neighbor = (is_before || self.word("AFTER")).then(|| self.label()).transpose()?;
+            Ok(LabelChange::Add { label, if_not_exists, neighbor, is_before })
+        } else if self.words(&["RENAME", "VALUE"]) {
+            let from = self.label()?;
+            self.expect_word("TO")?;
+            Ok(LabelChange::Rename { from, to: self.label()? })
+        } else if ["ADD", "DROP", "ALTER", "RENAME"].iter().any(|verb| self.words(&[verb, "ATTRIBUTE"])) {
+            let hint = "Create a new type, and convert the columns with ALTER COLUMN TYPE ... USING.";
+            Err(Error::unsupported("changing the attributes of a composite type", hint).into())
+        } else {
+            self.unexpected()
+        }
+    }
+
+    fn domain_change(&mut self) -> Result<DomainChange, Stop> {
+        Ok(if self.words(&["SET", "DEFAULT"]) {
+            DomainChange::Default(Some(self.stored_expression()?))
+        } else if self.words(&["DROP", "DEFAULT"]) {
+            DomainChange::Default(None)
+        } else if self.words(&["SET", "NOT", "NULL"]) {
+            DomainChange::NotNull(true)
+        } else if self.words(&["DROP", "NOT", "NULL"]) {
+            DomainChange::NotNull(false)
+        } else if self.words(&["DROP", "CONSTRAINT"]) {
+            let (if_exists, name) = (self.words(&["IF", "EXISTS"]), self.identifier()?);
+            // Nothing depends on a domain's constraint.
+            self.cascade();
+            DomainChange::DropCheck { name, if_exists }
+        } else if self.words(&["RENAME", "CONSTRAINT"]) {
+            let from = self.identifier()?;
+            self.expect_word("TO")?;
+            DomainChange::RenameCheck { from, to: self.identifier()? }
+        } else if self.words(&["VALIDATE", "CONSTRAINT"]) {
+            DomainChange::ValidateCheck(self.identifier()?)
+        } else {
+            self.expect_word("ADD")?;
+            let Some(check) = self.constraint()? else { return self.unexpected() };
+            require_check(&check)?;
+            DomainChange::AddCheck(check)
+        })
+    }
+
+    /// The rest of a statement that begins with `first` and EXTENSION, with its command tag.
+    pub(in crate::parse) fn extension_statement(&mut self, first: &str) -> Result<(&'static str, Change), Stop> {
+        match first {
+            "CREATE" => Ok(("CREATE EXTENSION", Change::Type(self.new_extension()?))),
+            "ALTER" => Err(Error::unsupported("ALTER EXTENSION", "Each extension has one built-in version.").into()),
+            _ => {
+                let (if_exists, names) = (self.words(&["IF", "EXISTS"]), self.list(Self::identifier)?);
+                let statement = TypeStatement::DropExtensions { names, if_exists, cascade: self.cascade() };
+                Ok(("DROP EXTENSION", Change::Type(statement)))
+            }
+        }
+    }
+
+    fn new_extension(&mut self) -> Result<TypeStatement, Stop> {
+        let (if_not_exists, name) = (self.words(&["IF", "NOT", "EXISTS"]), self.identifier()?);
+        let (mut schema, mut version) = (None, None);
+        self.word("WITH");
+        loop {
+            let is_repeated = if self.word("SCHEMA") {
+                schema.replace(self.identifier()?).is_some()
+            } else if self.word("VERSION") {
+                version.replace(self.text()?).is_some()
+            } else if self.word("CASCADE") {
+                // No built-in extension requires another.
+                false
+            } else {
+                return Ok(TypeStatement::CreateExtension { name, if_not_exists, schema, version });
+            };
+            if is_repeated {
+                return Err(Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options").into());
+            }
+        }
+    }
+}

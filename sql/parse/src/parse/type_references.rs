@@ -1,0 +1,132 @@
+//! References to types that only a catalog can resolve, in statements and in stored expressions.
+//!
+//! A reference is a [`UserType`] without an array type. It has either a name or an OID, and never gets into a plan or
+//! into the catalog. Stored expressions name a user-defined type with its schema, and an extension's type or function
+//! without one, so they do not depend on the search path.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use sqlparser::ast::{self, ArrayElemTypeDef, DataType};
+
+use super::{data_type, fold, parse_expression, stored};
+use crate::error::{Error, SqlState};
+use crate::keywords::quote_ident;
+use crate::types::{Extended, Type, UserKind, UserType};
+
+fn reference(oid: u32, schema: String, name: String) -> Type {
+    Type::User(Arc::new(UserType { oid, array_oid: 0, schema, name, kind: UserKind::Enum(Vec::new()) }))
+}
+
+/// A reference to the type with this OID.
+pub fn by_oid(oid: u32) -> Type {
+    reference(oid, String::new(), String::new())
+}
+
+/// The schema, if one was written, and the name of a reference by name or of an array of one.
+pub fn name_of(ty: &Type) -> Option<(Option<&str>, &str)> {
+    match ty.element().unwrap_or(ty) {
+        Type::User(user) if user.oid == 0 => Some(((!user.schema.is_empty()).then_some(&user.schema), &user.name)),
+        _ => None,
+    }
+}
+
+fn element_mut(mut written: &mut DataType) -> &mut DataType {
+    loop {
+        match written {
+            DataType::Array(ArrayElemTypeDef::SquareBracket(element, _) | ArrayElemTypeDef::Qualified(element, _)) => {
+                written = element;
+            }
+            element => return element,
+        }
+    }
+}
+
+/// The built-in type that `written` names, or else a reference to be resolved in the catalog.
+///
+/// # Errors
+/// As [`data_type`], except for unknown names.
+pub fn type_or_reference(written: &DataType) -> Result<Type, Error> {
+    let is_of_extension = |ty: &Type| ty.element().unwrap_or(ty).extended().and_then(Extended::extension).is_some();
+    match data_type(written) {
+        Ok(ty) if is_of_extension(&ty) => {}
+        Err(error) if error.code == SqlState::UNDEFINED_OBJECT => {}
+        other => return other,
+    }
+    let mut copy = written.clone();
+    let element = element_mut(&mut copy);
+    let mut parts = match &*element {
+        DataType::Custom(name, modifiers) if modifiers.is_empty() => {
+            name.0.iter().filter_map(|part| part.as_ident().map(fold)).collect()
+        }
+        // The library takes some names for types of other dialects.
+        other => match other.to_string() {
+            name if name.contains(['(', ' ', '<']) => return data_type(written),
+            name => vec![name.to_lowercase()],
+        },
+    };
+    let is_array = element != written;
+    let name = parts.pop().unwrap_or_default();
+    let ty = reference(0, parts.pop().unwrap_or_default(), name);
+    Ok(if is_array { ty.array() } else { ty })
+}
+
+/// A name in a stored expression that the catalog may define.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Name<'a> {
+    /// A function, or else a type.
+    pub is_function: bool,
+    pub schema: Option<&'a str>,
+    pub name: &'a str,
+}
+
+/// Replaces the names of functions and of types that are not built in, where `replacement` gives SQL text for them.
+pub fn with_names(text: &str, mut replacement: impl FnMut(Name<'_>) -> Option<String>) -> String {
+    let Some(Ok(mut expr)) = text.contains([':', '(']).then(|| parse_expression(text)) else { return text.to_owned() };
+    let mut has_changed = false;
+    let _ = ast::visit_expressions_mut(&mut expr, |part| {
+        match part {
+            ast::Expr::Cast { data_type, .. } | ast::Expr::TypedString(ast::TypedString { data_type, .. }) => {
+                if let Ok(ty) = type_or_reference(data_type)
+                    && let Some((schema, name)) = name_of(&ty)
+                    && let Some(new) = replacement(Name { is_function: false, schema, name })
+                {
+                    *element_mut(data_type) = DataType::Custom(vec![ast::Ident::new(new)].into(), Vec::new());
+                    has_changed = true;
+                }
+            }
+            ast::Expr::Function(call) => {
+                let parts: Vec<String> = call.name.0.iter().filter_map(|part| part.as_ident().map(fold)).collect();
+                if let Some((name, schema)) = parts.split_last()
+                    && let schema = schema.last().map(String::as_str)
+                    && let Some(new) = replacement(Name { is_function: true, schema, name })
+                {
+                    call.name = vec![ast::Ident::new(new)].into();
+                    has_changed = true;
+                }
+            }
+            _ => {}
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    if has_changed { stored::text(expr) } else { text.to_owned() }
+}
+
+/// A type as a stored expression names it.
+pub fn stored_name(ty: &Type) -> String {
+    match ty {
+        Type::Array(element) => format!("{}[]", stored_name(element)),
+        Type::User(user) => format!("{}.{}", quote_ident(&user.schema), quote_ident(&user.name)),
+        other => other.to_string(),
+    }
+}
+
+/// The type or reference in `NULL::type`; `None` for any other expression.
+pub fn of_null_cast(expr: &ast::Expr) -> Option<Type> {
+    match expr {
+        ast::Expr::Cast { expr, data_type, .. } if matches!(**expr, ast::Expr::Value(_)) => {
+            type_or_reference(data_type).ok()
+        }
+        _ => None,
+    }
+}

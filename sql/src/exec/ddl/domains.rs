@@ -1,0 +1,155 @@
+//! The defaults and constraints of domains.
+
+use super::Editor;
+use super::user_types::with_dependents;
+use crate::catalog::{Check, Table};
+use crate::error::{Error, SqlState};
+use crate::parse::ddl::{ColumnDefinition, ConstraintDefinition, DomainChange, Filling, Rule};
+use crate::plan::expression::{Expr, Scope};
+use crate::plan::name_scope::Clause;
+
+/// The most domains that can be based on one another.
+const MAX_DEPTH: usize = 16;
+
+fn find_check(domain: &Table, name: &str) -> Result<usize, Error> {
+    domain.checks.iter().position(|check| check.name == name).ok_or_else(|| {
+        let message = format!("constraint \"{name}\" of domain \"{}\" does not exist", domain.name);
+        Error::new(SqlState::UNDEFINED_OBJECT, message)
+    })
+}
+
+fn admit_check_name(domain: &Table, name: &str) -> Result<(), Error> {
+    let message = format!("constraint \"{name}\" for domain \"{}\" already exists", domain.name);
+    if find_check(domain, name).is_ok() { Err(Error::new(SqlState::DUPLICATE_OBJECT, message)) } else { Ok(()) }
+}
+
+impl Editor<'_> {
+    /// Gives a new domain its base type, default and constraints.
+    pub(super) async fn define_domain(
+        &mut self,
+        domain: &mut Table,
+        value: &ColumnDefinition,
+        checks: &[ConstraintDefinition],
+    ) -> Result<(), Error> {
+        if !value.ty.is_storable() {
+            let message = format!("\"{}\" is not a valid base type for a domain", value.ty);
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+        }
+        self.append_column(domain, value)?;
+        let (catalog, column) = (self.catalog(), &mut domain.columns[0]);
+        let bases: Vec<_> = column.domain.iter().flat_map(|base| catalog.domain_chain(*base)).collect();
+        if bases.len() >= MAX_DEPTH {
+            let message = format!("domains can be nested at most {MAX_DEPTH} deep");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        column.default = match &value.filling {
+            Some(Filling::Default(text)) => Some(self.context.binder().default_to_store(text, column)?),
+            _ => bases.first().and_then(|base| base.domain_value()?.default.clone()),
+        };
+        for check in checks {
+            self.add_domain_check(domain, check).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the name of the new check.
+    async fn add_domain_check(&mut self, domain: &mut Table, written: &ConstraintDefinition) -> Result<String, Error> {
+        let Rule::Check(text) = &written.rule else { return Err(Error::internal("a domain's constraint is no check")) };
+        let made_up = || {
+            let labels = (0..).map(|number| if number == 0 { "check".to_owned() } else { format!("check{number}") });
+            let mut names = labels.map(|label| self.made_up_name(domain, &[], &label));
+            names.find(|name| find_check(domain, name).is_err()).unwrap_or_default()
+        };
+        let name = written.name.clone().unwrap_or_else(made_up);
+        admit_check_name(domain, &name)?;
+        let expression = self.context.binder().to_store(domain, Clause::Check, text)?;
+        self.context.binder().domain_condition(domain, &expression)?;
+        let id = self.transaction.new_storage_id().await?;
+        domain.checks.push(Check {
+            id,
+            name: name.clone(),
+            expression,
+            valid: written.valid,
+            semantics: self.semantics,
+        });
+        domain.checks.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(name)
+    }
+
+    pub(super) async fn alter_domain(&mut self, id: u32, change: &DomainChange) -> Result<(), Error> {
+        let mut domain = self.table(id);
+        let mut validated = None;
+        match change {
+            DomainChange::Default(text) => {
+                let to_store = |text: &String| self.context.binder().default_to_store(text, &domain.columns[0]);
+                domain.columns[0].default = text.as_ref().map(to_store).transpose()?;
+            }
+            DomainChange::NotNull(not_null) => domain.columns[0].not_null = *not_null,
+            DomainChange::AddCheck(check) => {
+                validated = Some(self.add_domain_check(&mut domain, check).await?).filter(|_| check.valid);
+            }
+            DomainChange::DropCheck { name, if_exists } => {
+                let Some(position) = self.if_exists(*if_exists, find_check(&domain, name))? else { return Ok(()) };
+                domain.checks.remove(position);
+            }
+            DomainChange::RenameCheck { from, to } => {
+                let position = find_check(&domain, from)?;
+                admit_check_name(&domain, to)?;
+                domain.checks[position].name.clone_from(to);
+                domain.checks.sort_by(|a, b| a.name.cmp(&b.name));
+            }
+            DomainChange::ValidateCheck(name) => {
+                let position = find_check(&domain, name)?;
+                (domain.checks[position].valid, validated) = (true, Some(name.clone()));
+            }
+        }
+        self.save(domain.clone())?;
+        self.renew_dependents(id)?;
+        if let Some(name) = validated {
+            let text = &domain.checks[find_check(&domain, &name)?].expression;
+            let condition = self.context.binder().domain_condition(&domain, text)?;
+            let problem = (SqlState::CHECK_VIOLATION, "values that violate the new constraint");
+            return self.validate_domain_columns(id, &condition, problem).await;
+        }
+        if matches!(change, DomainChange::NotNull(true)) {
+            let condition = Expr::IsNull { operand: Box::new(Expr::Column(0)), negated: true };
+            return self.validate_domain_columns(id, &condition, (SqlState::NOT_NULL_VIOLATION, "null values")).await;
+        }
+        Ok(())
+    }
+
+    /// Checks a condition for every stored value of a domain, and of the domains that are based on it.
+    async fn validate_domain_columns(
+        &mut self,
+        id: u32,
+        condition: &Expr,
+        (code, problem): (SqlState, &str),
+    ) -> Result<(), Error> {
+        let catalog = self.catalog();
+        let is_of_domain = |own: u32| catalog.domain_chain(own).any(|domain| domain.shape.id == id);
+        for table in with_dependents(&catalog, [id]).into_iter().filter_map(|id| catalog.table_by_id(id)) {
+            let columns: Vec<_> = table
+                .columns
+                .iter()
+                .enumerate()
+                .filter(|(_, column)| column.domain.is_some_and(is_of_domain))
+                .collect();
+            if columns.is_empty() {
+                continue;
+            }
+            let mut rows = self.held_rows(table).await?;
+            while let Some(page) = rows.next(self.transaction).await? {
+                let scope = Scope::of(&self.context);
+                for (found, (position, column)) in page.iter().flat_map(|row| columns.iter().map(move |it| (row, it))) {
+                    if condition.value(&scope, &found.row[*position..=*position])?.as_bool()? == Some(false) {
+                        let message =
+                            format!("column \"{}\" of table \"{}\" contains {problem}", column.name, table.name);
+                        let error = Error::new(code, message).with_table(&*table.schema.name, &table.name);
+                        return Err(error.with_column(&column.name));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
