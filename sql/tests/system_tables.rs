@@ -75,6 +75,9 @@ fn session() -> Session {
         "comment on schema public is 'a'; comment on schema other is 'b'; comment on table my_table is 'c'",
         "comment on column my_table.n is 'd'; comment on index my_index is 'e'",
         "comment on constraint my_table_pkey on my_table is 'f'; comment on sequence other.counter is 'g'",
+        "create type mood as enum ('a', 'b'); create type other.mood as (a int, b mood); create extension citext",
+        "create domain other.positive as int default 1 check (value > 0); comment on type mood is 'h'",
+        "create table typed (a mood[] default '{a}', b other.positive, c other.mood)",
         "insert into parent values (1, 'a'); insert into my_table (parent) values (1)",
         "analyze",
     ] {

@@ -57,6 +57,10 @@ pub(super) fn expression(context: Context<'_>, a: &[Value]) -> Result<Value> {
 
 /// `pg_table_is_visible(relation)`: whether its name alone means it, as the search path is.
 pub(super) fn table_is_visible(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    // The relation of a composite type has the type's OID.
+    if context.catalog().is_some_and(|catalog| catalog.type_definition(oid(&a[0])).is_some()) {
+        return super::user_types::is_visible(context, a);
+    }
     Ok(context.relation_is_visible(oid(&a[0])).into())
 }
 

@@ -40,7 +40,7 @@ impl<'a> Binder<'a> {
     pub fn catalog_type(&mut self, ty: &Type) -> Result<Option<CatalogType<'a>>, Error> {
         let (catalog, mut rows): (&'a Catalog, _) = (self.catalog, Vec::new());
         let found = catalog.resolve_type(ty, |schema, name| {
-            match catalog.stored_type(schema, name).filter(|_| self.binds_stored_text && schema.is_some()) {
+            match catalog.stored_type(schema, name).filter(|_| self.binds_stored_text) {
                 Some(found) => Ok(found),
                 None => catalog.find_type(&self.relied_path()?, schema, name, &mut rows),
             }
