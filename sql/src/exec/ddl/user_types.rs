@@ -151,7 +151,7 @@ impl Editor<'_> {
         let (depth, count) = extent(&shape.row_type());
         if depth > MAX_DEPTH || count > MAX_ATTRIBUTES {
             let message = format!(
-                "composite types can be nested at most {MAX_DEPTH} deep, with at most {MAX_ATTRIBUTES} attributes in all"
+                "composite types can nest at most {MAX_DEPTH} deep, with at most {MAX_ATTRIBUTES} attributes in all"
             );
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
