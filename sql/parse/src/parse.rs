@@ -11,6 +11,7 @@ mod alter;
 mod as_of;
 mod check;
 mod clause;
+mod collation;
 mod column_name;
 mod command;
 mod compat;
@@ -37,8 +38,11 @@ mod source;
 mod statement;
 mod storage_options;
 pub mod stored;
+mod string_calls;
 mod strings;
 mod table;
+mod target_subscripts;
+pub mod unicode_escapes;
 
 use std::sync::Arc;
 
@@ -49,6 +53,7 @@ use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
 
 pub use as_of::AsOf;
 pub use clause::{SortOrder, refuse_clauses, sort_order};
+pub use collation::collation_name;
 pub use column_name::column_name;
 pub use compat::{ALL_FIELDS, is_variadic_marker};
 pub use coordination::{LockTables, Role, SetDefault, TableLock};
@@ -61,6 +66,7 @@ pub use nested_clauses::FrameExclusion;
 pub use roles::{RoleStatement, Verifier};
 pub use source::Source;
 pub use statement::{Declare, Fetch, SetScope, SetValue, Statement, TableName, TransactionModes};
+pub use target_subscripts::target_subscript;
 
 use self::dialect::QuorateDialect;
 use crate::error::{Error, SqlState};
@@ -204,11 +210,34 @@ fn tokenize(text: &str, start: Location, positions: &Positions) -> Result<Vec<To
     if start != START {
         tokens.iter_mut().for_each(|token| token.span = Span::new(shift(token.span.start), shift(token.span.end)));
     }
+    refuse_misread(text, &tokens, positions)?;
     if is_long {
         tokens.shrink_to_fit();
         quorate_budget::admit(size_of_val(&tokens[..]))?;
     }
     Ok(tokens)
+}
+
+/// Refuses the two forms that the tokenizer silently reads as something else: it takes `0x1F` for `X'1F'`, and drops
+/// the character after `&>`.
+fn refuse_misread(text: &str, tokens: &[TokenWithSpan], positions: &Positions) -> Result<(), Error> {
+    let is_number = |TokenWithSpan { token, span }: &&TokenWithSpan| {
+        let Token::HexStringLiteral(digits) = token else { return false };
+        span.start.line == span.end.line && span.start.column + digits.len() as u64 + 2 == span.end.column
+    };
+    if let Some(number) = tokens.iter().find(is_number) {
+        return Err(Error::syntax("trailing junk after numeric literal").located(positions.at(number.span.start)));
+    }
+    let loses_character = |lexeme: std::ops::Range<usize>| {
+        let rest = &text.as_bytes()[lexeme.start..];
+        matches!(rest, [b'&', b'>', next, ..] if !next.is_ascii_whitespace())
+    };
+    if tokens.iter().any(|token| token.token == Token::AmpersandRightAngleBracket)
+        && strings::lexemes(text).any(loses_character)
+    {
+        return Err(Error::unsupported("the operator &> without a space after it", "Write a space after &>."));
+    }
+    Ok(())
 }
 
 /// Gives an error at the end of a statement its place: at the semicolon, else behind the last character.
@@ -265,6 +294,7 @@ impl From<Error> for Stop {
 fn prepare(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
     compat::fetch_as_limit(tokens);
     nested_clauses::rewrite(tokens);
+    target_subscripts::rewrite(tokens);
     check::refuse_long_chains(tokens)?;
     check::refuse_repeated_reading(tokens)
 }

@@ -31,10 +31,14 @@ const MISSING: &[(&str, &str)] = &[
 /// # Errors
 /// 42704 for an unknown name, 22023 for a modifier out of bounds, 0A000 for types of PostgreSQL that do not exist here.
 pub fn data_type(written: &DataType) -> Result<Type, Error> {
-    let text = match written {
-        DataType::Array(ArrayElemTypeDef::Qualified(element, _)) => format!("{element}[]"),
-        _ => written.to_string(),
-    };
+    // Declared sizes and further dimensions are not part of an array type.
+    let (mut element, mut brackets) = (written, "");
+    while let DataType::Array(ArrayElemTypeDef::Qualified(inner, _) | ArrayElemTypeDef::SquareBracket(inner, _)) =
+        element
+    {
+        (element, brackets) = (inner, "[]");
+    }
+    let text = format!("{element}{brackets}");
     if text.contains('.') {
         super::qualified::check_parts(&super::stored::name_parts(&text), 2)?;
     }
@@ -60,7 +64,9 @@ fn by_text(written: &str) -> Result<Type, Error> {
     {
         return Err(Error::unsupported(format_args!("type {missing}"), *hint));
     }
-    Type::from_name(bare, &modifiers)
+    // Only the keyword BIT implies a length of 1. The catalog name, quoted or qualified, has no length.
+    let is_unsized_bit = bare.trim_end_matches("[]") == "bit" && modifiers.is_empty() && written.contains(['"', '.']);
+    Type::from_name(bare, &modifiers).map(|ty| if is_unsized_bit { ty.base() } else { ty })
 }
 
 /// A name in lower case, its quoted parts as they are. Quotes stay where they matter: `"char"` is not `char`, and no type has capitals.

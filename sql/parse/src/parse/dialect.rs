@@ -8,11 +8,13 @@
 use std::any::TypeId;
 use std::cell::Cell;
 
-use sqlparser::ast::{CastKind, Expr, InTarget, UnaryOperator};
+use sqlparser::ast::{CastKind, Expr, Ident, InTarget, ObjectNamePart, UnaryOperator};
 use sqlparser::dialect::{BindPlaceholderStyle, Dialect, PostgreSqlDialect, Precedence};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
+
+use super::string_calls;
 
 /// `INTERVAL(p) 'text'` as the cast that it stands for. The library would drop the precision.
 fn interval_with_precision(parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
@@ -180,6 +182,10 @@ impl Dialect for QuorateDialect {
         *keyword != Keyword::FOR && self.postgresql.is_column_alias(keyword, parser)
     }
 
+    fn is_identifier_generating_function_name(&self, name: &Ident, _: &[ObjectNamePart]) -> bool {
+        super::target_subscripts::is_marker(name)
+    }
+
     fn is_table_alias(&self, keyword: &Keyword, parser: &mut Parser) -> bool {
         self.postgresql.is_table_alias(keyword, parser)
     }
@@ -261,6 +267,9 @@ impl Dialect for QuorateDialect {
         if let Some(literal) = interval_with_precision(parser) {
             return Some(literal);
         }
+        if let Some(call) = string_calls::parse(parser) {
+            return Some(call);
+        }
         // A column of this name, unless a literal follows.
         if matches!(&parser.peek_token_ref().token, Token::Word(word) if word.keyword == Keyword::INTERVAL && word.quote_style.is_none())
             && !matches!(
@@ -308,11 +317,18 @@ impl Dialect for QuorateDialect {
     }
 
     fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
+        if string_calls::sees_similar_clause(parser) {
+            return Some(Ok(self.prec_unknown()));
+        }
         self.postgresql.get_next_precedence(parser)
     }
 
     fn prec_value(&self, precedence: Precedence) -> u8 {
-        self.postgresql.prec_value(precedence)
+        match precedence {
+            // The library parses subscripts at this precedence, and they can be any expression.
+            Precedence::Colon => self.prec_unknown(),
+            _ => self.postgresql.prec_value(precedence),
+        }
     }
 
     as_postgresql! {
