@@ -46,6 +46,7 @@ mod strings;
 mod system;
 mod time_format;
 mod timetz;
+mod user_types;
 
 use serde::{Deserialize, Serialize};
 
@@ -69,6 +70,7 @@ pub use reg::{io_function, support_function};
 pub use regexp::regex_is_unchanged;
 pub use registry::{Argument, Call, Declared, Parameter, Procedure, Pseudo, listed, overloads, procedure_by_oid};
 pub use system::{format_type, quote_literal};
+pub use user_types::{domain_check, user_type_name};
 
 /// How often a function may answer differently for the same arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -42,6 +42,7 @@ mod string_calls;
 mod strings;
 mod table;
 mod target_subscripts;
+pub mod type_references;
 pub mod unicode_escapes;
 
 use std::sync::Arc;

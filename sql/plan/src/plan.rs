@@ -38,6 +38,7 @@ pub mod collation;
 mod corrections;
 mod create_as;
 mod deparse;
+mod domains;
 mod feature_level;
 mod grouping;
 mod implication;
@@ -155,6 +156,7 @@ impl Plan {
         }
         let mut binder = Binder::new(catalog, context, &parsed.positions, parameters);
         binder.pasts = pasts;
+        binder.resolve_parameter_types()?;
         for clause in parsed.positions.as_of() {
             binder.moment(&clause.moment)?;
         }

@@ -83,7 +83,7 @@ fn weak_name(expr: &ast::Expr) -> Option<String> {
 
 /// What a cast calls its result: an array as its elements.
 fn type_name(data_type: &ast::DataType) -> Option<String> {
-    match super::data_type(data_type).ok()? {
+    match super::type_references::type_or_reference(data_type).ok()? {
         Type::Array(element) => Some(element.internal_name()),
         ty => Some(ty.internal_name()),
     }

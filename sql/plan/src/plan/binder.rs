@@ -19,7 +19,7 @@ use super::similar::column_hint;
 use super::target::is_unambiguous;
 use super::with::WithQuery;
 use crate::cast::{CastContext, resolve_cast};
-use crate::catalog::{Catalog, Sequence, Table};
+use crate::catalog::{Catalog, Sequence, Table, user_type_of};
 use crate::context::EvalContext;
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
@@ -121,6 +121,8 @@ pub struct Binder<'a> {
     pub(super) binds_stored_text: bool,
     /// The merged collations of the operands bound so far of the node that is being bound.
     pub(super) operand_collation: Collation,
+    /// The text is the constraint of a domain.
+    pub(super) binds_domain_check: bool,
     depth: usize,
 }
 
@@ -156,6 +158,7 @@ impl<'a> Binder<'a> {
             readings: None,
             binds_stored_text: false,
             operand_collation: Collation::default(),
+            binds_domain_check: false,
             depth: 0,
         }
     }
@@ -321,7 +324,7 @@ impl<'a> Binder<'a> {
     /// 42846 if there is no such cast; what reading a literal reports.
     pub fn coerce(&mut self, typed: Typed, target: &Type, context: CastContext) -> Result<Expr, Error> {
         let Typed { expr, mut ty, at, .. } = typed;
-        self.shows_catalog |= *target == Type::Regclass || target.is_named_oid();
+        self.shows_catalog |= matches!(target, Type::Regclass | Type::Regtype) || target.is_named_oid();
         if matches!(ty, Type::Unknown) {
             match expr {
                 Expr::Constant(Value::Null) => return Ok(expr),
@@ -347,6 +350,9 @@ impl<'a> Binder<'a> {
                     {
                         readings.push((at, read.clone()));
                     }
+                    if let (Some(readings), Some(at), Some(_)) = (&mut self.readings, at, user_type_of(&read)) {
+                        readings.push((at, read.clone()));
+                    }
                     return Ok(if cast.is_immutable() {
                         Expr::Constant(read)
                     } else {
@@ -359,6 +365,7 @@ impl<'a> Binder<'a> {
                         .get_or_insert_with(|| match target {
                             // A relation's name is looked up among the tables that the statement sees, which are not known when its values come.
                             Type::Unknown | Type::Regclass => Type::Text,
+                            Type::Regtype if context == CastContext::Explicit => Type::Text,
                             target if target.is_named_oid() => Type::Text,
                             target => target.base(),
                         })

@@ -37,13 +37,16 @@ type Piece = (String, Rank);
 struct Printer<'a> {
     binder: Binder<'a>,
     pretty: bool,
+    /// The expression belongs to a domain, whose only column is the keyword VALUE.
+    is_of_domain: bool,
     depth: usize,
 }
 
 impl Binder<'_> {
     /// See [`crate::context::EvalContext::deparse`].
     pub fn deparse(&self, table: &Table, text: &str, ty: Option<&Type>, pretty: bool) -> Option<String> {
-        let mut printer = Printer { binder: self.over(table, Clause::Check), pretty, depth: 0 };
+        let is_of_domain = self.catalog.type_definition(table.id).is_some();
+        let mut printer = Printer { binder: self.over(table, Clause::Check), pretty, is_of_domain, depth: 0 };
         let expr = parse_expression(text).ok()?;
         let piece = match ty {
             Some(ty) if printer.bind(&expr)?.ty == Type::Unknown => printer.converted(&expr, ty),
@@ -53,7 +56,7 @@ impl Binder<'_> {
     }
 }
 
-fn constant(value: &Value, ty: &Type) -> Piece {
+fn constant(binder: &Binder<'_>, value: &Value, ty: &Type) -> Piece {
     let settings = FormatSettings::default();
     // Times are left as they are stored: a default of an earlier release may be 'now', which is read anew each time.
     let read = value
@@ -61,7 +64,7 @@ fn constant(value: &Value, ty: &Type) -> Piece {
         .filter(|_| ty.category() != Category::DateTime)
         .and_then(|text| decode_text(text, &ty.base(), &settings).ok());
     let value = read.as_ref().unwrap_or(value);
-    let (text, name) = (to_text(value, &settings), type_name(ty));
+    let (text, name) = (to_text(value, &settings), type_name(binder, ty));
     let text = match value {
         Value::Null => format!("NULL::{name}"),
         Value::Bool(truth) => truth.to_string(),
@@ -72,9 +75,9 @@ fn constant(value: &Value, ty: &Type) -> Piece {
     (text, Rank::Atom)
 }
 
-fn type_name(ty: &Type) -> String {
+fn type_name(binder: &Binder<'_>, ty: &Type) -> String {
     // Without quotes, `bit` means `bit(1)`.
-    if *ty == crate::types::Extended::Bit.ty() { "\"bit\"".to_owned() } else { ty.to_string() }
+    if *ty == crate::types::Extended::Bit.ty() { "\"bit\"".to_owned() } else { binder.visible_type_name(ty) }
 }
 
 /// The type that PostgreSQL's operators take for values of this one.
@@ -97,14 +100,16 @@ impl Printer<'_> {
     }
 
     fn cast(&self, piece: Piece, ty: &Type) -> Piece {
-        let (text, name) = (self.within(piece, Rank::Atom), type_name(ty));
+        let (text, name) = (self.within(piece, Rank::Atom), type_name(&self.binder, ty));
         (if self.pretty { format!("{text}::{name}") } else { format!("({text})::{name}") }, Rank::Atom)
     }
 
     /// With the conversion to `ty` that it gets unasked.
     fn converted(&mut self, expr: &ast::Expr, ty: &Type) -> Option<Piece> {
         match self.bind(expr)? {
-            Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. } => Some(constant(&value, &ty.base())),
+            Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. } => {
+                Some(constant(&self.binder, &value, &ty.base()))
+            }
             Typed { ty: own, .. }
                 if own.same_base(ty) || (own.is_integer() && ty.is_integer()) || *ty == Type::Unknown =>
             {
@@ -133,18 +138,28 @@ impl Printer<'_> {
         let test = |printer: &mut Self, operand, words| {
             Some((format!("{} IS {words}", printer.operand(operand, Rank::Atom)?), Rank::Operator))
         };
+        if let E::Cast { expr: operand, data_type, .. } = expr
+            && let Some(domain) = self.binder.visible_domain_name(data_type)
+        {
+            let text = self.converted(operand, &ty).map(|piece| self.within(piece, Rank::Atom))?;
+            return Some((
+                if self.pretty { format!("{text}::{domain}") } else { format!("({text})::{domain}") },
+                Rank::Atom,
+            ));
+        }
         Some(match (expr, &bound) {
+            (E::Identifier(_), Expr::Column(_)) if self.is_of_domain => ("VALUE".to_owned(), Rank::Atom),
             (E::Identifier(name), Expr::Column(_)) => (quote_ident(&fold(name)), Rank::Atom),
             (E::Value(_) | E::Interval(_) | E::UnaryOp { .. }, Expr::Constant(value)) => {
-                constant(value, if ty == Type::Unknown { &Type::Text } else { &ty })
+                constant(&self.binder, value, if ty == Type::Unknown { &Type::Text } else { &ty })
             }
             (E::TypedString(typed), _) => self.converted(&E::Value(typed.value.clone()), &ty)?,
             (E::Interval(interval), _) => self.converted(&interval.value, &ty)?,
             (E::Cast { expr: operand, .. }, _) if matches!(unnested(operand), E::Array(array) if array.elem.is_empty()) => {
-                (format!("ARRAY[]::{ty}"), Rank::Atom)
+                (format!("ARRAY[]::{}", self.binder.visible_type_name(&ty)), Rank::Atom)
             }
             (E::Cast { expr: operand, .. }, _) => match self.bind(operand)? {
-                Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. } => constant(&value, &ty),
+                Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. } => constant(&self.binder, &value, &ty),
                 own if own.ty == ty => self.piece(operand)?,
                 _ => self.piece(operand).map(|piece| self.cast(piece, &ty))?,
             },

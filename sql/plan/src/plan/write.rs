@@ -273,7 +273,9 @@ impl Binder<'_> {
     /// NULL for a stored generated column, which is worked out when the row is written.
     pub fn default_of(&mut self, table: &Table, column: usize) -> Result<Expr, Error> {
         let column = &table.columns[column];
-        match column.default.as_ref().filter(|_| column.generation().is_none()) {
+        let catalog = self.catalog;
+        let of_domain = || catalog.type_definition(column.domain?)?.domain_value()?.default.as_ref();
+        match column.default.as_ref().or_else(of_domain).filter(|_| column.generation().is_none()) {
             None => Ok(null()),
             Some(text) => {
                 let before = std::mem::replace(&mut self.binds_stored_text, true);

@@ -6,7 +6,9 @@ use super::CastContext;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::to_text;
+use crate::functions::enums::require_committed;
 use crate::functions::registry::declared_cast;
+use crate::functions::user_types::{is_undefined, type_oid, user_type_name};
 use crate::parse::qualified::without_database;
 use crate::types::{Category, Field, Type};
 use crate::value::{
@@ -87,8 +89,13 @@ fn parse(context: &dyn EvalContext, text: &str, to: &Type) -> Result<Value, Erro
             .map(Value::Oid)
             .ok_or_else(|| crate::format::undefined_relation(text));
     }
-    let text = if matches!(to, Type::Regtype) { without_database(text, context.database())? } else { text };
-    crate::format::parse_value(text, to, context.format())
+    if matches!(to, Type::Regtype) {
+        return match crate::format::parse_value(without_database(text, context.database())?, to, context.format()) {
+            Err(error) if is_undefined(&error) => type_oid(context, text).map(Value::Oid),
+            read => read,
+        };
+    }
+    require_committed(context, crate::format::parse_value(text, to, context.format())?)
 }
 
 fn convert_to_text(context: &dyn EvalContext, value: Value, from: &Type, to: &Type) -> Result<Value, Error> {
@@ -120,7 +127,8 @@ fn text_of(context: &dyn EvalContext, value: &Value, from: &Type) -> String {
         (Value::Oid(0), Type::Regclass | Type::Regtype) => "-".to_owned(),
         (Value::Oid(oid), Type::Regclass) => context.relation_name(*oid).unwrap_or_else(|| oid.to_string()),
         (Value::Oid(oid), Type::Regtype) => {
-            Type::from_oid(*oid).map_or_else(|| oid.to_string(), |ty| ty.regtype_name())
+            let name = user_type_name(context, *oid).or_else(|| Some(Type::from_oid(*oid)?.regtype_name()));
+            name.unwrap_or_else(|| oid.to_string())
         }
         _ => to_text(value, context.format()),
     }
