@@ -9,6 +9,7 @@ mod collected;
 pub mod context;
 pub mod copy;
 mod create_as;
+mod cursor_rows;
 pub(crate) mod ddl;
 pub(crate) mod ddl_scope;
 pub(crate) mod deferred;

@@ -92,6 +92,9 @@ impl RowLocker {
             let key = |row: &Row| key_of_seen(&access.table, &row[table.place..end], row.get(end));
             let keys = rows.iter().map(key).collect::<Result<Vec<_>, _>>()?;
             let mut is_there = lock_seen(access, table.lock, &keys, &seen, run, storage).await?.into_iter();
+            if plan.with_keys {
+                rows.iter_mut().zip(&keys).for_each(|(row, key)| row.push(Value::Bytes(key[..].into())));
+            }
             rows.retain(|_| is_there.next() == Some(true));
         }
         Ok(Some(rows))

@@ -446,7 +446,7 @@ async fn first_locked(
         if let Some(filter) = &plan.filter {
             locked = keep(locked, filter, run)?;
         }
-        rows.extend(locked.into_iter().map(|found| found.row));
+        rows.extend(locked.into_iter().map(|found| found.into_row(access)));
     }
     Ok(rows)
 }
@@ -500,7 +500,7 @@ async fn first_sorted(
     };
     while let Some(mut found) = found(reader, plan, access, run, storage).await? {
         found.retain(|found| !tried.contains(&found.key));
-        let keys = project(plan, run, found.iter().map(|found| found.row.clone()).collect())?;
+        let keys = project(plan, run, found.iter().map(|found| found.clone().into_row(access)).collect())?;
         let known = first.len();
         first.extend(keys.into_iter().zip(found));
         held += memory(&first[known..]);

@@ -4,6 +4,9 @@
 //! transaction changes anything, what is left of it is read into memory. WITH HOLD it outlives its transaction: what is left is read before the
 //! commit. Both are bounded by what a statement may hold (53200); the cursor stays as it was then. After another error of its query a cursor can
 //! only be closed.
+//!
+//! The rows of a FOR UPDATE or FOR SHARE cursor carry the keys of their stored rows behind the visible columns, until
+//! they are fetched. A row that the transaction has changed by then is skipped.
 
 use std::sync::Arc;
 
@@ -62,7 +65,9 @@ impl Session {
             let message = format!("a session may have at most {CURSORS_MAX} cursors");
             return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
         }
-        let query = Arc::new(compiled.of(declare.query.clone()));
+        let mut query = compiled.of(declare.query.clone());
+        query.with_locked_keys = true;
+        let query = Arc::new(query);
         let ends = end == End::Commit && self.block == Block::None;
         // The only statement of its transaction is a query like others: of one moment, and repeated after a lost race.
         let alone = declare.hold && ends && self.open.is_none();
@@ -120,6 +125,19 @@ impl Session {
 
     /// The next rows of a cursor.
     pub(super) async fn cursor_rows(&mut self, name: &str, max_rows: usize) -> Result<Option<Vec<Row>>, Error> {
+        loop {
+            let Some(mut rows) = self.rows_with_keys(name, max_rows).await? else { return Ok(None) };
+            let cursor = self.cursors.get(name).ok_or_else(|| missing(name))?;
+            let (visible, changes) = (cursor.rows.columns().len(), &self.remembered.cursor_rows);
+            rows.retain(|row| !row_keys(row, visible).any(|key| changes.is_changed_after(cursor.savepoints, key)));
+            rows.iter_mut().for_each(|row| row.truncate(visible));
+            if !rows.is_empty() {
+                return Ok(Some(rows));
+            }
+        }
+    }
+
+    async fn rows_with_keys(&mut self, name: &str, max_rows: usize) -> Result<Option<Vec<Row>>, Error> {
         let (name, mut cursor) = self.cursors.remove_entry(name).ok_or_else(|| missing(name))?;
         let rows = cursor.rows.own_next(self, max_rows).await;
         if rows.is_err() {
@@ -154,7 +172,9 @@ impl Session {
     /// Before a statement that may change what cursors are about to read.
     pub(super) async fn settle_cursors(&mut self, statement: &Statement) -> Result<(), Error> {
         let changes = statement.may_change() && self.cursors.values().any(|cursor| !cursor.rows.is_read());
-        if changes { self.read_cursors(|_| true, BEFORE_CHANGE).await } else { Ok(()) }
+        let read = if changes { self.read_cursors(|_| true, BEFORE_CHANGE).await } else { Ok(()) };
+        self.remembered.cursor_rows.begin_statement(self.savepoints_made + 1);
+        read
     }
 
     /// Before a commit: cursors that outlive it need the transaction no more.
@@ -181,8 +201,11 @@ impl Session {
             let deadline = self.deadline();
             let Some(cursor) = self.cursors.get_mut(&name).filter(|cursor| !cursor.rows.is_read()) else { continue };
             cursor.rows.let_take(deadline);
+            let (visible, hold) = (cursor.rows.columns().len(), cursor.hold);
             let mut rows: Vec<Row> = Vec::new();
-            while let Some(batch) = self.cursor_rows(&name, usize::MAX).await? {
+            while let Some(batch) = self.rows_with_keys(&name, usize::MAX).await? {
+                let keys = batch.iter().filter(|_| !hold).flat_map(|row| row_keys(row, visible));
+                keys.for_each(|key| self.remembered.cursor_rows.watch(key));
                 held += memory(&batch);
                 rows.extend(batch);
                 if let Err(error) = self.check_held(held, &kept(&name, when)) {
@@ -225,12 +248,18 @@ impl Session {
     /// After the end of a transaction: those that do not outlive it are gone.
     pub(super) fn end_cursors(&mut self) {
         self.cursors.retain(|_, cursor| cursor.outlived);
+        self.remembered.cursor_rows.clear();
     }
 
     /// After ROLLBACK TO: those that were declared since are gone.
     pub(super) fn end_cursors_since(&mut self, savepoint: u64) {
         self.cursors.retain(|_, cursor| cursor.outlived || cursor.savepoints < savepoint);
+        self.remembered.cursor_rows.roll_back_to(savepoint);
     }
+}
+
+fn row_keys(row: &[Value], visible: usize) -> impl Iterator<Item = &[u8]> {
+    row.iter().skip(visible).filter_map(|value| if let Value::Bytes(key) = value { Some(&key[..]) } else { None })
 }
 
 /// A cursor whose rows are all here.

@@ -28,6 +28,8 @@ pub struct LockedRows {
     pub rows: SelectPlan,
     /// What is locked for each of its rows.
     pub tables: Vec<LockedTable>,
+    /// Each row is followed by the key of each table's row, as `bytea`.
+    pub with_keys: bool,
 }
 
 /// A table whose whole rows stand in those of a query.
@@ -152,7 +154,27 @@ impl SelectPlan {
             return Err(Error::unsupported("FOR UPDATE in a correlated subquery", hint));
         }
         let all: Arc<[Column]> = node.types().into_iter().map(|ty| Column::plain("?column?", ty)).collect();
-        let source = Source::Locked(Box::new(LockedRows { rows: SelectPlan::of_node(node, all), tables }));
-        Ok(rows(source, Vec::new(), columns))
+        let locked = LockedRows { rows: SelectPlan::of_node(node, all), tables, with_keys: false };
+        Ok(rows(Source::Locked(Box::new(locked)), Vec::new(), columns))
+    }
+
+    /// Adds the keys of the rows that the query itself locks as last columns, of type `bytea`.
+    pub fn add_locked_keys(&mut self) {
+        let places = match &mut self.source {
+            Source::Table(access) if access.lock.is_some() => {
+                access.with_key = true;
+                access.columns.len()..access.columns.len() + 1
+            }
+            Source::Locked(locked) => {
+                locked.with_keys = true;
+                locked.rows.columns.len()..locked.rows.columns.len() + locked.tables.len()
+            }
+            _ => return,
+        };
+        let visible = self.columns.len();
+        self.order_by.iter_mut().filter(|key| key.place >= visible).for_each(|key| key.place += places.len());
+        let keys = places.clone().map(|_| Column::plain("?column?", Type::Bytea));
+        self.columns = self.columns.iter().cloned().chain(keys).collect();
+        self.output.splice(visible..visible, places.map(Expr::Column));
     }
 }
