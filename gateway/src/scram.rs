@@ -18,18 +18,11 @@ pub(crate) fn sign(key: &[u8], message: &[u8]) -> [u8; 32] {
     tag.as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
-/// Whether a verifier is that of a password which was given as it is. One that SASLprep would change has to be given so.
+/// Whether a verifier is that of a cleartext password.
 pub(crate) fn is_of(verifier: &Verifier, password: &str) -> bool {
     let Some(iterations) = std::num::NonZeroU32::new(verifier.iterations) else { return false };
-    let mut salted = [0; 32];
-    ring::pbkdf2::derive(
-        ring::pbkdf2::PBKDF2_HMAC_SHA256,
-        iterations,
-        &verifier.salt,
-        password.as_bytes(),
-        &mut salted,
-    );
-    sign(&salted, b"Server Key").ct_eq(&verifier.server_key).into()
+    let [_, server_key] = quorate_password::keys(password, &verifier.salt, iterations);
+    server_key.ct_eq(&verifier.server_key).into()
 }
 
 fn malformed() -> Error {
@@ -106,7 +99,7 @@ mod tests {
         binding: ChannelBinding,
         mut spoil: impl FnMut(&mut Vec<u8>),
     ) -> Result<bool, Error> {
-        let mut client = ScramSha256::new(password.as_bytes(), binding);
+        let mut client = ScramSha256::new(&quorate_password::for_scram_client(password.as_bytes()), binding);
         let mut next = |client: &ScramSha256| {
             let mut message = client.message().to_vec();
             spoil(&mut message);
@@ -129,6 +122,15 @@ mod tests {
         assert_eq!(tried("secret", bound(b"server")), Some(false));
         assert_eq!(tried("sécret", bound(b"somebody between")), None);
         assert_eq!(tried("sécret", ChannelBinding::unrequested()), None, "the offer was taken out on the way");
+    }
+
+    #[test]
+    fn a_password_works_alike_in_cleartext_and_by_scram() {
+        for password in ["m²", "a\u{308}", "น้ำ", "xᵃ", "\u{ad}", &"xᵃ".repeat(20)] {
+            let verifier = Verifier::of(password);
+            assert!(is_of(&verifier, password) && !is_of(&verifier, "xa"), "{password}");
+            assert!(gets_in(&verifier, password, ChannelBinding::unsupported(), |_| {}).unwrap(), "{password}");
+        }
     }
 
     #[test]

@@ -130,6 +130,8 @@ impl FromStr for Target {
             return Err(Failure::Usage("sslcert and sslkey must be given together".to_owned()));
         }
         let binding = take_parameter(&mut rest, "channel_binding");
+        // libpq's `allow` accepts a connection with or without TLS, as `prefer` does.
+        let mode = mode.map(|mode| if mode == "allow" { "prefer".to_owned() } else { mode });
         let own = certificate.as_ref().map(AsRef::as_ref).zip(key.as_ref().map(AsRef::as_ref));
         // No error shows a password.
         let url = if url.contains('@') || url.contains("password") { "…" } else { url };
@@ -439,7 +441,8 @@ impl Connection {
             Some(_) => (sasl::SCRAM_SHA_256, ChannelBinding::unrequested()),
             None => (sasl::SCRAM_SHA_256, ChannelBinding::unsupported()),
         };
-        let mut scram = sasl::ScramSha256::new(&target.password.as_ref().ok_or_else(missing)?.0, binding);
+        let password = quorate_password::for_scram_client(&target.password.as_ref().ok_or_else(missing)?.0);
+        let mut scram = sasl::ScramSha256::new(&password, binding);
         let mut message = BytesMut::new();
         frontend::sasl_initial_response(mechanism, scram.message(), &mut message)?;
         loop {
@@ -586,6 +589,7 @@ mod tests {
         let target: Target = "postgres://ann@h1:5001,h2:5002/bank".parse().expect("a URL");
         assert_eq!(target.servers.iter().map(Server::to_string).collect::<Vec<_>>(), ["h1:5001", "h2:5002"]);
         assert_eq!((target.user.as_str(), target.database.as_str()), ("ann", "bank"));
+        assert!("postgres://h1/bank?sslmode=allow".parse::<Target>().is_ok());
         assert!(matches!("postgres://".parse::<Target>(), Err(Failure::Usage(_))));
         assert!(matches!("nonsense".parse::<Target>(), Err(Failure::Usage(_))));
     }

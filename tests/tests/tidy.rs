@@ -10,6 +10,7 @@ use std::process::Command;
 const EDGES: &[(&str, &[&str], &str)] = &[
     ("quorate-budget", &[], "memory and time are counted without knowing what they are for"),
     ("quorate-proto", &[], "the contract with operators' tools stands alone"),
+    ("quorate-password", &[], "servers and clients must prepare and hash a password alike"),
     ("quorate-tls", &[], "certificates and handshakes know nothing of what is said behind them"),
     ("quorate-raft", &["quorate-tls"], "replication carries bytes: it knows no SQL, no rows and no transactions"),
     (
@@ -18,7 +19,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
         "transactions know keys and values as bytes: no consensus library, no network, no SQL",
     ),
     ("quorate-sql-types", &["quorate-budget"], "values and their encodings depend on no other part of SQL"),
-    ("quorate-sql-parse", &["quorate-budget", "quorate-sql-types"], "the parser has no catalog"),
+    ("quorate-sql-parse", &["quorate-budget", "quorate-password", "quorate-sql-types"], "the parser has no catalog"),
     (
         "quorate-sql-catalog",
         &["quorate-budget", "quorate-sql-types", "quorate-sql-parse"],
@@ -53,7 +54,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     ),
     (
         "quorate-gateway",
-        &["quorate-budget", "quorate-sql", "quorate-tls"],
+        &["quorate-budget", "quorate-password", "quorate-sql", "quorate-tls"],
         "the gateway decodes, calls a session, and encodes; it decides nothing",
     ),
     ("quorate-management", &["quorate-proto"], "the management state is a pure function of its commands"),
@@ -62,12 +63,12 @@ const EDGES: &[(&str, &[&str], &str)] = &[
         &[],
         "a backup holds keys and values as bytes, and reaches databases through traits that it owns",
     ),
-    ("quorate-shell", &["quorate-tls"], "the prompt is a PostgreSQL client like any other"),
+    ("quorate-shell", &["quorate-password", "quorate-tls"], "the prompt is a PostgreSQL client like any other"),
     ("quorate-torture", &["quorate-proto"], "the rig shares no logic with what it judges"),
     ("quorate-export", &[], "it is a SQL client like any other"),
     (
         "quorate-admin",
-        &["quorate-proto", "quorate-tls", "quorate-export"],
+        &["quorate-password", "quorate-proto", "quorate-tls", "quorate-export"],
         "the operators' tool builds without the server",
     ),
     (

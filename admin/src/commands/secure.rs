@@ -35,7 +35,7 @@ impl Session {
     pub(super) async fn grid_secure(&self, superuser: &str, password_file: Option<&Path>) -> Result<Exit, Failure> {
         let drawn = Alphanumeric.sample_string(&mut rand::rng(), PASSWORD_LENGTH);
         let given = password_file.map(password_in).transpose()?;
-        let verifier = postgres_protocol::password::scram_sha_256(given.as_ref().unwrap_or(&drawn).as_bytes());
+        let verifier = quorate_password::verifier(given.as_ref().unwrap_or(&drawn));
         let request = pb::GridSecureRequest { superuser: superuser.to_owned(), verifier };
         let send = async |mut client: pb::AdminClient<_>| client.grid_secure(request.clone()).await;
         // Twice is as once.

@@ -49,8 +49,7 @@ impl Verifier {
 
     /// A new one for a password.
     pub fn of(password: &str) -> Verifier {
-        Verifier::read(&postgres_protocol::password::scram_sha_256(password.as_bytes()))
-            .expect("the library writes this form")
+        Verifier::read(&quorate_password::verifier(password)).expect("the library writes this form")
     }
 }
 
