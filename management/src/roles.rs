@@ -57,6 +57,9 @@ pub struct Role {
     pub member_of: BTreeMap<String, bool>,
 }
 
+/// The feature level from which all instances know [`Roles::local_console_login`].
+const LOCAL_CONSOLE_LOGIN_LEVEL: u32 = 3;
+
 /// All roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -69,6 +72,9 @@ pub struct Roles {
     made: u32,
     /// Once the grid is secured: random, so that all instances can make up the same salt for a role that does not exist.
     pub seed: Option<Secret>,
+    /// The console asks for a password on localhost too. Set in grids that are first secured at level 3 or later.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub local_console_login: bool,
 }
 
 /// A change of the roles.
@@ -158,6 +164,7 @@ impl Model {
                 let known = roles.all.get(superuser).cloned().unwrap_or(Role { inherits: true, ..Role::default() });
                 let verifier = Some(verifier.clone());
                 roles.put(superuser, Role { superuser: true, login: true, verifier, valid_until: None, ..known });
+                roles.local_console_login |= roles.seed.is_none() && self.level >= LOCAL_CONSOLE_LOGIN_LEVEL;
                 roles.seed.get_or_insert_with(|| seed.clone());
                 format!("password authentication is required; superuser {superuser:?} has a new password")
             }

@@ -60,6 +60,17 @@ pub enum Role {
     Management,
 }
 
+/// Which requests for the console need a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConsoleLogin {
+    /// All.
+    Always,
+    /// Requests from other machines, and local ones with a header that proxies add.
+    Forwarded,
+    /// Only requests from other machines.
+    Remote,
+}
+
 /// How far an instance has come on the way to TLS with the others. Neighbouring steps work together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PeerTls {
@@ -108,6 +119,8 @@ pub struct Config {
     pub without_tls: bool,
     /// They need not prove who they are, as long as nothing else demands it.
     pub without_passwords: bool,
+    /// Which requests from this machine need a password for the console; `None` leaves it to the grid.
+    pub console_login: Option<ConsoleLogin>,
     /// Where it answers probes and Prometheus.
     pub http_listen: Option<Address>,
     /// `host` and addresses may differ from those that the grid knows.
@@ -451,6 +464,7 @@ pub struct Draft {
     peer_tls: Option<PeerTls>,
     without_tls: bool,
     without_passwords: bool,
+    console_login: Option<ConsoleLogin>,
     http_listen: Option<Address>,
     moved: bool,
     old_copy: bool,
@@ -522,6 +536,7 @@ impl Draft {
             certificates: self.certificates,
             without_tls: self.without_tls || self.insecure,
             without_passwords: self.without_passwords || self.insecure,
+            console_login: self.console_login,
             http_listen: self.http_listen,
             moved: self.moved,
             old_copy: self.old_copy,

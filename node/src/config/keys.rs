@@ -1,7 +1,7 @@
 //! Every key of the configuration: its name, its default, what it means, and how its value is read.
 
 use super::value::Value;
-use super::{Draft, PeerTls, Role};
+use super::{ConsoleLogin, Draft, PeerTls, Role};
 
 /// One key, and the flag of the same name.
 #[derive(Clone, Copy, Debug)]
@@ -247,6 +247,25 @@ pub const KEYS: &[Key] = &[
         default: Some("false"),
         help: "Set both without_tls and without_passwords",
         set: |draft, value| value.boolean().map(|on| draft.insecure = on),
+    },
+    Key {
+        name: "console_login",
+        flag: "console-login",
+        value: "WHEN",
+        default: None,
+        help: "When the web console asks for a password: always, forwarded or remote\n\
+               With forwarded, direct requests to localhost need none. With remote, neither do those that a proxy\n\
+               on this machine forwards. Default: always if the grid was first secured at feature level 3 or later,\n\
+               otherwise forwarded.",
+        set: |draft, value| {
+            draft.console_login = Some(match value.text()?.as_str() {
+                "always" => ConsoleLogin::Always,
+                "forwarded" => ConsoleLogin::Forwarded,
+                "remote" => ConsoleLogin::Remote,
+                other => return Err(format!("\"{other}\" is not one of always, forwarded or remote")),
+            });
+            Ok(())
+        },
     },
     Key {
         name: "moved",

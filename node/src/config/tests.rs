@@ -67,6 +67,7 @@ fn every_key_can_be_given() {
         replica_set_timeout = '2s'
         deadlock_timeout = '50ms'
         in_doubt_patience = '1s'
+        console_login = 'always'
         moved = true
         old_copy = true
         drain_timeout = '1min'

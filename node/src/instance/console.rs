@@ -3,6 +3,7 @@
 //! The instance that serves it asks all others itself, and judges by the model at hand as the active manager would. So it shows a failure at once, that of
 //! the active manager too, and goes on without any majority. It shows no row, and no constant of a statement.
 
+pub(super) mod access;
 mod history;
 
 use std::collections::{BTreeMap, HashMap};
@@ -164,7 +165,7 @@ impl Console {
                 "own": format!("{}.{}", self.config.host, self.config.instance),
                 "grid": grid,
                 "databases": databases,
-                "warnings": status::warnings(&model, &live),
+                "warnings": status::warnings(&model, &live).into_iter().chain(self.login_warning()).collect::<Vec<_>>(),
                 "load": pulses.iter().map(|(number, it)| (number, json!({ "http": it.http, "now": it.now }))).collect::<BTreeMap<_, _>>(),
             }),
             (Err(why), _) | (_, Err(why)) => self.unknown(why),
