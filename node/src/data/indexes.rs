@@ -18,6 +18,7 @@ use super::outdated::OutdatedObjects;
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// How long the sets may take to say that no look is needed.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
+const VERIFY_ATTEMPTS: usize = 3;
 
 pub(super) fn own_session(database: &Arc<Inner>, access: Access) -> Result<Session, Error> {
     let environment = Environment {
@@ -36,6 +37,13 @@ pub(super) fn own_session(database: &Arc<Inner>, access: Access) -> Result<Sessi
 }
 
 pub(super) async fn verify(database: &Arc<Inner>) -> Result<Vec<IndexReport>, Error> {
+    // After rows have moved, the first attempt may only find out that this gateway's map is outdated.
+    for _ in 1..VERIFY_ATTEMPTS {
+        match own_session(database, Access::Open)?.verify_indexes().await {
+            Err(error) if error.is_retryable() => database.refresh_anywhere().await?,
+            result => return result,
+        }
+    }
     own_session(database, Access::Open)?.verify_indexes().await
 }
 
