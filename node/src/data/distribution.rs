@@ -10,7 +10,7 @@ use quorate_sql::catalog::{Description, Distribution, Table};
 use quorate_sql::error::Error;
 use quorate_sql::exec::OrphanReport;
 use quorate_sql::storage::Placement;
-use quorate_txn::coordinator::{Options, ScanRange, TxnError};
+use quorate_txn::coordinator::{Omissions, Options, PartialRead, ScanRange, SetReads, TxnError};
 use quorate_txn::distribution::{
     Breaks, CatalogRows, Extent, Goal, Map, Mover, Overseer, Renewal, Schema, Slot, SlotOf,
 };
@@ -161,8 +161,18 @@ impl Database {
             program: None,
             condition: None,
         };
+        let mut in_doubt = Omissions::default();
         loop {
-            let page = self.inner.coordinator.begin(Options::default()).scan(set, &range).await?;
+            let batch = [SetReads { set, keys: Vec::new(), ranges: vec![range.clone()] }];
+            let mut reader = self.inner.coordinator.begin(Options::default());
+            let page = match reader.read_batch_omitting(None, &batch, &mut in_doubt).await? {
+                PartialRead::Done(results) => results.into_iter().flat_map(|it| it.pages).next().unwrap_or_default(),
+                // The count is an estimate, and is mostly needed when a set is down.
+                PartialRead::BlockedBy(transaction) => {
+                    in_doubt.omit(transaction);
+                    continue;
+                }
+            };
             rows += page.rows.iter().filter(|(key, _)| !is_stray(key)).count() as u64;
             match page.resume {
                 Some(resume) if Instant::now() < until => range.start = resume,

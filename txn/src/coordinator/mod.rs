@@ -39,8 +39,8 @@ pub use config::{Breaks, Config};
 pub use error::{RetryCause, TxnError};
 pub use ranges::{MergedRange, RangeMerge};
 pub use transaction::{
-    LockLimit, Locked, Locking, Options, Page, ReadCounters, ScanProgram, ScanRange, SetReads, SetResults, Transaction,
-    View,
+    LockLimit, Locked, Locking, Omissions, Options, Page, PartialRead, ReadCounters, ScanProgram, ScanRange, SetReads,
+    SetResults, Transaction, View,
 };
 
 use crate::clock::{Clock, Timestamp};

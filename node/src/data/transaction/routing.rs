@@ -13,7 +13,7 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use quorate_sql::error::Error;
 use quorate_sql::storage::Placement;
-use quorate_txn::coordinator::{Coordinator, Options, TxnError};
+use quorate_txn::coordinator::{Coordinator, Omissions, Options, TxnError};
 use quorate_txn::distribution::Slot;
 use quorate_txn::protocol::{SetId, is_system_key};
 
@@ -34,6 +34,8 @@ pub(super) struct Partial {
     answered: BTreeMap<SetId, bool>,
     /// The sets whose rows were left out, and the client has not been told.
     pub(super) left_out: Vec<SetId>,
+    /// In-doubt transactions whose rows are left out.
+    omissions: Omissions,
     /// The numbers that it was told of in this statement.
     pub(super) told: BTreeSet<u32>,
 }

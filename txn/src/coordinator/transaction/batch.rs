@@ -36,8 +36,18 @@ impl Transaction {
     /// same order. If there is no snapshot yet, the first set issues it.
     pub async fn read_batch(
         &mut self,
+        view: Option<&mut View>,
+        batch: &[SetReads],
+    ) -> Result<Vec<SetResults>, TxnError> {
+        self.read_batch_within(view, batch, None).await
+    }
+
+    /// See [`SetRequest::intent_wait_ms`].
+    pub(super) async fn read_batch_within(
+        &mut self,
         mut view: Option<&mut View>,
         batch: &[SetReads],
+        intent_wait_ms: Option<u32>,
     ) -> Result<Vec<SetResults>, TxnError> {
         self.usable()?;
         let parts: Vec<usize> = batch.iter().map(|reads| self.part(reads.set)).collect();
@@ -49,7 +59,9 @@ impl Transaction {
         for (ops, at) in ops.iter().zip(&parts).filter(|(ops, _)| !ops.is_empty()) {
             let gets = ops.iter().take_while(|op| matches!(op, ReadOp::Get { .. })).count();
             let (_, its) = self.reader(view.as_deref_mut(), *at);
-            requests.push(SetRequest::new(its, ops, ops.len().min(gets + 1)));
+            let mut request = SetRequest::new(its, ops, ops.len().min(gets + 1));
+            request.intent_wait_ms = intent_wait_ms;
+            requests.push(request);
         }
         if let Some(at) = parts.first().filter(|_| !requests.is_empty()) {
             self.reader(view.as_deref_mut(), *at).0.read_sets(&mut requests).await?;

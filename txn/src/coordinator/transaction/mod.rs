@@ -10,6 +10,7 @@ mod commit;
 mod fetch;
 mod local;
 mod lock;
+mod omission;
 mod read;
 mod savepoint;
 mod validate;
@@ -25,6 +26,7 @@ use tokio::task::JoinSet;
 
 pub use batch::{SetReads, SetResults};
 pub use lock::{LockLimit, Locked, Locking};
+pub use omission::{Omissions, PartialRead};
 pub use read::{Page, ScanProgram, ScanRange};
 pub use view::View;
 

@@ -71,11 +71,13 @@ pub(super) struct SetRequest<'a> {
     state: Option<FetchState>,
     /// The snapshot must move up to this timestamp (rule 3, uncertainty interval).
     uncertain: Option<Timestamp>,
+    /// If set, a write intent that lasts longer fails the read with [`RetryCause::Lock`], which names its key.
+    pub(super) intent_wait_ms: Option<u32>,
 }
 
 impl<'a> SetRequest<'a> {
     pub(super) fn new(at: usize, reads: &'a [ReadOp], required: usize) -> Self {
-        SetRequest { at, reads, required, results: Vec::new(), state: None, uncertain: None }
+        SetRequest { at, reads, required, results: Vec::new(), state: None, uncertain: None, intent_wait_ms: None }
     }
 
     fn is_open(&self) -> bool {
@@ -83,6 +85,9 @@ impl<'a> SetRequest<'a> {
     }
 
     async fn attempt(&mut self, reader: &Transaction, patience: Patience) -> Result<(), TxnError> {
+        // Only a reader that holds locks is told the key of an intent that it has waited for in vain.
+        let patience =
+            self.intent_wait_ms.map_or(patience, |limit_ms| Patience { holds_locks: true, limit_ms, ..patience });
         let left = &self.reads[self.results.len()..];
         match reader.start_fetch(self.at, patience, self.state.get_or_insert_default()).read(left).await? {
             ReadAnswer::Rows(rows) if !(1..=left.len()).contains(&rows.len()) => {

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use quorate_sql::error::Error;
 use quorate_sql::storage::ReadCounters;
-use quorate_txn::coordinator::{SetReads, SetResults, TxnError};
+use quorate_txn::coordinator::{PartialRead, SetReads, SetResults, TxnError};
 use quorate_txn::protocol::SetId;
 
 use crate::data::catalog::table_key;
@@ -34,8 +34,13 @@ impl SessionTransaction {
         };
         let compared = catalog_keys.len();
         batch[0].keys.splice(..0, catalog_keys);
-        let view = self.weak.as_mut().filter(|_| in_view).map(|weak| &mut weak.sight.view);
-        let mut results = match self.txn.read_batch(view, &batch).await {
+        let results = if self.partial.allowed {
+            Box::pin(self.read_partially(&batch, in_view)).await
+        } else {
+            let view = self.weak.as_mut().filter(|_| in_view).map(|weak| &mut weak.sight.view);
+            self.txn.read_batch(view, &batch).await
+        };
+        let mut results = match results {
             Err(TxnError::Unavailable { set: down }) if compared > 0 && down != set => {
                 // The set may have left the database. A changed map makes the statement retry.
                 Box::pin(self.compare_catalog(set, in_view)).await?;
@@ -51,6 +56,30 @@ impl SessionTransaction {
         }
         results.swap(0, first.unwrap_or(0));
         Ok(results)
+    }
+
+    /// Leaves out the rows of transactions that stay in doubt while a replica set is down.
+    async fn read_partially(&mut self, batch: &[SetReads], in_view: bool) -> Result<Vec<SetResults>, TxnError> {
+        loop {
+            let view = self.weak.as_mut().filter(|_| in_view).map(|weak| &mut weak.sight.view);
+            let read = self.txn.read_batch_omitting(view, batch, &mut self.partial.omissions).await?;
+            let blocker = match read {
+                PartialRead::Done(results) => {
+                    if !self.partial.omissions.is_empty() {
+                        let down = self.partial.answered.iter().filter(|(_, answered)| !**answered);
+                        self.partial.left_out.extend(down.map(|(set, _)| *set));
+                    }
+                    return Ok(results);
+                }
+                PartialRead::BlockedBy(blocker) => blocker,
+            };
+            self.probe(&self.complete()).await;
+            if self.partial.answered.values().all(|answered| *answered) {
+                let view = self.weak.as_mut().filter(|_| in_view).map(|weak| &mut weak.sight.view);
+                return self.txn.read_batch(view, batch).await;
+            }
+            self.partial.omissions.omit(blocker);
+        }
     }
 
     /// The position of the set that issues the snapshot if there is none, and reads the catalog rows. A set that this
