@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::Frame;
 use super::reader::{KEYS_AT_ONCE, RangeReader, Reader};
 use super::source::{Found, read_rows};
 use crate::catalog::{Index, Table, split_entry_value};
 use crate::error::Error;
 use crate::key;
 use crate::plan::access::{Access, Path};
-use crate::plan::expression::Scope;
 use crate::plan::index_path::{IndexPath, Span};
-use crate::storage::{Placement, ReadMode, Scan, StoredRow};
+use crate::storage::{Isolation, Placement, ReadMode, Scan, StoredRow};
 
 /// The entries of some spans, one span after the other. The beginnings of many spans are read with one request.
 pub(super) struct Entries {
@@ -128,10 +128,11 @@ impl IndexReader {
     /// `repeatable`: the statement can be run again unseen if what it reads changes meanwhile.
     pub(super) fn new(
         access: &Access,
-        scope: &Scope<'_>,
+        run: &Frame<'_>,
         limit: Option<u64>,
         repeatable: bool,
     ) -> Result<IndexReader, Error> {
+        let scope = &run.scope();
         let (spans, covering, short) = match &access.path {
             Path::Index(path) => (path.spans(&access.table, scope)?, path.covering.then(|| path.clone()), path.short),
             Path::Union(paths) => {
@@ -145,7 +146,9 @@ impl IndexReader {
             Path::Keys(_) | Path::Range(_) => return Err(Error::internal("an access path has no index")),
         };
         // Rows that are likely to fail the filter are not locked before it is checked.
-        let is_exact = matches!(&access.path, Path::Index(path) if !path.is_row_comparison);
+        // At READ COMMITTED none are, because a row must match before a lock wait as well as after it.
+        let is_exact = matches!(&access.path, Path::Index(path) if !path.is_row_comparison)
+            && run.context.settings.isolation() != Isolation::ReadCommitted;
         let lock =
             access.lock.filter(|_| (limit.is_none() && is_exact) || matches!(spans[..], [Span { single: true, .. }]));
         let (ordered, reverse, limit) = (access.ordered, access.reverse, limit.filter(|_| access.limited));

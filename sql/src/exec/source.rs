@@ -28,6 +28,7 @@ use crate::value::{Row, Value};
 pub(super) const KEYS_MAX: usize = 100_000;
 
 /// A row found in a table, decoded, with its key.
+#[derive(Clone)]
 pub(super) struct Found {
     pub(super) placement: Placement,
     pub(super) key: Bytes,
@@ -44,7 +45,7 @@ impl Found {
     }
 
     /// The row as a query sees it.
-    fn into_row(mut self, access: &Access) -> Row {
+    pub(super) fn into_row(mut self, access: &Access) -> Row {
         if access.with_key {
             self.row.push(Value::Bytes(self.key[..].into()));
         }
@@ -249,7 +250,7 @@ impl TableReader {
         let repeatable = !matches!(run.plan.body, Body::CopyOut(..));
         match &access.path {
             Path::Index(_) | Path::Union(_) => {
-                Ok(TableReader::Index(Box::new(IndexReader::new(access, &run.scope(), limit, repeatable)?)))
+                Ok(TableReader::Index(Box::new(IndexReader::new(access, run, limit, repeatable)?)))
             }
             Path::Keys(values) => {
                 let keys = keys(access, values, run)?;

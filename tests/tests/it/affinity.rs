@@ -1,11 +1,12 @@
 //! Leaders go where their load comes from, at no error for its clients; they are spread again with it, and go where an operator wants them.
 
 use std::cell::Cell;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use futures::future::join_all;
 use quorate_tests::grid::{Grid, Options, SETTLE};
+use quorate_tests::proxy::Link;
 use quorate_tests::wait::eventually;
 
 /// Has a client on each of these gateways count in the same row until `until` completes; how often they did. None of them may fail, as it would
@@ -78,5 +79,35 @@ async fn a_leader_moves_to_its_clients_under_load_and_takes_nobody_s_lock() {
 
     counted += count_during(&grid, &[preferred, other], leads(&grid, preferred)).await;
     assert_eq!(holder.number("SELECT n FROM t WHERE id = 1").await.unwrap(), counted);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_in_a_read_committed_block_take_no_round_trip_beside_their_leader() {
+    let grid = Grid::start_with(Options { proxied: true, replica_sets: 1, ..Options::default() }).await;
+    grid.leaders_spread().await;
+    let tables =
+        "CREATE TABLE a (id int PRIMARY KEY, n int); CREATE TABLE b (id int PRIMARY KEY); CREATE TABLE c (n int)";
+    grid.session(1).batch(&format!("{tables}; INSERT INTO a VALUES (1, 0)")).await.unwrap();
+    let one_way = Duration::from_millis(50);
+    (1..=3).for_each(|instance| grid.link_all(instance, Link::Open(one_way)));
+    let block = "BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE a SET n = 1 WHERE id = 1; INSERT INTO b VALUES (1); \
+        INSERT INTO c VALUES (1)";
+    // Elsewhere, each statement asks the leader once. A slow machine only adds time, so one fast attempt is proof.
+    for (distance, round_trips) in [(0, 0), (1, 3)] {
+        eventually("the catalog check takes no round trip", SETTLE, async || {
+            let gateway = (grid.leader(1).await + distance - 1) % 3 + 1;
+            let mut session = grid.session(gateway);
+            session.batch(&format!("{block}; ROLLBACK")).await?;
+            let began = Instant::now();
+            session.batch(block).await?;
+            let took = began.elapsed();
+            session.batch("ROLLBACK").await?;
+            ensure!(took < (round_trips + 1) * 2 * one_way, "{took:?} on instance{gateway}");
+            Ok(())
+        })
+        .await;
+    }
+    (1..=3).for_each(|instance| grid.link_all(instance, Link::Open(Duration::ZERO)));
     grid.finish().await;
 }

@@ -26,7 +26,9 @@ pub(super) struct Weak {
     pub(super) sight: Sight,
     /// Sets that the transaction's own snapshot has caught up with since the statement began, or last waited.
     pub(super) caught_up: Vec<SetId>,
-    /// The catalog may be newer than that snapshot.
+    /// The last set in which the running statement has locked rows.
+    pub(super) locked_in: Option<SetId>,
+    /// The catalog may be newer than the transaction's snapshot.
     pub(super) has_adopted: bool,
     /// `pending` and `compares_map` when the statement began.
     before: (BTreeSet<u32>, bool),
@@ -46,7 +48,11 @@ pub(super) struct Sight {
 
 impl Sight {
     fn new(txn: &mut coordinator::Transaction, cut: CutAt) -> Sight {
-        Sight { view: txn.view(), cut, used: BTreeSet::new(), unseen: BTreeSet::new(), routing: None }
+        Sight::of(txn.view(), cut)
+    }
+
+    fn of(view: View, cut: CutAt) -> Sight {
+        Sight { view, cut, used: BTreeSet::new(), unseen: BTreeSet::new(), routing: None }
     }
 
     pub(super) fn uses(&mut self, table: u32) {
@@ -70,12 +76,14 @@ impl SessionTransaction {
                 locks_tables,
                 sight,
                 caught_up: Vec::new(),
+                locked_in: None,
                 has_adopted: false,
                 before,
             }));
         }
         let Some(weak) = &mut self.weak else { return };
         weak.caught_up.clear();
+        weak.locked_in = None;
         (weak.alone, weak.locks_tables, weak.before) = (alone, locks_tables, (self.pending.clone(), self.compares_map));
         if weak.isolation == Isolation::ReadCommitted && !is_first {
             weak.sight = Sight::new(&mut self.txn, cut);
@@ -200,11 +208,41 @@ impl SessionTransaction {
             if weak.alone {
                 self.rely_on_tables();
             } else if !weak.sight.unseen.is_empty() && !weak.locks_tables {
+                if weak.isolation == Isolation::ReadCommitted && weak.sight.unseen.is_subset(&self.pending) {
+                    return self.check_written_tables().await;
+                }
                 self.get_in_view(self.reading_set(), &[]).await?;
             }
         }
         let Some(weak) = &mut self.weak else { return Ok(()) };
         weak.sight.view.validate().await.map_err(self.fail())
+    }
+
+    /// Compares the catalog rows of a statement that has only locked and written, so that an outdated plan retries the
+    /// statement instead of failing the commit. The commit validates these rows, so leadership needs no check here.
+    async fn check_written_tables(&mut self) -> Result<(), Error> {
+        let (reading, router) = (self.reading_set(), &self.database.router);
+        let Some(weak) = &mut self.weak else { return Ok(()) };
+        let led = || self.wrote_to.iter().copied().find(|set| router.leads(*set));
+        let set = weak.locked_in.or_else(led).unwrap_or(reading);
+        let view = self.txn.system_view(weak.locked_in);
+        let unseen = weak.sight.unseen.clone();
+        let sight = std::mem::replace(&mut weak.sight, Sight { unseen, ..Sight::of(view, CutAt::None) });
+        let checked = self.get_in_view(set, &[]).await;
+        // A statement that goes on must not read table rows in the system view.
+        if let Some(weak) = &mut self.weak {
+            weak.sight = sight;
+        }
+        checked.map(drop)
+    }
+
+    /// At READ COMMITTED, fixes the statement's moment before it may wait for a lock. A validation after the wait would
+    /// fail on the lock holder's changes, and the retry would find rows that did not match when the statement began.
+    pub(super) async fn validate_before_locking(&mut self) -> Result<(), Error> {
+        match self.weak.as_mut().filter(|weak| weak.isolation == Isolation::ReadCommitted) {
+            Some(weak) => weak.sight.view.validate().await.map_err(self.fail()),
+            None => Ok(()),
+        }
     }
 
     /// Forgets the tables of a statement that runs again, and makes sure that all before it still holds.

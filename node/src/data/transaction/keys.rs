@@ -55,7 +55,7 @@ impl SessionTransaction {
         let by_set = self.by_set(keys, false).await?;
         let keys_at = |places: &[usize]| -> Vec<Bytes> { places.iter().map(|at| keys[*at].1.clone()).collect() };
         // Below serializable, keys that the commit relies on are read through the lock table, one set at a time.
-        if by_set.len() > 1 && (in_view || self.weak.is_none()) {
+        if (by_set.len() > 1 || self.partial.allowed) && (in_view || self.weak.is_none()) {
             let reads =
                 |(set, places): &(SetId, Vec<usize>)| SetReads { set: *set, keys: keys_at(places), ranges: Vec::new() };
             let batch = by_set.iter().map(reads).collect();
@@ -131,6 +131,9 @@ impl SessionTransaction {
         }
         let mode = if how.shared && self.queues { LockMode::Shared } else { LockMode::Exclusive };
         let is_seen = is_seen && !keys.iter().any(|(_, key)| is_system_key(key));
+        if is_seen {
+            self.validate_before_locking().await?;
+        }
         let mut by_set = self.by_set(keys, true).await?;
         // In the same order as everybody else.
         by_set.sort_unstable_by_key(|(set, _)| *set);
@@ -142,6 +145,9 @@ impl SessionTransaction {
             let locking = Locking { mode, skip, seen_in: repeatable.map(|weak| &weak.sight.view) };
             let found = self.txn.lock(set, &wanted, locking).await.map_err(self.fail())?;
             self.writes_in(set);
+            if let Some(weak) = self.weak.as_mut().filter(|_| !wanted.is_empty()) {
+                weak.locked_in = Some(set);
+            }
             for (at, locked) in places.into_iter().zip(found) {
                 values[at] = match locked {
                     Locked::Value(value) => value,

@@ -71,6 +71,21 @@ impl Transaction {
         View(Box::new(Transaction::new(self.shared.clone(), options)))
     }
 
+    /// A view for system rows only, which checks no leadership until it is validated. With `locked_in`, it reads that
+    /// set as of the last lock response from there, which takes no message if this instance has an element of the set.
+    pub fn system_view(&mut self, locked_in: Option<SetId>) -> View {
+        let View(mut reader) = self.view();
+        reader.unproven = true;
+        if let Some(part) = self.parts.iter().find(|part| Some(part.link.set) == locked_in)
+            && let Some((snapshot, index)) = part.system_index
+        {
+            let at = reader.part(part.link.set);
+            reader.set_snapshot(snapshot);
+            (reader.origin, reader.parts[at].index) = (locked_in, Some(index));
+        }
+        View(reader)
+    }
+
     /// [`Transaction::get`] in one of its views.
     pub async fn get_in(
         &mut self,
