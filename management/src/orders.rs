@@ -133,6 +133,9 @@ fn is_zero(number: &u16) -> bool {
     *number == 0
 }
 
+/// The feature level from which all gateways know [`SetDirectory::tolerated_full_disks`].
+const TOLERATED_FULL_DISKS_LEVEL: u32 = 3;
+
 /// One replica set: the Raft group of its database's number and its id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetDirectory {
@@ -147,6 +150,9 @@ pub struct SetDirectory {
     /// The instance of one of them whose disk is down to its reserve, by name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub short_of_room: Option<String>,
+    /// All such instances, if the set goes on accepting writes without them; otherwise empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tolerated_full_disks: Vec<InstanceNumber>,
 }
 
 /// Where a member of a replica set lives.
@@ -335,6 +341,7 @@ pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirecto
                     members: all_places(model, set),
                     preferred_leader: set.preferred_leader,
                     short_of_room: short_of_room(model, set).map(Instance::full_name),
+                    tolerated_full_disks: tolerated_full_disks(model, set),
                 })
                 .collect(),
             map: database.map.clone(),
@@ -365,6 +372,19 @@ fn all_places(model: &Model, set: &ReplicaSet) -> Vec<MemberPlace> {
 pub(crate) fn short_of_room<'a>(model: &'a Model, set: &ReplicaSet) -> Option<&'a Instance> {
     let mut instances = all_places(model, set).into_iter().filter_map(|place| model.instances.get(&place.instance));
     instances.find(|instance| instance.is_short_of_room)
+}
+
+/// The set's instances whose disks are nearly full, if the running copies with free space are a majority. A move needs
+/// its new members too, so it tolerates none.
+pub(crate) fn tolerated_full_disks(model: &Model, set: &ReplicaSet) -> Vec<InstanceNumber> {
+    let members = places(model, &set.members);
+    let instance = |place: &MemberPlace| model.instances.get(&place.instance);
+    let copies = members.iter().filter(|place| !model.elements[&place.element].witness).filter_map(instance);
+    let with_room = copies.filter(|instance| instance.up && !instance.is_short_of_room).count();
+    if model.level < TOLERATED_FULL_DISKS_LEVEL || set.moving.is_some() || with_room * 2 <= members.len() {
+        return Vec::new();
+    }
+    members.iter().filter_map(instance).filter(|it| it.is_short_of_room).map(|it| it.number).collect()
 }
 
 fn places(model: &Model, members: &[ElementNumber]) -> Vec<MemberPlace> {

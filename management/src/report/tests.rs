@@ -30,6 +30,21 @@ fn told(instance: InstanceNumber, incarnation: u64, elements: &[(ElementNumber, 
 }
 
 #[test]
+fn a_full_disk_is_tolerated_while_a_majority_of_running_copies_has_space() {
+    let mut model = a1_open();
+    let tolerated = |model: &Model| crate::orders::directory(model, 1)[0].sets[0].tolerated_full_disks.clone();
+    model.instances.get_mut(&2).unwrap().is_short_of_room = true;
+    model.level = 2;
+    assert!(tolerated(&model).is_empty(), "older gateways would still refuse");
+    model.level = 3;
+    assert_eq!(tolerated(&model), [2]);
+    model.instances.get_mut(&3).unwrap().is_short_of_room = true;
+    assert!(tolerated(&model).is_empty());
+    accept(&mut model, down(3, 1));
+    assert!(tolerated(&model).is_empty());
+}
+
+#[test]
 fn sets_are_short_of_room_while_an_instance_of_theirs_is_up_and_says_so() {
     let mut model = a1_open();
     let short = InstanceReport { is_short_of_room: true, ..told(2, 1, &[]) };

@@ -14,7 +14,7 @@ use crate::durability::Phase;
 use crate::era::ERAS_LEVEL;
 use crate::lifecycle::{Status, Target};
 use crate::model::{Instance, Model};
-use crate::orders::short_of_room;
+use crate::orders::{short_of_room, tolerated_full_disks};
 use crate::repair::LOST_FILES;
 
 pub(super) struct Verdict {
@@ -163,9 +163,16 @@ impl View<'_> {
                 format!("the disk of instance {instance} is not responding: its elements cannot accept writes"),
             ));
         }
-        if let Some(instance) = self.full_disks().first() {
+        let mut blocked = self.database.sets.iter().filter(|set| tolerated_full_disks(self.model, set).is_empty());
+        if let Some(instance) = blocked.find_map(|set| short_of_room(self.model, set)).map(Instance::full_name) {
             let text = format!(
                 "the disk of instance {instance} is nearly full: its replica sets accept only reads and deletes"
+            );
+            return Some(("DatabaseImpeded", text));
+        }
+        if let Some(instance) = self.full_disks().first() {
+            let text = format!(
+                "the disk of instance {instance} is nearly full: writes continue, and it stops when it is full"
             );
             return Some(("DatabaseImpeded", text));
         }
@@ -248,7 +255,7 @@ impl View<'_> {
         hosting.filter_map(|number| self.model.instances.get(number)).map(Instance::full_name)
     }
 
-    /// Instances for whose sake sets of the database refuse to grow.
+    /// Instances of the database whose disks are nearly full.
     fn full_disks(&self) -> BTreeSet<String> {
         self.database.sets.iter().filter_map(|set| short_of_room(self.model, set)).map(Instance::full_name).collect()
     }

@@ -95,7 +95,7 @@ impl Dropped {
             self.dead.retain(|id, _| !due.contains(id));
         }
         // The last two epochs are always kept, so in a database that rests the one before the last change would be for ever.
-        let written = database.router.short_of_room(set).map(|_| standing.written);
+        let written = database.router.has_full_disk(set).then_some(standing.written);
         let passed = self.dead.values().copied().chain(written).filter(|since| *since <= standing.garbage).max();
         let lacks_epochs = passed.is_some_and(|passed| replica.lacks_epochs(passed));
         drop(replica);

@@ -76,6 +76,8 @@ struct Members {
     leader: Option<InstanceId>,
     /// One of the instances whose disk is nearly full, by name.
     short_of_room: Option<String>,
+    /// All such instances, if management has found that the other copies are enough.
+    tolerated_full_disks: Vec<InstanceId>,
 }
 
 impl Router {
@@ -107,15 +109,22 @@ impl Router {
             let instances: Vec<_> = set.members.iter().map(|member| member.instance).collect();
             let preferred = set.members.iter().find(|m| m.element == set.preferred_leader).map(|m| m.instance);
             let leader = sets.get(&set.id).and_then(|known| known.leader).filter(|leader| instances.contains(leader));
-            sets.insert(
-                set.id,
-                Members { number, instances, preferred, leader, short_of_room: set.short_of_room.clone() },
-            );
+            let (short_of_room, tolerated_full_disks) = (set.short_of_room.clone(), set.tolerated_full_disks.clone());
+            sets.insert(set.id, Members { number, instances, preferred, leader, short_of_room, tolerated_full_disks });
         }
         self.any_short.store(sets.values().any(|members| members.short_of_room.is_some()), Ordering::Relaxed);
     }
 
-    /// Whose disk keeps a set from growing, for people. Of this instance's own it knows also without management.
+    /// Whether the disk of any of the set's instances is nearly full.
+    pub fn has_full_disk(&self, set: SetId) -> bool {
+        self.sets.read().get(&set).is_some_and(|members| {
+            members.short_of_room.is_some()
+                || (self.disk.room() == Room::Short && members.instances.contains(&self.own))
+        })
+    }
+
+    /// The instance whose disk keeps a set from growing, for messages. This instance's own disk does so until
+    /// management tolerates it, so that the disks do not all fill up while management is unavailable.
     pub fn short_of_room(&self, set: SetId) -> Option<String> {
         let is_own_short = self.disk.room() == Room::Short;
         if !is_own_short && !self.any_short.load(Ordering::Relaxed) {
@@ -123,8 +132,10 @@ impl Router {
         }
         let sets = self.sets.read();
         let members = sets.get(&set)?;
-        let own = || (is_own_short && members.instances.contains(&self.own)).then(|| "this instance".to_owned());
-        members.short_of_room.as_ref().map(|name| format!("instance {name}")).or_else(own)
+        let tolerated = &members.tolerated_full_disks;
+        let is_own = is_own_short && members.instances.contains(&self.own) && !tolerated.contains(&self.own);
+        let named = members.short_of_room.as_ref().filter(|_| tolerated.is_empty());
+        named.map(|name| format!("instance {name}")).or_else(|| is_own.then(|| "this instance".to_owned()))
     }
 
     /// The number by which operators know a set, or the one that was founded in its place.
