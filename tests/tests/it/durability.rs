@@ -117,6 +117,29 @@ async fn t72_t82_t89_t90_after_a_power_cut_under_load_the_database_is_as_at_an_e
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn t89_a_commit_that_creates_an_epoch_survives_an_immediate_power_cut() {
+    let mut grid = relaxed(Options { config: "epoch_interval = '8760h'".into(), ..Options::default() }).await;
+    let notes = [1, 2, 3].map(|number| grid.instance(number).data().join("log/UNSYNCED"));
+    eventually("no log is synced any more", SETTLE, async || {
+        ensure!(notes.iter().all(|note| note.exists()));
+        Ok(())
+    })
+    .await;
+    let mut safe = BTreeSet::from_iter(transfers(&grid, 1, 10).await);
+    let promoted = eventually("a commit creates an epoch", SETTLE, async || {
+        let id = transfer(&mut grid.session(2), "SET create_epoch_at_commit = on;").await;
+        id.ok_or_else(|| anyhow::anyhow!("it was not acknowledged"))
+    });
+    safe.insert(promoted.await);
+    grid.cut_power(&[1, 2, 3]);
+    (1..=3).for_each(|number| grid.restart(number));
+    go_back(&grid).await;
+    open(&grid).await;
+    assert!(done(&grid).await.is_superset(&safe));
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn t80_nothing_is_lost_by_kills_by_one_power_cut_after_the_other_or_back_at_durability_1() {
     let mut grid = relaxed(Options { config: "epoch_interval = '8760h'".into(), ..Options::default() }).await;
     let mut acknowledged = BTreeSet::from_iter(transfers(&grid, 1, 30).await);

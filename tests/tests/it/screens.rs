@@ -194,7 +194,7 @@ async fn t137_t138_t140_t141_t142_the_grid_is_written_down_before_a_machine_is_t
     let mut grid = Grid::start_with(Options { replica_sets: 2, ..Options::default() }).await;
     follow(&mut grid, include_str!("../../screens/model")).await;
     grid.admin().must("modelApply -wait").await;
-    assert!(grid.status().await.unwrap().elements.iter().any(|it| it.instance == "instance4"));
+    assert!(grid.status().await.unwrap().elements.iter().any(|it| it.instance == "instance4" && it.replica_set > 0));
 
     let file = grid.folder().join("model.json");
     let import = format!("modelImport {} -apply", file.display());

@@ -166,6 +166,30 @@ async fn s12_an_instance_that_hangs_is_killed_and_one_that_keeps_failing_is_an_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn s11_a_supervisor_that_keeps_crashing_keeps_its_instance_and_raises_an_alarm() {
+    let (mut grid, mut supervisor) = single("").await;
+    let alarms = grid.folder().join("alarms");
+    grid.configure(1, "alarm_command", &format!("echo \"$QUORATE_ALARM\" >>'{}'", alarms.display()));
+    let process = supervisor.until("opened").await.process_id;
+    // The unit allows the first start and five restarts.
+    let unit = include_str!("../../../packaging/quorate-supervisor.service");
+    assert!(unit.contains("\nRestart=on-failure\n") && unit.contains("\nStartLimitBurst=6\n"));
+    for _ in 0..5 {
+        supervisor.end("KILL").await;
+        supervisor.start();
+        assert_eq!(supervisor.until("opened").await.process_id, process);
+    }
+    eventually("the fifth crash raises the only alarm", SETTLE, async || {
+        let said = std::fs::read_to_string(&alarms)?;
+        ensure!(said == "its supervisor has crashed 5 times within two minutes\n", "{said}");
+        Ok(())
+    })
+    .await;
+    grid.expect_error("has crashed 5 times");
+    finish(grid, [supervisor]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn s05_s15_s33_nothing_is_restarted_that_cannot_run_or_was_not_seen_to_fail() {
     let (mut grid, supervisor) = single("").await;
     let (data, aside) = (grid.instance(1).data(), grid.folder().join("unmounted"));
@@ -321,8 +345,17 @@ fn d01_each_of_two_installations_says_where_it_is() {
 }
 
 #[test]
-fn d13_the_manual_has_every_key_and_every_state_of_supervision() {
+fn d13_the_manual_has_every_component_key_and_state_of_supervision() {
     let manual = include_str!("../../../docs/operating/supervision.md");
+    let table = manual.split_once("| Component | Watched by | Failure | Response | Settings |\n").unwrap().1;
+    for component in ["Leader of a replica set, or active management instance", "Element", "Instance", "Supervisor"] {
+        let row = table.lines().find(|row| row.starts_with(&format!("| {component}"))).expect(component);
+        let cells: Vec<&str> = row.split('|').map(str::trim).filter(|cell| !cell.is_empty()).collect();
+        assert_eq!(cells.len(), 5, "{row}");
+        for setting in cells[4].split('`').skip(1).step_by(2) {
+            assert!(quorate_node::config::KEYS.iter().any(|key| key.name == setting), "{setting}");
+        }
+    }
     let keys = quorate_node::config::KEYS.iter().skip_while(|key| key.name != "supervisor_listen");
     for key in keys {
         let row = format!("| `{}` | {} |", key.name, key.default.unwrap_or("–"));
