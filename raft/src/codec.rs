@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use openraft::vote::RaftLeaderIdExt;
 use openraft::{EntryPayload, Membership};
 use serde::{Deserialize, Serialize};
@@ -295,25 +295,32 @@ pub(crate) enum AppendAnswer {
     HigherVote(VoteForm),
 }
 
-impl From<AppendEntriesResponse<Types>> for AppendAnswer {
-    fn from(response: AppendEntriesResponse<Types>) -> Self {
-        match response {
-            AppendEntriesResponse::Success => Self::Success,
-            AppendEntriesResponse::PartialSuccess(id) => Self::PartialSuccess(id.as_ref().map(Into::into)),
-            AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote((&vote).into()),
+impl AppendAnswer {
+    /// For a request that ends at `last`. The wire format has no conflict hints.
+    pub(crate) fn new(result: AppendResult<Types>, last: Option<RaftLogId>) -> Self {
+        match result {
+            Ok(matched) if matched == last => Self::Success,
+            Ok(matched) => Self::PartialSuccess(matched.as_ref().map(Into::into)),
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote((&vote).into()),
         }
     }
-}
 
-impl From<AppendAnswer> for AppendEntriesResponse<Types> {
-    fn from(answer: AppendAnswer) -> Self {
-        match answer {
-            AppendAnswer::Success => Self::Success,
-            AppendAnswer::PartialSuccess(id) => Self::PartialSuccess(id.map(Into::into)),
-            AppendAnswer::Conflict => Self::Conflict,
-            AppendAnswer::HigherVote(vote) => Self::HigherVote(vote.into()),
-        }
+    /// For a request with these log ids before its first entry and at its last one.
+    pub(crate) fn into_result(
+        self,
+        previous: Option<RaftLogId>,
+        last: Option<RaftLogId>,
+    ) -> Result<AppendResult<Types>, io::Error> {
+        Ok(match self {
+            Self::Success => Ok(last),
+            Self::PartialSuccess(matched) => Ok(matched.map(Into::into)),
+            Self::Conflict => {
+                let log_id = previous.ok_or_else(|| io::Error::other("a conflict at the beginning of the log"))?;
+                Err(AppendError::Conflict { log_id, hint: None })
+            }
+            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
+        })
     }
 }
 
@@ -329,15 +336,16 @@ impl From<&VoteRequest<Types>> for VoteAsk {
         Self {
             vote: (&request.vote).into(),
             last: request.last_log_id.as_ref().map(Into::into),
-            transfer: request.leadership_transfer,
+            transfer: request.leadership_transfer_from.is_some(),
         }
     }
 }
 
-impl From<VoteAsk> for VoteRequest<Types> {
-    fn from(ask: VoteAsk) -> Self {
-        let mut request = VoteRequest::new(ask.vote.into(), ask.last.map(Into::into));
-        request.leadership_transfer = ask.transfer;
+impl VoteAsk {
+    /// The wire format does not name the leader that has handed over, so that is taken to be the one voted for here.
+    pub(crate) fn into_request(self, own_vote: Option<VoteForm>) -> VoteRequest<Types> {
+        let mut request = VoteRequest::new(self.vote.into(), self.last.map(Into::into));
+        request.leadership_transfer_from = own_vote.filter(|_| self.transfer).map(Into::into);
         request
     }
 }
@@ -369,7 +377,7 @@ impl From<VoteAnswer> for VoteResponse<Types> {
 mod tests {
     use super::*;
 
-    fn entry(index: u64, payload: EntryPayload<Batch, ElementId, Member>) -> RaftEntry {
+    fn entry(index: u64, payload: EntryPayload<Batch, Membership<ElementId, Member>>) -> RaftEntry {
         RaftEntry { log_id: log_id(7, index), payload }
     }
 

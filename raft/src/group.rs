@@ -34,7 +34,7 @@ use crate::machine::{self, Adapter, Durable, StateMachine};
 use crate::network::Network;
 use crate::notices::Demands;
 use crate::proof::Voters;
-use crate::pulse::{self, Timer};
+use crate::pulse;
 use crate::retirement::{Readiness, readiness};
 use crate::slow_disk::Acknowledged;
 use crate::snapshot::{Copies, Incoming, Outgoing};
@@ -97,7 +97,6 @@ pub(crate) struct Inner {
     pub(crate) witnesses: Mutex<Vec<ElementId>>,
     pub(crate) incoming: Incoming,
     pub(crate) outgoing: Arc<Outgoing>,
-    pub(crate) timer: Timer,
     pub(crate) witnessed: Witnessed,
     pub(crate) acknowledged: Acknowledged,
     /// `None` unless the instance has them switched on.
@@ -157,7 +156,7 @@ impl Group {
         let network = Network {
             peers: host.peers().clone(),
             group: id,
-            machine: machine.clone(),
+            machine: Arc::downgrade(&machine),
             outgoing: outgoing.clone(),
             demands: demands.clone(),
             leases: leases.clone(),
@@ -179,7 +178,6 @@ impl Group {
             witnesses: Mutex::default(),
             incoming: Incoming::new(scratch.join("incoming")),
             outgoing,
-            timer: Timer::default(),
             witnessed: Witnessed::default(),
             acknowledged: Acknowledged::default(),
             leases: leases.clone(),
@@ -445,7 +443,6 @@ impl Group {
         }
         tracing::debug!(group = %id, "the leader's process has ended");
         let request = TransferLeaderRequest::new(metrics.vote, *element, None);
-        self.inner.timer.start(raft);
         match raft.handle_transfer_leader(request).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::debug!(group = %id, %error, "cannot succeed the leader now"),

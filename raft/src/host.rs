@@ -3,15 +3,15 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest};
 use openraft::{Config, SnapshotPolicy};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
@@ -65,7 +65,8 @@ struct Shared {
     config: Arc<Config>,
     groups: Arc<Groups>,
     retiring: Arc<Retiring>,
-    starting: tokio::sync::Mutex<()>,
+    /// One lock for each group that is starting: a start replays its log, and must not hold up the others.
+    starting: Mutex<HashMap<GroupId, Weak<tokio::sync::Mutex<()>>>>,
     failovers: broadcast::Sender<Failover>,
 }
 
@@ -124,7 +125,7 @@ impl RaftHost {
     pub fn start_group(&self, options: GroupOptions) -> BoxFuture<'_, Result<Group, io::Error>> {
         Box::pin(async move {
             let id = options.id;
-            let _starting = self.shared.starting.lock().await;
+            let _starting = self.start_lock(id).lock_owned().await;
             if self.shared.groups.read().contains_key(&id) {
                 return Err(io::Error::other(format!("{id} runs here already")));
             }
@@ -132,6 +133,14 @@ impl RaftHost {
             self.shared.groups.write().insert(id, group.clone());
             Ok(group)
         })
+    }
+
+    fn start_lock(&self, id: GroupId) -> Arc<tokio::sync::Mutex<()>> {
+        let mut starting = self.shared.starting.lock();
+        starting.retain(|_, lock| lock.strong_count() > 0);
+        let lock = starting.get(&id).and_then(Weak::upgrade).unwrap_or_default();
+        starting.insert(id, Arc::downgrade(&lock));
+        lock
     }
 
     /// The running element of a group, if there is one here.
@@ -251,6 +260,7 @@ async fn append(group: Group, from: InstanceId, message: Bytes) -> Result<Bytes,
     }
     let arrived = Instant::now();
     let (claim, term) = (slow_disk::claim(&request), request.vote.leader_id.term);
+    let last = request.last_log_id();
     let writing = || group.inner.host.log().writing_for();
     // A timer costs a system call.
     let may_wait = request.entries.is_empty() && writing().is_some();
@@ -261,16 +271,15 @@ async fn append(group: Group, from: InstanceId, message: Bytes) -> Result<Bytes,
     let response = tokio::select! {
         biased;
         response = group.inner.raft.append_entries(request) => response.map_err(|e| e.to_string())?,
-        true = repeated, if may_wait => AppendEntriesResponse::Success,
+        true = repeated, if may_wait => Ok(last),
     };
-    if let (AppendEntriesResponse::Success, Some(claim)) = (&response, claim) {
+    if let Some(claim) = claim.filter(|_| response == Ok(last)) {
         group.inner.acknowledged.note(claim);
     }
-    if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-        group.inner.timer.hear(arrived);
+    if !matches!(response, Err(AppendError::HigherVote(_))) {
         group.inner.witnessed.hear(term, arrived);
     }
-    Ok(codec::to_marked(marks.own(), &AppendAnswer::from(response)))
+    Ok(codec::to_marked(marks.own(), &AppendAnswer::new(response, last)))
 }
 
 /// Up to where everything was committed when the sender became leader, or further. It knows that once it has committed an entry of its own term;
@@ -282,9 +291,10 @@ fn committed_by(request: &AppendEntriesRequest<Types>) -> Option<u64> {
 
 async fn vote(group: Group, message: Bytes, pre: bool) -> Result<Bytes, String> {
     let ask: VoteAsk = codec::from_bytes(&message, "vote request").map_err(|e| e.to_string())?;
+    let request = ask.into_request(group.inner.log.issued_vote());
     let response = match pre {
-        true => group.inner.raft.pre_vote(ask.into()).await,
-        false => group.inner.raft.vote(ask.into()).await,
+        true => group.inner.raft.pre_vote(request).await,
+        false => group.inner.raft.vote(request).await,
     };
     Ok(codec::to_marked(
         group.inner.host.peers().marks().own(),
@@ -296,7 +306,6 @@ async fn transfer(group: Group, message: Bytes) -> Result<Bytes, String> {
     let ask: TransferAsk = codec::from_bytes(&message, "transfer request").map_err(|e| e.to_string())?;
     let request = TransferLeaderRequest::new(ask.from.into(), ask.to, ask.last.map(Into::into));
     group.inner.witnessed.expect(Trigger::Handover);
-    group.inner.timer.start(&group.inner.raft);
     let response = group.inner.raft.handle_transfer_leader(request).await.map_err(|e| e.to_string())?;
     Ok(codec::to_bytes(&response.is_ok()))
 }

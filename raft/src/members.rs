@@ -50,7 +50,7 @@ impl Group {
             let (ready, stays) = (wanted.keys().all(may_vote), wanted.contains_key(&own));
             let voters: BTreeSet<ElementId> = wanted.keys().copied().collect();
             let unwanted: BTreeSet<ElementId> =
-                members.learner_ids().filter(|id| *id != own && !wanted.contains_key(id)).collect();
+                members.non_write_voter_ids().filter(|id| *id != own && !wanted.contains_key(id)).collect();
             let mut missing = wanted.clone();
             missing.retain(|id, _| members.get_node(id).is_none());
             let change = if ready && members.get_joint_config().iter().ne([&voters]) {

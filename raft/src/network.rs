@@ -5,8 +5,8 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ use futures::{FutureExt, Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{AnyError, EntryPayload, OptionalSend};
@@ -61,7 +61,8 @@ const BACKOFF: Duration = Duration::from_millis(50);
 pub(crate) struct Network {
     pub peers: Peers,
     pub group: GroupId,
-    pub machine: Arc<dyn StateMachine>,
+    /// Weak, because openraft keeps a client until its request ends, which a peer with a hung disk may put off.
+    pub machine: Weak<dyn StateMachine>,
     pub outgoing: Arc<snapshot::Outgoing>,
     pub demands: Arc<Demands>,
     pub leases: Option<Arc<Leases>>,
@@ -69,6 +70,12 @@ pub(crate) struct Network {
     pub scratch: std::path::PathBuf,
     /// What uses the machine holds a token, so that the element's end can wait for it.
     pub tasks: TaskTracker,
+}
+
+impl Network {
+    pub(crate) fn machine(&self) -> Result<Arc<dyn StateMachine>, io::Error> {
+        self.machine.upgrade().ok_or_else(|| io::Error::other("the element has stopped"))
+    }
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -179,10 +186,10 @@ fn append_answer(
     result: Result<Bytes, CallError>,
     previous: Option<RaftLogId>,
     last: Option<RaftLogId>,
-) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
+) -> Result<AppendResult<Types>, RPCError<Types>> {
     let bytes = result.map_err(|e| unreachable(&e))?;
     let answer: AppendAnswer = client.decode(&bytes)?;
-    Ok(AppendEntriesResponse::from(answer).into_stream_result(previous, last))
+    answer.into_result(previous, last).map_err(|e| network(&e))
 }
 
 /// An append under way, with the log ids before and at its last entry.
@@ -206,10 +213,7 @@ impl<S> Pipeline<'_, S>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,
 {
-    fn poll_next(
-        &mut self,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<StreamAppendResult<Types>, RPCError<Types>>>> {
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<AppendResult<Types>, RPCError<Types>>>> {
         while let Some(input) = &mut self.input
             && self.sent.len() < PIPELINE
             && self.sent.iter().map(|sent| sent.bytes).sum::<usize>() < PIPELINE_BYTES
@@ -251,17 +255,14 @@ impl RaftNetworkV2<Types> for Client {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let bytes = tokio::time::timeout(option.hard_ttl(), self.send_append(&request).0)
-            .await
-            .map_err(|e| network(&e))?
-            .map_err(|e| unreachable(&e))?;
-        let answer: AppendEntriesResponse<Types> = self.decode::<AppendAnswer>(&bytes)?.into();
-        if !matches!(answer, AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_)) {
-            let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-            self.pass(if let AppendEntriesResponse::PartialSuccess(has) = &answer { *has } else { last }).await;
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let response =
+            tokio::time::timeout(option.hard_ttl(), self.send_append(&request).0).await.map_err(|e| network(&e))?;
+        let result = append_answer(self, response, request.prev_log_id, request.last_log_id())?;
+        if let Ok(has) = &result {
+            self.pass(*has).await;
         }
-        Ok(answer)
+        Ok(result)
     }
 
     fn stream_append<'s, S>(
@@ -270,13 +271,13 @@ impl RaftNetworkV2<Types> for Client {
         _option: RPCOption,
     ) -> futures::future::BoxFuture<
         's,
-        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
+        Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         let demand = self.network.demands.of(self.instance);
-        if !self.network.machine.may_lag() {
+        if !self.network.machine().is_ok_and(|machine| machine.may_lag()) {
             demand.raise(u64::MAX);
         }
         let client: &'s Client = self;

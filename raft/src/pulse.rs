@@ -1,18 +1,16 @@
 //! Regular work at common moments, so that an idle instance sleeps: waking a thread costs more than most of what is done then.
 //!
-//! Whatever waits by [`beat`] wakes together with all else that is due, and messages to one peer share a write. openraft's own timer cannot: it runs
-//! five times a heartbeat, for each group at other moments. So it is off while it has nothing to decide. A leader's heartbeats are sent from here,
-//! and a follower's timer runs again once one of them is missing, which is before an election can be due.
+//! Whatever waits by [`beat`] wakes together with all else that is due, and messages to one peer share a write.
+//! openraft's heartbeat timer would fire at other moments for each group, so heartbeats are sent from here.
 
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep};
 
-use crate::group::{Inner, RaftHandle};
+use crate::group::Inner;
 
 /// The period of what an instance looks at while nothing happens: two heartbeats by default, so that it is awake then anyway.
 pub const CALM: Duration = Duration::from_millis(300);
@@ -29,40 +27,14 @@ fn next_multiple(period: Duration, (origin, date): (Instant, Duration), now: Ins
     now + period - Duration::from_nanos_u128((date + now.duration_since(origin)).as_nanos() % period.as_nanos())
 }
 
-/// Sends the heartbeats of an element while it leads, and has openraft look at the time while it hears no leader.
+/// Sends the heartbeats of an element while it leads.
 pub(crate) async fn keep(inner: Arc<Inner>, heartbeat: Duration) {
     loop {
         beat(heartbeat).await;
         let leads = inner.raft.server_metrics().borrow_watched().state == ServerState::Leader;
-        inner.timer.look(&inner.raft, leads, heartbeat * 3 / 2);
         if leads && inner.raft.trigger().heartbeat().await.is_err() {
             return;
         }
-    }
-}
-
-/// The switch of openraft's timer, which is on at first.
-#[derive(Default)]
-pub(crate) struct Timer {
-    /// When a leader was last heard that this element follows.
-    heard: Mutex<Option<Instant>>,
-}
-
-impl Timer {
-    pub(crate) fn hear(&self, at: Instant) {
-        *self.heard.lock() = Some(at);
-    }
-
-    /// The leader has given up, so that an election may be due sooner than after silence.
-    pub(crate) fn start(&self, raft: &RaftHandle) {
-        let mut heard = self.heard.lock();
-        *heard = None;
-        raft.runtime_config().tick(true);
-    }
-
-    fn look(&self, raft: &RaftHandle, leads: bool, silence: Duration) {
-        let heard = self.heard.lock();
-        raft.runtime_config().tick(!leads && heard.is_none_or(|heard| heard.elapsed() > silence));
     }
 }
 

@@ -195,14 +195,14 @@ impl Drop for Copy {
 
 impl Copy {
     fn make(network: &Network, target: ElementId, with_files: bool) -> Result<Self, io::Error> {
-        let id = Uuid::new_v4();
+        let (id, machine) = (Uuid::new_v4(), network.machine()?);
         std::fs::create_dir_all(&network.scratch)?;
         let directory = network.scratch.join(format!("checkpoint-{target}-{id}"));
         let state = if with_files {
-            network.machine.checkpoint(&directory)
+            machine.checkpoint(&directory)
         } else {
             std::fs::create_dir(&directory)?;
-            network.machine.raft_state().map(Option::unwrap_or_default)
+            machine.raft_state().map(Option::unwrap_or_default)
         };
         let state = match state {
             Ok(state) => state,
@@ -231,7 +231,7 @@ pub(crate) async fn send(
     target: ElementId,
     instance: u32,
 ) -> Result<VoteForm, io::Error> {
-    if network.machine.is_witness() {
+    if network.machine()?.is_witness() {
         return Err(io::Error::other("a witness has no copy to give"));
     }
     let receiver = Receiver { network, element: target, instance };

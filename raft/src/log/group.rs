@@ -15,13 +15,17 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::store::{LogStore, entry_key, purged_key, vote_key};
+use super::store::{LogStore, committed_key, entry_key, purged_key, vote_key};
 use super::writer::{Lane, Operation};
 use crate::codec::{self, LogIdForm, VoteForm};
 use crate::types::{ElementId, GroupId, RaftEntry, RaftLogId, RaftVote, Types};
 
 /// Most bytes that one read for replication or for applying returns (one entry may exceed it); more follow in the next.
 const READ_BYTES_MAX: usize = 1 << 20;
+
+/// The commit position is stored with an append after this many bytes of entries. At a start, openraft replays the log
+/// up to there in small steps, and reads all later entries into memory at once.
+const COMMITTED_EVERY_BYTES: usize = 1 << 20;
 
 /// Entries deleted by one step of a purge, which is as much as an append waits for.
 pub(super) const PURGE_STEP: u64 = 1024;
@@ -56,6 +60,9 @@ struct Tail {
     bytes: usize,
     /// Index up to which entries are on disk.
     flushed: Option<u64>,
+    committed: Option<RaftLogId>,
+    /// Appended since `committed` was last stored.
+    bytes_since_committed: usize,
 }
 
 impl Tail {
@@ -93,11 +100,25 @@ impl GroupState {
         self.tail.lock().purged.as_ref().map(|id| id.index)
     }
 
-    pub(super) fn new(vote: Option<VoteForm>, purged: Option<RaftLogId>, last: Option<RaftLogId>) -> Self {
+    pub(super) fn new(
+        vote: Option<VoteForm>,
+        purged: Option<RaftLogId>,
+        last: Option<RaftLogId>,
+        committed: Option<RaftLogId>,
+    ) -> Self {
         let last = last.max(purged);
         let flushed = last.as_ref().map(|id| id.index);
         let first = purged.as_ref().map_or(0, |id| id.index + 1);
-        let tail = Tail { purged, first, last, entries: VecDeque::new(), bytes: 0, flushed };
+        let tail = Tail {
+            purged,
+            first,
+            last,
+            entries: VecDeque::new(),
+            bytes: 0,
+            flushed,
+            committed,
+            bytes_since_committed: 0,
+        };
         Self { tail: Mutex::new(tail), vote: Mutex::new(Vote { issued: vote, kept_until: None }) }
     }
 }
@@ -230,10 +251,12 @@ impl RaftLogReader<Types> for GroupLog {
         range: RB,
     ) -> Result<Vec<RaftEntry>, io::Error> {
         let (start, end) = bounds(&range);
+        // The replay at a start calls this in a loop, on a thread that the running groups need.
+        tokio::task::yield_now().await;
         self.read(start, end, usize::MAX)
     }
 
-    /// Reads in pieces: after a restart the range to apply is as long as the log.
+    /// For applying. Unlike the default, which calls the function above, it does not yield.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<RaftEntry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -294,6 +317,15 @@ impl RaftLogStorage<Types> for GroupLog {
         self.write(vec![(vote_key(self.id), codec::to_bytes(&form))], Vec::new()).await
     }
 
+    async fn save_committed(&mut self, committed: Option<RaftLogId>) -> Result<(), io::Error> {
+        self.state.tail.lock().committed = committed;
+        Ok(())
+    }
+
+    async fn read_committed(&mut self) -> Result<Option<RaftLogId>, io::Error> {
+        Ok(self.state.tail.lock().committed)
+    }
+
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> Result<(), io::Error>
     where
         I: IntoIterator<Item = RaftEntry> + OptionalSend,
@@ -318,6 +350,12 @@ impl RaftLogStorage<Types> for GroupLog {
         let last = kept.last().map(|(e, _)| e.log_id.index);
         {
             let mut tail = self.state.tail.lock();
+            tail.bytes_since_committed += bytes;
+            // In the same write as later entries, it costs no fsync and is never ahead of the log.
+            if let Some(committed) = tail.committed.filter(|_| tail.bytes_since_committed >= COMMITTED_EVERY_BYTES) {
+                puts.push((committed_key(self.id), codec::to_bytes(&LogIdForm::from(&committed))));
+                tail.bytes_since_committed = 0;
+            }
             for (entry, size) in kept {
                 match &tail.last {
                     Some(last) => assert_eq!(entry.log_id.index, last.index + 1, "entries are appended without holes"),

@@ -2,7 +2,8 @@
 //!
 //! Keys: group (8 bytes), kind (1), index (8, entries only), all big-endian, so that a group's entries are one range; the key `format` holds the format,
 //! `marks` how far the logs of other instances were.
-//! Kind 1: vote, kind 2: last purged log id, kind 3: entry, kind 4: entries that were acknowledged may be forgotten.
+//! Kind 1: vote, kind 2: last purged log id, kind 3: entry, kind 4: entries that were acknowledged may be forgotten,
+//! kind 5: a committed log id.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -13,8 +14,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, DBRecoveryMode, Direction, ErrorKind, IteratorMode, Options,
-    Range, ReadOptions, WriteBatch, WriteOptions,
+    BlockBasedOptions, Cache, DB, DBCompressionType, DBRecoveryMode, Direction, ErrorKind, IteratorMode, LogLevel,
+    Options, Range, ReadOptions, WriteBatch, WriteOptions,
 };
 
 use super::group::{GroupLog, GroupState};
@@ -31,6 +32,7 @@ const KIND_VOTE: u8 = 1;
 const KIND_PURGED: u8 = 2;
 const KIND_ENTRY: u8 = 3;
 const KIND_FORGETFUL: u8 = 4;
+const KIND_COMMITTED: u8 = 5;
 
 /// Most files that the log keeps open. Old entries are read only for members that are behind.
 const OPEN_FILES: i32 = 128;
@@ -103,6 +105,10 @@ impl LogStore {
         db_options.set_compression_type(DBCompressionType::Lz4);
         db_options.set_max_background_jobs(2);
         db_options.set_keep_log_file_num(2);
+        db_options.set_max_log_file_size(1 << 20);
+        db_options.set_log_level(LogLevel::Warn);
+        db_options.set_stats_dump_period_sec(0);
+        db_options.set_max_manifest_file_size(32 << 20);
         db_options.set_max_open_files(OPEN_FILES);
         // With several shards, a file is opened anew for each read once its own shard is full.
         db_options.set_table_cache_num_shard_bits(0);
@@ -312,7 +318,13 @@ impl LogStore {
         if last.is_some() && self.db.get(entry_key(id, first)).map_err(fail)?.is_none() {
             return Err(self.damaged(id, first, "is missing"));
         }
-        Ok(GroupState::new(vote, purged, last.map(|e| e.log_id)))
+        let committed: Option<RaftLogId> = match self.db.get(committed_key(id)).map_err(fail)? {
+            Some(bytes) => Some(codec::from_bytes::<LogIdForm>(&bytes, "committed log id").map_err(named)?.into()),
+            None => None,
+        };
+        // A log that was not synced may have lost the entry since.
+        let last = last.map(|entry| entry.log_id);
+        Ok(GroupState::new(vote, purged, last, committed.filter(|committed| Some(*committed) <= last)))
     }
 
     /// Deletes the entries below `first` that a crash in the middle of a purge has left.
@@ -405,6 +417,10 @@ pub(super) fn vote_key(id: GroupId) -> Vec<u8> {
 
 pub(super) fn purged_key(id: GroupId) -> Vec<u8> {
     key(id, KIND_PURGED)
+}
+
+pub(super) fn committed_key(id: GroupId) -> Vec<u8> {
+    key(id, KIND_COMMITTED)
 }
 
 fn key(id: GroupId, kind: u8) -> Vec<u8> {

@@ -725,3 +725,16 @@ async fn damage_is_not_taken_for_the_loss_of_what_was_relaxed() {
     let refused = LogStore::open(&path, LogOptions::default()).err().unwrap();
     assert!(refused.to_string().contains("damaged at byte"), "{refused}");
 }
+
+#[tokio::test]
+async fn the_commit_position_survives_a_restart_and_lags_by_little() {
+    let (_directory, path) = temporary();
+    let mut log = open(&path).group(ONE).unwrap();
+    for index in 0..40 {
+        append(&mut log, vec![entry(1, index, 100 << 10)]).await;
+        log.save_committed(Some(log_id(1, index))).await.unwrap();
+    }
+    drop(log);
+    let committed = open(&path).group(ONE).unwrap().read_committed().await.unwrap().expect("it was stored");
+    assert!((28..40).contains(&committed.index), "{committed}");
+}

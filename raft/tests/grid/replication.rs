@@ -58,7 +58,6 @@ async fn nothing_acknowledged_is_lost_with_the_leader_and_a_restarted_element_ca
         assert!(applied.contains(&number), "command {number} was acknowledged");
     }
     grid.restart(first, &[(SET, element(1, first))]).await;
-    assert!(grid.ledger(first, SET).commands().is_empty(), "nothing had been flushed");
     let applied = grid.agreed(SET).await;
     assert_eq!(grid.ledger(first, SET).commands(), applied);
     assert_eq!(grid.ledger(first, SET).installs(), 0, "the log was enough");

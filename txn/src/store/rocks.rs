@@ -208,6 +208,7 @@ impl RocksKv {
         options.set_max_log_file_size(1 << 20);
         options.set_log_level(LogLevel::Warn);
         options.set_stats_dump_period_sec(0);
+        options.set_max_manifest_file_size(32 << 20);
         let mut families = vec![ColumnFamilyDescriptor::new("default", Options::default())];
         families.extend(Family::ALL.map(|family| {
             let options = family_options(family, memory, thresholds);
