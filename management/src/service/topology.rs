@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::{AdminService, Port, PortError};
 use crate::command::{Command, Refused};
 use crate::inquiry;
-use crate::model::{ElementNumber, InstanceNumber, InstanceSpec, Model};
+use crate::model::{ElementNumber, Instance, InstanceNumber, InstanceSpec, Model};
 use crate::status::LiveView;
 use crate::topology::editing::Editor;
 use crate::topology::planner::{self, Next, Plan};
@@ -47,6 +47,9 @@ impl<P: Port> AdminService<P> {
         };
         model.apply(&command)?;
         let plan = if applies { foresee(model.clone()).await? } else { Plan::default() };
+        if let Some(advice) = joint_replacement(&model, wish, &plan) {
+            return Err(Refused::Impossible(advice).into());
+        }
         self.check(&model, &plan).await?;
         if let Some(why) = plan.frailty.as_ref().filter(|_| has_to_survive) {
             return Err(Refused::Model(format!("the grid would not survive the loss of a host, since {why}")).into());
@@ -106,6 +109,25 @@ impl<P: Port> AdminService<P> {
 async fn foresee(model: Model) -> Result<Plan, PortError> {
     let plan = tokio::task::spawn_blocking(move || planner::foresee(&model)).await;
     Ok(plan.map_err(|error| PortError::Failed(format!("cannot compute the plan: {error}")))??)
+}
+
+/// If the replacement of one instance is stuck because others are down too: the commands that replace them together.
+fn joint_replacement(model: &Model, wish: &pb::ModelChangeRequest, plan: &Plan) -> Option<String> {
+    let (obstacle, replaced) = (plan.obstacle.as_ref()?, wish.delete.as_ref().filter(|_| wish.create.is_some())?);
+    let is_lost = |other: &&Instance| other.spec.data && !other.up && !model.is_leaving(other.number);
+    let others = model.instances.values().filter(is_lost).map(Instance::full_name);
+    let commands: Vec<String> = [replaced.clone()]
+        .into_iter()
+        .chain(others)
+        .map(|name| format!("quorate-admin instanceReplace {name}"))
+        .collect();
+    (commands.len() > 1).then(|| {
+        format!(
+            "{obstacle}. If the other instances that are down are lost too, replace all in one change: {}; \
+             quorate-admin modelApply",
+            commands.join("; ")
+        )
+    })
 }
 
 fn has_room(
@@ -276,6 +298,20 @@ mod tests {
     fn register_successor(model: &mut Model, identity: u128) {
         let spec = InstanceSpec { identity: Uuid::from_u128(identity), ..spec(3) };
         accept(model, Command::RegisterInstance { spec, at_ms: THEN });
+    }
+
+    #[test]
+    fn the_refusal_to_replace_one_of_two_lost_instances_names_the_commands_for_both() {
+        let delete = Some("host3.instance1".to_owned());
+        let wish = pb::ModelChangeRequest { delete, create: Some(Default::default()), ..Default::default() };
+        let plan = Plan { obstacle: Some("it is stuck".to_owned()), ..Plan::default() };
+        let mut model = ailing();
+        replace(&mut model).unwrap();
+        assert_eq!(joint_replacement(&model, &wish, &plan), None);
+        instance_down(&mut model, 2);
+        let commands = "quorate-admin instanceReplace host3.instance1; quorate-admin instanceReplace host2.instance1; \
+            quorate-admin modelApply";
+        assert!(joint_replacement(&model, &wish, &plan).unwrap().ends_with(commands));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "in a test a panic is the report")]
 
 mod admin;
+mod advice;
 mod affinity;
 mod backups;
 mod certificates;
@@ -10,6 +11,7 @@ mod clients;
 mod concurrent_ddl;
 mod configuration;
 mod console;
+mod console_access;
 mod coordination;
 mod copies;
 mod cures;
@@ -50,6 +52,7 @@ mod memory;
 mod package;
 mod parallel_reads;
 mod partial;
+mod partial_in_doubt;
 mod pgbench;
 mod probes;
 mod psql;
@@ -74,4 +77,5 @@ mod sysbench;
 mod topology;
 mod torture;
 mod tpch;
+mod verify_after_moves;
 mod witnesses;
