@@ -163,7 +163,7 @@ impl Disk {
                 free_mib,
                 staged_mib,
                 reserve_mib,
-                "the disk is nearly full: INSERT and UPDATE are refused until space is freed; DELETE still works"
+                "the disk is nearly full: INSERT and UPDATE may be refused until space is freed; DELETE still works"
             );
         } else if before == Room::Short && now != Room::Short {
             tracing::info!(free_mib, reserve_mib, "the disk has enough free space again");

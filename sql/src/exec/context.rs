@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use futures::FutureExt as _;
 
 use super::Build;
+use super::cursor_rows::CursorRows;
 use super::deferred::Deferred;
 use crate::board::Lock;
 use crate::cancel::CancelHandle;
@@ -60,12 +61,19 @@ pub(crate) struct Remembered {
     pub numbers: Numbers,
     pub coordination: Coordination,
     pub temporary: Arc<crate::temporary::TemporaryStore>,
+    pub cursor_rows: CursorRows,
     deferred: Mutex<Deferred>,
 }
 
 impl Remembered {
     pub(crate) fn new(coordination: Coordination) -> Remembered {
-        Remembered { numbers: Numbers::default(), coordination, temporary: Arc::default(), deferred: Mutex::default() }
+        Remembered {
+            numbers: Numbers::default(),
+            coordination,
+            temporary: Arc::default(),
+            cursor_rows: CursorRows::default(),
+            deferred: Mutex::default(),
+        }
     }
 
     pub(crate) fn deferred(&self) -> MutexGuard<'_, Deferred> {

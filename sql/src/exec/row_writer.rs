@@ -160,6 +160,9 @@ impl RowWriter {
             _ => &mut self.used.updated,
         } += 1;
         quorate_budget::check()?;
+        if let Some(old) = old {
+            context.remembered.cursor_rows.note_change(&old.key);
+        }
         self.obligations.note(table, old.map(|old| &old.row[..]), new)?;
         let (fate, record) = match (old, new) {
             (Some(old), Some(new)) if table.key_columns().iter().all(|column| old.row[*column] == new[*column]) => {

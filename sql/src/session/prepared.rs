@@ -11,7 +11,7 @@ use crate::catalog::{Catalog, SearchPath};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::parse::{Parsed, Statement, parse_in};
-use crate::plan::Plan;
+use crate::plan::{Body, Plan};
 use crate::statistics::Counters;
 use crate::storage::Past;
 use crate::types::Type;
@@ -33,6 +33,8 @@ pub(super) struct Compiled {
     pub(super) explicit: Vec<Option<Type>>,
     /// What the client of a prepared statement was told of its result.
     described: Option<Arc<[Column]>>,
+    /// A cursor's query: its rows are followed by the keys of the rows that it locks.
+    pub(super) with_locked_keys: bool,
     plan: Mutex<Option<(Arc<Plan>, Kept)>>,
     /// Where its runs are counted.
     pub(super) sums: OnceLock<Arc<Counters>>,
@@ -40,7 +42,14 @@ pub(super) struct Compiled {
 
 impl Compiled {
     pub(super) fn new(parsed: Parsed, explicit: &[Option<Type>]) -> Compiled {
-        Compiled { parsed, explicit: explicit.to_vec(), described: None, plan: Mutex::new(None), sums: OnceLock::new() }
+        Compiled {
+            parsed,
+            explicit: explicit.to_vec(),
+            described: None,
+            with_locked_keys: false,
+            plan: Mutex::new(None),
+            sums: OnceLock::new(),
+        }
     }
 
     /// A statement within this one, with the same parameters.
@@ -96,7 +105,13 @@ impl Compiled {
         {
             return Ok(plan);
         }
-        let (plan, kept) = Kept::of(|| Plan::new(&self.parsed, catalog, context, &self.explicit, pasts).map(Arc::new));
+        let (plan, kept) = Kept::of(|| {
+            let mut plan = Plan::new(&self.parsed, catalog, context, &self.explicit, pasts)?;
+            if let (true, Body::Select(select)) = (self.with_locked_keys, &mut plan.body) {
+                select.add_locked_keys();
+            }
+            Ok::<_, Error>(Arc::new(plan))
+        });
         let plan = plan?;
         // The same words mean another past the next time.
         if self.parsed.positions.as_of().is_empty() {

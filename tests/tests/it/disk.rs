@@ -129,20 +129,22 @@ async fn one_nearly_full_disk_of_three_stops_no_insert_but_two_do() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_small_disk_is_filled_by_nobody_and_gets_its_room_back() {
-    // Of two copies, neither can be spared.
-    let mut grid = Grid::start_with(Options { instances: 2, managers: Some(1), k: 2, ..Options::default() }).await;
-    let Some(command) = grid.instance(2).command_in_file_system(1024) else {
+    // Of two copies, neither can be spared. The first instance has their witnesses.
+    let mut grid =
+        Grid::start_with(Options { managers: Some(1), dedicated: true, k: 2, replica_sets: 2, ..Options::default() })
+            .await;
+    let Some(command) = grid.instance(3).command_in_file_system(1024) else {
         return eprintln!("skipped: no file system can be mounted here");
     };
-    grid.kill(2);
-    let process = grid.instance(2).start_as(command);
+    grid.kill(3);
+    let process = grid.instance(3).start_as(command);
     grid.settled().await;
-    let data = PathBuf::from(format!("/proc/{process}/root{}", grid.instance(2).data().display()));
-    let mut session = grid.session(1);
+    let data = PathBuf::from(format!("/proc/{process}/root{}", grid.instance(3).data().display()));
+    let mut session = grid.session(2);
     must(&mut session, "CREATE TABLE t (id uuid PRIMARY KEY, v text); CREATE TABLE u (id uuid PRIMARY KEY, v text)")
         .await;
-    assert_eq!(grid.session(2).refused(ENDLESS_SORT).await, "53100");
-    assert!(!grid.log_text(2).contains("nearly full"), "a query has kept others from writing");
+    assert_eq!(grid.session(3).refused(ENDLESS_SORT).await, "53100");
+    assert!(!grid.log_text(3).contains("nearly full"), "a query has kept others from writing");
 
     for (table, mib) in [("t", 70), ("u", 20)] {
         for _ in 0..mib {
@@ -157,11 +159,11 @@ async fn a_small_disk_is_filled_by_nobody_and_gets_its_room_back() {
         ballast.set_len(size).and_then(|()| fs2::FileExt::allocate(&ballast, size)).unwrap();
     };
     leave(150);
-    verdict(&grid, "the disk of instance localhost.instance2 is nearly full").await;
+    verdict(&grid, "the disk of instance localhost.instance3 is nearly full").await;
     eventually("a gateway elsewhere refuses", SETTLE, async || {
         let refusal =
-            grid.session(1).batch("INSERT INTO u VALUES (gen_random_uuid())").await.err().context("it is taken")?;
-        ensure!(refusal.code() == Some("53100") && refusal.to_string().contains("localhost.instance2"), "{refusal}");
+            grid.session(2).batch("INSERT INTO u VALUES (gen_random_uuid())").await.err().context("it is taken")?;
+        ensure!(refusal.code() == Some("53100") && refusal.to_string().contains("localhost.instance3"), "{refusal}");
         Ok(())
     })
     .await;
@@ -173,11 +175,11 @@ async fn a_small_disk_is_filled_by_nobody_and_gets_its_room_back() {
     leave(400);
     verdict(&grid, "healthy").await;
     let insert = insert_mib("t");
-    eventually("rows are taken again", SETTLE, async || Ok(grid.session(1).batch(&insert).await?)).await;
+    eventually("rows are taken again", SETTLE, async || Ok(grid.session(2).batch(&insert).await?)).await;
     let refusal = loop {
         match session.batch(&insert).await {
             Err(failure) if failure.code() == Some("53100") => break failure,
-            other => assert!(grid.instance(2).is_running(), "{other:?}"),
+            other => assert!(grid.instance(3).is_running(), "{other:?}"),
         }
     };
     assert!(refusal.to_string().contains("nearly full"), "{refusal}");
