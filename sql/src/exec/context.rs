@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use futures::FutureExt as _;
 
 use super::Build;
+use super::cursor_rows::CursorRows;
 use super::deferred::Deferred;
 use crate::board::Lock;
 use crate::cancel::CancelHandle;
@@ -60,6 +61,7 @@ pub(crate) struct Remembered {
     pub numbers: Numbers,
     pub coordination: Coordination,
     pub temporary: Arc<crate::temporary::TemporaryStore>,
+    pub cursor_rows: CursorRows,
     deferred: Mutex<Deferred>,
     /// The labels that the open transaction added, by their enum and sort key.
     new_labels: Mutex<BTreeSet<(u32, Vec<u8>)>>,
@@ -67,8 +69,8 @@ pub(crate) struct Remembered {
 
 impl Remembered {
     pub(crate) fn new(coordination: Coordination) -> Remembered {
-        let (numbers, temporary, deferred, new_labels) = Default::default();
-        Remembered { numbers, coordination, temporary, deferred, new_labels }
+        let (numbers, temporary, cursor_rows, deferred, new_labels) = Default::default();
+        Remembered { numbers, coordination, temporary, cursor_rows, deferred, new_labels }
     }
 
     pub(crate) fn new_labels(&self) -> MutexGuard<'_, BTreeSet<(u32, Vec<u8>)>> {

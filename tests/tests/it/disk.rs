@@ -101,8 +101,38 @@ async fn what_is_dropped_can_be_read_in_the_past_and_then_leaves_the_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_small_disk_is_filled_by_nobody_and_gets_its_room_back() {
+async fn one_nearly_full_disk_of_three_stops_no_insert_but_two_do() {
     let mut grid = Grid::start().await;
+    must(&mut grid.session(1), "CREATE TABLE t (id serial PRIMARY KEY)").await;
+    let insert = "INSERT INTO t SELECT FROM generate_series(1, 20)";
+    for (number, refusal) in [(3, None), (2, Some("53100"))] {
+        grid.kill(number);
+        grid.configure(number, "disk_reserve", "1000000GiB");
+        grid.restart(number);
+        verdict(&grid, if refusal.is_none() { "writes continue" } else { "accept only reads and deletes" }).await;
+        for gateway in 1..=3 {
+            eventually(&format!("instance{gateway} answers an insert with {refusal:?}"), SETTLE, async || {
+                let failure = grid.session(gateway).batch(insert).await.err();
+                ensure!(failure.as_ref().map(|it| it.code().unwrap_or_default()) == refusal, "{failure:?}");
+                Ok(())
+            })
+            .await;
+        }
+    }
+    for number in [2, 3] {
+        grid.kill(number);
+        grid.configure(number, "disk_reserve", "1MiB");
+    }
+    grid.expect_error("nearly full");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_disk_is_filled_by_nobody_and_gets_its_room_back() {
+    // Of two copies, neither can be spared. The first instance has their witnesses.
+    let mut grid =
+        Grid::start_with(Options { managers: Some(1), dedicated: true, k: 2, replica_sets: 2, ..Options::default() })
+            .await;
     let Some(command) = grid.instance(3).command_in_file_system(1024) else {
         return eprintln!("skipped: no file system can be mounted here");
     };
@@ -110,7 +140,7 @@ async fn a_small_disk_is_filled_by_nobody_and_gets_its_room_back() {
     let process = grid.instance(3).start_as(command);
     grid.settled().await;
     let data = PathBuf::from(format!("/proc/{process}/root{}", grid.instance(3).data().display()));
-    let mut session = grid.session(1);
+    let mut session = grid.session(2);
     must(&mut session, "CREATE TABLE t (id uuid PRIMARY KEY, v text); CREATE TABLE u (id uuid PRIMARY KEY, v text)")
         .await;
     assert_eq!(grid.session(3).refused(ENDLESS_SORT).await, "53100");
@@ -145,7 +175,7 @@ async fn a_small_disk_is_filled_by_nobody_and_gets_its_room_back() {
     leave(400);
     verdict(&grid, "healthy").await;
     let insert = insert_mib("t");
-    eventually("rows are taken again", SETTLE, async || Ok(grid.session(1).batch(&insert).await?)).await;
+    eventually("rows are taken again", SETTLE, async || Ok(grid.session(2).batch(&insert).await?)).await;
     let refusal = loop {
         match session.batch(&insert).await {
             Err(failure) if failure.code() == Some("53100") => break failure,
