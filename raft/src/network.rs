@@ -137,7 +137,8 @@ impl Client {
         let mut message = begin(self.network.group, self.target, 0);
         codec::put_append(request, self.network.peers.marks().own(), &mut message);
         let bytes = message.len();
-        (self.network.peers.send(self.instance, Class::Consensus, service::APPEND, message.freeze()), bytes)
+        let class = if is_large(request) { Class::Bulk } else { Class::Consensus };
+        (self.network.peers.send(self.instance, class, service::APPEND, message.freeze()), bytes)
     }
 
     /// Waits until openraft may hear that the target has the log up to an entry.
@@ -192,6 +193,12 @@ fn append_answer(
     answer.into_result(previous, last).map_err(|e| network(&e))
 }
 
+/// Whether an append would hold up the heartbeats of all groups, and so takes the bulk connection. It fills the
+/// pipeline by itself, so no later append can overtake it.
+fn is_large(request: &AppendEntriesRequest<Types>) -> bool {
+    request.entries.iter().map(codec::entry_size).sum::<usize>() > PIPELINE_BYTES + (64 << 10)
+}
+
 /// An append under way, with the log ids before and at its last entry.
 struct Sent {
     previous: Option<RaftLogId>,
@@ -207,14 +214,26 @@ struct Pipeline<'c, S> {
     input: Option<S>,
     notices: Notices,
     sent: VecDeque<Sent>,
+    /// A large append that waits for the answers to earlier ones, which it could overtake on its connection.
+    held: Option<AppendEntriesRequest<Types>>,
 }
 
 impl<S> Pipeline<'_, S>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,
 {
+    fn send(&mut self, request: &AppendEntriesRequest<Types>) {
+        let (answer, bytes) = self.client.send_append(request);
+        let last = request.entries.last().map(|e| e.log_id).or(request.prev_log_id);
+        self.sent.push_back(Sent { previous: request.prev_log_id, last, bytes, answer });
+    }
+
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<AppendResult<Types>, RPCError<Types>>>> {
+        if let Some(request) = self.held.take_if(|_| self.sent.is_empty()) {
+            self.send(&request);
+        }
         while let Some(input) = &mut self.input
+            && self.held.is_none()
             && self.sent.len() < PIPELINE
             && self.sent.iter().map(|sent| sent.bytes).sum::<usize>() < PIPELINE_BYTES
         {
@@ -229,10 +248,10 @@ where
                     needed => needed,
                 },
             };
-            if let Some(request) = request {
-                let (answer, bytes) = self.client.send_append(&request);
-                let last = request.entries.last().map(|e| e.log_id).or(request.prev_log_id);
-                self.sent.push_back(Sent { previous: request.prev_log_id, last, bytes, answer });
+            match request {
+                Some(request) if is_large(&request) && !self.sent.is_empty() => self.held = Some(request),
+                Some(request) => self.send(&request),
+                None => {}
             }
         }
         let Some(first) = self.sent.front_mut() else {
@@ -241,7 +260,7 @@ where
         let Poll::Ready(answer) = first.answer.poll_unpin(context) else { return Poll::Pending };
         let result = self.sent.pop_front().map(|sent| append_answer(self.client, answer, sent.previous, sent.last));
         if !matches!(result, Some(Ok(Ok(_)))) {
-            self.input = None;
+            (self.input, self.held) = (None, None);
             self.sent.clear();
         }
         Poll::Ready(result)
@@ -282,7 +301,7 @@ impl RaftNetworkV2<Types> for Client {
         }
         let client: &'s Client = self;
         let notices = Notices::new(demand, client.network.leases.is_some());
-        let mut pipeline = Pipeline { client, input: Some(input), notices, sent: VecDeque::new() };
+        let mut pipeline = Pipeline { client, input: Some(input), notices, sent: VecDeque::new(), held: None };
         let answers = futures::stream::poll_fn(move |context| pipeline.poll_next(context));
         let stream: BoxStream<'s, _> = match client.network.leases {
             None => Box::pin(answers),

@@ -409,3 +409,27 @@ fn array_keys_and_stored_array_forms_wait_for_level_3() {
         client.run(statement);
     }
 }
+
+#[test]
+fn what_level_2_stored_still_works_and_new_values_wait_for_level_3() {
+    let mut client = Client::at_level(2);
+    client.run("create table t (n numeric, a int[], v text check (length(json_build_object('v', v)) < 3000000))");
+    let product = "insert into t (n) values ((1 / 30.0) * (1 / 30.0) * (1 / 3.0)) returning n";
+    assert_eq!(client.run(product), "0.00037037037037037037029259259259259259260");
+    let statements = [
+        ("insert into t (n) values (1e50 + 1)", SqlState::FEATURE_NOT_SUPPORTED),
+        ("insert into t (a) values ('[0:0]={1}')", SqlState::FEATURE_NOT_SUPPORTED),
+        ("insert into t (v) values (repeat('x', 2000000))", SqlState::PROGRAM_LIMIT_EXCEEDED),
+        ("alter table t add doc jsonb", SqlState::FEATURE_NOT_SUPPORTED),
+        ("alter table t add word text collate \"de-x-icu\"", SqlState::FEATURE_NOT_SUPPORTED),
+        ("create type mood as enum ('glad')", SqlState::FEATURE_NOT_SUPPORTED),
+        ("create extension citext", SqlState::FEATURE_NOT_SUPPORTED),
+    ];
+    for (statement, code) in statements {
+        assert_eq!(client.refused(statement), code, "{statement}");
+    }
+    client.database.set_feature_level(3);
+    for (statement, _) in statements {
+        client.run(statement);
+    }
+}

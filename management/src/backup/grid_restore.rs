@@ -172,6 +172,7 @@ impl Model {
 
     /// Creates the saved roles that do not exist, and secures the grid if the lost one was secured.
     fn restore_roles(&mut self, restore: &GridRestore, at: Millis) -> Result<Reply, Refused> {
+        self.roles.local_console_login |= self.roles.seed.is_none() && restore.seed.is_some();
         self.roles.seed = self.roles.seed.take().or(restore.seed.clone());
         let missing = restore.roles.iter().filter(|(name, _)| !self.roles.all.contains_key(*name));
         let roles = missing.map(|(name, role)| (name.clone(), Some(role.clone()))).collect();

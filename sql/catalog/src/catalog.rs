@@ -160,6 +160,9 @@ pub struct Column {
     /// The id of the domain that it was declared with; `ty` is then the base type.
     #[serde(skip)]
     pub domain: Option<u32>,
+    /// The name of its ICU collation; `None` for byte order.
+    #[serde(skip)]
+    pub collation: Option<Arc<str>>,
     /// NULL is refused.
     pub not_null: bool,
     /// DEFAULT, or what GENERATED works out, as SQL text.

@@ -61,7 +61,7 @@ pub use aggregate::{
     resolve_aggregate_call,
 };
 pub use calls::{ResolvedCall, is_function, resolve_call, resolve_function};
-pub use collation::{collated_case_mapping, collation_key, is_icu_collation, text_of_collation_key};
+pub use collation::{collated_case_mapping, collation_key, require_icu_collation, text_of_collation_key};
 pub use date_parts::extract;
 pub use operators::{require_comparable, resolve_binary, resolve_unary};
 pub use pattern::{like, like_insensitive, regex_matches};

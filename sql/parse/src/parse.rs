@@ -54,7 +54,7 @@ use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
 
 pub use as_of::AsOf;
 pub use clause::{SortOrder, refuse_clauses, sort_order};
-pub use collation::collation_name;
+pub use collation::{collation_name, is_byte_order};
 pub use column_name::column_name;
 pub use compat::{ALL_FIELDS, is_variadic_marker};
 pub use coordination::{LockTables, Role, SetDefault, TableLock};

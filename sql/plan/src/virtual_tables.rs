@@ -8,6 +8,7 @@
 //! objects ([`Selection`]).
 
 mod activity;
+mod collations;
 mod constraints;
 mod dependencies;
 mod empty;
@@ -207,6 +208,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         sequences::TABLES,
         dependencies::TABLES,
         types::TABLES,
+        collations::TABLES,
         user_types::TABLES,
         procedures::TABLES,
         schemas::TABLES,

@@ -60,6 +60,7 @@ fn definition(create: &CreateTable, query: &SelectPlan) -> Result<CreateTable, E
             name,
             position: None,
             ty: column.ty.clone(),
+            collation: column.collation.as_deref().map(str::to_owned),
             not_null: false,
             filling: None,
         });

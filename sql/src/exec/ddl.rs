@@ -132,11 +132,7 @@ impl Editor<'_> {
             return Err(Error::new(SqlState::OBJECT_IN_USE, message)
                 .with_hint("Retry when the change no longer appears in pg_stat_progress_create_index."));
         }
-        let primary_key = table.key_columns().iter().map(|column| &table.columns[*column].ty);
-        let index_keys = table.indexes.iter().flat_map(|index| &index.keys).map(|part| &part.ty);
-        if primary_key.chain(index_keys).any(|ty| ty.element().is_some()) {
-            self.require_descriptors("an array in a key or index")?;
-        }
+        table.column_feature_of_level_3().map_or(Ok(()), |feature| self.require_descriptors(feature))?;
         table.version += 1;
         table.check()?;
         table.prune_comments();

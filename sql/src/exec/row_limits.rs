@@ -32,6 +32,21 @@ pub(super) fn check(table: &Table, row: &[Value], bytes: usize, level: u32) -> R
         .with_hint(FINALIZE))
 }
 
+/// Rounds wide numbers below feature level 3, so that storing a long product works as in the earlier release.
+pub(super) fn round_wide_numbers(row: &mut [Value], level: u32) {
+    if level >= LARGE_ROWS_LEVEL {
+        return;
+    }
+    for value in row {
+        if let Value::Numeric(number) = value
+            && number.feature_level() > level
+            && let Some(rounded) = number.rounded_for_level_2()
+        {
+            *value = rounded.into();
+        }
+    }
+}
+
 fn too_large(table: &Table, bytes: usize, limit: usize) -> Error {
     let message =
         format!("a row of \"{}\" takes {bytes} bytes with its key, more than the {limit} allowed", table.name);

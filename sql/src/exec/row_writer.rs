@@ -150,6 +150,7 @@ impl RowWriter {
             "rows that change are whole"
         );
         if let Some(new) = &mut new {
+            row_limits::round_wide_numbers(new, context.database.feature_level());
             complete(&target, &Scope::of(context), new)?;
         }
         let new = new.as_deref();

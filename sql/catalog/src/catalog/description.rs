@@ -81,16 +81,19 @@ fn feature_of_level_2(table: &Table) -> Option<&'static str> {
     features.into_iter().find_map(|(there, name)| there.then_some(name))
 }
 
-fn has_types_of_level_3(table: &Table) -> bool {
-    let keys = table.indexes.iter().flat_map(|index| &index.keys).map(|key| &key.ty);
-    let changed = table.successor.iter().map(|successor| &successor.ty);
-    table.layout.iter().chain(keys).chain(changed).any(|ty| ty.feature_level() >= 3)
-}
-
-fn has_array_keys(table: &Table) -> bool {
-    let keys = table.indexes.iter().flat_map(|index| &index.keys).map(|key| &key.ty);
-    let primary = table.key_columns().iter().map(|column| &table.columns[*column].ty);
-    keys.chain(primary).any(|ty| ty.element().is_some())
+impl Table {
+    /// The kind of column or key in it that binaries below feature level 3 lack, for the refusal.
+    pub fn column_feature_of_level_3(&self) -> Option<&'static str> {
+        let index_keys = self.indexes.iter().flat_map(|index| &index.keys).map(|key| &key.ty);
+        let keys = || index_keys.clone().chain(self.key_columns().iter().map(|column| &self.columns[*column].ty));
+        let changed = self.successor.iter().map(|successor| &successor.ty);
+        let features = [
+            (self.layout.iter().chain(keys()).chain(changed).any(|ty| ty.feature_level() >= 3), "this column type"),
+            (keys().any(|ty| ty.element().is_some()), "an array in a key or index"),
+            (self.columns.iter().any(|column| column.collation.is_some()), "an ICU collation"),
+        ];
+        features.into_iter().find_map(|(is_used, name)| is_used.then_some(name))
+    }
 }
 
 impl Description {
@@ -144,13 +147,9 @@ impl Description {
                 return Some("a schema");
             }
         };
-        let features = [
-            (*schema != SchemaName::default(), "a schema"),
-            (!comments.is_empty(), "a comment"),
-            (matches!(self, Description::Table(table) if has_types_of_level_3(table)), "a column of this type"),
-            (matches!(self, Description::Table(table) if has_array_keys(table)), "a key or an index on an array"),
-        ];
-        features.into_iter().find_map(|(is_used, name)| is_used.then_some(name))
+        let of_columns = if let Description::Table(table) = self { table.column_feature_of_level_3() } else { None };
+        let of_schema = (*schema != SchemaName::default()).then_some("a schema");
+        of_schema.or((!comments.is_empty()).then_some("a comment")).or(of_columns)
     }
 
     /// The lowest feature level at which every binary can decode a stored row.

@@ -102,6 +102,7 @@ impl Table {
             name: definition.name.clone(),
             ty: definition.ty.clone(),
             domain: None,
+            collation: None,
             not_null: definition.not_null,
             default: None,
             missing: None,

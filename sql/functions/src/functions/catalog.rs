@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::user_types::{is_undefined, type_oid};
 use crate::catalog::{Address, Catalog, Part, Table, definition};
 use crate::context::EvalContext;
-use crate::error::Error;
+use crate::error::{Error, SqlState};
 use crate::functions::{Procedure, procedure_by_oid};
 use crate::keywords::Class;
 use crate::parse::stored;
@@ -143,17 +143,20 @@ pub(super) fn is_publishable(context: Context<'_>, a: &[Value]) -> Result<Value>
 /// `pg_size_pretty(size)`
 pub(super) fn size_pretty(_: Context<'_>, a: &[Value]) -> Result<Value> {
     let size = match &a[0] {
-        Value::Numeric(size) => size.to_i64().unwrap_or(0),
-        size => size.as_i64().unwrap_or(0),
+        Value::Numeric(size) => size
+            .to_i128()
+            .filter(|size| size.checked_mul(2).is_some())
+            .ok_or_else(|| Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "the size is out of range"))?,
+        size => size.as_i64().unwrap_or(0).into(),
     };
     Ok(Value::text(pretty(size)))
 }
 
 /// PostgreSQL's rule: the next larger unit from ten thousand on, halves rounded away from zero.
-fn pretty(size: i64) -> String {
+fn pretty(size: i128) -> String {
     let mut units = ["bytes", "kB", "MB", "GB", "TB", "PB"].into_iter().peekable();
     // Twice the size in the present unit, so that halves can be told.
-    let mut doubled = i128::from(size) * 2;
+    let mut doubled = size * 2;
     let mut first = true;
     while let Some(unit) = units.next() {
         let limit = if first { 10 * 1024 * 2 } else { 20 * 1024 - 1 };

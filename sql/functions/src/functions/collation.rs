@@ -25,15 +25,12 @@ thread_local! {
     static COLLATORS: RefCell<Vec<(String, CollatorBorrowed<'static>)>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Whether the collation with this name is an ICU collation. All others sort in byte order.
+/// Checks that there is an ICU collation with this name.
 ///
 /// # Errors
-/// 42704 if there is no such collation, 0A000 for a locale of the operating system.
-pub fn is_icu_collation(name: &str) -> Result<bool, Error> {
-    if ["default", "C", "POSIX", "ucs_basic", "C.utf8"].iter().any(|known| known.eq_ignore_ascii_case(name)) {
-        return Ok(false);
-    }
-    with_collator(name, |_| true)
+/// 42704 if there is none, 0A000 for a locale of the operating system.
+pub fn require_icu_collation(name: &str) -> Result<(), Error> {
+    with_collator(name, |_| ())
 }
 
 fn new_collator(name: &str) -> Result<CollatorBorrowed<'static>, Error> {

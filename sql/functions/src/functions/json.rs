@@ -72,7 +72,6 @@ pub(super) const DEFINITIONS: &[Definition] = definitions! {
         function("jsonb_extract_path(from_json jsonb, variadic path_elems text[]) -> jsonb", access::extract),
         function("json_extract_path_text(from_json json, variadic path_elems text[]) -> text", access::extract_text),
         function("jsonb_extract_path_text(from_json jsonb, variadic path_elems text[]) -> text", access::extract_text),
-        function("jsonb_subscript(jsonb, text[]) -> jsonb", |_, a| access::path(&a[0], a[1].as_array()?.values())),
         function("json_typeof(json) -> text", access::type_name),
         function("jsonb_typeof(jsonb) -> text", access::type_name),
         function("json_array_length(json) -> int4", access::array_length),

@@ -99,10 +99,10 @@ impl Reader<'_> {
                 return Ok(AlterOperation::AlterColumn(column, self.column_change()?));
             }
             let ty = type_or_reference(&self.parser.parse_data_type()?)?;
-            self.collation()?;
             AlterOperation::AlterType(TypeChange {
                 column,
                 ty,
+                collation: self.collation()?,
                 using: self.word("USING").then(|| self.stored_expression()).transpose()?,
             })
         } else if self.storage_action()? {

@@ -5,6 +5,11 @@ use sqlparser::ast;
 use super::fold;
 use crate::error::{Error, SqlState};
 
+/// Whether the collation with this name sorts by bytes.
+pub fn is_byte_order(name: &str) -> bool {
+    ["default", "C", "POSIX", "ucs_basic", "C.utf8"].iter().any(|known| known.eq_ignore_ascii_case(name))
+}
+
 /// The name of a collation without its schema, which can only be `pg_catalog`.
 ///
 /// # Errors

@@ -23,7 +23,7 @@ impl Reader<'_> {
             "bigserial" | "serial8" => (Type::Int64, Some(Filling::Serial)),
             _ => (type_or_reference(&written).map_err(|error| error.located(position))?, None),
         };
-        let mut not_null = false;
+        let (mut not_null, mut collation) = (false, None);
         loop {
             let constraint = self.constraint_name()?;
             if self.words(&["NOT", "NULL"]) {
@@ -35,10 +35,12 @@ impl Reader<'_> {
                 }
             } else if let Some(rule) = self.rule(Some(vec![(name.clone(), position)]))? {
                 constraints.push(self.with_attributes(constraint, rule)?);
-            } else if !self.word("NULL") && !self.collation()? && !self.column_storage()? {
+            } else if let Some(name) = self.collation()? {
+                collation = Some(name);
+            } else if !self.word("NULL") && !self.column_storage()? {
                 return match constraint {
                     Some(_) => self.unexpected(),
-                    None => Ok(ColumnDefinition { name, position, ty, not_null, filling }),
+                    None => Ok(ColumnDefinition { name, position, ty, collation, not_null, filling }),
                 };
             }
         }
@@ -64,19 +66,11 @@ impl Reader<'_> {
     }
 
     /// Reads COLLATE if it comes next.
-    pub(super) fn collation(&mut self) -> Result<bool, Stop> {
+    pub(super) fn collation(&mut self) -> Result<Option<String>, Stop> {
         if !self.word("COLLATE") {
-            return Ok(false);
+            return Ok(None);
         }
-        let position = self.position();
-        let name = self.parser.parse_object_name(false)?.to_string();
-        match name.to_lowercase().trim_start_matches("pg_catalog.") {
-            "\"c\"" | "\"posix\"" | "\"default\"" => Ok(true),
-            _ => {
-                let hint = "Text is always sorted in byte order (collation \"C\").";
-                Err(Error::unsupported(format_args!("collation {name}"), hint).located(position).into())
-            }
-        }
+        Ok(Some(super::collation_name(&self.parser.parse_object_name(false)?)?))
     }
 
     /// A constraint of a table, if one comes next.

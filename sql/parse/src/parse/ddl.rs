@@ -204,6 +204,7 @@ pub struct ColumnDefinition {
     pub name: String,
     pub position: Option<u32>,
     pub ty: Type,
+    pub collation: Option<String>,
     pub not_null: bool,
     pub filling: Option<Filling>,
 }
@@ -365,5 +366,6 @@ pub enum ColumnChange {
 pub struct TypeChange {
     pub column: String,
     pub ty: Type,
+    pub collation: Option<String>,
     pub using: Option<String>,
 }

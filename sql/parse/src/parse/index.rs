@@ -52,7 +52,13 @@ impl Reader<'_> {
         } else {
             Indexed::Column(self.identifier()?)
         };
-        self.collation()?;
+        let position = self.position();
+        if let Some(name) = self.collation()?.filter(|name| !super::is_byte_order(name)) {
+            let hint = "Omit COLLATE. Indexes are in byte order, and serve equality in every collation.";
+            return Err(Error::unsupported(format_args!("collation \"{name}\" in an index"), hint)
+                .located(position)
+                .into());
+        }
         let has_class = matches!(self.parser.peek_token_ref().token, Token::Word(_))
             && !["ASC", "DESC", "NULLS"].iter().any(|word| self.sees(word));
         let class = has_class.then(|| self.table_name()).transpose()?.map(|class| class.name);

@@ -42,7 +42,20 @@ impl From<Vec<Typed>> for Arguments {
     }
 }
 
+/// Whether it is a call of `json_build_object`, which returned text before feature level 3.
+pub(super) fn is_built_json(value: &Typed) -> bool {
+    matches!(&value.expr, Expr::Function(function, _) if function.name == "json_build_object")
+}
+
 impl Binder<'_> {
+    /// Keeps an expression valid that an earlier release stored, and that uses `json_build_object` as text.
+    pub(super) fn built_json_as_text(&mut self, value: Typed) -> Result<Typed, Error> {
+        if !is_built_json(&value) {
+            return Ok(value);
+        }
+        Ok(Typed::new(self.coerce(value, &Type::Text, CastContext::Explicit)?, Type::Text))
+    }
+
     /// The rest of [`Binder::expression`]: whatever calls something.
     pub(super) fn call_form(&mut self, expr: &ast::Expr) -> Result<Typed, Error> {
         match expr {
@@ -137,7 +150,14 @@ impl Binder<'_> {
         let types: Vec<Type> = given.values.iter().map(|argument| argument.ty.clone()).collect();
         let call = Call { types: &types, names: &given.names, is_variadic: given.is_variadic };
         let ResolvedCall { function, sources, procedure } =
-            resolve_call(name, call, &|found| self.is_installed(found))?;
+            match resolve_call(name, call, &|found| self.is_installed(found)) {
+                Err(_) if self.binds_stored_text && given.values.iter().any(is_built_json) => {
+                    let values = given.values.into_iter().map(|value| self.built_json_as_text(value));
+                    let values = values.collect::<Result<_, _>>()?;
+                    return self.call_with(name, Arguments { values, ..given });
+                }
+                resolved => resolved?,
+            };
         self.shows_catalog |= procedure.is_some_and(Procedure::reads_catalog);
         let collation = Collation::of_all(&given.values);
         let mut values: Vec<Option<Typed>> = given.values.into_iter().map(Some).collect();

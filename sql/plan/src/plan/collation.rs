@@ -12,8 +12,8 @@ use super::binder::{Binder, Typed};
 use super::expression::Expr;
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
-use crate::functions::{FunctionSig, collation_key, is_icu_collation};
-use crate::parse::collation_name;
+use crate::functions::{FunctionSig, collation_key, require_icu_collation};
+use crate::parse::{collation_name, is_byte_order};
 use crate::types::{Category, Type};
 use crate::value::Value;
 
@@ -85,20 +85,22 @@ impl Collation {
     }
 }
 
-/// Whether a column of this type can have a collation.
-pub fn is_collatable(ty: &Type) -> bool {
+fn is_collatable(ty: &Type) -> bool {
     matches!(ty.element().unwrap_or(ty).category(), Category::String | Category::Unknown)
 }
 
-/// 42804 unless a column of this type can have a collation.
+/// The ICU collation that `COLLATE name` gives a value of type `ty`; `None` for byte order.
 ///
 /// # Errors
-/// 42804.
-pub fn require_collatable(ty: &Type) -> Result<(), Error> {
-    if is_collatable(ty) {
-        return Ok(());
+/// 42704 or 0A000 for the name, 42804 for the type.
+pub fn icu_collation(name: Option<&str>, ty: &Type) -> Result<Option<Arc<str>>, Error> {
+    let Some(name) = name.filter(|name| !is_byte_order(name)) else { return Ok(None) };
+    require_icu_collation(name)?;
+    if !is_collatable(ty) {
+        let message = format!("collations are not supported by type {}", ty.plain_name());
+        return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
     }
-    Err(Error::new(SqlState::DATATYPE_MISMATCH, format!("collations are not supported by type {}", ty.plain_name())))
+    Ok(Some(name.into()))
 }
 
 /// Calls a function that takes a text and the name of a collation.
@@ -129,10 +131,9 @@ impl Binder<'_> {
     /// `operand COLLATE name`
     pub(super) fn collate(&mut self, operand: &ast::Expr, name: &ast::ObjectName) -> Result<Typed, Error> {
         let name = collation_name(name)?;
-        let is_icu = is_icu_collation(&name)?;
         let operand = self.expression(operand)?;
+        let is_icu = icu_collation(Some(&name), &operand.ty)?.is_some();
         if is_icu {
-            require_collatable(&operand.ty)?;
             self.require_level_to_store(3, "an ICU collation")?;
         }
         let derived = Derived { name: name.into(), is_icu, is_explicit: true, conflict: None };

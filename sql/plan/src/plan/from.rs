@@ -20,7 +20,7 @@ impl Relation {
             name: column.name.clone(),
             ty: column.ty.clone(),
             number: column.number(),
-            collation: None,
+            collation: column.collation.clone(),
         };
         Relation {
             schema: alias.is_none().then(|| table.schema.name.to_string()),

@@ -3,6 +3,7 @@
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 
 use super::binder::{Binder, Typed};
+use super::calls::is_built_json;
 use super::collation::Collation;
 use super::expression::{Comparison, Expr, Quantified, Special};
 use super::literals::{number, or_empty, text_of};
@@ -130,7 +131,13 @@ impl Binder<'_> {
     /// # Errors
     /// 42883, 42725, and what reading a literal reports.
     pub fn binary(&mut self, op: BinaryOp, left: Typed, right: Typed) -> Result<Typed, Error> {
-        let function = resolve_binary(op, &left.ty, &right.ty)?;
+        let function = match resolve_binary(op, &left.ty, &right.ty) {
+            Err(_) if self.binds_stored_text && (is_built_json(&left) || is_built_json(&right)) => {
+                let (left, right) = (self.built_json_as_text(left)?, self.built_json_as_text(right)?);
+                return self.binary(op, left, right);
+            }
+            resolved => resolved?,
+        };
         let collation = left.collation.merge(&right.collation);
         if is_ordering(op) && collation.icu()?.is_some() {
             let (left, right) = (self.sortable(left, &collation)?, self.sortable(right, &collation)?);

@@ -126,6 +126,14 @@ impl Binder<'_> {
         let mut values = Vec::with_capacity(items.len());
         for item in items {
             if matches!(item, ast::Expr::QualifiedWildcard(..)) || is_all_fields(item) {
+                // The whole row of a function with a scalar result is that value.
+                if let ast::Expr::QualifiedWildcard(relation, _) = item
+                    && let row = self.wildcard_row(relation)?
+                    && !row.ty.is_record()
+                {
+                    values.push(row);
+                    continue;
+                }
                 values.extend(self.all_fields(item)?.into_iter().map(|(_, value)| value));
             } else {
                 values.push(self.expression(item)?);

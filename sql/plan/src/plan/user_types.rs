@@ -72,6 +72,8 @@ impl<'a> Binder<'a> {
         let named = type_or_reference(written)?;
         let found = self.catalog_type(&named)?;
         let target = found.map_or(named, CatalogType::value_type);
+        // A cast of a constant leaves no trace in the bound expression, but an older binary could not read its text.
+        self.require_level_to_store(target.feature_level(), format_args!("the type {target}"))?;
         let value = self.coerce(operand, &target, CastContext::Explicit)?;
         match found.and_then(CatalogType::domain) {
             Some(domain) => Ok(Typed::new(self.checked_by_domain(value, domain.shape.id)?, target)),

@@ -56,6 +56,7 @@ struct Place<'a> {
     name: &'a str,
     ty: Type,
     domain: Option<&'a Table>,
+    collation: Option<&'a str>,
     not_null: bool,
     default: Option<String>,
     generated: Option<Generated>,
@@ -73,6 +74,7 @@ fn columns<'a>(sources: &'a Sources<'_>) -> Vec<Place<'a>> {
             name: &column.name,
             ty: column.ty.clone(),
             domain: column.domain.and_then(|id| sources.catalog.object(id)?.shape()),
+            collation: column.collation.as_deref(),
             not_null: column.not_null,
             default: sources.default_of(table, column),
             generated: column.generated,
@@ -89,6 +91,7 @@ fn columns<'a>(sources: &'a Sources<'_>) -> Vec<Place<'a>> {
             name,
             ty,
             domain: None,
+            collation: None,
             not_null: false,
             default: None,
             generated: None,
@@ -172,9 +175,9 @@ system_table! {
         "character_set_catalog" "name" = Value::Null;
         "character_set_schema" "name" = Value::Null;
         "character_set_name" "name" = Value::Null;
-        "collation_catalog" "name" = Value::Null;
-        "collation_schema" "name" = Value::Null;
-        "collation_name" "name" = Value::Null;
+        "collation_catalog" "name" = column.collation.map(|_| column.database);
+        "collation_schema" "name" = column.collation.map(|_| "pg_catalog");
+        "collation_name" "name" = column.collation;
         "domain_catalog" "name" = column.domain.map(|_| column.database);
         "domain_schema" "name" = column.domain.map(|domain| &*domain.schema.name);
         "domain_name" "name" = column.domain.map(|domain| domain.name.as_str());

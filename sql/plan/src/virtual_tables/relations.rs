@@ -1,7 +1,7 @@
 //! Relations and their columns: `pg_class`, `pg_attribute` and their kin.
 
 use super::statistics::RelationSize;
-use super::{Definition, Sources, system_table, types};
+use super::{Definition, Sources, collations, system_table, types};
 use crate::catalog::{Column, Distribution, SchemaName, Table, TypeKind, oids, system_schema};
 use crate::parse::ddl::Generated;
 use crate::parse::privileges::ObjectKind;
@@ -229,7 +229,7 @@ system_table! {
         "attisdropped" "bool" = attribute.is_dropped;
         "attislocal" "bool" = true;
         "attinhcount" "int4" = 0;
-        "attcollation" "oid" = Value::Oid(types::collation(&attribute.ty));
+        "attcollation" "oid" = Value::Oid(attribute.column.and_then(|column| column.collation.as_deref()).map_or(types::collation(&attribute.ty), collations::oid));
         "attacl" "text[]" = sources.catalog.table_by_id(attribute.relation).map(|table| {
             sources.acl_items(Some(&table.acl), Err(attribute.number - 1))
         });

@@ -1,4 +1,4 @@
-//! Types and what belongs to them: `pg_type`, `pg_range` and `pg_collation`.
+//! Types and what belongs to them: `pg_type` and `pg_range`.
 
 use std::sync::LazyLock;
 
@@ -10,7 +10,7 @@ use crate::parse::privileges::ObjectKind;
 use crate::types::{Category, Extended, Type};
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] = &[&TYPE, &RANGE, &COLLATION];
+pub(super) const TABLES: &[&Definition] = &[&TYPE, &RANGE];
 
 /// `typbyval`: whether PostgreSQL passes values of the type by value.
 pub(super) fn by_value(ty: &Type) -> bool {
@@ -229,22 +229,5 @@ system_table! {
         "rngsubopc" "oid" = Value::Oid(0);
         "rngcanonical" "regproc" = support_function("");
         "rngsubdiff" "regproc" = support_function("");
-    }
-}
-
-system_table! {
-    COLLATION = "pg_catalog"."pg_collation"(3456),
-    |_sources| [(oids::DEFAULT_COLLATION, "default", "d"), (oids::C_COLLATION, "C", "c")], |(oid, name, provider)| {
-        "oid" "oid" = Value::Oid(oid);
-        "collname" "name" = name;
-        "collnamespace" "oid" = Value::Oid(oids::PG_CATALOG);
-        "collowner" "oid" = Value::Oid(oids::USER);
-        "collprovider" "char" = provider;
-        "collisdeterministic" "bool" = true;
-        "collencoding" "int4" = -1;
-        "collcollate" "text" = (provider == "c").then_some("C");
-        "collctype" "text" = (provider == "c").then_some("C");
-        "colliculocale" "text" = Value::Null;
-        "collversion" "text" = Value::Null;
     }
 }

@@ -7,6 +7,7 @@ use crate::keywords::quote_ident;
 use crate::parse::ddl::{SequenceOptions, Timing, TypeChange};
 use crate::parse::stored;
 use crate::parse::type_references::stored_name;
+use crate::plan::collation::icu_collation;
 use crate::plan::expression::Expr;
 use crate::plan::name_scope::Clause;
 use crate::types::Type;
@@ -60,16 +61,21 @@ impl Editor<'_> {
         converted.retain(|(at, value)| {
             let (was, new) = (&old.columns[*at], &table.columns[*at]);
             let has_new_domain = new.domain.is_some() && new.domain != was.domain;
-            has_new_domain || !(is_cast(value, *at, &new.ty) && widens(&was.ty, &new.ty))
+            // The results of checks and index expressions may depend on the collation.
+            has_new_domain
+                || new.collation != was.collation
+                || !(is_cast(value, *at, &new.ty) && widens(&was.ty, &new.ty))
         });
         if let ([change], [(position, value)]) = (changes, &converted[..]) {
             let (from, to) = (&old.columns[*position].ty, &table.columns[*position].ty);
-            // A successor does not record a domain.
+            // A successor records neither a domain nor a collation.
             let has_domain = old.columns[*position].domain.or(table.columns[*position].domain).is_some();
+            let keeps_collation = old.columns[*position].collation == table.columns[*position].collation;
             // All integers are alike in keys.
             let keys_stay =
                 is_cast(value, *position, to) && from.is_integer() && to.is_integer() && from.length() < to.length();
-            let is_convertible = value.is_immutable() && !has_domain && may_have_twins(&old, *position, keys_stay);
+            let is_convertible =
+                value.is_immutable() && !has_domain && keeps_collation && may_have_twins(&old, *position, keys_stay);
             if is_convertible && self.goes_online(&old).await? {
                 let using = self.context.binder().with_stored_names(&conversion(change));
                 return self.rewrite_online(table, *position, &using).await;
@@ -114,7 +120,7 @@ impl Editor<'_> {
 
     /// Gives a column of `table` its new type. Its position, and its value over a row of `old`.
     fn retype(&self, old: &Table, table: &mut Table, change: &TypeChange) -> Result<(usize, Expr), Error> {
-        let TypeChange { column: name, ty, using } = change;
+        let TypeChange { column: name, ty, collation, using } = change;
         let position = old.find_column(name)?;
         let (ty, domain) = &self.column_type(ty)?;
         if !ty.is_storable() {
@@ -136,6 +142,7 @@ impl Editor<'_> {
             ));
         }
         table.columns[position].domain = *domain;
+        table.columns[position].collation = icu_collation(collation.as_deref(), ty)?;
         (table.columns[position].ty, table.layout[old.columns[position].id]) = (ty.clone(), ty.clone());
         match self
             .context

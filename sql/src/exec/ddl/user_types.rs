@@ -15,6 +15,7 @@ use crate::parse::TableName;
 use crate::parse::ddl::{ColumnDefinition, LabelChange, NewType, TypeAction, TypeName, TypeStatement};
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::roles::RoleName;
+use crate::plan::collation::icu_collation;
 use crate::types::Type;
 
 /// The deepest nesting of composite types.
@@ -110,8 +111,11 @@ impl Editor<'_> {
     /// Appends a column with its resolved type, and without its default.
     pub(super) fn append_column(&self, table: &mut Table, definition: &ColumnDefinition) -> Result<(), Error> {
         let (ty, domain) = self.column_type(&definition.ty).map_err(|error| error.located(definition.position))?;
+        let collation = icu_collation(definition.collation.as_deref(), &ty)?;
         table.add_column(&ColumnDefinition { ty, ..definition.clone() })?;
-        table.columns.last_mut().into_iter().for_each(|column| column.domain = domain);
+        if let Some(column) = table.columns.last_mut() {
+            (column.domain, column.collation) = (domain, collation);
+        }
         Ok(())
     }
 

@@ -152,7 +152,7 @@ impl Reader<'_> {
     /// A column with the type that comes next.
     fn plain_column(&mut self, name: String, position: Option<u32>) -> Result<ColumnDefinition, Stop> {
         let ty = type_or_reference(&self.parser.parse_data_type()?)?;
-        Ok(ColumnDefinition { name, position, ty, not_null: false, filling: None })
+        Ok(ColumnDefinition { name, position, ty, collation: None, not_null: false, filling: None })
     }
 
     /// Skips a COLLATE clause that names the byte order, and refuses any other.

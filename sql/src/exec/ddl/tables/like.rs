@@ -29,6 +29,7 @@ impl Editor<'_> {
                 name: column.name.clone(),
                 position: None,
                 ty: column.domain.map_or_else(|| column.ty.clone(), type_references::by_oid),
+                collation: column.collation.as_deref().map(str::to_owned),
                 not_null: column.not_null,
                 filling: self.copied_filling(like, &source, column),
             }));

@@ -44,6 +44,15 @@ pub(super) fn narrow(number: Numeric) -> Result<Numeric, Error> {
     if scale < i32::from(number.min_scale()) { Err(overflow()) } else { Numeric::exact(value, scale) }
 }
 
+impl Numeric {
+    /// The number with its fraction rounded to fit the 38 digits of level 2, as that level rounded a product. `None` if
+    /// its integer part is too long.
+    pub fn rounded_for_level_2(&self) -> Option<Numeric> {
+        let scale = product_scale(&self.decimal(), i32::from(self.scale()).min(MAX_SCALE));
+        narrow(self.round(scale).ok()?).ok()
+    }
+}
+
 #[cold]
 fn overflow() -> Error {
     super::overflow()

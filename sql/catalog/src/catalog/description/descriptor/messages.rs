@@ -151,6 +151,8 @@ pub(super) struct Column {
     pub name: String,
     #[prost(uint32, optional, tag = "15")]
     pub domain: Option<u32>,
+    #[prost(string, optional, tag = "16")]
+    pub collation: Option<String>,
     #[prost(bool, tag = "3")]
     pub not_null: bool,
     #[prost(string, optional, tag = "4")]

@@ -1,0 +1,40 @@
+//! `pg_collation`. Every locale has an ICU collation, so only the root collation and those of columns are listed.
+
+use std::collections::BTreeSet;
+
+use super::{Definition, Sources, system_table};
+use crate::catalog::oids;
+use crate::value::Value;
+
+pub(super) const TABLES: &[&Definition] = &[&COLLATION];
+
+/// The OID of an ICU collation: a hash of its name, above the OIDs of the other collations.
+pub(super) fn oid(name: &str) -> u32 {
+    let hash = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    (hash >> 2) | (1 << 30)
+}
+
+/// OID, name and provider.
+fn collations<'a>(sources: &Sources<'a>) -> Vec<(u32, &'a str, &'static str)> {
+    let columns = sources.catalog.tables().flat_map(|table| &table.columns);
+    let used: BTreeSet<&str> = columns.filter_map(|column| column.collation.as_deref()).chain(["und-x-icu"]).collect();
+    let byte_order = [(oids::DEFAULT_COLLATION, "default", "d"), (oids::C_COLLATION, "C", "c")];
+    byte_order.into_iter().chain(used.into_iter().map(|name| (oid(name), name, "i"))).collect()
+}
+
+system_table! {
+    COLLATION = "pg_catalog"."pg_collation"(3456),
+    |sources| collations(sources), |(oid, name, provider)| {
+        "oid" "oid" = Value::Oid(oid);
+        "collname" "name" = name;
+        "collnamespace" "oid" = Value::Oid(oids::PG_CATALOG);
+        "collowner" "oid" = Value::Oid(oids::USER);
+        "collprovider" "char" = provider;
+        "collisdeterministic" "bool" = true;
+        "collencoding" "int4" = -1;
+        "collcollate" "text" = (provider == "c").then_some("C");
+        "collctype" "text" = (provider == "c").then_some("C");
+        "colliculocale" "text" = name.strip_suffix("-x-icu");
+        "collversion" "text" = Value::Null;
+    }
+}
