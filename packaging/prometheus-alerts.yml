@@ -70,7 +70,7 @@ groups:
         for: 0m
         labels: {severity: critical}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is nearly full (down to disk_reserve): clients can only read and delete"
+          summary: "The disk of {{ $labels.instance }} is nearly full (down to disk_reserve): writes may be refused"
           next: "quorate-admin dbStatus"
       - alert: QuorateMemoryShort
         expr: quorate_memory_bytes > 0.8 * quorate_memory_limit_bytes
