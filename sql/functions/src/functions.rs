@@ -48,6 +48,8 @@ mod time_format;
 mod timetz;
 mod user_types;
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use crate::cast::Cast;
@@ -70,7 +72,7 @@ pub use reg::{io_function, support_function};
 pub use regexp::regex_is_unchanged;
 pub use registry::{Argument, Call, Declared, Parameter, Procedure, Pseudo, listed, overloads, procedure_by_oid};
 pub use system::{format_type, quote_literal};
-pub use user_types::{domain_check, user_type_name};
+pub use user_types::{Validator, domain_check, domain_type_of, domain_violation, user_type_name};
 
 /// How often a function may answer differently for the same arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -360,6 +362,8 @@ pub enum Body {
     Typed(TypedEval),
     /// A cast in the shape of a function: `date(x)`
     Cast(Cast),
+    /// Returns its only argument if that is valid
+    Check(Arc<dyn Validator>),
 }
 
 /// `array[n]`, for arrays of this type.
@@ -421,6 +425,7 @@ impl FunctionSig {
             Body::Code(eval) => eval(context, arguments),
             Body::Typed(eval) => eval(context, self, arguments),
             Body::Cast(cast) => cast.apply(context, arguments[0].clone()),
+            Body::Check(validator) => validator.validate(context, &arguments[0]).map(|()| arguments[0].clone()),
         }
     }
 }

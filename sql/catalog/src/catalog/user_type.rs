@@ -324,6 +324,14 @@ impl Catalog {
         std::iter::successors(self.type_definition(id), |domain| self.type_definition(domain.domain_value()?.domain?))
     }
 
+    /// The type of each field of a record, with the domain that the attribute or column was declared with.
+    pub fn field_domains<'a>(&'a self, ty: &'a Type) -> impl Iterator<Item = (&'a Type, Option<u32>)> {
+        let owner = if let Type::User(user) = ty { self.type_by_oid(user.oid) } else { None };
+        let columns = owner.and_then(|found| found.object.shape()).map_or(&[][..], |shape| &shape.columns);
+        let fields = ty.fields().unwrap_or_default().iter().enumerate();
+        fields.map(move |(position, field)| (&field.ty, columns.get(position).and_then(|column| column.domain)))
+    }
+
     /// The id of the user-defined type or the extension that provides a type or its elements.
     pub(super) fn provider_of(&self, ty: &Type) -> Option<u32> {
         match ty.element().unwrap_or(ty) {

@@ -1,7 +1,9 @@
 //! The names of types that a database defines, and the check of a domain's constraints.
 
+use std::sync::Arc;
+
 use super::catalog::oid;
-use super::{Body, FunctionSig};
+use super::{Body, FunctionSig, Volatility};
 use crate::catalog::{CatalogType, Extension, no_type};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
@@ -55,20 +57,30 @@ pub(super) fn is_visible(context: &dyn EvalContext, arguments: &[Value]) -> Resu
     })
 }
 
-/// Takes a value, the OID of a domain, and for each constraint its name (NULL for NOT NULL) and whether it holds.
-/// Returns the value, or fails for the first constraint that is false. It is never pushed down.
-pub fn domain_check(base: Type, constraints: usize) -> FunctionSig {
-    let pairs = std::iter::repeat_n([Type::Text, Type::Bool], constraints).flatten();
-    let arguments = [base.clone(), Type::Oid].into_iter().chain(pairs).collect();
-    let body =
-        Body::Code(|context, arguments| match arguments[2..].chunks(2).find(|pair| pair[1] == Value::Bool(false)) {
-            Some(pair) => Err(domain_violation(context, oid(&arguments[1]), pair[0].as_str())),
-            None => Ok(arguments[0].clone()),
-        });
-    FunctionSig { strict: false, ..FunctionSig::new("domain_check", arguments, base, body) }
+/// Constraints that the binder has compiled.
+pub trait Validator: std::fmt::Debug + Send + Sync {
+    /// Checks a value, which may be NULL.
+    ///
+    /// # Errors
+    /// The violation of a constraint, or what evaluating one reports.
+    fn validate(&self, context: &dyn EvalContext, value: &Value) -> Result<(), Error>;
 }
 
-fn domain_violation(context: &dyn EvalContext, oid: u32, check: Option<&str>) -> Error {
+/// Returns its argument, or fails if that violates a constraint. It is never pushed down.
+pub fn domain_check(ty: Type, volatility: Volatility, constraints: Arc<dyn Validator>) -> FunctionSig {
+    let function = FunctionSig::new("domain_check", vec![ty.clone()], ty, Body::Check(constraints));
+    FunctionSig { strict: false, volatility, ..function }
+}
+
+/// `pg_typeof` for a value of a domain. Takes the value and the domain's OID, and returns the OID.
+pub fn domain_type_of(base: Type) -> FunctionSig {
+    let body = Body::Code(|_, arguments| Ok(arguments[1].clone()));
+    let function = FunctionSig::new("domain_type_of", vec![base, Type::Oid], Type::Regtype, body);
+    FunctionSig { strict: false, volatility: Volatility::Stable, ..function }
+}
+
+/// The error for a value that violates the named check of a domain, or else its NOT NULL.
+pub fn domain_violation(context: &dyn EvalContext, oid: u32, check: Option<&str>) -> Error {
     let name = user_type_name(context, oid).unwrap_or_else(|| oid.to_string());
     let mut error = match check {
         Some(check) => {

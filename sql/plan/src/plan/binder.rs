@@ -10,6 +10,7 @@ use sqlparser::tokenizer::Location;
 
 use super::collation::Collation;
 use super::corrections::is_read_alike;
+use super::domains::Declaration;
 use super::expression::Expr;
 use super::level::Level;
 use super::name_scope::{Clause, NameScope};
@@ -49,12 +50,14 @@ pub struct Typed {
     pub at: Option<u32>,
     /// The collation of a string.
     pub collation: Collation,
+    /// Whether it is of a domain.
+    pub declaration: Declaration,
 }
 
 impl Typed {
     /// An expression of a known type.
     pub fn new(expr: Expr, ty: Type) -> Typed {
-        Typed { expr, ty, at: None, collation: Collation::default() }
+        Typed { expr, ty, at: None, collation: Collation::default(), declaration: Declaration::Unknown }
     }
 }
 
@@ -315,7 +318,7 @@ impl<'a> Binder<'a> {
             self.parameters.resize(number, None);
         }
         let ty = self.parameters[number - 1].clone().unwrap_or(Type::Unknown);
-        Ok(Typed::new(Expr::Parameter(number - 1), ty))
+        Ok(Typed::new(self.with_checked_fields(Expr::Parameter(number - 1), &ty)?, ty))
     }
 
     /// Converts `typed` to `target` as far as `context` allows. Literals are read by the target's rules; untyped parameters get its type.
@@ -323,6 +326,13 @@ impl<'a> Binder<'a> {
     /// # Errors
     /// 42846 if there is no such cast; what reading a literal reports.
     pub fn coerce(&mut self, typed: Typed, target: &Type, context: CastContext) -> Result<Expr, Error> {
+        let keeps_type = typed.ty == *target;
+        let converted = self.convert(typed, target, context)?;
+        if keeps_type { Ok(converted) } else { self.with_checked_fields(converted, target) }
+    }
+
+    /// As [`Binder::coerce`], without checking the domains of a record's fields.
+    fn convert(&mut self, typed: Typed, target: &Type, context: CastContext) -> Result<Expr, Error> {
         let Typed { expr, mut ty, at, .. } = typed;
         self.shows_catalog |= matches!(target, Type::Regclass | Type::Regtype) || target.is_named_oid();
         if matches!(ty, Type::Unknown) {

@@ -160,6 +160,10 @@ impl Binder<'_> {
             };
         self.shows_catalog |= procedure.is_some_and(Procedure::reads_catalog);
         let collation = Collation::of_all(&given.values);
+        let first = match sources.first() {
+            Some(Argument::Given(index)) => Some((types[*index].clone(), given.values[*index].declaration)),
+            _ => None,
+        };
         let mut values: Vec<Option<Typed>> = given.values.into_iter().map(Some).collect();
         let mut arguments = Vec::with_capacity(sources.len());
         for (source, target) in sources.into_iter().zip(&function.arguments) {
@@ -182,7 +186,11 @@ impl Binder<'_> {
             }
         }
         let ty = function.result.clone();
-        Ok(Typed::new(Expr::Function(Box::new(function), arguments), ty))
+        let call = Typed::new(Expr::Function(Box::new(function), arguments), ty);
+        match first {
+            Some(first) => self.with_domain_of_argument(name, call, first),
+            None => Ok(call),
+        }
     }
 
     fn function(&mut self, function: &ast::Function) -> Result<Typed, Error> {

@@ -1,60 +1,265 @@
-//! The constraints of domains, which are checked by every cast to a domain and for every row that is written.
+//! The constraints of domains. They are checked wherever a value of a domain, or a record with a field of one, is made,
+//! and for every row that is written.
+//!
+//! A check is one function call that returns its argument, so the operand is evaluated once.
 
-use super::binder::Binder;
-use super::expression::Expr;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use super::binder::{Binder, Typed};
+use super::expression::{Expr, Scope};
 use super::name_scope::Clause;
-use super::volatile::is_volatile;
-use crate::catalog::Table;
+use crate::cancel::check_interrupt;
+use crate::catalog::{Object, Table};
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::functions::domain_check;
+use crate::functions::{Validator, Volatility, domain_check, domain_type_of, domain_violation};
+use crate::types::Type;
 use crate::value::Value;
 
-/// The most nodes that copies of the operand may add to an expression. Nested casts multiply them.
-const MAX_COPIED_NODES: usize = 20_000;
+/// Whether PostgreSQL would give an expression a domain as its type. Here, its type is always the base type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Declaration {
+    /// Not known. Only casts, columns of tables and fields of composite types keep track.
+    Unknown,
+    /// It is not of a domain.
+    Plain,
+    /// The id of its domain.
+    Domain(u32),
+}
+
+impl Declaration {
+    pub(super) fn of(domain: Option<u32>) -> Declaration {
+        domain.map_or(Declaration::Plain, Declaration::Domain)
+    }
+
+    fn domain(self) -> Option<u32> {
+        if let Declaration::Domain(id) = self { Some(id) } else { None }
+    }
+}
+
+/// The constraints of a domain and of those that it is based on.
+struct Domain {
+    id: u32,
+    not_null: bool,
+    /// Names and conditions, in the order in which they are checked.
+    checks: Vec<(String, Expr)>,
+    volatility: Volatility,
+}
+
+/// Plans are compared by their debug form, in which a domain may occur thousands of times.
+impl fmt::Debug for Domain {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Domain({})", self.id)
+    }
+}
+
+/// The constraints on a value and on its parts.
+#[derive(Debug, Default)]
+struct Constraints {
+    domain: Option<Arc<Domain>>,
+    /// Those of the fields of a record, or of each record in an array, by position.
+    fields: Vec<(usize, Constraints)>,
+}
+
+impl Constraints {
+    fn is_empty(&self) -> bool {
+        self.fields.is_empty() && self.domain.as_ref().is_none_or(|it| !it.not_null && it.checks.is_empty())
+    }
+
+    fn volatility(&self) -> Volatility {
+        let own = self.domain.as_ref().map_or(Volatility::Immutable, |domain| domain.volatility);
+        self.fields.iter().map(|(_, field)| field.volatility()).fold(own, Volatility::max)
+    }
+
+    fn validate_fields(&self, context: &dyn EvalContext, value: &Value) -> Result<(), Error> {
+        match value {
+            _ if self.fields.is_empty() => Ok(()),
+            Value::Array(array) => array.values().iter().try_for_each(|element| {
+                check_interrupt()?;
+                self.validate_fields(context, element)
+            }),
+            Value::Record(record) => self.fields.iter().try_for_each(|(position, field)| {
+                field.validate(context, record.values().get(*position).unwrap_or(&Value::Null))
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// An expression that gives `value`, or fails if that violates a constraint.
+    fn enforced(self, value: Expr, ty: &Type) -> Expr {
+        if self.is_empty() {
+            return value;
+        }
+        let volatility = self.volatility();
+        Expr::Function(Box::new(domain_check(ty.clone(), volatility, Arc::new(self))), vec![value])
+    }
+}
+
+impl Validator for Constraints {
+    fn validate(&self, context: &dyn EvalContext, value: &Value) -> Result<(), Error> {
+        self.validate_fields(context, value)?;
+        let Some(domain) = &self.domain else { return Ok(()) };
+        if domain.not_null && value.is_null() {
+            return Err(domain_violation(context, domain.id, None));
+        }
+        for (name, condition) in &domain.checks {
+            if condition.value(&Scope::of(context), std::slice::from_ref(value))?.as_bool()? == Some(false) {
+                return Err(domain_violation(context, domain.id, Some(name)));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Applies constraints to each row of a set.
+#[derive(Debug)]
+struct EachRow(Constraints);
+
+impl Validator for EachRow {
+    fn validate(&self, context: &dyn EvalContext, set: &Value) -> Result<(), Error> {
+        let Value::Array(rows) = set else { return Ok(()) };
+        rows.values().iter().try_for_each(|row| check_interrupt().and_then(|()| self.0.validate(context, row)))
+    }
+}
+
+/// The domains that have been bound for one check, by id.
+type Bound = BTreeMap<u32, Arc<Domain>>;
 
 impl Binder<'_> {
-    /// An expression that gives `value`, or fails if that violates a constraint of the domain.
-    pub(super) fn checked_by_domain(&self, value: Expr, id: u32) -> Result<Expr, Error> {
+    fn bind_domain(&self, id: u32, bound: &mut Bound) -> Result<Arc<Domain>, Error> {
         if self.binds_domain_check {
             return Err(Error::unsupported(
                 "a cast to a domain in the constraint of a domain",
                 "Cast to its base type.",
             ));
         }
-        let chain: Vec<_> = self.catalog.domain_chain(id).collect();
-        let Some((shape, column)) = chain.first().and_then(|it| Some((&it.shape, it.domain_value()?))) else {
-            return Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {id} does not exist")));
-        };
-        let mut conditions = Vec::new();
-        if chain.iter().any(|domain| domain.shape.columns[0].not_null) {
-            conditions.push((Value::Null, Expr::IsNull { operand: Box::new(Expr::Column(0)), negated: true }));
+        if let Some(known) = bound.get(&id) {
+            return Ok(known.clone());
         }
+        let chain: Vec<_> = self.catalog.domain_chain(id).collect();
+        if chain.is_empty() {
+            return Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {id} does not exist")));
+        }
+        let (mut checks, mut volatility) = (Vec::new(), Volatility::Immutable);
         for domain in chain.iter().rev() {
             for check in &domain.shape.checks {
-                conditions.push((Value::text(&*check.name), self.domain_condition(&domain.shape, &check.expression)?));
+                let condition = self.domain_condition(&domain.shape, &check.expression)?;
+                if condition.is_volatile() {
+                    volatility = Volatility::Volatile;
+                } else if !condition.is_immutable() {
+                    volatility = volatility.max(Volatility::Stable);
+                }
+                checks.push((check.name.clone(), condition));
             }
         }
-        if conditions.is_empty() {
+        let not_null = chain.iter().any(|domain| domain.shape.columns[0].not_null);
+        let domain = Arc::new(Domain { id, not_null, checks, volatility });
+        bound.insert(id, domain.clone());
+        Ok(domain)
+    }
+
+    /// The constraints on a value of type `ty` that is declared with `domain`.
+    fn constraints(&self, ty: &Type, domain: Option<u32>, bound: &mut Bound) -> Result<Constraints, Error> {
+        let fields = self.catalog.field_domains(ty.element().unwrap_or(ty));
+        let parts = self.constraints_of_fields(fields, bound)?;
+        Ok(Constraints { domain: domain.map(|id| self.bind_domain(id, bound)).transpose()?, ..parts })
+    }
+
+    fn constraints_of_fields<'t>(
+        &self,
+        declared: impl Iterator<Item = (&'t Type, Option<u32>)>,
+        bound: &mut Bound,
+    ) -> Result<Constraints, Error> {
+        let mut fields = Vec::new();
+        for (position, (ty, domain)) in declared.enumerate() {
+            let field = self.constraints(ty, domain, bound)?;
+            if !field.is_empty() {
+                fields.push((position, field));
+            }
+        }
+        Ok(Constraints { domain: None, fields })
+    }
+
+    /// Binds constraints, and makes the plan rely on their domains, including those that have no constraint yet.
+    fn relied_constraints(
+        &mut self,
+        bind: impl FnOnce(&Self, &mut Bound) -> Result<Constraints, Error>,
+    ) -> Result<Constraints, Error> {
+        let (catalog, mut bound) = (self.catalog, Bound::new());
+        let constraints = bind(self, &mut bound)?;
+        self.rely_on_rows(bound.keys().flat_map(|id| catalog.domain_chain(*id)).map(|domain| domain.shape.id));
+        Ok(constraints)
+    }
+
+    /// An expression that gives `value`, which has the domain's base type, or fails if that violates a constraint.
+    pub(super) fn checked_by_domain(&self, value: Expr, ty: &Type, id: u32) -> Result<Expr, Error> {
+        let domain = Some(self.bind_domain(id, &mut Bound::new())?);
+        Ok(Constraints { domain, ..Constraints::default() }.enforced(value, ty))
+    }
+
+    /// Checks the fields of a new record, or of the records in a new array, against their domains.
+    pub(super) fn with_checked_fields(&mut self, value: Expr, ty: &Type) -> Result<Expr, Error> {
+        if ty.element().unwrap_or(ty).fields().is_none() || matches!(value, Expr::Constant(Value::Null)) {
             return Ok(value);
         }
-        // Each use of VALUE evaluates the operand again.
-        if is_volatile(&value) {
-            let hint = "Compute the value in a subquery, and cast its column.";
-            return Err(Error::unsupported("a cast of a volatile expression to a domain with constraints", hint));
+        Ok(self.relied_constraints(|binder, bound| binder.constraints(ty, None, bound))?.enforced(value, ty))
+    }
+
+    /// Checks the rows of a function against the types and domains of its column definition list.
+    pub(super) fn with_checked_columns<'t>(
+        &mut self,
+        set: Expr,
+        row: &Type,
+        columns: impl Iterator<Item = (&'t Type, Option<u32>)>,
+    ) -> Result<Expr, Error> {
+        let constraints = self.relied_constraints(|binder, bound| binder.constraints_of_fields(columns, bound))?;
+        Ok(constraints.enforced(set, &row.clone().array()))
+    }
+
+    /// Handles the functions whose result depends on the domain of their first argument, which has the type `ty`.
+    pub(super) fn with_domain_of_argument(
+        &mut self,
+        name: &str,
+        call: Typed,
+        (ty, declaration): (Type, Declaration),
+    ) -> Result<Typed, Error> {
+        let returns_set = match (name, declaration) {
+            ("pg_typeof", Declaration::Domain(id)) => {
+                let Expr::Function(_, mut arguments) = call.expr else { return Ok(call) };
+                arguments.push(Expr::Constant(Value::Oid(id)));
+                self.shows_catalog = true;
+                return Ok(Typed::new(Expr::Function(Box::new(domain_type_of(ty)), arguments), call.ty));
+            }
+            ("json_populate_record" | "jsonb_populate_record", _) => false,
+            ("json_populate_recordset" | "jsonb_populate_recordset", _) => true,
+            _ => return Ok(call),
+        };
+        // A stored expression must stay valid when a domain is created later.
+        if declaration == Declaration::Unknown && !self.binds_stored_text && self.is_base_of_domain(&ty) {
+            return Err(Error::unsupported(
+                format_args!("{name} with a first argument that may be of a domain over {ty}"),
+                "Cast the argument to the domain or to the composite type.",
+            ));
         }
-        let (mut size, mut uses) = (0, 0);
-        value.walk(&mut |_| size += 1);
-        conditions.iter().for_each(|(_, it)| it.walk(&mut |part| uses += usize::from(matches!(part, Expr::Column(_)))));
-        if size > 1 && size * uses > MAX_COPIED_NODES {
-            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "the operand of a cast to a domain is too large"));
+        let constraints =
+            self.relied_constraints(|binder, bound| binder.constraints(&ty, declaration.domain(), bound))?;
+        if !returns_set {
+            return Ok(Typed { declaration, ..Typed::new(constraints.enforced(call.expr, &call.ty), call.ty) });
         }
-        let function = domain_check(column.ty.clone(), conditions.len());
-        let mut arguments = vec![value.clone(), Expr::Constant(Value::Oid(shape.id))];
-        for (name, mut condition) in conditions {
-            condition.rewrite(&mut |part| matches!(part, Expr::Column(_)).then(|| value.clone()));
-            arguments.extend([Expr::Constant(name), condition]);
+        if constraints.is_empty() {
+            return Ok(call);
         }
-        Ok(Expr::Function(Box::new(function), arguments))
+        let check = domain_check(call.ty.clone(), constraints.volatility(), Arc::new(EachRow(constraints)));
+        Ok(Typed::new(Expr::Function(Box::new(check), vec![call.expr]), call.ty))
+    }
+
+    fn is_base_of_domain(&self, ty: &Type) -> bool {
+        let Type::User(user) = ty else { return false };
+        self.catalog.dependent_objects(user.oid).any(|object| {
+            matches!(object, Object::Type(it) if it.domain_value().is_some_and(|value| value.ty.same_base(ty)))
+        })
     }
 
     /// The check of a domain, over a row that has only the value.
@@ -67,14 +272,10 @@ impl Binder<'_> {
         binder.stored_condition(text)
     }
 
-    /// Expressions over a whole row that fail if a column violates its domain.
+    /// Expressions over a whole row that fail if a column, or a field within it, violates its domain.
     pub(super) fn domain_checks(&self, table: &Table) -> Result<Vec<Expr>, Error> {
-        let domains =
-            table.columns.iter().enumerate().filter_map(|(position, column)| Some((position, column.domain?)));
-        let mut checks = domains
-            .map(|(position, domain)| self.checked_by_domain(Expr::Column(position), domain))
-            .collect::<Result<Vec<_>, _>>()?;
-        checks.retain(|check| !matches!(check, Expr::Column(_)));
-        Ok(checks)
+        let columns = table.columns.iter().map(|column| (&column.ty, column.domain));
+        let checked = self.constraints_of_fields(columns, &mut Bound::new())?.fields.into_iter();
+        Ok(checked.map(|(at, column)| column.enforced(Expr::Column(at), &table.columns[at].ty)).collect())
     }
 }

@@ -4,6 +4,7 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, TableFactor};
 
 use super::access::Access;
 use super::binder::Binder;
+use super::domains::Declaration;
 use super::expression::Expr;
 use super::level::{Relation, RelationColumn};
 use super::select::{SelectPlan, Source};
@@ -21,6 +22,7 @@ impl Relation {
             ty: column.ty.clone(),
             number: column.number(),
             collation: column.collation.clone(),
+            declaration: Declaration::of(column.domain),
         };
         Relation {
             schema: alias.is_none().then(|| table.schema.name.to_string()),

@@ -6,6 +6,7 @@ use sqlparser::ast;
 
 use super::binder::Typed;
 use super::collation::Collation;
+use super::domains::Declaration;
 use super::expression::Expr;
 use super::name_scope::{Clause, NameScope};
 use super::relational::{Frame, WindowFunction};
@@ -25,11 +26,13 @@ pub struct RelationColumn {
     pub number: i16,
     /// The name of its ICU collation, if it has one.
     pub collation: Option<Arc<str>>,
+    /// Whether it is of a domain.
+    pub declaration: Declaration,
 }
 
 impl From<(String, Type)> for RelationColumn {
     fn from((name, ty): (String, Type)) -> RelationColumn {
-        RelationColumn { name, ty, number: 0, collation: None }
+        RelationColumn { name, ty, number: 0, collation: None, declaration: Declaration::Unknown }
     }
 }
 
@@ -253,7 +256,12 @@ impl Level {
             [(relation, column)] => {
                 let found = &self.relations[relation].columns[column];
                 let (ty, collation) = (found.ty.clone(), Collation::of_column(found.collation.as_ref()));
-                Ok(Some(Typed { collation, ..Typed::new(Expr::Column(self.place(relation, column, position)), ty) }))
+                let declaration = found.declaration;
+                Ok(Some(Typed {
+                    collation,
+                    declaration,
+                    ..Typed::new(Expr::Column(self.place(relation, column, position)), ty)
+                }))
             }
             _ => Err(Error::new(SqlState::AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"))),
         }

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use sqlparser::ast::{self, AccessExpr, FunctionArg, FunctionArgExpr, FunctionArguments};
 
 use super::binder::{Binder, Typed};
+use super::domains::Declaration;
 use super::expression::Expr;
 use super::level::{Level, RelationColumn};
 use super::operators::unnested;
@@ -203,7 +204,10 @@ impl Binder<'_> {
     /// `(value).name`: a field, or else the function `name(value)`.
     fn field_named(&mut self, value: Typed, name: &str) -> Result<Typed, Error> {
         if let Some(index) = value.ty.fields().and_then(|fields| fields.iter().position(|field| field.name == name)) {
-            return Ok(field(&value, index));
+            let declared =
+                self.catalog.field_domains(&value.ty).nth(index).filter(|_| matches!(value.ty, Type::User(_)));
+            let declaration = declared.map_or(Declaration::Unknown, |(_, domain)| Declaration::of(domain));
+            return Ok(Typed { declaration, ..field(&value, index) });
         }
         let ty = value.ty.plain_name();
         let error = match &value.ty {

@@ -91,7 +91,10 @@ impl Binder<'_> {
         let mut sets = calls.into_iter().map(|call| self.function_rows(name, call)).collect::<Result<Vec<_>, _>>()?;
         let definitions = alias.map_or(&[][..], |alias| &alias.columns);
         if let ([set], true) = (&mut sets[..], definitions.iter().any(|column| column.data_type.is_some())) {
-            define_columns(set, self.column_definitions(definitions)?)?;
+            let columns = self.column_definitions(definitions)?;
+            define_columns(set, columns.iter().map(|(field, _)| field.clone()).collect())?;
+            let declared = columns.iter().map(|(field, domain)| (&field.ty, *domain));
+            set.array = self.with_checked_columns(set.array.clone(), &set.element, declared)?;
         }
         if sets.iter().any(|set| set.element == Type::RECORD) {
             return Err(Error::syntax("a column definition list is required for functions returning \"record\""));
@@ -136,19 +139,24 @@ impl Binder<'_> {
         Ok((source, relation, is_scalar))
     }
 
-    fn column_definitions(&mut self, definitions: &[ast::TableAliasColumnDef]) -> Result<Vec<Field>, Error> {
-        let mut fields: Vec<Field> = Vec::with_capacity(definitions.len());
+    /// The columns of a column definition list, each with its domain.
+    fn column_definitions(
+        &mut self,
+        definitions: &[ast::TableAliasColumnDef],
+    ) -> Result<Vec<(Field, Option<u32>)>, Error> {
+        let mut fields: Vec<(Field, Option<u32>)> = Vec::with_capacity(definitions.len());
         for definition in definitions {
             let name = fold(&definition.name);
             let written =
                 definition.data_type.as_ref().ok_or_else(|| Error::syntax(format!("column \"{name}\" has no type")))?;
-            if fields.iter().any(|field| field.name == name) {
+            if fields.iter().any(|(field, _)| field.name == name) {
                 return Err(Error::new(
                     SqlState::DUPLICATE_COLUMN,
                     format!("column name \"{name}\" specified more than once"),
                 ));
             }
-            fields.push(Field::new(name, self.type_named(written)?));
+            let (ty, domain) = self.type_and_domain(written)?;
+            fields.push((Field::new(name, ty), domain));
         }
         Ok(fields)
     }

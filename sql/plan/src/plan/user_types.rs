@@ -3,6 +3,7 @@
 use sqlparser::ast;
 
 use super::binder::{Binder, Typed};
+use super::domains::Declaration;
 use super::name_scope::Clause;
 use crate::cast::CastContext;
 use crate::catalog::{Catalog, CatalogType, Object, Table, no_schema, text_in_new_version, user_type_of};
@@ -23,6 +24,14 @@ impl<'a> Binder<'a> {
     /// The type that a statement names. For a domain this is its base type.
     pub(super) fn type_named(&mut self, written: &ast::DataType) -> Result<Type, Error> {
         self.present_type(&type_or_reference(written)?)
+    }
+
+    /// As [`Binder::type_named`], with the id of the domain if it names one.
+    pub(super) fn type_and_domain(&mut self, written: &ast::DataType) -> Result<(Type, Option<u32>), Error> {
+        let named = type_or_reference(written)?;
+        let found = self.catalog_type(&named)?;
+        let domain = found.and_then(CatalogType::domain).map(|domain| domain.shape.id);
+        Ok((found.map_or(named, CatalogType::value_type), domain))
     }
 
     /// The type that a reference means, or the present version of a user-defined type.
@@ -69,16 +78,15 @@ impl<'a> Binder<'a> {
 
     /// `operand::written`
     pub(super) fn cast_to(&mut self, operand: Typed, written: &ast::DataType) -> Result<Typed, Error> {
-        let named = type_or_reference(written)?;
-        let found = self.catalog_type(&named)?;
-        let target = found.map_or(named, CatalogType::value_type);
+        let (target, domain) = self.type_and_domain(written)?;
         // A cast of a constant leaves no trace in the bound expression, but an older binary could not read its text.
         self.require_level_to_store(target.feature_level(), format_args!("the type {target}"))?;
         let value = self.coerce(operand, &target, CastContext::Explicit)?;
-        match found.and_then(CatalogType::domain) {
-            Some(domain) => Ok(Typed::new(self.checked_by_domain(value, domain.shape.id)?, target)),
-            None => Ok(Typed::new(value, target)),
-        }
+        let value = match domain {
+            Some(id) => self.checked_by_domain(value, &target, id)?,
+            None => value,
+        };
+        Ok(Typed { declaration: Declaration::of(domain), ..Typed::new(value, target) })
     }
 
     /// The name of a type as the session would write it, with its modifier.

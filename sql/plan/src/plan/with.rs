@@ -233,7 +233,11 @@ impl Binder<'_> {
             let cast = resolve_cast(&from, target, CastContext::Implicit)?;
             changed |= column.ty != *target;
             let expr = Expr::Column(n);
-            let expr = if cast.is_identity() { expr } else { Expr::Cast(Box::new((cast, expr))) };
+            let expr = if cast.is_identity() {
+                expr
+            } else {
+                self.with_checked_fields(Expr::Cast(Box::new((cast, expr))), target)?
+            };
             output.push((expr, target.clone()));
         }
         let node = plan.into_node();

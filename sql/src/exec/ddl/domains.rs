@@ -2,11 +2,12 @@
 
 use super::Editor;
 use super::user_types::with_dependents;
-use crate::catalog::{Check, Table};
+use crate::catalog::{Catalog, Check, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{ColumnDefinition, ConstraintDefinition, DomainChange, Filling, Rule};
 use crate::plan::expression::{Expr, Scope};
 use crate::plan::name_scope::Clause;
+use crate::types::Type;
 
 /// The most domains that can be based on one another.
 const MAX_DEPTH: usize = 16;
@@ -21,6 +22,12 @@ fn find_check(domain: &Table, name: &str) -> Result<usize, Error> {
 fn admit_check_name(domain: &Table, name: &str) -> Result<(), Error> {
     let message = format!("constraint \"{name}\" for domain \"{}\" already exists", domain.name);
     if find_check(domain, name).is_ok() { Err(Error::new(SqlState::DUPLICATE_OBJECT, message)) } else { Ok(()) }
+}
+
+/// Whether a record, or the records in an array, have a field of a matching domain at any depth.
+fn has_field_of(catalog: &Catalog, ty: &Type, matches: &dyn Fn(u32) -> bool) -> bool {
+    let mut fields = catalog.field_domains(ty.element().unwrap_or(ty));
+    fields.any(|(ty, domain)| domain.is_some_and(matches) || has_field_of(catalog, ty, matches))
 }
 
 impl Editor<'_> {
@@ -128,6 +135,12 @@ impl Editor<'_> {
         let catalog = self.catalog();
         let is_of_domain = |own: u32| catalog.domain_chain(own).any(|domain| domain.shape.id == id);
         for table in with_dependents(&catalog, [id]).into_iter().filter_map(|id| catalog.table_by_id(id)) {
+            if let Some(column) = table.columns.iter().find(|it| has_field_of(&catalog, &it.ty, &is_of_domain)) {
+                let (domain, table, column) = (self.table(id).name, &table.name, &column.name);
+                let message = format!("cannot alter type \"{domain}\" because column \"{table}.{column}\" uses it");
+                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+                    .with_hint("Values within composite types cannot be validated. Add a check as NOT VALID."));
+            }
             let columns: Vec<_> = table
                 .columns
                 .iter()

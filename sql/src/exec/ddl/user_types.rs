@@ -149,9 +149,6 @@ impl Editor<'_> {
 
     fn add_attributes(&self, shape: &mut Table, attributes: &[ColumnDefinition]) -> Result<(), Error> {
         attributes.iter().try_for_each(|attribute| self.append_column(shape, attribute))?;
-        if shape.columns.iter().any(|column| column.domain.is_some()) {
-            return Err(Error::unsupported("a domain as an attribute of a composite type", "Use its base type."));
-        }
         let (depth, count) = extent(&shape.row_type());
         if depth > MAX_DEPTH || count > MAX_ATTRIBUTES {
             let message = format!(
