@@ -39,8 +39,12 @@ async fn partial_results_omit_rows_in_doubt_and_decide_nothing() {
     expected.reverse();
     assert_eq!(ids(&mut session, "SELECT id FROM t ORDER BY id DESC").await, expected);
 
-    let steps = grid.status().await.unwrap().next_steps;
-    let eviction = steps.iter().find_map(|step| step.split_once("permanently lost: quorate-admin ")).unwrap().1;
+    let eviction = eventually("dbStatus names the eviction", SETTLE, async || {
+        let steps = grid.status().await?.next_steps;
+        let named = steps.iter().find_map(|step| step.split_once("permanently lost: quorate-admin "));
+        named.map(|(_, command)| command.to_owned()).ok_or_else(|| anyhow::anyhow!("{steps:?}"))
+    })
+    .await;
     let question = grid.admin().run(&eviction.split(' ').collect::<Vec<_>>()).await;
     let shown = format!("{}{}", question.out, question.err);
     assert!(shown.contains("idle") && !shown.contains("could not be counted"), "{shown}");
