@@ -130,16 +130,18 @@ impl Repository {
         self.get(&format!("{DESCRIPTIONS}/{}", latest.name)).await.map(Some)
     }
 
-    /// Replaces the description of the grid. It gets a new name, because a bucket may forbid overwriting.
+    /// Replaces the description of a grid. It gets a new name, because a bucket may forbid overwriting. Those of other
+    /// grids stay: they may be all that is left of a lost grid's roles.
     ///
     /// # Errors
     /// [`Error::Storage`].
-    pub async fn put_description(&self, content: Vec<u8>) -> Result<(), Error> {
+    pub async fn put_description(&self, grid: &str, content: Vec<u8>) -> Result<(), Error> {
         let earlier = self.scan(DESCRIPTIONS, ALL).await?;
         let sequence = earlier.iter().map(|entry| entry.sequence).max().unwrap_or(0) + 1;
-        self.put(&format!("{DESCRIPTIONS}/{sequence:010}-description"), content).await?;
+        self.put(&format!("{DESCRIPTIONS}/{sequence:010}-{grid}"), content).await?;
+        let own = earlier.into_iter().map(|entry| entry.name).filter(|name| name.ends_with(grid));
         // Deleting may be forbidden too.
-        drop(self.delete_all(DESCRIPTIONS, earlier.into_iter().map(|entry| entry.name).collect()).await);
+        drop(self.delete_all(DESCRIPTIONS, own.collect()).await);
         Ok(())
     }
 

@@ -76,7 +76,7 @@ metrics! {
         DISK_AVAILABLE: gauge quorate_disk_available_bytes()
             "Free space in the file system of the data directory, in bytes.";
         DISK_SHORT: gauge quorate_disk_short()
-            "1 while free space is down to disk_reserve, so that clients can only read and delete.";
+            "1 while free space is down to disk_reserve, so that writes other than deletions may be refused.";
         LOG_SIZE: gauge quorate_log_size_bytes()
             "Size of the Raft log that the instance's elements share, in bytes.";
         SPILLED: gauge quorate_spilled_bytes()

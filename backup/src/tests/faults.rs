@@ -118,7 +118,7 @@ async fn the_last_backup_before_a_loss_is_kept_until_an_operator_deletes_it() {
         assert_eq!(repository.delete_backups(Some(99), false).await.unwrap(), names[..2]);
         assert_eq!(bucket.keys("shop"), bucket.keys("/0000000006-"));
         assert_eq!(verify(&repository, names[2]).await, Ok(()));
-        repository.put_description(vec![1]).await.unwrap();
+        repository.put_description("grid", vec![1]).await.unwrap();
         assert_eq!(repository.delete_backups(None, false).await.unwrap(), names[2..]);
         assert_eq!(bucket.keys("shop"), []);
     }
@@ -164,16 +164,26 @@ async fn listings_agree_with_the_bucket_whatever_the_gaps() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_grid_replaces_only_its_own_description() {
+    let (bucket, repository, _) = setup();
+    for (grid, content) in [("lost", 1), ("new", 2), ("new", 3)] {
+        repository.put_description(grid, vec![content]).await.unwrap();
+    }
+    assert_eq!((bucket.keys("-lost").len(), bucket.keys("-new").len()), (1, 1));
+    assert_eq!(repository.description().await, Ok(Some(vec![3])));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_slow_link_transfers_large_objects_and_a_dead_one_times_out() {
     let ((bucket, repository, _), mut rng) = (setup(), StdRng::seed_from_u64(7));
     let mut content = vec![0; 2 << 20];
     rng.fill(&mut content[..]);
     // 25 kB/s: 84 s in each direction.
     bucket.behavior.lock().byte_time = Duration::from_micros(40);
-    repository.put_description(content.clone()).await.unwrap();
+    repository.put_description("grid", content.clone()).await.unwrap();
     assert!(repository.description().await == Ok(Some(content)));
     bucket.behavior.lock().upload_time = Duration::from_secs(3600);
-    let error = repository.put_description(Vec::new()).await.unwrap_err();
+    let error = repository.put_description("grid", Vec::new()).await.unwrap_err();
     assert!(error.is_transient() && error.to_string().contains("timed out after 30 s"), "{error}");
 }
 
@@ -201,7 +211,7 @@ async fn a_bucket_that_forbids_deleting_and_overwriting_takes_backups_without_re
         let mut taker = Taker::new(&repository, &database, &Nobody, (run, Kind::Incremental, None));
         let name = taker.take().await.unwrap().name();
         assert_eq!((name.is_full, verify(&repository, name).await), (run == 0, Ok(())));
-        repository.put_description(vec![run as u8]).await.unwrap();
+        repository.put_description("grid", vec![run as u8]).await.unwrap();
     }
     assert_eq!(repository.description().await, Ok(Some(vec![2])));
     assert!(repository.probe(true).await.unwrap_err().to_string().contains("retention needs permission"));

@@ -476,7 +476,7 @@ pub const KEYS: &[Key] = &[
         flag: "disk-reserve",
         value: "BYTES",
         default: None,
-        help: "Free disk space below which clients can only read and delete\n\
+        help: "Free disk space below which writes other than deletions may be refused\n\
                Default: 1GiB, or a quarter of the file system if that is less. 0 turns the reserve off. Compactions\n\
                need this space; with less than 1GiB, the stores write smaller files.",
         set: |draft, value| value.bytes().map(|bytes| draft.disk_reserve = Some(bytes)),

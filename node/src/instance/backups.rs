@@ -307,7 +307,7 @@ impl Errand {
         let has_passwords = wish.with_passwords || wish.place.key_file.is_some();
         let Some(description) = Description::of(&model, self.number, has_passwords, now_ms()) else { return Ok(()) };
         if last.as_ref().is_none_or(|last| last.grid != description.grid) {
-            repository.put_description(description.encode()).await?;
+            repository.put_description(&description.grid.uuid.to_string(), description.encode()).await?;
         }
         *last = Some(description);
         Ok(())
