@@ -313,6 +313,7 @@ mod tests {
         match (value, ty) {
             (Value::Null, _) => true,
             (Value::Array(array), Type::Array(element)) => array.values().iter().all(|value| fits(value, element)),
+            (Value::Datum(datum), ty) => datum.ty() == *ty,
             (Value::Bool(_), Type::Bool)
             | (Value::Int16(_), Type::Int16)
             | (Value::Int32(_), Type::Int32)

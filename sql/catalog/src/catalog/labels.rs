@@ -35,13 +35,13 @@ pub struct Labels(pub(super) Vec<LabelEntry>);
 
 /// A key above `lower` and below `upper`. No key ends with a zero byte, so there is always one between two others.
 fn key_between(lower: &[u8], mut upper: Option<&[u8]>) -> Vec<u8> {
-    let mut key = Vec::new();
+    let (mut key, is_last) = (Vec::new(), upper.is_none());
     loop {
         let byte = |bytes: &[u8]| u16::from(bytes.get(key.len()).copied().unwrap_or(0));
         let (low, high) = (byte(lower), upper.map_or(256, byte));
         if high > low + 1 {
             // Most labels are appended, so the space above the last one is used up slowly.
-            key.push(if upper.is_none() { low + 1 } else { low.midpoint(high) } as u8);
+            key.push(if is_last { low + 1 } else { low.midpoint(high) } as u8);
             return key;
         }
         key.push(low as u8);
@@ -138,7 +138,7 @@ mod tests {
     fn keys_and_sort_orders_follow_the_positions() {
         for seed in 0..8 {
             let (mut rng, mut labels) = (StdRng::seed_from_u64(seed), Labels::default());
-            for count in 0..600 {
+            for count in 0..600_usize {
                 let position = match seed {
                     0 => 0,
                     1 => count,

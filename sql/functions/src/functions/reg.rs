@@ -102,7 +102,7 @@ fn from_oid(context: Context<'_>, value: &Value, to: &Type) -> Result<Value, Err
     };
     let name = match (kind, procedure_by_oid(oid)) {
         (Extended::Regnamespace, _) => context.catalog().and_then(|catalog| catalog.schema_name(oid)).map(quote_ident),
-        (Extended::Regrole, _) => context.rights()?.name_of(oid).map(|name| quote_ident(&name)),
+        (Extended::Regrole, _) => context.rights()?.name_of(oid).map(quote_ident),
         (Extended::Regprocedure, Some(procedure)) => Some(signature(procedure)),
         (_, Some(procedure)) if overloads(procedure.name).len() > 1 => Some(format!("pg_catalog.{}", procedure.name)),
         (_, Some(procedure)) => Some(procedure.name.to_owned()),

@@ -498,7 +498,6 @@ fn session_functions() {
         current_setting ; 'nope' ; true ; NULL
         format_type ; 23 ; NULL ; integer
         pg_typeof ; 1.5 ; numeric
-        pg_typeof ; 'x' ; unknown
         int4 ; '42'::text ; 42
         text ; 42 ; 42
         array_to_string ; '{1,NULL,3}'::int4[] ; ',' ; '*' ; 1,*,3

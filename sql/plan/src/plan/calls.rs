@@ -48,7 +48,7 @@ pub(super) fn is_built_json(value: &Typed) -> bool {
 }
 
 impl Binder<'_> {
-    /// Keeps an expression valid that an earlier release stored, and that uses `json_build_object` as text.
+    /// Keeps queries and stored expressions valid that use `json_build_object` as text, as earlier releases allowed.
     pub(super) fn built_json_as_text(&mut self, value: Typed) -> Result<Typed, Error> {
         if !is_built_json(&value) {
             return Ok(value);
@@ -151,7 +151,7 @@ impl Binder<'_> {
         let call = Call { types: &types, names: &given.names, is_variadic: given.is_variadic };
         let ResolvedCall { function, sources, procedure } =
             match resolve_call(name, call, &|found| self.is_installed(found)) {
-                Err(_) if self.binds_stored_text && given.values.iter().any(is_built_json) => {
+                Err(_) if given.values.iter().any(is_built_json) => {
                     let values = given.values.into_iter().map(|value| self.built_json_as_text(value));
                     let values = values.collect::<Result<_, _>>()?;
                     return self.call_with(name, Arguments { values, ..given });
@@ -328,6 +328,9 @@ impl Binder<'_> {
                 let (operands, ty) = self.alike(if greatest { "GREATEST" } else { "LEAST" }, arguments)?;
                 crate::functions::require_comparable(&ty, "a comparison function")?;
                 Ok(Typed::new(Expr::Extreme { operands, greatest }, ty))
+            }
+            ("pg_typeof", 1) if matches!(arguments[0], Typed { expr: Expr::Constant(_), ty: Type::Unknown, .. }) => {
+                Ok(Typed::new(Expr::Constant(Value::Oid(Type::Unknown.oid())), Type::Regtype))
             }
             ("nullif", 2) => self.null_if(arguments),
             ("current_timestamp", 0) => self.call("now", Vec::new()),

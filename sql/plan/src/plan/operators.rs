@@ -132,7 +132,7 @@ impl Binder<'_> {
     /// 42883, 42725, and what reading a literal reports.
     pub fn binary(&mut self, op: BinaryOp, left: Typed, right: Typed) -> Result<Typed, Error> {
         let function = match resolve_binary(op, &left.ty, &right.ty) {
-            Err(_) if self.binds_stored_text && (is_built_json(&left) || is_built_json(&right)) => {
+            Err(_) if is_built_json(&left) || is_built_json(&right) => {
                 let (left, right) = (self.built_json_as_text(left)?, self.built_json_as_text(right)?);
                 return self.binary(op, left, right);
             }

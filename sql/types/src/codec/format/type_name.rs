@@ -17,6 +17,7 @@ const PHRASES: &[(&[&str], &str)] = &[
     (&["national", "character"], "bpchar"),
     (&["national", "char"], "bpchar"),
     (&["nchar"], "bpchar"),
+    (&["bit", "varying"], "varbit"),
 ];
 
 const INTERVAL_FIELDS: [&str; 6] = ["year", "month", "day", "hour", "minute", "second"];

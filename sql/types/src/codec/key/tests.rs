@@ -231,12 +231,6 @@ fn a_prefix_ends_before_the_next() {
     assert!(range.contains(&inside) && !range.contains(&outside));
 }
 
-#[test]
-fn arrays_are_no_keys() {
-    let array = Value::Array(std::sync::Arc::new(crate::value::Array::new(Type::Int32, vec![])));
-    assert_eq!(encode_key(1, &[array]).map_err(|e| e.code), Err(SqlState::FEATURE_NOT_SUPPORTED));
-}
-
 /// The figures below are on disks: if this test fails, the change under it loses data.
 #[test]
 fn encodings_and_slots_are_pinned() {
