@@ -2,7 +2,10 @@
 
 mod evaluate;
 mod methods;
+mod patterns;
 mod predicates;
+
+pub(super) use patterns::check_patterns;
 
 use self::evaluate::{Evaluator, Flow, Sink, Stop};
 use super::FunctionSig;

@@ -9,10 +9,11 @@ use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::to_text;
 use crate::functions::enums::require_committed;
+use crate::functions::jsonpath::check_patterns;
 use crate::functions::registry::declared_cast;
 use crate::functions::user_types::{is_undefined, type_oid, user_type_name};
 use crate::parse::qualified::without_database;
-use crate::types::{Category, Field, Type};
+use crate::types::{Category, Extended, Field, Type};
 use crate::value::{
     DATE_INFINITY, DATE_NEG_INFINITY, Interval, Numeric, Record, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY,
     USECS_PER_DAY, Value, check_timestamp, is_infinite, mismatch, split_timestamp, timestamp_from_parts,
@@ -97,7 +98,11 @@ fn parse(context: &dyn EvalContext, text: &str, to: &Type) -> Result<Value, Erro
             read => read,
         };
     }
-    require_committed(context, crate::format::parse_value(text, to, context.format())?)
+    let value = crate::format::parse_value(text, to, context.format())?;
+    if to.extended() == Some(Extended::JsonPath) {
+        check_patterns(context, &value)?;
+    }
+    require_committed(context, value)
 }
 
 fn convert_to_text(context: &dyn EvalContext, value: Value, from: &Type, to: &Type) -> Result<Value, Error> {

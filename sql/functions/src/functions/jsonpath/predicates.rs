@@ -3,7 +3,7 @@
 use super::evaluate::{Evaluator, Flow, Scope, Stop};
 use crate::extended::json::path::{Comparison, Predicate};
 use crate::extended::json::{Jsonb, Kind, Node};
-use crate::functions::regex_matches;
+use crate::functions::regexp;
 
 /// `None` is unknown.
 type Truth = Option<bool>;
@@ -57,24 +57,20 @@ impl Evaluator<'_> {
 
     fn like_regex(&self, subject: Node<'_>, pattern: &str, flags: &str) -> Flow<Truth> {
         let Some(subject) = subject.as_str() else { return Ok(None) };
-        let mut expression = String::with_capacity(pattern.len() + 4);
-        if flags.contains('q') {
-            for character in pattern.chars() {
-                expression.extend(r"\.+*?()|[]{}^$".contains(character).then_some('\\'));
-                expression.push(character);
-            }
-        } else {
-            // The flags `s` and `m` become PostgreSQL's newline modes, which matter only if there is a newline.
-            expression.push_str(match (subject.contains('\n'), flags.contains('s'), flags.contains('m')) {
-                (false, ..) | (_, true, false) => "",
-                (_, false, false) => "(?p)",
-                (_, false, true) => "(?n)",
-                (_, true, true) => "(?w)",
-            });
-            expression.push_str(pattern);
-        }
-        Ok(Some(regex_matches(self.context.ctype(), subject, &expression, flags.contains('i'))?))
+        Ok(Some(regexp::is_match(self.context.ctype(), subject, pattern, &regex_flags(flags))?))
     }
+}
+
+/// The flags of `regexp_like` for those of `like_regex`, whose `s` and `m` together select a newline mode.
+pub(super) fn regex_flags(flags: &str) -> String {
+    let mode = match (flags.contains('q'), flags.contains('s'), flags.contains('m')) {
+        (true, ..) => 'q',
+        (_, true, false) => 's',
+        (_, false, false) => 'p',
+        (_, false, true) => 'n',
+        (_, true, true) => 'w',
+    };
+    flags.contains('i').then_some('i').into_iter().chain([mode]).collect()
 }
 
 fn starts_with(subject: Node<'_>, prefix: Node<'_>) -> Truth {
