@@ -19,6 +19,11 @@ pub(super) struct Work {
     depth: usize,
 }
 
+/// Whether it is an array type whose equal values have equal bytes, such as `integer[]` and `text[]`.
+fn is_simple_array(ty: &Type) -> bool {
+    ty.element().is_some_and(|element| !is_keyed(element) && quorate_sql::key::is_exact(element))
+}
+
 impl Translator {
     pub(super) fn recursive(&mut self, id: usize, first: &Node, step: &Node, all: bool) -> Result<Relation, Error> {
         let refers = first.refers_outside() || step.refers_outside();
@@ -28,9 +33,9 @@ impl Translator {
         let carried = if carries { self.domain_types()? } else { Vec::new() };
         let first = self.term(first, carries)?;
         let types = first.types.clone();
-        if !all && types[carried.len()..].iter().any(has_several_forms) {
+        if !all && types[carried.len()..].iter().any(|ty| has_several_forms(ty) && !is_simple_array(ty)) {
             return Err(Error::unsupported(
-                "UNION in a recursive query over numeric without a scale, interval or arrays",
+                "UNION in a recursive query over jsonb, records, interval, numeric without a scale, or similar types",
                 "Use UNION ALL, or cast the columns.",
             ));
         }
