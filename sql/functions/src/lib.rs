@@ -5,7 +5,7 @@
 
 use quorate_sql_catalog::{board, catalog, context, databases, table_statistics};
 use quorate_sql_parse::parse;
-use quorate_sql_types::{cancel, error, extended, format, keywords, types, value};
+use quorate_sql_types::{cancel, error, extended, format, keywords, row, types, value};
 
 pub mod functions;
 

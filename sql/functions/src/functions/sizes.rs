@@ -3,10 +3,12 @@
 //! A size is an estimate of one uncompressed copy of the current rows, in whole pages. A table without recent
 //! estimates is sampled during the call.
 
+use super::FunctionSig;
 use super::catalog::oid;
 use crate::catalog::Table;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
+use crate::row::{write_item, write_value};
 use crate::table_statistics::PAGE_BYTES;
 use crate::value::Value;
 
@@ -78,4 +80,19 @@ pub(super) fn database(context: Context<'_>, a: &[Value]) -> Result<Value> {
         bytes = bytes.saturating_add(of_table(context, table)?.total());
     }
     Ok(bytes.into())
+}
+
+/// `pg_column_size(value)`: the bytes that the value takes in a row, before compression.
+pub(super) fn column(_: Context<'_>, function: &FunctionSig, a: &[Value]) -> Result<Value> {
+    a[0].admit_copy()?;
+    let mut stored = Vec::new();
+    match &a[0] {
+        // An anonymous record has no stored form, so its fields are counted.
+        Value::Record(record) => {
+            let mut fields = record.fields().iter().zip(record.values());
+            fields.try_for_each(|(field, value)| write_item(&field.ty, value, &mut stored))
+        }
+        value => write_value(&function.arguments[0], value, &mut stored),
+    }?;
+    Ok(Value::Int32(i32::try_from(stored.len()).unwrap_or(i32::MAX)))
 }

@@ -150,6 +150,7 @@ pub(super) const LEVEL_2: &[Definition] = &[
 ];
 
 pub(super) const LEVEL_3: &[Definition] = &[
+    typed("pg_column_size(any) -> int4", sizes::column).stable(),
     typed("pg_get_keywords() -> setof (word text, catcode \"char\", catdesc text)", catalog::keywords).stable(),
     // No table is a partition.
     typed("pg_partition_ancestors(regclass) -> setof (relid regclass)", |_, function, _| Ok(function.set(Vec::new())))
