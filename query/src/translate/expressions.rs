@@ -24,7 +24,8 @@ fn may_fail(expr: &Expr) -> bool {
                         | BinaryOp::Modulo
                         | BinaryOp::Power
                 );
-                calculates && part.uses_columns()
+                // Operators that came with feature level 3 may reject a value, such as `#-` a scalar document.
+                (calculates || (binary.0.feature_level >= 3 && !op.is_comparison())) && part.uses_columns()
             }
             Expr::Cast(cast) => !can_cast(&cast.0.from, &cast.0.to, CastContext::Implicit) && part.uses_columns(),
             _ => false,
