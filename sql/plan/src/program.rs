@@ -18,7 +18,6 @@ pub use wire::{decode_error, encode_error};
 
 use crate::databases::Ctype;
 use crate::error::Error;
-use crate::format::FormatSettings;
 use crate::plan::expression::Expr;
 use crate::plan::level::AggregateCall;
 use crate::plan::portable::{self, Call, Fixed, Form, Takes};
@@ -84,7 +83,7 @@ pub struct Parts<'a> {
     pub limit: Option<u64>,
     /// Travels behind the rest. Only for conditions of searches: an instance of feature level 1 would not look there.
     pub time_zone: Option<&'a TimeZone>,
-    /// Follows the time zone, unless it is the default. Other values exist only from feature level 3 on.
+    /// Follows the time zone. Binaries below feature level 3 neither read nor send it, so its absence identifies them.
     pub ctype: Ctype,
 }
 
@@ -125,12 +124,8 @@ pub fn encode(parts: &Parts<'_>, fixed: Fixed<'_>) -> Option<Bytes> {
         limit: parts.limit,
     };
     let mut bytes = postcard::to_allocvec(&wire).ok()?;
-    if parts.ctype != Ctype::default() {
-        put(&Zone::of(parts.time_zone.unwrap_or(&FormatSettings::default().time_zone)), &mut bytes).ok()?;
-        put(&parts.ctype, &mut bytes).ok()?;
-    } else if let Some(zone) = parts.time_zone {
-        put(&Zone::of(zone), &mut bytes).ok()?;
-    }
+    put(&Zone::of(parts.time_zone.unwrap_or(&TimeZone::UTC)), &mut bytes).ok()?;
+    put(&parts.ctype, &mut bytes).ok()?;
     (bytes.len() <= PROGRAM_BYTES_MAX).then(|| bytes.into())
 }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::wire::{Raw, put, take};
 use super::{Output, Wire};
 use crate::context::EvalContext;
+use crate::corrections::Semantics;
 use crate::databases::Ctype;
 use crate::error::Error;
 use crate::format::FormatSettings;
@@ -35,6 +36,9 @@ pub struct Runner {
     /// The row at hand.
     row: Row,
     session: Nobody,
+    /// The semantics of the gateway. One of an earlier release cannot decode a number of more than 38 digits, and
+    /// expects the same results from all replicas.
+    semantics: Semantics,
     /// Rows that have passed.
     passed: u64,
 }
@@ -69,8 +73,10 @@ impl Runner {
         if !rest.is_empty() {
             session.0.time_zone = take::<super::Zone>(&mut rest)?.time_zone()?;
         }
+        let mut semantics = Semantics::of_level(2);
         if !rest.is_empty() {
             session.1 = take(&mut rest)?;
+            semantics = Semantics::CURRENT;
         }
         let mut codec = RowCodec::new(layout.iter().map(|(ty, _)| ty.clone()));
         for (ordinal, (_, missing)) in layout.into_iter().enumerate() {
@@ -119,6 +125,7 @@ impl Runner {
             work,
             row: vec![Value::Null; width],
             session,
+            semantics,
             passed: 0,
         })
     }
@@ -129,6 +136,11 @@ impl Runner {
     /// What the gateway would report for this row.
     #[inline]
     pub fn passes(&mut self, value: &[u8]) -> Result<bool, Error> {
+        self.semantics.apply(|| self.apply_filter(value))
+    }
+
+    #[inline]
+    fn apply_filter(&mut self, value: &[u8]) -> Result<bool, Error> {
         self.codec.decode_into(value, &self.first, &mut self.row)?;
         let scope = Scope::of(&self.session);
         self.filter.as_ref().map_or(Ok(true), |filter| filter.holds(&scope, &self.row))
@@ -139,7 +151,11 @@ impl Runner {
     /// # Errors
     /// What the gateway would report for this row. What came before it stays as it is.
     pub fn take(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Error> {
-        if !self.passes(value)? {
+        self.semantics.apply(|| self.process_row(key, value))
+    }
+
+    fn process_row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Error> {
+        if !self.apply_filter(value)? {
             return Ok(false);
         }
         let Runner { codec, then, limit, work, row, session, passed, .. } = self;

@@ -226,9 +226,27 @@ fn a_row_that_fails_keeps_what_came_before_it() {
     assert_eq!(rows(&output, 4, &[0], false).unwrap().len(), 2);
 }
 
+/// The program as a binary below feature level 3 sends it: without the time zone and `LC_CTYPE`.
+fn as_released(code: &Bytes) -> Bytes {
+    let mut rest: &[u8] = code;
+    take::<Wire>(&mut rest).unwrap();
+    code.slice(..code.len() - rest.len())
+}
+
+#[test]
+fn a_gateway_of_an_earlier_release_gets_numbers_that_it_can_decode() {
+    let thirds = (Expr::Constant(number(&format!("0.{}", "3".repeat(38)))), Type::Numeric(None));
+    let keys = [binary(BinaryOp::Multiply, column(3, Type::Numeric(None)), thirds)];
+    let code = program(&[], Wanted::Groups { keys: &keys, calls: &[] }, None);
+    let key = |code: &[u8]| groups(&over(code, &stored(1)).unwrap().0, 1, &[]).unwrap().remove(0).key.remove(0);
+    assert_eq!(key(&code), number(&format!("2.4{}75", "9".repeat(36))));
+    let rounded = key(&as_released(&code));
+    assert_eq!((rounded.feature_level(), rounded), (1, number("2.5")));
+}
+
 #[test]
 fn damage_is_an_error() {
-    let code = program(&[], Wanted::Rows { places: &[0], keyed: false }, None);
+    let code = as_released(&program(&[], Wanted::Rows { places: &[0], keyed: false }, None));
     for length in 0..code.len() {
         assert!(Runner::new(&code[..length]).is_err(), "{length} bytes of a program");
     }
