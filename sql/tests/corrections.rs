@@ -142,6 +142,20 @@ fn an_index_on_a_product_keeps_38_digits_until_it_is_rebuilt() {
 }
 
 #[test]
+fn long_products_are_rounded_wherever_they_are_stored_before_finalizing() {
+    let mut client = Client::at_level(2);
+    let (product, rounded) = ("(1 / 3.0) * (1 / 3.0)", "0.11111111111111111110888888888888888889");
+    client.run("create table t (a numeric unique, b numeric, square numeric generated always as (b * b) stored)");
+    let insert = format!("insert into t (a, b) values ({product}, 1 / 3.0) on conflict do nothing");
+    client.run(&insert);
+    client.run(&insert);
+    client.run(&format!("alter table t add c numeric default {product}"));
+    assert_eq!(client.run(&format!("select a = {rounded}, square = a, c = a from t")), "t,t,t");
+    let too_long = "alter table t add d numeric default 1e30 * 1e30";
+    assert_eq!(client.refused(too_long), SqlState::FEATURE_NOT_SUPPORTED);
+}
+
+#[test]
 fn an_index_with_a_literal_that_was_a_double_keeps_its_key_type() {
     let mut client = Client::at_level(2);
     // As the release of level 2 ran it.

@@ -1,6 +1,7 @@
 //! The limits on a stored row: its size, and values that an instance of an earlier release could not decode.
 
-use crate::catalog::Table;
+use crate::catalog::{Column, Table};
+use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::value::Value;
 
@@ -23,9 +24,14 @@ pub(super) fn check(table: &Table, row: &[Value], bytes: usize, level: u32) -> R
     if bytes > EARLIER_ROW_BYTES_MAX {
         return Err(too_large(table, bytes, EARLIER_ROW_BYTES_MAX).with_hint(FINALIZE));
     }
-    let Some((column, value)) = table.columns.iter().zip(row).find(|(_, value)| value.feature_level() > level) else {
+    table.columns.iter().zip(row).try_for_each(|(column, value)| check_value(column, value, level))
+}
+
+/// Refuses to store a value that some binaries of a grid at feature level `level` could not decode. Errors: 0A000.
+pub(super) fn check_value(column: &Column, value: &Value, level: u32) -> Result<(), Error> {
+    if value.feature_level() <= level {
         return Ok(());
-    };
+    }
     let message = format!("this value for column \"{}\" needs feature level {}", column.name, value.feature_level());
     Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
         .with_detail("Earlier releases cannot read it, such as a number of over 38 digits or an array with bounds.")
@@ -33,13 +39,13 @@ pub(super) fn check(table: &Table, row: &[Value], bytes: usize, level: u32) -> R
 }
 
 /// Rounds wide numbers below feature level 3, so that storing a long product works as in the earlier release.
-pub(super) fn round_wide_numbers(row: &mut [Value], level: u32) {
-    if level >= LARGE_ROWS_LEVEL {
+pub(super) fn round_wide_numbers(row: &mut [Value], grid: Semantics) {
+    if grid >= Semantics::of_level(LARGE_ROWS_LEVEL) {
         return;
     }
     for value in row {
         if let Value::Numeric(number) = value
-            && number.feature_level() > level
+            && number.feature_level() >= LARGE_ROWS_LEVEL
             && let Some(rounded) = number.rounded_for_level_2()
         {
             *value = rounded.into();

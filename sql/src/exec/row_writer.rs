@@ -150,7 +150,6 @@ impl RowWriter {
             "rows that change are whole"
         );
         if let Some(new) = &mut new {
-            row_limits::round_wide_numbers(new, context.database.feature_level());
             complete(&target, &Scope::of(context), new)?;
         }
         let new = new.as_deref();
@@ -380,8 +379,11 @@ fn new_row(
 /// Works out the generated columns of a whole row, and looks at what has to hold of it alone (23502, 23514).
 pub(super) fn complete(target: &Target, scope: &Scope<'_>, row: &mut [Value]) -> Result<(), Error> {
     let table = &target.table;
+    let grid = scope.context.grid_semantics();
+    row_limits::round_wide_numbers(row, grid);
     for (position, expr) in &target.generated {
         row[*position] = table.columns[*position].semantics.or_on_invalid_regex(|| expr.eval(scope, row))?;
+        row_limits::round_wide_numbers(&mut row[*position..=*position], grid);
     }
     target.domain_checks.iter().try_for_each(|check| check.value(scope, row).map(drop))?;
     let failing = |error: Error| Err(error.with_detail(format!("Failing row contains ({}).", show_values(row))));

@@ -4,6 +4,7 @@ use super::Editor;
 use crate::catalog::{Column, Table};
 use crate::error::{Error, SqlState};
 use crate::exec::old_rows::contains_nulls;
+use crate::exec::row_limits;
 use crate::format::{FormatSettings, encode_text};
 use crate::parse::ddl::{ColumnChange, ColumnDefinition, Filling, Generated, SequenceOptions};
 use crate::parse::stored;
@@ -86,7 +87,9 @@ impl Editor<'_> {
         if default.is_volatile() || column.generated.is_some() || column.domain.is_some() {
             return self.rewrite(table, &[(position, default)]).await.map(|()| true);
         }
-        let value = default.eval(&Scope::of(&self.context), &[])?;
+        let mut value = default.eval(&Scope::of(&self.context), &[])?;
+        row_limits::round_wide_numbers(std::slice::from_mut(&mut value), self.semantics);
+        row_limits::check_value(column, &value, self.context.database.feature_level())?;
         if !value.is_null() {
             let mut text = bytes::BytesMut::new();
             encode_text(&value, &column.ty, &FormatSettings::default(), &mut text);
