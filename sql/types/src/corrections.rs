@@ -88,6 +88,8 @@ pub enum Correction {
     /// Regular expressions had the syntax and character classes of the `regex` crate, and took the first alternative
     /// that matched instead of the longest.
     RegularExpressions,
+    /// `"char"` read an octal escape such as `\101` as a backslash.
+    CharEscapes,
 }
 
 impl Correction {
@@ -96,7 +98,7 @@ impl Correction {
         match self {
             Self::NumericRange => 3,
             Self::NumericZero | Self::ZoneAbbreviations | Self::DateTimeInput | Self::TypeNames | Self::Formatting => 3,
-            Self::RegularExpressions => 3,
+            Self::RegularExpressions | Self::CharEscapes => 3,
         }
     }
 
@@ -115,6 +117,7 @@ impl Correction {
             Self::TypeNames => "casts between regtype and text",
             Self::Formatting => "to_char, to_date, to_timestamp, make_timestamptz or json_build_object",
             Self::RegularExpressions => "regular expressions",
+            Self::CharEscapes => "casts from text to \"char\"",
         }
     }
 }

@@ -106,6 +106,9 @@ impl<'a> Analysis<'a> {
         if (is_text(source) && *target == Type::Regtype) || (*source == Type::Regtype && is_text(target)) {
             return Some(Correction::TypeNames);
         }
+        if is_text(source) && *source != Type::InternalChar && *target == Type::InternalChar {
+            return Some(Correction::CharEscapes);
+        }
         let is_affected = is_text(source)
             && matches!(target.category(), Category::DateTime | Category::Timespan)
             && !matches!(operand, Expr::Constant(Value::Text(text)) if is_read_alike(text, to, self.old));

@@ -98,7 +98,7 @@ pub fn parse_value(text: &str, ty: &Type, settings: &FormatSettings) -> Result<V
         Type::Char(_) => Value::Char(checked(text)?.into()),
         Type::Name => Value::text(clip(checked(text)?, NAME_BYTES)),
         // One byte in PostgreSQL; a character of more bytes would not survive, so it is kept whole.
-        Type::InternalChar => Value::text(checked(text)?.chars().take(1).collect::<String>()),
+        Type::InternalChar => Value::text(parse_internal_char(checked(text)?)?),
         Type::Bytea => Value::bytes(parse_bytea(text)?),
         Type::Date => Value::Date(parse_date(text, settings)?),
         Type::Time(_) => Value::Time(parse_time(text, settings)?),
@@ -132,6 +132,20 @@ fn checked(text: &str) -> Result<&str, Error> {
         ));
     }
     Ok(text)
+}
+
+/// A `"char"`: the first character, or the ASCII character that an octal escape such as `\101` stands for.
+fn parse_internal_char(text: &str) -> Result<String, Error> {
+    match *text.as_bytes() {
+        [b'\\', high @ b'0'..=b'7', middle @ b'0'..=b'7', low @ b'0'..=b'7'] if Correction::CharEscapes.is_active() => {
+            match (high - b'0') << 6 | (middle - b'0') << 3 | (low - b'0') {
+                0 => Ok(String::new()),
+                code if code.is_ascii() => Ok(char::from(code).to_string()),
+                _ => Err(Error::out_of_range("\"char\"")),
+            }
+        }
+        _ => Ok(text.chars().take(1).collect()),
+    }
 }
 
 /// The start of a text, at most `bytes` long, cut between characters.
