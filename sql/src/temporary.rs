@@ -59,11 +59,15 @@ impl TemporaryStore {
     /// A stored catalog with the temporary objects as the open transaction has them.
     pub(crate) fn merge(&self, stored: Arc<Catalog>) -> Arc<Catalog> {
         let state = &mut *self.state();
-        let objects = &state.current.objects;
+        let objects = &mut state.current.objects;
         match &state.merged {
             _ if objects.is_empty() => stored,
             Some((stamp, of, merged)) if *stamp == stored.stamp() && of.ptr_eq(objects) => merged.clone(),
-            _ => state.merged.insert((stored.stamp(), objects.clone(), Arc::new(stored.merged(objects)))).2.clone(),
+            _ => {
+                let merged = Arc::new(stored.merged(objects));
+                keep_refreshed_types(objects, &merged);
+                state.merged.insert((stored.stamp(), objects.clone(), merged)).2.clone()
+            }
         }
     }
 
@@ -123,6 +127,18 @@ impl TemporaryStore {
     pub(crate) fn sample(&self, database: &dyn Database, table: &Table) -> Result<Arc<TableStatistics>, Error> {
         let mut rows = self.state().current.clone();
         blocking(database, sampling::table_statistics(table, &mut rows)).map(Arc::new)
+    }
+}
+
+/// Copies the objects whose types `merged` has refreshed into the overlay. Rows may now get new enum labels, and must
+/// stay readable if another session drops the type.
+fn keep_refreshed_types(objects: &mut Overlay, merged: &Catalog) {
+    for (id, old) in &objects.clone() {
+        if let Some(new) = merged.object(*id)
+            && new.shape().zip(old.shape()).is_some_and(|(new, old)| new.layout != old.layout)
+        {
+            objects.insert_mut(*id, new.clone());
+        }
     }
 }
 
