@@ -6,6 +6,7 @@ use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::parse::Ddl;
 use crate::parse::ddl::{Change, ColumnDefinition, ConstraintDefinition, CreateTable, DistributeBy, Rule, Timing};
+use crate::plan::collation::stored_collation;
 use crate::plan::expression::Expr;
 use crate::plan::select::SelectPlan;
 use crate::plan::write::{InsertPlan, InsertSource};
@@ -60,7 +61,7 @@ fn definition(create: &CreateTable, query: &SelectPlan) -> Result<CreateTable, E
             name,
             position: None,
             ty: column.ty.clone(),
-            collation: column.collation.as_deref().map(str::to_owned),
+            collation: stored_collation(column)?,
             not_null: false,
             filling: None,
         });

@@ -129,7 +129,8 @@ impl Binder<'_> {
         // PostgreSQL finds distinct values by sorting, and aggregates that keep their input's order show that.
         if distinct && order_by.is_empty() && (finalizer.is_some() || matches!(name, "string_agg" | "array_agg")) {
             for argument in aggregated() {
-                let collation = argument.collation.clone();
+                // DISTINCT promises no order, so arrays and records need not be refused.
+                let collation = if argument.ty.is_string() { argument.collation.clone() } else { Collation::default() };
                 let Typed { expr, ty, .. } = self.sortable(argument, &collation)?;
                 order_by.push((expr, ty, false, false));
             }

@@ -10,6 +10,9 @@ use sqlparser::ast;
 
 use super::binder::{Binder, Typed};
 use super::expression::Expr;
+use super::level::RelationColumn;
+use super::records::field;
+use crate::answer::Column;
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
 use crate::functions::{FunctionSig, collation_key, require_icu_collation};
@@ -18,16 +21,20 @@ use crate::types::{Category, Type};
 use crate::value::Value;
 
 const COLLATION_MISMATCH: SqlState = SqlState::new("42P21");
+/// The name of the collation of a result column whose operands disagree. Ordering by it is an error.
+const INDETERMINATE: &str = "";
 
 /// The collation of an expression. It is one pointer wide, since a statement may have millions of literals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Collation(Option<Arc<Derived>>);
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Derived {
     name: Arc<str>,
     is_icu: bool,
     is_explicit: bool,
+    /// It comes from a field of a record operand, and passes only to results that are records.
+    is_of_record: bool,
     /// Another operand's collation that is just as strong.
     conflict: Option<Arc<str>>,
 }
@@ -35,14 +42,28 @@ struct Derived {
 impl Collation {
     /// That of a column with this ICU collation, or with none.
     pub(super) fn of_column(name: Option<&Arc<str>>) -> Collation {
-        let derived =
-            |name: &Arc<str>| Derived { name: name.clone(), is_icu: true, is_explicit: false, conflict: None };
+        let derived = |name: &Arc<str>| Derived {
+            name: name.clone(),
+            is_icu: true,
+            is_explicit: false,
+            is_of_record: false,
+            conflict: None,
+        };
         Collation(name.map(derived).map(Arc::new))
     }
 
     /// The collation that a result column passes on to a query around it.
     pub(super) fn for_column(&self) -> Option<Arc<str>> {
-        self.icu().ok().flatten().cloned()
+        self.icu().map_or_else(|_| Some(INDETERMINATE.into()), |name| name.cloned())
+    }
+
+    /// The collation that a result of type `ty` takes from operands with this one.
+    pub(super) fn passed_to(self, ty: &Type) -> Collation {
+        Collation(self.0.filter(|derived| ty.is_record() || (is_collatable(ty) && !derived.is_of_record)))
+    }
+
+    fn of_record_operand(&self) -> Collation {
+        Collation(self.0.as_deref().map(|derived| Arc::new(Derived { is_of_record: true, ..derived.clone() })))
     }
 
     /// The collation of an expression with both as operands.
@@ -50,6 +71,9 @@ impl Collation {
         let (Some(left), Some(right)) = (&self.0, &other.0) else {
             return Collation(self.0.clone().or_else(|| other.0.clone()));
         };
+        if left.is_of_record != right.is_of_record {
+            return if left.is_of_record { other.clone() } else { self.clone() };
+        }
         if left.is_explicit != right.is_explicit {
             return if left.is_explicit { self.clone() } else { other.clone() };
         }
@@ -70,13 +94,13 @@ impl Collation {
     pub(super) fn icu(&self) -> Result<Option<&Arc<str>>, Error> {
         let Some(derived) = &self.0 else { return Ok(None) };
         match &derived.conflict {
-            None => Ok(derived.is_icu.then_some(&derived.name)),
+            None if &*derived.name != INDETERMINATE => Ok(derived.is_icu.then_some(&derived.name)),
             Some(other) if derived.is_explicit => {
                 let message =
                     format!("collation mismatch between explicit collations \"{}\" and \"{other}\"", derived.name);
                 Err(Error::new(COLLATION_MISMATCH, message))
             }
-            Some(_) => Err(Error::new(
+            _ => Err(Error::new(
                 SqlState::INDETERMINATE_COLLATION,
                 "could not determine which collation to use for string comparison",
             )
@@ -103,6 +127,28 @@ pub fn icu_collation(name: Option<&str>, ty: &Type) -> Result<Option<Arc<str>>, 
     Ok(Some(name.into()))
 }
 
+/// The ICU collation of the table column that stores a result column.
+///
+/// # Errors
+/// 42P22 if the operands of its expression disagree.
+pub fn stored_collation(column: &Column) -> Result<Option<String>, Error> {
+    match column.collation.as_deref().filter(|_| is_collatable(&column.ty)) {
+        Some(INDETERMINATE) => {
+            let (name, ty) = (&column.name, column.ty.plain_name());
+            let message = format!("no collation was derived for column \"{name}\" with collatable type {ty}");
+            Err(Error::new(SqlState::INDETERMINATE_COLLATION, message)
+                .with_hint("Use the COLLATE clause to set the collation explicitly."))
+        }
+        name => Ok(name.map(str::to_owned)),
+    }
+}
+
+impl From<&(String, Typed)> for RelationColumn {
+    fn from((name, value): &(String, Typed)) -> RelationColumn {
+        RelationColumn { name: name.clone(), ty: value.ty.clone(), number: 0, collation: value.collation.for_column() }
+    }
+}
+
 /// Calls a function that takes a text and the name of a collation.
 pub(super) fn with_collation(function: FunctionSig, text: Expr, collation: &str) -> Typed {
     let arguments = vec![text, Expr::Constant(Value::text(collation))];
@@ -119,13 +165,27 @@ impl Binder<'_> {
         let bound = bind(self);
         let operands = std::mem::replace(&mut self.operand_collation, siblings);
         let mut typed = bound?;
-        if typed.collation.0.is_none() && operands.0.is_some() && (is_collatable(&typed.ty) || typed.ty.is_record()) {
-            typed.collation = operands;
+        if typed.collation.0.is_none() && operands.0.is_some() {
+            typed.collation = operands.passed_to(&typed.ty);
         }
         if typed.collation.0.is_some() {
-            self.operand_collation = self.operand_collation.merge(&typed.collation);
+            let own = if typed.ty.is_record() { typed.collation.of_record_operand() } else { typed.collation.clone() };
+            self.operand_collation = self.operand_collation.merge(&own);
         }
         Ok(typed)
+    }
+
+    /// A field of a record, with its collation. An anonymous record does not tell which of its fields have one.
+    pub(super) fn collated_field(&self, record: &Typed, index: usize) -> Typed {
+        let name = match &record.ty {
+            Type::User(user) => {
+                let shape = self.catalog.type_by_oid(user.oid).and_then(|found| found.object.shape());
+                shape.and_then(|shape| shape.columns.get(index)?.collation.clone())
+            }
+            _ => record.collation.for_column().map(|_| INDETERMINATE.into()),
+        };
+        let value = field(record, index);
+        Typed { collation: Collation::of_column(name.as_ref()).passed_to(&value.ty), ..value }
     }
 
     /// `operand COLLATE name`
@@ -136,7 +196,7 @@ impl Binder<'_> {
         if is_icu {
             self.require_level_to_store(3, "an ICU collation")?;
         }
-        let derived = Derived { name: name.into(), is_icu, is_explicit: true, conflict: None };
+        let derived = Derived { name: name.into(), is_icu, is_explicit: true, is_of_record: false, conflict: None };
         Ok(Typed { collation: Collation(is_collatable(&operand.ty).then(|| Arc::new(derived))), ..operand })
     }
 

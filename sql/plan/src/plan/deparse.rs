@@ -252,7 +252,8 @@ impl Printer<'_> {
             return Some(call.to_string().replace("VARIADIC => ", "VARIADIC "));
         };
         Some(match bound {
-            Expr::Function(function, _) => {
+            // In an ICU collation these two are bound as a function of one sort key.
+            Expr::Function(function, _) if !matches!(&name[..], "greatest" | "least") => {
                 format!("{}({})", quote_ident(&name), self.list(arguments.zip(&function.arguments))?)
             }
             _ => format!("{}({})", name.to_uppercase(), self.list(arguments.zip(std::iter::repeat(result)))?),

@@ -140,7 +140,15 @@ impl Binder<'_> {
         };
         let collation = left.collation.merge(&right.collation);
         if is_ordering(op) && collation.icu()?.is_some() {
-            let (left, right) = (self.sortable(left, &collation)?, self.sortable(right, &collation)?);
+            let mut key = |operand: Typed, ty: &Type| {
+                // A literal that is compared as `character` loses its trailing spaces too.
+                let operand = match ty {
+                    Type::Char(_) => Typed::new(self.coerce(operand, ty, CastContext::Implicit)?, ty.clone()),
+                    _ => operand,
+                };
+                self.sortable(operand, &collation)
+            };
+            let (left, right) = (key(left, &function.left)?, key(right, &function.right)?);
             return self.binary(op, left, right);
         }
         // || takes anything on one side, which is then converted as for storing into text.

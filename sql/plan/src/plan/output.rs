@@ -69,7 +69,8 @@ impl Binder<'_> {
         match item {
             SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } if is_all_fields(expr) => {
                 for (name, value) in self.all_fields(expr)? {
-                    output.push(value.expr, value.ty.clone(), Column::plain(name, value.ty));
+                    let collation = value.collation.for_column();
+                    output.push(value.expr, value.ty.clone(), Column { collation, ..Column::plain(name, value.ty) });
                 }
                 Ok(())
             }
