@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use sqlparser::ast::{self, AccessExpr, FunctionArg, FunctionArgExpr, FunctionArguments};
 
 use super::binder::{Binder, Typed};
+use super::collation::Collation;
 use super::expression::Expr;
 use super::level::{Level, RelationColumn};
 use super::operators::unnested;
@@ -73,15 +74,16 @@ impl Level {
         let columns: Vec<RelationColumn> = self.relations[relation].visible_columns().to_vec();
         let mut items: Vec<Expr> =
             (0..columns.len()).map(|n| Expr::Column(self.place(relation, n, position))).collect();
+        let collation = Collation::of_column(columns.iter().find_map(|column| column.collation.as_ref()));
         if self.scalar_functions.contains(&relation) {
-            return Typed::new(items.swap_remove(0), columns[0].ty.clone());
+            return Typed { collation, ..Typed::new(items.swap_remove(0), columns[0].ty.clone()) };
         }
         let table = catalog.table_by_id(self.relations[relation].table);
         let fields: Vec<Field> = columns.into_iter().map(|column| Field::new(column.name, column.ty)).collect();
         // Column aliases, or a historical snapshot, may give the rows other fields than the table has.
         let ty = table.map(|table| row_type(table)).filter(|ty| ty.fields() == Some(&fields));
         let never_null = table.filter(|_| ty.is_some()).and_then(|table| table.columns.iter().position(|c| c.not_null));
-        let row = construct(ty.unwrap_or_else(|| Type::record(fields)), items);
+        let row = Typed { collation, ..construct(ty.unwrap_or_else(|| Type::record(fields)), items) };
         if !self.nullable.contains(&relation) {
             return row;
         }
@@ -91,7 +93,7 @@ impl Level {
         };
         let is_present = Expr::IsNull { operand: Box::new(Expr::Column(witness)), negated: true };
         let otherwise = Box::new(Expr::Constant(Value::Null));
-        Typed::new(Expr::Case { branches: vec![(is_present, row.expr)], otherwise }, row.ty)
+        Typed { expr: Expr::Case { branches: vec![(is_present, row.expr)], otherwise }, ..row }
     }
 }
 
@@ -166,7 +168,7 @@ impl Binder<'_> {
                 Error::new(SqlState::WRONG_OBJECT_TYPE, format!("type {} is not composite", record.ty.plain_name()))
             }
         })?;
-        Ok(fields.iter().enumerate().map(|(n, own)| (own.name.clone(), field(&record, n))).collect())
+        Ok(fields.iter().enumerate().map(|(n, own)| (own.name.clone(), self.collated_field(&record, n))).collect())
     }
 
     /// An expression followed by field names and subscripts. A final `.*` leaves the record as it is.
@@ -193,7 +195,9 @@ impl Binder<'_> {
                         AccessExpr::Subscript(subscript) => Some(subscript),
                         AccessExpr::Dot(_) => None,
                     });
-                    self.subscripts(value, &subscripts.collect::<Vec<_>>())?
+                    let collation = value.collation.clone();
+                    let part = self.subscripts(value, &subscripts.collect::<Vec<_>>())?;
+                    Typed { collation: collation.passed_to(&part.ty), ..part }
                 }
             };
         }
@@ -203,7 +207,7 @@ impl Binder<'_> {
     /// `(value).name`: a field, or else the function `name(value)`.
     fn field_named(&mut self, value: Typed, name: &str) -> Result<Typed, Error> {
         if let Some(index) = value.ty.fields().and_then(|fields| fields.iter().position(|field| field.name == name)) {
-            return Ok(field(&value, index));
+            return Ok(self.collated_field(&value, index));
         }
         let ty = value.ty.plain_name();
         let error = match &value.ty {

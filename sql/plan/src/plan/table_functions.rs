@@ -6,12 +6,12 @@ use sqlparser::ast::{self, FunctionArg};
 
 use super::binder::{Binder, Typed};
 use super::calls::Arguments;
+use super::collation::Collation;
 use super::expression::Expr;
 use super::from::rename;
 use super::joins::rows;
 use super::level::{Level, Relation};
 use super::name_scope::Clause;
-use super::records::field;
 use super::relational::Node;
 use super::select::{Source, same};
 use super::series::SeriesPlan;
@@ -82,12 +82,13 @@ impl Binder<'_> {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         // `unnest` with several arrays gives one column for each.
-        let calls = match name {
+        let calls: Vec<Arguments> = match name {
             "unnest" if arguments.values.len() > 1 => {
                 arguments.values.into_iter().map(|array| vec![array].into()).collect()
             }
             _ => vec![arguments],
         };
+        let collations = Vec::from_iter(calls.iter().map(|call| Collation::of_all(&call.values)));
         let mut sets = calls.into_iter().map(|call| self.function_rows(name, call)).collect::<Result<Vec<_>, _>>()?;
         let definitions = alias.map_or(&[][..], |alias| &alias.columns);
         if let ([set], true) = (&mut sets[..], definitions.iter().any(|column| column.data_type.is_some())) {
@@ -109,17 +110,17 @@ impl Binder<'_> {
 
         let input = Node::Rows(Box::new(rows(Source::OneRow, Vec::new(), Vec::new())));
         let mut columns: Vec<(String, Typed)> = Vec::new();
+        let mut collations = collations.into_iter();
         for (place, (set, name)) in (input.types().len()..).zip(sets.iter().zip(names)) {
-            let row = Typed::new(Expr::Column(place), set.element.clone());
+            let collation = collations.next().unwrap_or_default().passed_to(&set.element);
+            let row = Typed { collation, ..Typed::new(Expr::Column(place), set.element.clone()) };
             match set.element.fields() {
-                Some(fields) => {
-                    columns.extend(fields.iter().enumerate().map(|(n, own)| (own.name.clone(), field(&row, n))))
-                }
+                Some(fields) => columns
+                    .extend(fields.iter().enumerate().map(|(n, own)| (own.name.clone(), self.collated_field(&row, n)))),
                 None => columns.push((name, row)),
             }
         }
-        let named = columns.iter().map(|(name, value)| (name.clone(), value.ty.clone()));
-        let mut relation = Relation::of_columns(alias_name.unwrap_or_else(|| name.to_owned()), named);
+        let mut relation = Relation::of_columns(alias_name.unwrap_or_else(|| name.to_owned()), &columns);
         rename(&mut relation, alias)?;
         let source = match sets.pop() {
             Some(Set { array: Expr::Series(series), .. }) if is_scalar && !series.is_relational() => {
