@@ -103,6 +103,11 @@ pub(crate) fn recent_statistics(database: &dyn Database, table: &Table) -> Resul
     let estimates = blocking(database, async {
         let mut snapshot = database.begin(&TransactionOptions::default())?;
         snapshot.only_reads(ReadExtent::Block);
+        // The newest rows may hold enum labels that the caller's definition of the table lacks.
+        let catalog = snapshot.catalog().await?;
+        let is_same =
+            |newest: &&Arc<Table>| newest.storage_id == table.storage_id && newest.layout.len() == table.layout.len();
+        let table = catalog.table_by_id(table.id).filter(is_same).map_or(table, |newest| &**newest);
         table_statistics(table, &mut TransactionSource::new(&mut *snapshot, table)).await
     })?;
     if cache.is_automatic() {

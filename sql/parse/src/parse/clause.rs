@@ -42,23 +42,27 @@ pub fn refuse_clauses(query: &Query) -> Result<(), Error> {
 pub struct SortOrder {
     pub descending: bool,
     pub nulls_first: bool,
+    /// The key is sorted in byte order, whatever its collation.
+    pub is_bytewise: bool,
 }
 
 /// Resolves the options of an ORDER BY key, with PostgreSQL's defaults.
 ///
 /// # Errors
-/// 0A000 for USING with an operator other than `<` and `>`.
+/// 0A000 for USING with an operator other than `<`, `>`, `~<~` and `~>~`.
 pub fn sort_order(options: &OrderByOptions) -> Result<SortOrder, Error> {
-    let descending = match &options.sort {
-        None | Some(OrderBySort::Asc) => false,
-        Some(OrderBySort::Desc) => true,
+    let (descending, is_bytewise) = match &options.sort {
+        None | Some(OrderBySort::Asc) => (false, false),
+        Some(OrderBySort::Desc) => (true, false),
         Some(OrderBySort::Using(operator)) => match operator.to_string().trim_start_matches("pg_catalog.") {
-            "<" => false,
-            ">" => true,
+            "<" => (false, false),
+            ">" => (true, false),
+            "~<~" => (false, true),
+            "~>~" => (true, true),
             other => return Err(Error::unsupported(format_args!("ORDER BY ... USING {other}"), "Use ASC or DESC.")),
         },
     };
-    Ok(SortOrder { descending, nulls_first: options.nulls_first.unwrap_or(descending) })
+    Ok(SortOrder { descending, nulls_first: options.nulls_first.unwrap_or(descending), is_bytewise })
 }
 
 fn refuse_select_clauses(select: &Select) -> Result<(), Error> {

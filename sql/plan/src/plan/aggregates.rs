@@ -67,6 +67,10 @@ impl Binder<'_> {
             [] if name == "count" => return Err(needs_star()),
             arguments => self.positional_arguments(arguments)?,
         };
+        // PostgreSQL finds an untyped argument ambiguous, but the releases took it as text.
+        if name == "array_agg" {
+            bound = bound.into_iter().map(|argument| self.settle(argument)).collect::<Result<_, _>>()?;
+        }
         let written = bound.len();
         for key in &call.within_group {
             bound.push(self.expression(&key.expr)?);
@@ -150,8 +154,8 @@ impl Binder<'_> {
 
     /// A key of the ORDER BY in an aggregate or window: expression, type, descending, NULLs first.
     pub(super) fn sort_key(&mut self, value: Typed, key: &ast::OrderByExpr) -> Result<(Expr, Type, bool, bool), Error> {
-        let SortOrder { descending, nulls_first } = sort_order(&key.options)?;
-        let (collation, value) = (value.collation.clone(), self.settle(value)?);
+        let SortOrder { descending, nulls_first, is_bytewise } = sort_order(&key.options)?;
+        let (collation, value) = (value.collation.clone().unless(is_bytewise), self.settle(value)?);
         let Typed { expr, ty, .. } = self.sortable(value, &collation)?;
         require_comparable(&ty, "an ordering operator")?;
         Ok((expr, ty, descending, nulls_first))

@@ -66,6 +66,11 @@ impl Collation {
         Collation(self.0.as_deref().map(|derived| Arc::new(Derived { is_of_record: true, ..derived.clone() })))
     }
 
+    /// Byte order if `is_bytewise`, or else this collation.
+    pub(super) fn unless(self, is_bytewise: bool) -> Collation {
+        if is_bytewise { Collation::default() } else { self }
+    }
+
     /// The collation of an expression with both as operands.
     pub(super) fn merge(&self, other: &Collation) -> Collation {
         let (Some(left), Some(right)) = (&self.0, &other.0) else {
@@ -145,7 +150,7 @@ pub fn stored_collation(column: &Column) -> Result<Option<String>, Error> {
 
 impl From<&(String, Typed)> for RelationColumn {
     fn from((name, value): &(String, Typed)) -> RelationColumn {
-        RelationColumn { name: name.clone(), ty: value.ty.clone(), number: 0, collation: value.collation.for_column() }
+        RelationColumn { collation: value.collation.for_column(), ..(name.clone(), value.ty.clone()).into() }
     }
 }
 

@@ -136,6 +136,14 @@ impl Binder<'_> {
                 let (left, right) = (self.built_json_as_text(left)?, self.built_json_as_text(right)?);
                 return self.binary(op, left, right);
             }
+            // PostgreSQL finds this ambiguous, but the releases accepted it.
+            Err(_) if op == BinaryOp::Concat && [&left.ty, &right.ty].contains(&&Type::InternalChar) => {
+                let mut as_text = |side| {
+                    Ok::<_, Error>(Typed::new(self.coerce(side, &Type::Text, CastContext::Assignment)?, Type::Text))
+                };
+                let (left, right) = (as_text(left)?, as_text(right)?);
+                return self.binary(op, left, right);
+            }
             resolved => resolved?,
         };
         let collation = left.collation.merge(&right.collation);

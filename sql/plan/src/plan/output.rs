@@ -162,7 +162,7 @@ impl Binder<'_> {
     ) -> Result<Vec<(SortKey, Collation)>, Error> {
         let mut items = Vec::new();
         for key in order_expressions(query)? {
-            let SortOrder { descending, nulls_first } = sort_order(&key.options)?;
+            let SortOrder { descending, nulls_first, is_bytewise } = sort_order(&key.options)?;
             let (place, collation) =
                 match self.output_reference(&key.expr, &output.columns, &output.exprs, "ORDER BY")? {
                     Some(place) => (place, Collation::of_column(output.columns[place].collation.as_ref())),
@@ -175,7 +175,7 @@ impl Binder<'_> {
                 };
             require_comparable(&output.types[place], "an ordering operator")
                 .map_err(|error| self.locate(error, &key.expr))?;
-            items.push((SortKey { place, descending, nulls_first }, collation));
+            items.push((SortKey { place, descending, nulls_first }, collation.unless(is_bytewise)));
         }
         Ok(items)
     }

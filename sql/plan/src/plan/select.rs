@@ -408,7 +408,7 @@ impl Binder<'_> {
         let columns = inner.columns.clone();
         let mut keys = Vec::new();
         for key in order_expressions(query)? {
-            let SortOrder { descending, nulls_first } = sort_order(&key.options)?;
+            let SortOrder { descending, nulls_first, is_bytewise } = sort_order(&key.options)?;
             let own: Vec<Expr> = (0..columns.len()).map(Expr::Column).collect();
             let place = self.output_reference(&key.expr, &columns, &own, "ORDER BY")?.ok_or_else(|| {
                 let error =
@@ -419,7 +419,7 @@ impl Binder<'_> {
             })?;
             require_comparable(&columns[place].ty, "an ordering operator")?;
             let collation = Collation::of_column(columns[place].collation.as_ref());
-            keys.push((SortKey { place, descending, nulls_first }, collation));
+            keys.push((SortKey { place, descending, nulls_first }, collation.unless(is_bytewise)));
         }
         let mut output = Output {
             exprs: (0..columns.len()).map(Expr::Column).collect(),
