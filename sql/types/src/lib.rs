@@ -5,9 +5,10 @@
 //!
 //! Modules are layers: each uses only the groups declared above its own. `tests/tests/tidy.rs` checks that.
 
-pub mod corrections;
 pub mod error;
 pub mod keywords;
+
+pub mod corrections;
 
 pub mod cancel;
 pub mod types;

@@ -17,4 +17,4 @@ def migrate(context: Context) -> None:
 @RECIPE.check("relational-queries", after=migrate)
 def relational_queries(context: Context) -> None:
     context.run("node", "queries.mjs")
-    context.expect_sql("SELECT count(*) FROM posts WHERE meta @> '{\"tags\": [\"sql\"]}'", "1")
+    context.expect_sql("SELECT count(*) FROM posts WHERE meta -> 'tags' ? 'sql'", "1")
