@@ -425,9 +425,9 @@ fn array_keys_and_stored_array_forms_wait_for_level_3() {
 }
 
 #[test]
-fn what_level_2_stored_still_works_and_new_values_wait_for_level_3() {
+fn long_products_are_rounded_and_new_values_wait_for_level_3() {
     let mut client = Client::at_level(2);
-    client.run("create table t (n numeric, a int[], v text check (length(json_build_object('v', v)) < 3000000))");
+    client.run("create table t (n numeric, a int[], v text)");
     let product = "insert into t (n) values ((1 / 30.0) * (1 / 30.0) * (1 / 3.0)) returning n";
     assert_eq!(client.run(product), "0.00037037037037037037029259259259259259260");
     let statements = [

@@ -270,6 +270,11 @@ async fn a_role_without_privileges_reads_and_changes_nothing() {
         ("DropSchemas", "DROP SCHEMA public CASCADE"),
         ("SetSchema", "ALTER TABLE t SET SCHEMA public"),
         ("Comment", "COMMENT ON TABLE t IS 'mine'"),
+        ("Type", "CREATE TYPE more AS ENUM ()"),
+        ("Type", "CREATE DOMAIN more AS int"),
+        ("Type", "CREATE EXTENSION citext"),
+        ("Type", "ALTER TYPE mood ADD VALUE 'mine'"),
+        ("Type", "DROP TYPE mood"),
         ("DropOwned", "DROP OWNED BY quorate"),
     ];
     let statements = variants(include_str!("../../../sql/parse/src/parse/statement.rs"), "Statement");
@@ -283,6 +288,7 @@ async fn a_role_without_privileges_reads_and_changes_nothing() {
         .batch("CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1); CREATE SEQUENCE s")
         .await
         .unwrap();
+    owner.batch("CREATE TYPE mood AS ENUM ('glad')").await.unwrap();
     owner.batch("CALL epoch_create()").await.unwrap();
     owner.batch(&format!("CREATE USER nobody PASSWORD '{PASSWORD}'")).await.unwrap();
     let nobody = connect(port, "nobody", PASSWORD).await.unwrap();
