@@ -81,9 +81,15 @@ fn codec(ty: &Type) -> RowCodec {
     RowCodec::new([if matches!(ty, Type::Char(_)) { ty.clone() } else { ty.base() }])
 }
 
-/// Refuses what an Arrow array cannot hold: its places are counted in 31 bits.
-fn fits(held: usize, more: usize) -> Result<(), Error> {
+/// A buffer of this size asks the budget before it doubles. A check afterwards would come too late.
+const LARGE_BUFFER_BYTES: usize = 32 << 20;
+
+/// Refuses what the budget or an Arrow array cannot hold: its places are counted in 31 bits.
+fn fits(held: usize, capacity: usize, more: usize) -> Result<(), Error> {
     if held.saturating_add(more) <= i32::MAX as usize {
+        if held + more > capacity && capacity >= LARGE_BUFFER_BYTES {
+            quorate_budget::admit(capacity)?;
+        }
         return Ok(quorate_budget::check()?);
     }
     let detail = "The values of one column in one batch of rows take more than 2 GiB.";
@@ -145,12 +151,12 @@ impl ColumnBuilder {
             }
             (Kind::Text(column), Value::Null) => column.append_null(),
             (Kind::Text(column), Value::Text(value) | Value::Char(value)) => {
-                fits(column.values_slice().len(), value.len())?;
+                fits(column.values_slice().len(), column.values_capacity(), value.len())?;
                 column.append_value(value);
             }
             (Kind::Bytes(column), Value::Null) => column.append_null(),
             (Kind::Bytes(column), Value::Bytes(value)) => {
-                fits(column.values_slice().len(), value.len())?;
+                fits(column.values_slice().len(), column.values_capacity(), value.len())?;
                 column.append_value(value);
             }
             (Kind::Uuid(column), Value::Null) => column.append_null(),
@@ -160,7 +166,7 @@ impl ColumnBuilder {
             (Kind::Boxed(column, _), Value::Null) => column.append_null(),
             (Kind::Boxed(column, codec), value) => {
                 let bytes = codec.encode(std::slice::from_ref(value))?;
-                fits(column.values_slice().len(), bytes.len())?;
+                fits(column.values_slice().len(), column.values_capacity(), bytes.len())?;
                 column.append_value(bytes);
             }
             (Kind::Bool(_), value) => return Err(misfit("boolean", value)),
