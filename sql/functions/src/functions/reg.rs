@@ -46,6 +46,9 @@ macro_rules! definitions {
 
 pub(super) const DEFINITIONS: &[Definition] = definitions!("regproc" "regprocedure" "regnamespace" "regrole");
 
+const CSTRING: u32 = 2275;
+const INTERNAL: u32 = 2281;
+
 /// Support functions that the catalog refers to, besides those that [`io_function`] names.
 const HANDLERS: &[&str] = &[
     "array_subscript_handler",
@@ -138,10 +141,30 @@ fn from_name(context: Context<'_>, value: &Value, to: &Type) -> Result<Value, Er
     from_oid(context, &Value::Oid(oid), to)
 }
 
+/// The OID of a type in a signature, which may be a pseudo-type that only support functions take.
+fn argument_oid(written: &str) -> Result<u32, Error> {
+    match &unquoted(written.trim())[..] {
+        "cstring" => Ok(CSTRING),
+        "internal" => Ok(INTERNAL),
+        _ => Ok(parse_type_name(written)?.oid()),
+    }
+}
+
+/// Support functions are not overloaded, so the first of the argument types decides whether a signature fits.
+fn is_support_function(name: &str, types: Option<&[u32]>) -> bool {
+    let fits = |types: &[u32]| match types {
+        [CSTRING, ..] => name.ends_with("in"),
+        [INTERNAL, ..] => name.ends_with("recv") || name.ends_with("handler"),
+        [_] => name.ends_with("out") || name.ends_with("send"),
+        _ => false,
+    };
+    types.is_none_or(fits) && support_functions().any(|support| support == name)
+}
+
 fn function_oid(context: Context<'_>, written: &str, with_types: bool) -> Result<u32, Error> {
     let (name, types) = match written.strip_suffix(')').and_then(|call| call.split_once('(')) {
         Some((name, list)) if with_types => {
-            let types = list.split(',').filter(|ty| !ty.trim().is_empty()).map(|ty| Ok(parse_type_name(ty)?.oid()));
+            let types = list.split(',').filter(|ty| !ty.trim().is_empty()).map(argument_oid);
             (name, Some(types.collect::<Result<Vec<u32>, Error>>()?))
         }
         _ if with_types => {
@@ -156,7 +179,7 @@ fn function_oid(context: Context<'_>, written: &str, with_types: bool) -> Result
     };
     match overloads(&name).iter().filter(has_types).collect::<Vec<_>>()[..] {
         [only] => Ok(only.oid()),
-        [] if !with_types && support_functions().any(|support| support == name) => Ok(oids::function(name.as_bytes())),
+        [] if is_support_function(&name, types.as_deref()) => Ok(oids::function(name.as_bytes())),
         [] => Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function \"{written}\" does not exist"))),
         _ => Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, format!("more than one function named \"{written}\""))),
     }

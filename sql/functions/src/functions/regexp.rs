@@ -2,7 +2,7 @@
 //!
 //! The engine is our own because no library chooses matches and groups as PostgreSQL does, or can be interrupted.
 //! A pattern goes through [`options`] and [`syntax`] to a [`tree`], and from there to an [`nfa`]. [`dfa`] runs pieces
-//! of that over a text, and [`search`] combines the runs. Without back references, one search takes time linear in the
+//! of that over a text, and `search` combines the runs. Without back references, one search takes time linear in the
 //! text; dividing a match among repeated groups takes polynomial time.
 
 mod characters;
