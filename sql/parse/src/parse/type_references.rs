@@ -45,7 +45,7 @@ fn element_mut(mut written: &mut DataType) -> &mut DataType {
 /// The built-in type that `written` names, or else a reference to be resolved in the catalog.
 ///
 /// # Errors
-/// As [`data_type`], except for unknown names.
+/// As [`data_type()`], except for unknown names.
 pub fn type_or_reference(written: &DataType) -> Result<Type, Error> {
     let is_of_extension = |ty: &Type| ty.element().unwrap_or(ty).extended().and_then(Extended::extension).is_some();
     match data_type(written) {
