@@ -1,9 +1,9 @@
 //! Operators, functions and aggregates: how they are found, and how one is called.
 //!
-//! The binder asks [`resolve_unary`], [`resolve_binary`], [`resolve_function`] or [`resolve_aggregate`] once for each expression;
-//! the answer names the types to which the arguments have to be cast ([`crate::cast`]), the type of the result, and holds a plain
-//! function pointer. The rules of overloading are PostgreSQL's (see [`registry`]); `Type::Unknown` stands for literals and parameters
-//! whose type the context has to give.
+//! The binder asks [`resolve_unary`], [`resolve_binary`], [`resolve_function`] or [`resolve_aggregate`] once for each
+//! expression; the answer names the types to which the arguments have to be cast ([`crate::cast`]), the type of the
+//! result, and holds a plain function pointer. The rules of overloading are PostgreSQL's (see [`registry`]);
+//! `Type::Unknown` stands for literals and parameters whose type the context has to give.
 //!
 //! AND, OR, NOT, COALESCE, CASE and the like are no functions, since they don't evaluate all arguments; [`logic`] has their tables.
 

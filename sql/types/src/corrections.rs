@@ -59,7 +59,7 @@ impl Semantics {
     /// Refusing a stored pattern that its release accepted would stop all writes to the table.
     ///
     /// # Errors
-    /// Those of `evaluate`.
+    /// The error that `evaluate` returns.
     pub fn or_on_invalid_regex<T>(self, evaluate: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
         evaluate().or_else(|error| match error.code {
             SqlState::INVALID_REGULAR_EXPRESSION if self < Semantics::CURRENT => self.apply(&evaluate),

@@ -59,7 +59,7 @@ impl fmt::Debug for Domain {
 #[derive(Debug, Default)]
 struct Constraints {
     domain: Option<Arc<Domain>>,
-    /// Those of the fields of a record, or of each record in an array, by position.
+    /// The constraints of a record's fields, by position. For an array, they apply to each record in it.
     fields: Vec<(usize, Constraints)>,
 }
 
@@ -265,7 +265,7 @@ impl Binder<'_> {
     /// The check of a domain, over a row that has only the value.
     ///
     /// # Errors
-    /// Those of binding it.
+    /// Any error from binding the check expression.
     pub fn domain_condition(&self, domain: &Table, text: &str) -> Result<Expr, Error> {
         let mut binder = self.over(domain, Clause::Check);
         binder.binds_domain_check = true;

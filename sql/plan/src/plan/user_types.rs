@@ -151,7 +151,7 @@ impl<'a> Binder<'a> {
     /// in the catalog `after`.
     ///
     /// # Errors
-    /// Those of binding the expressions.
+    /// Any error from binding the stored expressions.
     pub fn rewrite_literals(&self, table: &mut Table, after: &Catalog) -> Result<(), Error> {
         let old = table.clone();
         let rewrite = |text: &mut String, ty: Option<&Type>| -> Result<(), Error> {

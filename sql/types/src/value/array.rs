@@ -130,7 +130,7 @@ impl Array {
     /// An array of the same shape, with each element converted.
     ///
     /// # Errors
-    /// Those of `convert`.
+    /// The first error that `convert` returns.
     pub fn map(&self, element_type: Type, convert: impl FnMut(&Value) -> Result<Value, Error>) -> Result<Self, Error> {
         let values = self.values.iter().map(convert).collect::<Result<_, _>>()?;
         Ok(Self { shape: self.shape.clone(), ..Self::new(element_type, values) })
