@@ -76,6 +76,12 @@ impl Default for Options {
     }
 }
 
+impl Options {
+    fn manager_numbers(&self) -> Vec<usize> {
+        (1..=self.managers.unwrap_or(self.instances)).collect()
+    }
+}
+
 /// A running grid.
 #[derive(Debug)]
 pub struct Grid {
@@ -101,9 +107,14 @@ impl Grid {
         Grid::start_with(Options::default()).await
     }
 
-    /// A grid with an open database.
+    /// A grid with an open database. The grid gives its instances the same numbers as the harness.
     pub async fn start_with(options: Options) -> Grid {
-        let grid = Grid::start_processes(options.clone()).await;
+        let (mut grid, places) = Grid::prepare(options.clone());
+        let managers = options.manager_numbers();
+        let (founders, others) = places.split_at(managers.len());
+        for place in founders {
+            grid.launch(*place, &managers).await;
+        }
         eventually("gridCreate", SETTLE, async || {
             let created = grid.admin.run(&["gridCreate", "test", "-k", &options.k.to_string()]).await;
             // An attempt whose answer was lost counts when the grid is there.
@@ -115,6 +126,11 @@ impl Grid {
         .await;
         // A database lies on the instances that there are when it is made.
         grid.all_joined().await;
+        // Founders are numbered in the order of `management_peers`, and the others in the order in which they join.
+        for place in others {
+            grid.launch(*place, &managers).await;
+            grid.all_joined().await;
+        }
         eventually("dbCreate", SETTLE, async || {
             let sets = options.replica_sets.to_string();
             let created = grid.admin.run(&["dbCreate", DATABASE, "--replica-sets", &sets]).await;
@@ -146,9 +162,18 @@ impl Grid {
 
     /// Only the processes: they wait for a grid to be created.
     pub async fn start_processes(options: Options) -> Grid {
+        let managers = options.manager_numbers();
+        let (mut grid, places) = Grid::prepare(options);
+        for place in places {
+            grid.launch(place, &managers).await;
+        }
+        grid
+    }
+
+    /// A grid without processes, and the ports of its first instances.
+    fn prepare(options: Options) -> (Grid, Vec<[u16; 3]>) {
         let folder =
             tempfile::Builder::new().prefix("quorate-test-").tempdir().expect("a temporary directory can be made");
-        let (count, managers) = (options.instances, options.managers.unwrap_or(options.instances));
         let mut grid = Grid {
             instances: Vec::new(),
             network: Network::new(),
@@ -162,11 +187,8 @@ impl Grid {
             lost: Vec::new(),
         };
         grid.operator = grid.options.tls.then(|| grid.certify(Kind::Operator, "operator"));
-        let places: Vec<[u16; 3]> = (0..count).map(|_| grid.take_place()).collect();
-        for place in places {
-            grid.launch(place, &(1..=managers).collect::<Vec<_>>()).await;
-        }
-        grid
+        let places = (0..grid.options.instances).map(|_| grid.take_place()).collect();
+        (grid, places)
     }
 
     /// Starts one more instance with these `management_peers`, and gives its number. It has the management role if that is among them.

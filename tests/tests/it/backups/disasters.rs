@@ -57,7 +57,7 @@ async fn the_backup_before_an_eviction_is_advised_and_kept_until_it_is_deleted()
     let evict = eventually("dbStatus names the eviction and the backup", SETTLE, async || {
         let steps = grid.status().await?.next_steps;
         ensure!(steps.iter().any(|step| step.ends_with(&restore)), "{steps:?}");
-        ensure!(!grid.admin().display().await?.instances[2].up);
+        ensure!(grid.admin().display().await?.instances.iter().any(|it| it.name == "instance3" && !it.up));
         let evict = steps.iter().find_map(|step| step.find("dbDistribute").map(|start| step[start..].to_owned()));
         evict.context("no eviction is named")
     })
