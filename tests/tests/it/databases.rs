@@ -176,6 +176,17 @@ async fn lc_ctype_c_holds_in_filters_and_indexes_and_after_a_restore() {
     grid.finish().await;
 }
 
+/// Waits until instance 2 shows this owner of `shop`. It shows a cached owner if the catalog takes a second to read.
+async fn await_owner(grid: &Grid, database: &str, expected: &str) {
+    eventually(&format!("{expected} owns the database"), SETTLE, async || {
+        let query = "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = 'shop'";
+        let owner = connect(grid, database, 2).value(query).await?;
+        anyhow::ensure!(owner == expected, "{owner} does");
+        Ok(())
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn createdb_and_ownership_decide_who_may_manage_a_database() {
     let grid = Grid::start_with(Options { instances: 2, k: 1, replica_sets: 1, ..Options::default() }).await;
@@ -192,8 +203,7 @@ async fn createdb_and_ownership_decide_who_may_manage_a_database() {
     assert_eq!(psql(&grid, "bob", "postgres", creators).await.unwrap(), "ann");
 
     psql(&grid, "ann", "postgres", "CREATE DATABASE shop CONNECTION LIMIT 1").await.unwrap();
-    let owner = "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = 'shop'";
-    assert_eq!(value(&grid, "demo", 2, owner).await, "ann");
+    await_owner(&grid, "demo", "ann").await;
     psql(&grid, "ann", "shop", "CREATE TABLE t (n int)").await.unwrap();
     for (user, sql, expected) in [
         ("bob", "CREATE DATABASE x", "42501: permission denied to create database"),
@@ -221,7 +231,7 @@ async fn createdb_and_ownership_decide_who_may_manage_a_database() {
     let change = "ALTER DATABASE shop IS_TEMPLATE false; REVOKE CONNECT ON DATABASE shop FROM PUBLIC; \
         ALTER DATABASE shop SET lock_timeout = '7s'; ALTER DATABASE shop OWNER TO bob";
     psql(&grid, "quorate", "postgres", change).await.unwrap();
-    assert_eq!(value(&grid, "postgres", 2, owner).await, "bob");
+    await_owner(&grid, "postgres", "bob").await;
     assert_eq!(psql(&grid, "bob", "shop", "SHOW lock_timeout").await.unwrap(), "7s");
     assert_refused(&grid, "ann", "shop", "SELECT 1", "permission denied for database shop").await;
     assert_refused(&grid, "bob", "postgres", "ALTER DATABASE shop RENAME TO x", "permission denied to rename").await;
@@ -322,6 +332,7 @@ async fn a_creation_that_is_canceled_leaves_nothing() {
     let mut session = connect(&grid, "postgres", 1);
     session.batch("SET statement_timeout = '2s'").await.unwrap();
     assert_eq!(session.refused("CREATE DATABASE shop").await, "57014");
+    session.batch("RESET statement_timeout").await.unwrap();
     assert_eq!(session.number("SELECT count(*) FROM pg_database WHERE datname LIKE 'shop%'").await.unwrap(), 0);
     grid.restart(2);
     await_only(&grid, &["demo"]).await;

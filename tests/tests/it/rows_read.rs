@@ -1,11 +1,13 @@
 //! The statements of the forum benchmark cost what they return, not what their tables hold, without a manual ANALYZE.
 
 use anyhow::ensure;
-use quorate_tests::grid::{Grid, SETTLE};
+use quorate_tests::grid::Grid;
 use quorate_tests::sql::Session;
 use quorate_tests::wait::eventually;
 use serde_json::Value;
 use tokio_postgres::types::Type;
+
+use crate::statistics::SAMPLED;
 
 const FORUM: &str = include_str!("../../../bench/forum.sql");
 /// The last statements read whole tables on purpose.
@@ -43,7 +45,7 @@ async fn load(session: &mut Session, setup: &str, members: i64) {
 
 async fn await_statistics(grid: &Grid, members: i64) {
     for (table, each) in [("member", 1), ("tag", 1), ("post", 10), ("post_tag", 20), ("reply", 50)] {
-        eventually(&format!("the statistics of {table} are refreshed"), SETTLE, async || {
+        eventually(&format!("the statistics of {table} are refreshed"), SAMPLED, async || {
             let query = format!("SELECT reltuples::bigint FROM pg_class WHERE relname = '{table}'");
             let estimate = grid.session(1).number(&query).await?;
             ensure!(estimate * 2 >= members * each, "{estimate}");

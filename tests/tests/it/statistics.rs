@@ -1,9 +1,14 @@
 //! Table statistics refresh themselves on every gateway, without ANALYZE.
 
+use std::time::Duration;
+
 use anyhow::ensure;
-use quorate_tests::grid::{Grid, Options, SETTLE};
+use quorate_tests::grid::{Grid, Options};
 use quorate_tests::sql::Session;
 use quorate_tests::wait::eventually;
+
+/// The sampler pauses for up to 50 times the elapsed time of each sample, which is long on a busy machine.
+pub(super) const SAMPLED: Duration = Duration::from_secs(240);
 
 async fn load(session: &mut Session, ids: std::ops::Range<i64>) {
     let (first, last) = (ids.start, ids.end - 1);
@@ -13,7 +18,7 @@ async fn load(session: &mut Session, ids: std::ops::Range<i64>) {
 
 /// Waits until the session's gateway estimates about so many rows for a table.
 async fn await_estimate(grid: &Grid, gateway: usize, table: &str, rows: i64) {
-    eventually(&format!("gateway {gateway} estimates {rows} rows in {table}"), SETTLE, async || {
+    eventually(&format!("gateway {gateway} estimates {rows} rows in {table}"), SAMPLED, async || {
         let query = format!("SELECT reltuples::bigint FROM pg_class WHERE relname = '{table}'");
         let estimate = grid.session(gateway).number(&query).await?;
         ensure!(estimate * 3 >= rows * 2 && estimate * 2 <= rows * 3, "{estimate}");
