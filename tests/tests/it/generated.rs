@@ -5,6 +5,7 @@
 //! Add the statements that a run finds to `query/testscripts/queries/edges`.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use quorate_tests::grid::{Grid, Options};
@@ -13,7 +14,9 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
-const STATEMENTS: u64 = 50_000;
+/// `make test` runs the seeds below the first number, and `make test-long` those from there to the second.
+const STATEMENTS: u64 = 15_000;
+const STATEMENTS_LONG: u64 = 50_000;
 /// Many times the timeout: the machine may be slow.
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -210,15 +213,23 @@ async fn deaf_for(grid: &mut Grid, session: &mut Session, sql: &str) -> Duration
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_statement_ends_its_session_or_meets_a_bug() {
+    let wanted = std::env::var("QUORATE_STATEMENTS").unwrap_or(STATEMENTS.to_string());
+    let (first, end) = wanted.split_once("..").unwrap_or(("0", &wanted));
+    run_seeds(first.parse().unwrap()..end.parse().unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn further_seeds_find_no_bug() {
+    run_seeds(STATEMENTS..STATEMENTS_LONG).await;
+}
+
+async fn run_seeds(seeds: Range<u64>) {
     let mut grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 2, ..Options::default() }).await;
     let mut session = grid.session(1);
     fill(&mut session).await;
     session.batch("ALTER DATABASE demo SET statement_timeout = '1s'").await.unwrap();
     session.disconnect();
     let functions = functions(&mut session).await;
-    let wanted = std::env::var("QUORATE_STATEMENTS").unwrap_or(STATEMENTS.to_string());
-    let (first, end) = wanted.split_once("..").unwrap_or(("0", &wanted));
-    let seeds = first.parse().unwrap()..end.parse::<u64>().unwrap();
     // The shortest of each kind.
     let (mut found, mut answered) = (BTreeMap::<String, String>::new(), 0);
     for seed in seeds.clone() {

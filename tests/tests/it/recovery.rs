@@ -16,6 +16,8 @@ use quorate_tests::sql::{Failure, retried};
 use quorate_tests::wait::{Stalls, eventually};
 
 const ACCOUNTS: i64 = 60;
+/// The fraction of their usual pace that transfers keep while an element is rebuilt.
+const PACE_MIN: f64 = 0.5;
 
 /// The line of a configuration that lets the log go soonest.
 const RETENTION: &str = "log_retention_time = \"1s\"";
@@ -138,8 +140,11 @@ async fn t58_t59_t60_the_files_of_running_elements_are_deleted_under_load_and_no
     // The pace of transfers during each rebuild, by that before it. Machines have moments of their own: what the loss
     // of a follower costs, or that of a leader, shows both times.
     let mut paces = [(false, 0.0_f64), (true, 0.0)];
-    // A follower's files, then a leader's.
+    // A follower's files, then a leader's. Each is repeated once if its pace was too low.
     for leads in [false, true, false, true] {
+        if paces[usize::from(leads)].1 > PACE_MIN {
+            continue;
+        }
         let (begin, before) = (Instant::now(), bank.committed());
         bank.progress(1000).await;
         let usual = (bank.committed() - before) as f64 / begin.elapsed().as_secs_f64();
@@ -178,7 +183,7 @@ async fn t58_t59_t60_the_files_of_running_elements_are_deleted_under_load_and_no
         bank.progress(100).await;
     }
     assert!(
-        paces.iter().all(|(_, best)| *best > 0.5),
+        paces.iter().all(|(_, best)| *best > PACE_MIN),
         "transfers during rebuilds came at these parts of the usual pace at best, by whether a leader was lost: {paces:?}"
     );
     let refusals = states(&bank);
