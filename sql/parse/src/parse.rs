@@ -29,6 +29,7 @@ mod index;
 mod insert;
 pub mod long_list;
 mod nested_clauses;
+pub mod plpgsql;
 pub mod privileges;
 pub mod qualified;
 mod refuse;
