@@ -272,9 +272,12 @@ impl Session {
             return Err(Error::new(SqlState::OBJECT_IN_USE, "cannot drop the currently open database"));
         }
         if force {
-            for (_, user) in other_sessions(databases, &database.name, self.identity.process_id).await.sessions {
-                require_may_terminate(rights, &user)?;
-            }
+            // A session that nobody has seen may be one that only a superuser may terminate.
+            let may_terminate_all = |found: &DatabaseSessions| {
+                found.sessions.iter().try_for_each(|(_, user)| require_may_terminate(rights, user))?;
+                Ok(found.unreachable.is_none() || rights.is_superuser)
+            };
+            self.await_sessions(databases, "database", &database.name, may_terminate_all).await?;
         } else if !database.is_builtin {
             self.await_no_sessions(databases, "database", &database.name).await?;
         }
@@ -303,16 +306,29 @@ impl Session {
 
     /// 55006 if the database still has other sessions after [`LEAVE_TIMEOUT`], or may have.
     async fn await_no_sessions(&mut self, databases: &dyn Databases, kind: &str, name: &str) -> Result<(), Error> {
+        let are_none = |found: &DatabaseSessions| Ok(found.sessions.is_empty() && found.unreachable.is_none());
+        self.await_sessions(databases, kind, name, are_none).await
+    }
+
+    /// 55006 unless the database's other sessions are `acceptable` within [`LEAVE_TIMEOUT`].
+    async fn await_sessions(
+        &mut self,
+        databases: &dyn Databases,
+        kind: &str,
+        name: &str,
+        acceptable: impl Fn(&DatabaseSessions) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
         let (timer, mut deadline) = (self.environment.timer.clone(), self.deadline());
         let began = std::time::Instant::now();
         loop {
-            let detail = match other_sessions(databases, name, self.identity.process_id).await {
-                DatabaseSessions { sessions, unreachable } if sessions.is_empty() => match unreachable {
-                    None => return Ok(()),
-                    Some(instance) => format!("Instance {instance} does not answer, and may have sessions."),
-                },
-                found if found.sessions.len() == 1 => "There is 1 other session using the database.".to_owned(),
-                found => format!("There are {} other sessions using the database.", found.sessions.len()),
+            let found = other_sessions(databases, name, self.identity.process_id).await;
+            if acceptable(&found)? {
+                return Ok(());
+            }
+            let detail = match (&found.unreachable, found.sessions.len()) {
+                (Some(instance), _) => format!("Instance {instance} does not answer, and may have sessions."),
+                (None, 1) => "There is 1 other session using the database.".to_owned(),
+                (None, count) => format!("There are {count} other sessions using the database."),
             };
             if began.elapsed() >= LEAVE_TIMEOUT {
                 let message = format!("{kind} \"{name}\" is being accessed by other users");
