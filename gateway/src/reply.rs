@@ -69,18 +69,16 @@ pub fn copy_done(out: &mut BytesMut) {
 
 /// ReadyForQuery.
 pub fn ready(status: TransactionStatus, out: &mut BytesMut) {
-    out.put_slice(b"Z\0\0\0\x05");
-    out.put_u8(match status {
-        TransactionStatus::Idle => b'I',
-        TransactionStatus::InBlock => b'T',
-        TransactionStatus::Failed => b'E',
+    out.put_slice(match status {
+        TransactionStatus::Idle => b"Z\0\0\0\x05I",
+        TransactionStatus::InBlock => b"Z\0\0\0\x05T",
+        TransactionStatus::Failed => b"Z\0\0\0\x05E",
     });
 }
 
 /// Begins a message whose length is not known yet; [`end`] completes it.
 pub fn begin(kind: u8, out: &mut BytesMut) -> usize {
-    out.put_u8(kind);
-    out.put_i32(0);
+    out.put_slice(&[kind, 0, 0, 0, 0]);
     out.len() - 4
 }
 
@@ -114,10 +112,28 @@ pub(crate) fn authentication(step: i32, data: &[u8], out: &mut BytesMut) {
 
 /// CommandComplete.
 pub fn complete(tag: &CommandTag, out: &mut BytesMut) {
-    use std::fmt::Write;
     let start = begin(b'C', out);
-    write!(out, "{tag}").expect("a buffer in memory takes what is written");
-    out.put_u8(0);
+    // The same text as the tag's `Display`, which takes three times the instructions.
+    out.put_slice(tag.command.as_bytes());
+    // Filled from the end: a space, up to 20 digits, and the terminator.
+    let mut count = [0; 22];
+    let mut first = count.len() - 1;
+    if let Some(mut rows) = tag.rows {
+        if tag.command == "INSERT" {
+            out.put_slice(b" 0");
+        }
+        loop {
+            first -= 1;
+            count[first] = b'0' + (rows % 10) as u8;
+            rows /= 10;
+            if rows == 0 {
+                break;
+            }
+        }
+        first -= 1;
+        count[first] = b' ';
+    }
+    out.put_slice(&count[first..]);
     end(start, out);
 }
 
@@ -128,12 +144,15 @@ pub fn row_description(columns: &[Column], formats: &Formats, out: &mut BytesMut
     out.put_u16(u16::try_from(columns.len()).unwrap_or(u16::MAX));
     for (at, column) in columns.iter().enumerate() {
         put_text(&column.name, out);
-        out.put_u32(column.table_oid);
-        out.put_i16(column.column_no);
-        out.put_u32(column.ty.oid());
-        out.put_i16(column.ty.length());
-        out.put_i32(column.type_modifier);
-        out.put_u16(u16::from(formats.is_binary(at)));
+        // Every append to a `BytesMut` is a function call and a `memcpy`.
+        let mut fields = [0; 18];
+        fields[..4].copy_from_slice(&column.table_oid.to_be_bytes());
+        fields[4..6].copy_from_slice(&column.column_no.to_be_bytes());
+        fields[6..10].copy_from_slice(&column.ty.oid().to_be_bytes());
+        fields[10..12].copy_from_slice(&column.ty.length().to_be_bytes());
+        fields[12..16].copy_from_slice(&column.type_modifier.to_be_bytes());
+        fields[17] = u8::from(formats.is_binary(at));
+        out.put_slice(&fields);
     }
     end(start, out);
 }
@@ -251,4 +270,22 @@ pub fn copy_data(data: &[u8], out: &mut BytesMut) -> Result<(), Error> {
     out.put_i32(length);
     out.put_slice(data);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_complete_has_the_text_of_its_tag() {
+        for command in ["SELECT", "INSERT", "CREATE TABLE"] {
+            for rows in [None, Some(0), Some(9), Some(10), Some(1203), Some(u64::MAX)] {
+                let (tag, mut out) = (CommandTag { command, rows }, BytesMut::new());
+                complete(&tag, &mut out);
+                let text = format!("{tag}\0");
+                let length = u32::try_from(text.len() + 4).unwrap().to_be_bytes();
+                assert_eq!(out, [b"C", &length[..], text.as_bytes()].concat(), "{tag}");
+            }
+        }
+    }
 }
