@@ -280,8 +280,8 @@ impl Group {
     /// Whether this element led in `term` at a moment when `voter` is known to have held its [vote](Group::vote) for it in that term. Asks nobody, and so
     /// says yes only where two votes are a quorum.
     pub fn is_proved_by(&self, term: u64, voter: ElementId) -> bool {
-        let both = BTreeSet::from([self.inner.element, voter]);
-        self.inner.voters().is_quorum(&both) && self.inner.leadership.votes_for_itself(term)
+        let agrees = |element| element == self.inner.element || element == voter;
+        self.inner.voters().is_quorum_where(agrees) && self.inner.leadership.votes_for_itself(term)
     }
 
     /// Has the follower on `instance` hear without delay that entries up to `index` are committed: somebody there is about to wait for them.

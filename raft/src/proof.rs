@@ -66,8 +66,14 @@ pub(crate) struct Voters {
 impl Voters {
     /// Whether these are a majority wherever one is needed.
     pub(crate) fn is_quorum(&self, yes: &BTreeSet<ElementId>) -> bool {
-        !self.configs.is_empty()
-            && self.configs.iter().all(|config| config.intersection(yes).count() > config.len() / 2)
+        self.is_quorum_where(|voter| yes.contains(&voter))
+    }
+
+    /// [`Self::is_quorum`] for the voters that satisfy `agrees`.
+    pub(crate) fn is_quorum_where(&self, agrees: impl Fn(ElementId) -> bool) -> bool {
+        let has_majority =
+            |config: &BTreeSet<ElementId>| config.iter().filter(|voter| agrees(**voter)).count() > config.len() / 2;
+        !self.configs.is_empty() && self.configs.iter().all(has_majority)
     }
 
     /// Everybody who has a vote, with the instance.
