@@ -128,9 +128,12 @@ pub(super) fn value_of(result: ReadResult) -> Result<Option<Bytes>, TxnError> {
 
 impl Transaction {
     /// Reads keys of one set at the snapshot, own writes included; one answer a key.
-    pub async fn get(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, TxnError> {
-        self.usable()?;
-        self.get_to_check(set, keys).await
+    pub fn get<'a>(
+        &'a mut self,
+        set: SetId,
+        keys: &'a [Bytes],
+    ) -> impl Future<Output = Result<Vec<Option<Bytes>>, TxnError>> + 'a {
+        self.get_by(None, set, keys, false)
     }
 
     /// Whether the value of a key is one that this transaction has written and still holds.
@@ -146,7 +149,7 @@ impl Transaction {
         set: SetId,
         keys: &'a [Bytes],
     ) -> impl Future<Output = Result<Vec<Option<Bytes>>, TxnError>> + 'a {
-        self.get_by(None, set, keys)
+        self.get_by(None, set, keys, true)
     }
 
     pub(super) async fn get_by(
@@ -154,7 +157,11 @@ impl Transaction {
         view: Option<&mut View>,
         set: SetId,
         keys: &[Bytes],
+        even_if_doomed: bool,
     ) -> Result<Vec<Option<Bytes>>, TxnError> {
+        if !even_if_doomed {
+            self.usable()?;
+        }
         let at = self.part(set);
         let own = &self.parts[at].writes;
         let reads: Vec<ReadOp> =

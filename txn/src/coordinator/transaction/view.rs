@@ -93,8 +93,7 @@ impl Transaction {
         set: SetId,
         keys: &[Bytes],
     ) -> Result<Vec<Option<Bytes>>, TxnError> {
-        self.usable()?;
-        self.get_by(Some(view), set, keys).await
+        self.get_by(Some(view), set, keys, false).await
     }
 
     /// [`Transaction::scan`] in one of its views.
