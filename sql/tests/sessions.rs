@@ -74,6 +74,25 @@ fn sessions_and_streams_may_move_between_threads() {
     is_send(&session);
 }
 
+/// Each `async fn` copies the future of its callee, so a prepared get pays about one instruction per byte of these.
+#[test]
+fn the_futures_of_a_statement_stay_small() {
+    let mut session = session(&MemoryDatabase::new());
+    let statement = block_on(session.prepare("select 1", &[])).expect("prepares");
+    let execute = size_of_val(&session.execute(&statement, Vec::new(), true));
+    let next_rows = size_of_val(&start(&mut session, "select 1").next(&mut session, 1));
+    assert!(execute <= 2048 && next_rows <= 512, "{execute} and {next_rows} bytes");
+}
+
+#[test]
+fn an_implicit_transaction_starts_with_its_first_statement() {
+    let mut session = session(&MemoryDatabase::new());
+    for _ in 0..100 {
+        let rows = block_on(run(&mut session, "select (now() = statement_timestamp())::int"));
+        assert_eq!(rows, Ok(vec![vec![Value::Int32(1)]]));
+    }
+}
+
 #[test]
 fn only_a_superuser_may_connect_with_a_superuser_setting() {
     for (attribute, expected) in [("superuser", Ok(())), ("nosuperuser", Err(SqlState::INSUFFICIENT_PRIVILEGE))] {

@@ -52,6 +52,15 @@ impl Deferred {
         admit_kept(self.kept)
     }
 
+    /// Returns to the state at the start of a transaction. Most transactions never leave it.
+    pub(crate) fn reset(&mut self) {
+        let Deferred { modes: Modes { all, by_id }, doubts, kept: _, open: _, cleared: _ } = self;
+        // The other fields describe `doubts`, whose memory a rollback to a savepoint keeps.
+        if all.is_some() || !by_id.is_empty() || doubts.capacity() > 0 {
+            *self = Deferred::default();
+        }
+    }
+
     pub(crate) fn has_doubts(&self) -> bool {
         !self.open.is_empty()
     }

@@ -141,7 +141,7 @@ impl RowStream {
                     self.more = Some(more);
                 }
                 None => {
-                    session.finish_live(live).await?;
+                    Box::pin(session.finish_live(live)).await?;
                     return Ok(None);
                 }
             }
