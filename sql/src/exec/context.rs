@@ -85,8 +85,12 @@ impl Remembered {
     pub(crate) fn forget_transaction(&self) {
         self.numbers.forget_epochs();
         self.coordination.restore(Mark::default());
-        *self.deferred() = Deferred::default();
-        self.new_labels().clear();
+        self.deferred().reset();
+        let mut labels = self.new_labels();
+        // Clearing a B-tree runs its destructor even if it is empty.
+        if !labels.is_empty() {
+            labels.clear();
+        }
     }
 }
 

@@ -273,7 +273,7 @@ impl Session {
         let hold = if commits { hold } else { 0 };
         let mut attempt = 1;
         loop {
-            self.open()?;
+            self.open_at(surroundings.statement_timestamp)?;
             match self.attempt(compiled, &parameters, &surroundings, &mut deadline, hold, commits).await {
                 Ok(Attempted { run, outcome, notices, view }) => {
                     self.notices.extend(notices);
@@ -319,8 +319,9 @@ impl Session {
         let repeat = (open.answered == 0 && !open.is_enlisted).then(|| (open.transaction.age(), open.began));
         let mut transaction_deadline = open.deadline.take();
         let result = {
-            let work = pin!(work(compiled, parameters, surroundings, &mut open, hold));
-            interruptible(&self.cancel, deadline.as_mut(), transaction_deadline.as_mut(), work).await
+            // Boxed, or every enclosing future would contain it and be copied with it.
+            let mut work = Box::pin(work(compiled, parameters, surroundings, &mut open, hold));
+            interruptible(&self.cancel, deadline.as_mut(), transaction_deadline.as_mut(), work.as_mut()).await
         };
         open.deadline = transaction_deadline;
         let done = match result {

@@ -65,11 +65,16 @@ impl Session {
     /// # Errors
     /// What ended the transaction of a block that went on at a savepoint.
     pub(super) fn open(&mut self) -> Result<(), Error> {
+        self.open_at(self.now())
+    }
+
+    /// [`Session::open`] for a statement that started at `now`. Outside a block, its transaction starts then too.
+    pub(super) fn open_at(&mut self, now: i64) -> Result<(), Error> {
         if let Some(lost) = &self.lost {
             return Err(lost.clone());
         }
         if self.open.is_none() {
-            let began = self.block_began.unwrap_or_else(|| self.now());
+            let began = self.block_began.unwrap_or(now);
             self.open = Some(self.begin(None, began)?);
         }
         Ok(())
