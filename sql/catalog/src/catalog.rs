@@ -20,15 +20,19 @@ mod lookup;
 mod object;
 pub mod oids;
 mod outdated;
+mod policy;
 mod roles;
+mod routine;
 mod schema;
 mod search_path;
 mod sequence;
 mod successor;
 pub mod temporary;
 pub mod testing;
+mod trigger;
 mod user_type;
 mod versions;
+mod view;
 
 use std::sync::Arc;
 
@@ -47,14 +51,18 @@ pub use keys::show_values;
 pub use labels::{LabelEntry, Labels, MAX_LABELS};
 pub use object::{Address, Comments, Object, Part};
 pub use outdated::{OutdatedKind, OutdatedObject};
+pub use policy::Policy;
 pub use roles::{GridRole, Rights, Roles, RolesChange};
 pub use roles::{denied, no_role};
+pub use routine::{Estimate, Routine, RoutineParameter, SignatureType};
 pub use schema::{SYSTEM_SCHEMAS, Schema, SchemaName, no_schema, system_schema};
 pub use search_path::SearchPath;
 pub use sequence::Sequence;
 pub use sequence::Steps;
 pub use successor::Successor;
+pub use trigger::Trigger;
 pub use user_type::{CatalogType, TypeDefinition, TypeKind, no_type, text_in_new_version, user_type_of};
+pub use view::View;
 
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
@@ -85,11 +93,13 @@ pub struct Catalog {
     relations: RedBlackTreeMapSync<(u32, String, u32), RelationKind>,
     /// The user-defined types by schema, name and id.
     types: RedBlackTreeMapSync<(u32, String, u32), ()>,
+    /// The routines by schema, name and id.
+    routines: RedBlackTreeMapSync<(u32, String, u32), ()>,
     /// The ids of the installed extensions.
     extensions: RedBlackTreeMapSync<String, u32>,
     /// The table of each constraint, by schema, name and id.
     constraints: RedBlackTreeMapSync<(u32, String, u32), u32>,
-    /// The table of each index and constraint, by OID.
+    /// The table of each index, constraint, trigger and policy, by OID.
     parts: RedBlackTreeMapSync<u32, u32>,
     /// Pairs of a [`NameRow`]'s id and an object that it lists.
     name_rows: RedBlackTreeSetSync<(u32, u32)>,
@@ -137,6 +147,22 @@ pub struct Table {
     /// On the table and on its columns, indexes and constraints.
     #[serde(skip)]
     pub comments: Comments,
+    /// The query, if this is a view.
+    #[serde(skip)]
+    pub view: Option<Arc<View>>,
+    /// Sorted by name, which is the order in which they fire.
+    #[serde(skip)]
+    pub triggers: Vec<Trigger>,
+    /// Sorted by name.
+    #[serde(skip)]
+    pub policies: Vec<Policy>,
+    #[serde(skip)]
+    pub row_security: bool,
+    #[serde(skip)]
+    pub forces_row_security: bool,
+    /// The dependency edges that only binding reveals, by the part that they start at. See [`Table::set_uses`].
+    #[serde(skip)]
+    pub uses: Vec<(Part, Address)>,
 }
 
 /// A primary key.

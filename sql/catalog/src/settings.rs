@@ -91,6 +91,8 @@ struct Values {
     partial_results: bool,
     create_epoch_at_commit: bool,
     durable_commit: bool,
+    /// `session_authorization`, once it has been set.
+    authorization: Option<String>,
 }
 
 /// The default of `search_path`.
@@ -111,7 +113,7 @@ impl View {
         let known = KNOWN.iter().map(|known| {
             (known.name.to_owned(), self.get(known.name).unwrap_or_default(), known.description.to_owned())
         });
-        let own = self.0.texts.iter().filter(|(name, _)| name.contains('.'));
+        let own = self.0.texts.iter().filter(|(name, _)| name.contains('.') && find(name).is_none());
         known.chain(own.map(|(name, value)| (name.clone(), value.clone(), String::new()))).collect()
     }
 
@@ -128,6 +130,16 @@ impl View {
     /// What SET ROLE has chosen.
     pub fn role(&self) -> Option<&str> {
         self.0.texts.get("role").map(String::as_str).filter(|role| *role != "none")
+    }
+
+    /// The user of SET SESSION AUTHORIZATION.
+    pub fn authorization(&self) -> Option<&str> {
+        self.0.authorization.as_deref()
+    }
+
+    /// `check_function_bodies`.
+    pub fn check_function_bodies(&self) -> bool {
+        self.0.texts.get("check_function_bodies").is_none_or(|value| value == "on")
     }
 
     /// `partial_results`.
@@ -150,7 +162,10 @@ impl View {
     /// # Errors
     /// As [`Settings::set`].
     pub fn as_default(&self, name: &str, parts: &[String]) -> Result<String, Error> {
-        if OF_TRANSACTION.contains(&name) || find(name).is_some_and(|known| known.kind == Kind::Fixed) {
+        if OF_TRANSACTION.contains(&name)
+            || name == "session_authorization"
+            || find(name).is_some_and(|known| known.kind == Kind::Fixed)
+        {
             let error = Error::new(
                 SqlState::CANT_CHANGE_RUNTIME_PARAM,
                 format!("parameter \"{name}\" cannot be set with ALTER DATABASE or ALTER ROLE"),
@@ -316,6 +331,9 @@ impl Settings {
                 let mut pending = Values::clone(&self.initial);
                 // As in PostgreSQL, privileges that were given up do not come back so.
                 for (new, old) in [(&mut values, &self.current), (&mut pending, &self.pending)] {
+                    if let Some(user) = &old.authorization {
+                        new.set("session_authorization", user)?;
+                    }
                     new.texts.remove("role");
                     new.texts.extend(old.texts.get("role").map(|role| ("role".to_owned(), role.clone())));
                 }
@@ -618,6 +636,10 @@ impl Values {
             "create_epoch_at_commit" => self.create_epoch_at_commit = text == "on",
             "durable_commit" => self.durable_commit = text == "on",
             "partial_results" => self.partial_results = text == "on",
+            "session_authorization" => {
+                self.authorization = Some(text.to_owned()).filter(|user| !user.is_empty());
+                self.texts.remove("role");
+            }
             _ => {}
         }
     }

@@ -39,6 +39,7 @@ mod records;
 mod reg;
 mod regexp;
 mod registry;
+mod routines;
 mod sequences;
 mod sessions;
 mod sizes;
@@ -71,6 +72,7 @@ pub use records::{ROW_CONSTRUCTOR, field_selector, record_null_test, row_constru
 pub use reg::{io_function, support_function};
 pub use regexp::regex_is_unchanged;
 pub use registry::{Argument, Call, Declared, Parameter, Procedure, Pseudo, listed, overloads, procedure_by_oid};
+pub use routines::{parameter_default, routine_signature, standard_body, trigger_action};
 pub use system::{format_type, quote_literal};
 pub use user_types::{Validator, domain_check, domain_type_of, domain_violation, user_type_name};
 

@@ -33,6 +33,7 @@ pub mod privileges;
 pub mod qualified;
 mod refuse;
 pub mod roles;
+mod routine;
 mod sequence;
 mod source;
 mod statement;
@@ -87,11 +88,13 @@ pub struct Positions {
     /// Characters in all.
     length: u32,
     as_of: Vec<AsOf>,
+    /// The position and text of a CREATE statement, while it is parsed.
+    definition: Option<(u32, Box<str>)>,
 }
 
 impl Positions {
     /// For what stands in no statement's text.
-    pub const NONE: &Positions = &Positions { line_starts: None, length: 0, as_of: Vec::new() };
+    pub const NONE: &Positions = &Positions { line_starts: None, length: 0, as_of: Vec::new(), definition: None };
 
     pub fn new(text: &str) -> Positions {
         let mut line_starts = vec![0];
@@ -102,7 +105,15 @@ impl Positions {
                 line_starts.push(after);
             }
         }
-        Positions { line_starts: Some(line_starts.into()), length, as_of: Vec::new() }
+        Positions { line_starts: Some(line_starts.into()), length, as_of: Vec::new(), definition: None }
+    }
+
+    /// The text of a CREATE statement from `start` to `end`, or to its own end. It may end in a comment.
+    fn written(&self, start: Option<u32>, end: Option<u32>) -> String {
+        let Some(((first, text), start)) = self.definition.as_ref().zip(start) else { return String::new() };
+        let rest = text.chars().skip(start.saturating_sub(*first) as usize);
+        let part = rest.take(end.map_or(usize::MAX, |end| end.saturating_sub(start) as usize));
+        part.filter(|character| *character != strings::BLOT).collect::<String>().trim_end().to_owned()
     }
 
     /// The statement's clauses AS OF SYSTEM TIME.
@@ -157,10 +168,13 @@ pub fn parse_in(text: &str, database: Option<&str>) -> Result<Vec<Parsed>, Error
     }
     let mut statements = Vec::new();
     let mut piece = Vec::with_capacity(tokens.iter().take_while(|token| token.token != Token::SemiColon).count());
+    let mut body = routine::AtomicBody::default();
     for token in tokens {
         quorate_budget::check()?;
         match token.token {
-            Token::SemiColon => statements.push((std::mem::take(&mut piece), Some(token))),
+            Token::SemiColon if !body.contains_end_of(&piece) => {
+                statements.push((std::mem::take(&mut piece), Some(token)))
+            }
             _ => compat::append(&mut piece, token),
         }
     }
@@ -172,14 +186,27 @@ pub fn parse_in(text: &str, database: Option<&str>) -> Result<Vec<Parsed>, Error
             cutter.up_to(positions.at(piece[0].span.start));
             let written = cutter.up_to(semicolon.as_ref().and_then(|end| positions.at(end.span.start)));
             let mut source = Source::new(written.trim_end(), &piece);
-            let (parsed, kept) =
-                Kept::of(|| parse_statement(piece, &positions).map(|(tree, as_of)| (Arc::new(tree), as_of)));
+            let with_text = is_word(&piece[0], "CREATE").then(|| Positions {
+                line_starts: positions.line_starts.clone(),
+                length: positions.length,
+                as_of: Vec::new(),
+                definition: positions.at(piece[0].span.start).map(|start| (start, written.into())),
+            });
+            let (parsed, kept) = Kept::of(|| {
+                parse_statement(piece, with_text.as_ref().unwrap_or(&positions))
+                    .map(|(tree, as_of)| (Arc::new(tree), as_of))
+            });
             let (statement, as_of) = parsed.map_err(|error| ended(error, semicolon, &positions))?;
             source.kept = kept;
             quorate_budget::check()?;
             let positions = match as_of.is_empty() {
                 true => positions.clone(),
-                false => Arc::new(Positions { line_starts: positions.line_starts.clone(), as_of, ..*positions }),
+                false => Arc::new(Positions {
+                    line_starts: positions.line_starts.clone(),
+                    as_of,
+                    definition: None,
+                    ..*positions
+                }),
             };
             Ok(Parsed { statement, positions, source: Arc::new(source) })
         })
@@ -424,6 +451,11 @@ impl Reader<'_> {
         self.positions.at(self.parser.peek_token_ref().span.start)
     }
 
+    /// The text of a CREATE statement from `start` up to the next token.
+    fn written_since(&self, start: Option<u32>) -> String {
+        self.positions.written(start, self.position())
+    }
+
     /// An identifier, folded.
     pub fn identifier(&mut self) -> Result<String, Stop> {
         Ok(fold(&self.parser.parse_identifier()?))
@@ -549,7 +581,7 @@ mod tests {
     #[test]
     fn what_is_refused_is_refused_by_name() {
         for (text, name) in
-            [("create foreign table t (a int)", "CREATE FOREIGN TABLE"), ("create view v as select 1", "CREATE VIEW")]
+            [("create foreign table t (a int)", "CREATE FOREIGN TABLE"), ("create or replace rule r", "CREATE RULE")]
         {
             let (code, message, position) = error(text);
             assert_eq!(code, "0A000", "{text}");

@@ -37,6 +37,7 @@ mod choice;
 pub mod collation;
 mod corrections;
 mod create_as;
+mod definitions;
 mod deparse;
 mod domains;
 mod feature_level;

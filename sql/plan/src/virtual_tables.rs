@@ -2,7 +2,7 @@
 //!
 //! Every table is a [`Definition`]: its columns are those of PostgreSQL 15 with types that exist here (`regproc` is `name`, `int2vector` is
 //! `smallint[]`, `oidvector` is `oid[]`, `xid` is `oid`, `aclitem[]` is `text[]`, `pg_node_tree` is `text`). Tables about things that do
-//! not exist here, such as views and triggers, are there without rows, so that the queries of tools get an answer.
+//! not exist here, such as partitions and rules, are there without rows, so that the queries of tools get an answer.
 //!
 //! A table that grows with the catalog declares lookup columns, through which a query builds only the rows of a few
 //! objects ([`Selection`]).
@@ -14,17 +14,21 @@ mod dependencies;
 mod empty;
 mod indexes;
 mod information_schema;
+mod policies;
 mod procedures;
 mod relations;
 mod resolve;
 mod roles;
+mod routines;
 mod schemas;
 mod selection;
 mod sequences;
 mod server;
 mod statistics;
+mod triggers;
 mod types;
 mod user_types;
+mod views;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -211,6 +215,10 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         collations::TABLES,
         user_types::TABLES,
         procedures::TABLES,
+        routines::TABLES,
+        triggers::TABLES,
+        policies::TABLES,
+        views::TABLES,
         schemas::TABLES,
         server::TABLES,
         activity::TABLES,
@@ -294,6 +302,11 @@ impl VirtualTable {
 /// A list of values as an array.
 fn vector(kind: crate::types::Extended, values: impl IntoIterator<Item = Value>) -> Value {
     Value::of(crate::extended::reg::Vector::new(kind, values))
+}
+
+/// NULL for an empty list.
+fn text_array(items: Vec<String>) -> Value {
+    (!items.is_empty()).then(|| array(Type::Text, items.into_iter().map(Value::from))).into()
 }
 
 fn array(element: Type, values: impl IntoIterator<Item = Value>) -> Value {

@@ -101,8 +101,11 @@ pub struct Identity {
     /// The OID of the role that its client has proved to be.
     pub(crate) proved: OnceLock<u32>,
     /// Those that were asked for last, with the role that was set.
-    rights: Mutex<Option<(Option<String>, Arc<Rights>)>>,
+    rights: Mutex<Option<KeptRights>>,
 }
+
+/// The session authorization and the role that were set, and the rights that follow from them.
+type KeptRights = ([Option<String>; 2], Arc<Rights>);
 
 impl Identity {
     pub(crate) fn new(user: String, database: String, process_id: i32) -> Identity {
@@ -111,14 +114,24 @@ impl Identity {
 
     /// What it may do now, as `role` if one is set. Errors: see [`Rights::of_session`].
     pub(crate) fn rights(&self, database: &dyn Database, role: Option<&str>) -> Result<Arc<Rights>, Error> {
+        self.rights_as(database, None, role)
+    }
+
+    /// The same under the session authorization and role in `settings`.
+    pub(crate) fn current_rights(&self, database: &dyn Database, settings: &View) -> Result<Arc<Rights>, Error> {
+        self.rights_as(database, settings.authorization(), settings.role())
+    }
+
+    fn rights_as(&self, database: &dyn Database, user: Option<&str>, role: Option<&str>) -> Result<Arc<Rights>, Error> {
         let (roles, mut kept) = (database.roles(), self.rights.lock().unwrap_or_else(PoisonError::into_inner));
-        if let Some((_, rights)) =
-            kept.as_ref().filter(|(of, rights)| of.as_deref() == role && Arc::ptr_eq(&rights.roles, &roles))
-        {
+        if let Some((_, rights)) = kept.as_ref().filter(|(of, rights)| {
+            of[0].as_deref() == user && of[1].as_deref() == role && Arc::ptr_eq(&rights.roles, &roles)
+        }) {
             return Ok(rights.clone());
         }
-        let rights = Arc::new(Rights::of_session(roles, &self.user, self.proved.get().copied(), role)?);
-        *kept = Some((role.map(str::to_owned), rights.clone()));
+        let rights = Rights::of_session(roles, &self.user, self.proved.get().copied(), None)?;
+        let rights = Arc::new(rights.with_authorization(user)?.with_role(role)?);
+        *kept = Some(([user, role].map(|name| name.map(str::to_owned)), rights.clone()));
         Ok(rights)
     }
 
@@ -174,15 +187,15 @@ impl EvalContext for StatementContext {
     }
 
     fn user(&self) -> &str {
-        self.settings.role().unwrap_or(&self.identity.user)
+        self.settings.role().unwrap_or(self.session_user())
     }
 
     fn session_user(&self) -> &str {
-        &self.identity.user
+        self.settings.authorization().unwrap_or(&self.identity.user)
     }
 
     fn rights(&self) -> Result<Arc<Rights>, Error> {
-        self.identity.rights(&*self.database, self.settings.role())
+        self.identity.current_rights(&*self.database, &self.settings)
     }
 
     fn search_path(&self) -> Result<SearchPath<'_>, Error> {

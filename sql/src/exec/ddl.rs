@@ -15,13 +15,17 @@ mod extensions;
 mod indexes;
 mod locks;
 mod names;
+mod policies;
 mod privileges;
 mod rewrite;
+mod routines;
 mod schemas;
 mod sequences;
 mod tables;
+mod triggers;
 mod types;
 mod user_types;
+mod views;
 
 use std::sync::Arc;
 
@@ -33,7 +37,7 @@ use crate::context::EvalContext as _;
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::parse::Ddl;
-use crate::parse::ddl::Change;
+use crate::parse::ddl::{Change, RelationKind};
 use crate::plan::access::Access;
 use crate::storage::{ReadExtent, Transaction, TransactionOptions, current_catalog, locked_catalog};
 
@@ -57,6 +61,9 @@ pub(crate) async fn run(
     let mut editor =
         Editor { context, rights, semantics, transaction, notices, published, alone, created: None, build: None };
     editor.lock_targets(&ddl.change).await?;
+    if let Some(kind) = ddl.altered_view_kind() {
+        editor.require_kind(kind, &ddl.change)?;
+    }
     match &ddl.change {
         Change::CreateTable(create) => editor.create_table(create).await?,
         Change::CreateIndex { table, name, if_not_exists, index } => {
@@ -89,6 +96,17 @@ pub(crate) async fn run(
         Change::SetSchema { kind, name, if_exists, to } => editor.set_schema(*kind, name, *if_exists, to)?,
         Change::Comment(target, text) => editor.comment(target, text.as_deref())?,
         Change::Type(statement) => Box::pin(editor.type_statement(statement)).await?,
+        Change::Routine(statement) => Box::pin(editor.routine_statement(statement)).await?,
+        Change::Trigger { table, name, action } => Box::pin(editor.trigger_statement(table, name, action)).await?,
+        Change::Policy { table, name, action } => Box::pin(editor.policy_statement(table, name, action)).await?,
+        Change::CreateView(create) => {
+            editor.creation_schema(create.name.schema.as_deref())?;
+            return Err(Error::unsupported(ddl.tag, "Put the query into the application."));
+        }
+        Change::Refresh { name, .. } => {
+            names::of_kind(RelationKind::MaterializedView, name, editor.find(name)?)?;
+            return Err(Error::unsupported(ddl.tag, ""));
+        }
     }
     editor.publish().await?;
     Ok(editor.build)
@@ -135,12 +153,19 @@ impl Editor<'_> {
         table.column_feature_of_level_3().map_or(Ok(()), |feature| self.require_descriptors(feature))?;
         table.version += 1;
         table.check()?;
+        self.record_routine_uses(&mut table);
         table.prune_comments();
         self.store(match self.context.catalog.type_definition(table.id) {
             Some(old) => Description::Type(TypeDefinition { shape: table, kind: old.kind.clone() }),
             None => Description::Table(table),
         });
         Ok(())
+    }
+
+    fn record_routine_uses(&self, table: &mut Table) {
+        if self.context.catalog.has_routines() {
+            self.context.binder().record_routine_uses(table);
+        }
     }
 
     fn edit(&mut self, id: u32, change: impl FnOnce(&mut Table)) -> Result<(), Error> {

@@ -6,7 +6,9 @@ use crate::answer::{CommandTag, Notice};
 use crate::catalog::temporary::{SCHEMA_ID, moved_across};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
-use crate::parse::ddl::{Change, CommentTarget, CreateTable, Filling, TypeStatement, is_temporary_schema};
+use crate::parse::ddl::{
+    Change, CommentTarget, CreateTable, Filling, RoutineStatement, TriggerAction, TypeStatement, is_temporary_schema,
+};
 use crate::parse::privileges::Privileges;
 use crate::parse::{Ddl, TableName, stored, type_references};
 use crate::storage::Transaction;
@@ -27,7 +29,7 @@ pub(crate) async fn run(
         store.create_schema();
         let is_local = match &statement.change {
             Change::CreateTable(create) => !names_other_objects(create),
-            other => !matches!(other, Change::Type(_)),
+            other => matches!(other, Change::CreateSequence { .. }),
         };
         DdlScope { temporary_ids: true, is_local }
     } else {
@@ -48,13 +50,15 @@ pub(crate) async fn run(
     result
 }
 
-/// Whether a statement creates a temporary table, sequence or type.
+/// Whether a statement creates a temporary relation, type or routine.
 pub(crate) fn creates_temporary(change: &Change, context: &StatementContext) -> Result<bool, Error> {
-    let (Change::CreateTable(CreateTable { name, .. })
-    | Change::CreateSequence { name, .. }
-    | Change::Type(TypeStatement::Create(name, _))) = change
-    else {
-        return Ok(false);
+    let name = match change {
+        Change::CreateTable(CreateTable { name, .. })
+        | Change::CreateSequence { name, .. }
+        | Change::Type(TypeStatement::Create(name, _)) => name,
+        Change::Routine(RoutineStatement::Create(create)) => &create.name,
+        Change::CreateView(create) => &create.name,
+        _ => return Ok(false),
     };
     Ok(context.search_path()?.creates_temporary(&context.catalog, name.schema.as_deref()))
 }
@@ -92,6 +96,11 @@ fn scope_of_existing(change: &Change, context: &StatementContext) -> Result<DdlS
         found.and_then(|found| catalog.relation_schema(found.oid())).is_some_and(|schema| schema.id == SCHEMA_ID)
     };
     let is_local = match change {
+        // These name stored objects too, which the catalog must be current for.
+        Change::Trigger { table, action: TriggerAction::Create(_), .. } | Change::Policy { table, .. } => {
+            return Ok(DdlScope { temporary_ids: is_temporary(table), is_local: false });
+        }
+        Change::Trigger { table, .. } | Change::Refresh { name: table, .. } => is_temporary(table),
         Change::SetSchema { name, to, .. } if is_temporary(name) || is_temporary_schema(to) => {
             return Err(moved_across());
         }

@@ -57,7 +57,7 @@ impl Session {
     }
 
     pub(super) fn rights(&self) -> Result<Arc<Rights>, Error> {
-        self.identity.rights(&*self.database, self.settings.view().role())
+        self.identity.current_rights(&*self.database, &self.settings.view())
     }
 
     /// 42501 unless its user may connect to the database. Whether that is a superuser.
@@ -118,7 +118,7 @@ impl Session {
                 };
                 let catalog = crate::storage::current_catalog(&mut *other).await;
                 other.rollback().await;
-                let is_named = |name: &&String| catalog.as_ref().is_ok_and(|it| it.acls().any(|acl| acl.names(name)));
+                let is_named = |name: &&String| catalog.as_ref().is_ok_and(|it| it.names_role(name));
                 if let Some(name) = names.iter().filter(|name| rights.manages(name)).find(is_named) {
                     return Err(has_dependents(name).with_detail(format!("objects in database {}", database.name)));
                 }
@@ -130,7 +130,7 @@ impl Session {
         };
         let (identity, database, settings) = (&self.identity, &*self.database, self.settings.view());
         let notices = repeated(|| async {
-            let rights = identity.rights(database, settings.role())?;
+            let rights = identity.current_rights(database, &settings)?;
             let (roles, level) = ((*rights.roles).clone(), database.feature_level());
             let mut editor = RoleEditor { rights: &rights, roles, level, notices: Vec::new() };
             editor.apply(change, catalog.as_deref(), settings.format())?;
@@ -198,7 +198,11 @@ impl RoleEditor<'_> {
                 if !(rights.manages(&name) || (only_password && name == rights.user)) {
                     return Err(denied(format!("permission denied to alter role \"{name}\"")));
                 }
-                if (options.superuser == Some(false) || options.has_superuser_option) && !rights.is_superuser {
+                if (options.superuser == Some(false)
+                    || options.bypasses_row_security.is_some()
+                    || options.has_superuser_option)
+                    && !rights.is_superuser
+                {
                     return Err(denied(
                         "must be superuser to change the SUPERUSER, REPLICATION or BYPASSRLS attribute",
                     ));
@@ -239,6 +243,18 @@ impl RoleEditor<'_> {
         } else if options.creates_databases == Some(true) {
             self.notices.push("CREATEDB is not stored until the grid's upgrade is finalized".to_owned());
         }
+        if options.bypasses_row_security == Some(true) {
+            if !self.rights.is_superuser {
+                return Err(denied("must be superuser to create bypassrls users"));
+            }
+            if self.level < crate::catalog::DESCRIPTOR_LEVEL {
+                return Err(Error::unsupported(
+                    "BYPASSRLS before the grid's upgrade is finalized",
+                    "quorate-admin gridUpgrade",
+                ));
+            }
+        }
+        role.bypasses_row_security = options.bypasses_row_security.unwrap_or(role.bypasses_row_security);
         role.login = options.login.unwrap_or(role.login);
         role.inherits = options.inherits.unwrap_or(role.inherits);
         role.verifier = options.verifier.clone().unwrap_or(role.verifier);
@@ -282,7 +298,7 @@ impl RoleEditor<'_> {
         if [&self.rights.user, &self.rights.session_user].iter().any(|own| *own == name) {
             return Err(Error::new(SqlState::OBJECT_IN_USE, "current user cannot be dropped"));
         }
-        if catalog.is_some_and(|catalog| catalog.acls().any(|acl| acl.names(name))) {
+        if catalog.is_some_and(|catalog| catalog.names_role(name)) {
             return Err(has_dependents(name));
         }
         self.roles.all.remove(name);

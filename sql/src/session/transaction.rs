@@ -258,7 +258,9 @@ impl Session {
     ) -> Result<(), Error> {
         let (before, role) = (self.settings.mark(), self.settings.view());
         self.change_modes_in_time(change).inspect_err(|_| self.settings.restore(&before))?;
-        let is_other = self.settings.view().role().is_some_and(|new| role.role() != Some(new));
+        let now = self.settings.view();
+        let is_other =
+            now.role().is_some_and(|new| role.role() != Some(new)) || now.authorization() != role.authorization();
         if is_other { self.rights().map(drop).inspect_err(|_| self.settings.restore(&before)) } else { Ok(()) }
     }
 

@@ -75,6 +75,8 @@ impl Session {
                 }
                 Box::pin(self.redirect_catalog_change(statement, positions)).await
             }
+            Statement::Do(_) => Some(Err(Error::unsupported("DO", ""))),
+            Statement::Call(_) => Some(Err(Error::unsupported("CALL", "The only procedure is epoch_create()."))),
             Statement::CloseCursor(name) => done(self.close_cursor(name), "CLOSE CURSOR"),
             Statement::Discard(what) => Some(self.discard(what).map(Execution::Done)),
             Statement::Vacuum(tables) => Some(Box::pin(self.vacuum(tables)).await.map(Execution::Done)),
@@ -118,7 +120,9 @@ impl Session {
                 self.remembered.coordination.unlock_all();
                 self.unlisten(None)?;
                 self.discard_temporary()?;
-                [None, Some("role")].into_iter().try_for_each(|name| self.settings.reset(name))?;
+                [None, Some("session_authorization"), Some("role")]
+                    .into_iter()
+                    .try_for_each(|name| self.settings.reset(name))?;
                 self.statements.clear();
                 self.cursors.clear();
                 self.cache.clear();

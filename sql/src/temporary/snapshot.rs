@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rpds::RedBlackTreeMapSync;
 
 use crate::catalog::temporary::Overlay;
-use crate::catalog::{Object, Table};
+use crate::catalog::{Object, Part, Table, oids};
 use crate::key;
 use crate::parse::ddl::OnCommit;
 use crate::storage::{RangeRows, StoredRow};
@@ -119,6 +119,21 @@ impl Snapshot {
     /// As DROP TABLE … CASCADE: its sequences go too, with the foreign keys and defaults that refer to any of them.
     fn drop_table(&mut self, id: u32) {
         self.objects.remove_mut(&id);
+        // Views and routines that use the table go with it.
+        for object in self.objects.clone().values() {
+            let is_dependent = match object {
+                Object::Table(view) => view.uses.iter().any(|(part, used)| *part == Part::Query && used.object == id),
+                Object::Routine(routine) => {
+                    let mut types = routine.parameters.iter().map(|parameter| &parameter.ty).chain([&routine.result]);
+                    routine.uses.iter().any(|used| used.object == id)
+                        || types.any(|ty| oids::owner_of_type(ty.oid()) == id)
+                }
+                _ => false,
+            };
+            if is_dependent && self.objects.contains_key(&object.id()) {
+                self.drop_table(object.id());
+            }
+        }
         let mut sequences = Vec::new();
         for object in self.objects.clone().values() {
             if let Object::Sequence(sequence) = object
@@ -132,6 +147,9 @@ impl Snapshot {
             let mut table = Table::clone(old);
             table.foreign_keys.retain(|key| key.parent != id);
             table.references.retain(|reference| reference.child != id);
+            let uses_it = |part: Part| old.uses.iter().any(|(own, used)| *own == part && used.object == id);
+            table.policies.retain(|policy| !uses_it(Part::Policy(policy.id)));
+            table.triggers.retain(|trigger| trigger.referenced != Some(id) && !uses_it(Part::Trigger(trigger.id)));
             for column in &mut table.columns {
                 if sequences.iter().any(|sequence| column.draws_from(sequence)) {
                     column.default = None;

@@ -221,7 +221,7 @@ fn variants(source: &'static str, name: &str) -> impl Iterator<Item = &'static s
 async fn a_role_without_privileges_reads_and_changes_nothing() {
     /// They concern the session alone; or, as in PostgreSQL, are for everybody.
     const HARMLESS: &str = "SetConstraints Begin Commit Rollback Savepoint Release RollbackTo SetTransaction Reset Show Prepare \
-        Deallocate Fetch CloseCursor Discard Vacuum Analyze CreateEpoch Listen Unlisten Notify";
+        Deallocate Fetch CloseCursor Discard Vacuum Analyze CreateEpoch Call Do Listen Unlisten Notify";
     const REFUSED: &[(&str, &str)] = &[
         ("Query", "SELECT count(*) FROM t"),
         ("Query", "SELECT 1 WHERE EXISTS (SELECT FROM t a JOIN t b USING (id))"),
@@ -275,6 +275,14 @@ async fn a_role_without_privileges_reads_and_changes_nothing() {
         ("Type", "CREATE EXTENSION citext"),
         ("Type", "ALTER TYPE mood ADD VALUE 'mine'"),
         ("Type", "DROP TYPE mood"),
+        ("Routine", "CREATE FUNCTION more() RETURNS int LANGUAGE sql AS 'SELECT 1'"),
+        ("Trigger", "CREATE TRIGGER more AFTER INSERT ON t EXECUTE FUNCTION more()"),
+        ("Trigger", "DROP TRIGGER more ON t"),
+        ("Policy", "CREATE POLICY more ON t USING (true)"),
+        ("CreateView", "CREATE VIEW more AS SELECT 1"),
+        ("Refresh", "REFRESH MATERIALIZED VIEW t"),
+        ("Set", "SET SESSION AUTHORIZATION quorate"),
+        ("Role", "ALTER ROLE nobody BYPASSRLS"),
         ("DropOwned", "DROP OWNED BY quorate"),
     ];
     let statements = variants(include_str!("../../../sql/parse/src/parse/statement.rs"), "Statement");

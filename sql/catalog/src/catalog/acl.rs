@@ -125,9 +125,14 @@ impl DatabaseAcl {
     /// Under which it is stored, below those of all relations.
     pub(super) const ID: u32 = 1;
 
+    /// Whether it has default privileges for routines, which binaries below feature level 3 cannot decode.
+    pub(super) fn names_routines(&self) -> bool {
+        self.defaults.iter().any(|(kind, _)| *kind == ObjectKind::Function)
+    }
+
     /// That of a new relation.
     pub fn of_new(&self, kind: ObjectKind, owner: Option<String>) -> Acl {
         let default = self.defaults.iter().find(|(of, acl)| *of == kind && acl.owner == owner);
-        default.map_or(Acl { owner, grants: Vec::new() }, |(_, acl)| acl.clone())
+        default.map_or(Acl::initial(kind, owner), |(_, acl)| acl.clone())
     }
 }

@@ -1,7 +1,8 @@
 //! The dependency graph, which decides RESTRICT and CASCADE and is shown as `pg_depend`.
 //!
 //! The edges of an object follow from its definition, so they cannot disagree with it, and rows of earlier releases
-//! have them too. The catalog indexes the edges between different objects in both directions.
+//! have them too. Only the edges that binding reveals are stored beside the definition ([`Table::uses`]).
+//! The catalog indexes the edges between different objects in both directions.
 
 use super::{Address, Catalog, Constraint, IndexKey, Object, Part, Table};
 use crate::parse::stored;
@@ -59,6 +60,13 @@ impl Catalog {
         }
         match object {
             Object::Schema(_) | Object::Extension(_) => {}
+            Object::Routine(routine) => {
+                let types = routine.parameters.iter().map(|parameter| &parameter.ty).chain([&routine.result]);
+                let types = types.filter_map(|ty| Some(Address::whole(ty.definition(self)?.object.id())));
+                std::collections::BTreeSet::from_iter(types.chain(routine.uses.iter().copied()))
+                    .into_iter()
+                    .for_each(|used| add(Part::Whole, used, Normal));
+            }
             Object::Type(definition) => {
                 self.shape_references(&definition.shape, definition.domain_value().is_some(), add)
             }
@@ -70,6 +78,15 @@ impl Catalog {
             }
             Object::Table(table) => {
                 self.shape_references(table, false, &mut add);
+                for trigger in &table.triggers {
+                    let own = Part::Trigger(trigger.id);
+                    add(own, Address::whole(trigger.function), Normal);
+                    trigger.referenced.into_iter().for_each(|other| add(own, Address::whole(other), Automatic));
+                    trigger
+                        .columns
+                        .iter()
+                        .for_each(|id| add(own, Address { object: table.id, part: Part::Column(*id) }, Normal));
+                }
                 for key in &table.foreign_keys {
                     let index = self.link(table.id, key.id).ok().map(|link| Part::Index(link.visible_index().0));
                     for part in index.into_iter().chain(key.referenced.iter().copied().map(Part::Column)) {
@@ -83,6 +100,7 @@ impl Catalog {
 
     /// The edges from columns and expressions. A domain as a whole depends on its base type.
     fn shape_references(&self, shape: &Table, is_domain: bool, mut add: impl FnMut(Part, Address, DependencyKind)) {
+        shape.uses.iter().for_each(|(part, used)| add(*part, *used, Normal));
         let types = shape.columns.iter().map(|column| (column, column.domain.or_else(|| self.provider_of(&column.ty))));
         let new_type = shape.successor.iter().map(|new| (&shape.columns[new.column], self.provider_of(&new.ty)));
         for (column, provider) in types.chain(new_type) {
@@ -116,6 +134,9 @@ fn edges_to_own_parts(table: &Table) -> Vec<Dependency> {
     let mut edges = Vec::new();
     let address = |part| Address { object: table.id, part };
     let mut add = |from, to, kind| edges.push(Dependency { dependent: address(from), referenced: address(to), kind });
+    table.view.iter().for_each(|_| add(Part::Query, Part::Whole, Internal));
+    table.triggers.iter().for_each(|trigger| add(Part::Trigger(trigger.id), Part::Whole, Automatic));
+    table.policies.iter().for_each(|policy| add(Part::Policy(policy.id), Part::Whole, Automatic));
     for column in table.columns.iter().filter(|column| column.default.is_some()) {
         let kind = if column.generated.is_some() { Internal } else { Automatic };
         add(Part::Default(column.id), Part::Column(column.id), kind);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{DatabaseAcl, Extension, Schema, SchemaName, Sequence, Statistics, Table, TypeDefinition, oids};
+use super::{DatabaseAcl, Extension, Routine, Schema, SchemaName, Sequence, Statistics, Table, TypeDefinition, oids};
 use crate::error::Error;
 use positional::{take, write};
 
@@ -50,6 +50,8 @@ pub enum Description {
     Type(TypeDefinition),
     /// An installed extension.
     Extension(Extension),
+    /// A function or a procedure.
+    Routine(Box<Routine>),
 }
 
 /// The schemas, tables and sequences whose names hash to one id ([`oids::name_row`]).
@@ -82,7 +84,7 @@ fn feature_of_level_2(table: &Table) -> Option<&'static str> {
 }
 
 impl Table {
-    /// The kind of column or key in it that binaries below feature level 3 lack, for the refusal.
+    /// The kind of column, key or other part in it that binaries below feature level 3 lack, for the refusal.
     pub fn column_feature_of_level_3(&self) -> Option<&'static str> {
         let index_keys = self.indexes.iter().flat_map(|index| &index.keys).map(|key| &key.ty);
         let keys = || index_keys.clone().chain(self.key_columns().iter().map(|column| &self.columns[*column].ty));
@@ -91,6 +93,10 @@ impl Table {
             (self.layout.iter().chain(keys()).chain(changed).any(|ty| ty.feature_level() >= 3), "this column type"),
             (keys().any(|ty| ty.element().is_some()), "an array in a key or index"),
             (self.columns.iter().any(|column| column.collation.is_some()), "an ICU collation"),
+            (self.view.is_some(), "a view"),
+            (!self.triggers.is_empty(), "a trigger"),
+            (!self.policies.is_empty() || self.row_security || self.forces_row_security, "row-level security"),
+            (!self.uses.is_empty(), "a call of a user-defined function"),
         ];
         features.into_iter().find_map(|(is_used, name)| is_used.then_some(name))
     }
@@ -109,6 +115,7 @@ impl Description {
             Description::Names(names) => names.id,
             Description::Type(definition) => definition.shape.id,
             Description::Extension(extension) => extension.id,
+            Description::Routine(routine) => routine.id,
         }
     }
 
@@ -131,7 +138,7 @@ impl Description {
             Description::Statistics(_) => Some("ANALYZE"),
             Description::Acl(_) => Some("a privilege"),
             Description::Schema(_) | Description::InitialSchemaDropped | Description::Names(_) => None,
-            Description::Type(_) | Description::Extension(_) => None,
+            Description::Type(_) | Description::Extension(_) | Description::Routine(_) => None,
         }
     }
 
@@ -140,7 +147,9 @@ impl Description {
         let (schema, comments) = match self {
             Description::Table(table) => (&table.schema, &table.comments),
             Description::Sequence(sequence) => (&sequence.schema, &sequence.comments),
-            Description::Statistics(_) | Description::Acl(_) => return None,
+            Description::Statistics(_) => return None,
+            Description::Acl(acl) => return acl.names_routines().then_some("a default privilege on functions"),
+            Description::Routine(_) => return Some("a function or procedure"),
             Description::Type(_) => return Some("a user-defined type"),
             Description::Extension(_) => return Some("an extension"),
             Description::Schema(_) | Description::InitialSchemaDropped | Description::Names(_) => {
@@ -156,6 +165,7 @@ impl Description {
     pub fn feature_level_of(row: &[u8]) -> u32 {
         match row.first() {
             Some(&TABLE) => 1,
+            Some(&ACL) if Description::decode(row).is_ok_and(|acl| acl.feature_of_level_3().is_some()) => 3,
             Some(&(CONSTRAINED_TABLE | SEQUENCE | STATISTICS | ACL)) => 2,
             _ => 3,
         }
@@ -172,6 +182,7 @@ impl Description {
             Description::Schema(schema) => descriptor::encode_schema(schema),
             Description::Type(definition) => descriptor::encode_type(definition),
             Description::Extension(extension) => descriptor::encode_extension(extension),
+            Description::Routine(routine) => descriptor::encode_routine(routine),
             Description::Acl(acl) => write(ACL, acl),
             Description::Statistics(statistics) => write(STATISTICS, statistics),
             Description::Names(names) => write(NAMES, names),

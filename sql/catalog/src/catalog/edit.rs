@@ -29,6 +29,12 @@ impl Table {
             acl: Default::default(),
             schema: Default::default(),
             comments: Default::default(),
+            view: None,
+            triggers: Vec::new(),
+            policies: Vec::new(),
+            row_security: false,
+            forces_row_security: false,
+            uses: Vec::new(),
         }
     }
 
@@ -42,7 +48,13 @@ impl Table {
             parts.chain(&mut index.predicate)
         });
         let defaults = self.columns.iter_mut().filter_map(|column| column.default.as_mut());
-        defaults.chain(self.checks.iter_mut().map(|check| &mut check.expression)).chain(of_indexes)
+        let conditions = self.triggers.iter_mut().filter_map(|trigger| trigger.condition.as_mut());
+        let of_policies = self.policies.iter_mut().flat_map(|policy| policy.using.iter_mut().chain(&mut policy.check));
+        defaults
+            .chain(self.checks.iter_mut().map(|check| &mut check.expression))
+            .chain(of_indexes)
+            .chain(conditions)
+            .chain(of_policies)
     }
 
     /// The positions of the columns of DISTRIBUTE BY HASH; 42P16 unless they are part of the primary key.

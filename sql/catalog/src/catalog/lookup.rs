@@ -45,7 +45,8 @@ impl Catalog {
     /// The ids of the objects that have this OID, or may have an index, a constraint or a default with it.
     pub fn owners_of_oid(&self, oid: u32) -> impl Iterator<Item = u32> {
         let last = self.objects.last().map_or(0, |(id, _)| *id);
-        let schema = self.schema_by_oid(oid).map(|schema| schema.id);
+        let view = self.table_by_id(oid ^ oids::view_rule(0)).filter(|table| table.view.is_some());
+        let schema = self.schema_by_oid(oid).map(|schema| schema.id).or(view.map(|view| view.id));
         let owners = [self.object(oids::owner_of_type(oid)).map(Object::id), schema, self.parts.get(&oid).copied()];
         owners.into_iter().flatten().chain(tables_of_default(oid).take_while(move |id| *id <= last))
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Acl, Description, Extension, Schema, SchemaName, Sequence, Table, TypeDefinition};
+use super::{Acl, Description, Extension, Routine, Schema, SchemaName, Sequence, Table, TypeDefinition};
 use crate::parse::privileges::ObjectKind;
 
 /// An object of any kind.
@@ -17,6 +17,7 @@ pub enum Object {
     Sequence(Arc<Sequence>),
     Type(Arc<TypeDefinition>),
     Extension(Arc<Extension>),
+    Routine(Arc<Routine>),
 }
 
 /// An object as a whole, or one of its parts by that part's id.
@@ -28,6 +29,10 @@ pub enum Part {
     Default(usize),
     Index(u32),
     Constraint(u32),
+    Trigger(u32),
+    Policy(u32),
+    /// The query of a view. The view cannot exist without it.
+    Query,
 }
 
 /// Identifies anything that can have a comment or a dependency.
@@ -54,6 +59,7 @@ impl Object {
             Object::Sequence(sequence) => sequence.id,
             Object::Type(definition) => definition.shape.id,
             Object::Extension(extension) => extension.id,
+            Object::Routine(routine) => routine.id,
         }
     }
 
@@ -64,6 +70,7 @@ impl Object {
             Object::Sequence(_) => ObjectKind::Sequence,
             Object::Type(_) => ObjectKind::Type,
             Object::Extension(_) => ObjectKind::Extension,
+            Object::Routine(routine) => routine.object_kind(),
         }
     }
 
@@ -74,6 +81,7 @@ impl Object {
             Object::Sequence(sequence) => &sequence.name,
             Object::Type(definition) => &definition.shape.name,
             Object::Extension(extension) => &extension.name,
+            Object::Routine(routine) => &routine.name,
         }
     }
 
@@ -85,6 +93,7 @@ impl Object {
             Object::Sequence(sequence) => Some(&sequence.schema),
             Object::Type(definition) => Some(&definition.shape.schema),
             Object::Extension(extension) => extension.schema.as_ref(),
+            Object::Routine(routine) => Some(&routine.schema),
         }
     }
 
@@ -96,6 +105,7 @@ impl Object {
             Object::Sequence(sequence) => &sequence.acl,
             Object::Type(definition) => &definition.shape.acl,
             Object::Extension(extension) => &extension.acl,
+            Object::Routine(routine) => &routine.acl,
         }
     }
 
@@ -106,6 +116,7 @@ impl Object {
             Object::Sequence(sequence) => &sequence.comments,
             Object::Type(definition) => &definition.shape.comments,
             Object::Extension(extension) => &extension.comments,
+            Object::Routine(routine) => &routine.comments,
         }
     }
 
@@ -114,7 +125,7 @@ impl Object {
         match self {
             Object::Table(table) => Some(table),
             Object::Type(definition) => Some(&definition.shape),
-            Object::Schema(_) | Object::Sequence(_) | Object::Extension(_) => None,
+            Object::Schema(_) | Object::Sequence(_) | Object::Extension(_) | Object::Routine(_) => None,
         }
     }
 
@@ -126,20 +137,43 @@ impl Object {
             Object::Sequence(sequence) => Description::Sequence((**sequence).clone()),
             Object::Type(definition) => Description::Type((**definition).clone()),
             Object::Extension(extension) => Description::Extension((**extension).clone()),
+            Object::Routine(routine) => Description::Routine(Box::new((**routine).clone())),
         }
     }
 }
 
 impl Table {
-    /// Removes the comments on parts that no longer exist.
+    /// Removes the comments and dependency edges of parts that no longer exist.
     pub fn prune_comments(&mut self) {
-        let mut comments = std::mem::take(&mut self.comments);
-        comments.retain(|part, _| match *part {
+        let (mut comments, mut uses) = (std::mem::take(&mut self.comments), std::mem::take(&mut self.uses));
+        comments.retain(|part, _| self.has_part(*part));
+        uses.retain(|(part, _)| self.has_part(*part));
+        (self.comments, self.uses) = (comments, uses);
+    }
+
+    fn has_part(&self, part: Part) -> bool {
+        match part {
             Part::Whole => true,
-            Part::Column(id) | Part::Default(id) => self.columns.iter().any(|column| column.id == id),
+            Part::Column(id) => self.columns.iter().any(|column| column.id == id),
+            Part::Default(id) => self.columns.iter().any(|column| column.id == id && column.default.is_some()),
             Part::Index(oid) => self.visible_indexes().any(|index| index.id == oid),
             Part::Constraint(id) => self.constraints().any(|constraint| constraint.id() == id),
-        });
-        self.comments = comments;
+            Part::Trigger(id) => self.triggers.iter().any(|trigger| trigger.id == id),
+            Part::Policy(id) => self.policies.iter().any(|policy| policy.id == id),
+            Part::Query => self.view.is_some(),
+        }
+    }
+
+    /// Replaces the stored dependency edges of a part. Dropping anything that it uses then needs CASCADE.
+    pub fn set_uses(&mut self, part: Part, used: impl IntoIterator<Item = Address>) {
+        self.uses.retain(|(own, _)| *own != part);
+        self.uses.extend(used.into_iter().filter(|used| *used != Address::whole(self.id)).map(|used| (part, used)));
+        self.uses.sort();
+        self.uses.dedup();
+    }
+
+    /// The OIDs of its triggers and policies.
+    pub(super) fn trigger_and_policy_oids(&self) -> impl Iterator<Item = u32> {
+        self.triggers.iter().map(|trigger| trigger.id).chain(self.policies.iter().map(|policy| policy.id))
     }
 }

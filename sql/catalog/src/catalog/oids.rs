@@ -65,6 +65,11 @@ pub fn function(signature: &[u8]) -> u32 {
     FUNCTIONS | (xxhash_rust::xxh3::xxh3_64(signature) as u32 & !RANGE)
 }
 
+/// The rule `_RETURN` of a view. It shares the range of primary keys, which no view has.
+pub fn view_rule(view: u32) -> u32 {
+    CONSTRAINTS | view
+}
+
 /// The row type of a table.
 pub fn row_type(table: u32) -> u32 {
     ROW_TYPES | table

@@ -25,6 +25,8 @@ pub struct GridRole {
     pub creates_roles: bool,
     /// CREATEDB.
     pub creates_databases: bool,
+    /// BYPASSRLS.
+    pub bypasses_row_security: bool,
     /// LOGIN.
     pub login: bool,
     /// INHERIT.
@@ -129,15 +131,38 @@ impl Rights {
                 format!("this session is not authenticated as role \"{user}\", or the role has since been dropped");
             return Err(Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).with_hint("Connect again."));
         }
+        own.with_role(role)
+    }
+
+    /// These rights of a session after SET ROLE. Errors: 42501, 22023.
+    pub fn with_role(self, role: Option<&str>) -> Result<Rights, Error> {
         match role {
-            None => Ok(own),
-            Some(role) if role == user && !roles.all.contains_key(role) => Ok(own),
-            Some(role) if !roles.all.contains_key(role) => {
+            None => Ok(self),
+            Some(role) if role == self.user && !self.roles.all.contains_key(role) => Ok(self),
+            Some(role) if !self.roles.all.contains_key(role) => {
                 Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, no_role(role).message.clone()))
             }
-            Some(role) if own.is_member_of(role) => Ok(Rights::new(roles, role, user)),
+            Some(role) if self.is_member_of(role) => Ok(Rights::new(self.roles, role, &self.user)),
             Some(role) => Err(denied(format!("permission denied to set role \"{role}\""))),
         }
+    }
+
+    /// These rights of a session after SET SESSION AUTHORIZATION. Errors: 22023, 42501.
+    pub fn with_authorization(self, user: Option<&str>) -> Result<Rights, Error> {
+        let Some(user) = user.filter(|user| *user != self.user) else { return Ok(self) };
+        if !self.roles.all.contains_key(user) {
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, no_role(user).message.clone()));
+        }
+        if self.is_superuser {
+            Ok(Rights::new(self.roles, user, user))
+        } else {
+            Err(denied("permission denied to set session authorization"))
+        }
+    }
+
+    /// Whether no policy applies to it.
+    pub fn bypasses_row_security(&self) -> bool {
+        self.is_superuser || self.roles.all.get(&self.user).is_some_and(|role| role.bypasses_row_security)
     }
 
     /// Those of another role; PUBLIC's for `public`. In an open grid anybody may be asked about. Errors: 42704.

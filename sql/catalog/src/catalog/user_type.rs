@@ -128,7 +128,7 @@ impl<'c> CatalogType<'c> {
         let is_type = match object {
             Object::Type(_) | Object::Table(_) => true,
             Object::Extension(extension) => extension.provided_type().is_some(),
-            Object::Schema(_) | Object::Sequence(_) => false,
+            Object::Schema(_) | Object::Sequence(_) | Object::Routine(_) => false,
         };
         is_type.then_some(CatalogType { object, is_array: false })
     }
@@ -154,7 +154,7 @@ impl<'c> CatalogType<'c> {
             Object::Type(definition) => definition.value_type(),
             Object::Table(table) => table.row_type(),
             Object::Extension(extension) => extension.provided_type().unwrap_or(Type::Unknown),
-            Object::Schema(_) | Object::Sequence(_) => Type::Unknown,
+            Object::Schema(_) | Object::Sequence(_) | Object::Routine(_) => Type::Unknown,
         };
         if self.is_array { element.array() } else { element }
     }

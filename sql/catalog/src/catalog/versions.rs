@@ -61,6 +61,7 @@ impl Catalog {
             schema_ids: Default::default(),
             relations: Default::default(),
             types: Default::default(),
+            routines: Default::default(),
             extensions: Default::default(),
             constraints: Default::default(),
             parts: Default::default(),
@@ -179,6 +180,7 @@ impl Catalog {
             Description::Sequence(sequence) => self.insert_object(Object::Sequence(Arc::new(sequence))),
             Description::Type(definition) => self.insert_object(Object::Type(Arc::new(definition))),
             Description::Extension(extension) => self.insert_object(Object::Extension(Arc::new(extension))),
+            Description::Routine(routine) => self.insert_object(Object::Routine(routine.into())),
             Description::Statistics(TableStatistics { table, by_index }) => {
                 let Some(mut table) = self.table_by_id(table).map(|table| Table::clone(table)) else { return };
                 for index in &mut table.indexes {
@@ -224,8 +226,10 @@ impl Catalog {
                     self.relations.insert_mut((schema, index.name.clone(), index.id), RelationKind::Index);
                     self.parts.insert_mut(index.id, id);
                 }
+                table.trigger_and_policy_oids().for_each(|oid| self.parts.insert_mut(oid, id));
             }
             Object::Type(it) => self.types.insert_mut((it.shape.schema.id, it.shape.name.clone(), id), ()),
+            Object::Routine(it) => self.routines.insert_mut((it.schema.id, it.name.clone(), id), ()),
             Object::Extension(extension) => self.extensions.insert_mut(extension.name.clone(), id),
         }
         if let Some(shape) = object.shape() {
@@ -249,12 +253,16 @@ impl Catalog {
             Object::Schema(_) => self.schema_ids.remove_mut(object.name()),
             Object::Table(_) | Object::Sequence(_) => self.relations.remove_mut(&key),
             Object::Type(_) => self.types.remove_mut(&key),
+            Object::Routine(_) => self.routines.remove_mut(&key),
             Object::Extension(_) => self.extensions.remove_mut(object.name()),
         };
         if let Some(table) = object.shape() {
             for index in table.visible_indexes() {
                 self.relations.remove_mut(&(table.schema.id, index.name.clone(), index.id));
                 self.parts.remove_mut(&index.id);
+            }
+            for oid in table.trigger_and_policy_oids() {
+                self.parts.remove_mut(&oid);
             }
             for constraint in table.constraints() {
                 self.constraints.remove_mut(&(table.schema.id, constraint.name().to_owned(), constraint.id()));

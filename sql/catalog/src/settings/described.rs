@@ -61,19 +61,21 @@ impl View {
                 value,
             }
         });
-        let own = self.0.texts.iter().filter(|(name, _)| name.contains('.')).map(|(name, value)| Described {
-            name: name.clone(),
-            value: value.clone(),
-            description: "",
-            context: "user",
-            kind: "string",
-            category: "Customized Options",
-            default: None,
-            least: None,
-            greatest: None,
-            words: &[],
-            is_default: false,
-        });
+        let own = self.0.texts.iter().filter(|(name, _)| name.contains('.') && super::find(name).is_none()).map(
+            |(name, value)| Described {
+                name: name.clone(),
+                value: value.clone(),
+                description: "",
+                context: "user",
+                kind: "string",
+                category: "Customized Options",
+                default: None,
+                least: None,
+                greatest: None,
+                words: &[],
+                is_default: false,
+            },
+        );
         known.chain(own).collect()
     }
 }

@@ -66,7 +66,7 @@ pub(super) static KNOWN: &[Known] = &[
     reported("application_name", "", Kind::Name, "The application's name, for logs and status."),
     known("backslash_quote", "safe_encoding", Kind::Text, ACCEPTED),
     known("bytea_output", "hex", Kind::Format, "How bytea is printed: hex or escape."),
-    known("check_function_bodies", "on", Kind::Bool, ACCEPTED),
+    known("check_function_bodies", "on", Kind::Bool, "Whether the body of a routine is checked when it is created."),
     reported("client_encoding", "UTF8", Kind::Encoding, "The client's character set: UTF8."),
     known(
         "client_min_messages",
@@ -143,7 +143,12 @@ pub(super) static KNOWN: &[Known] = &[
     ),
     known("quote_all_identifiers", "off", Kind::Bool, ACCEPTED),
     known("role", "none", Kind::Text, "The role that the session acts as."),
-    known("row_security", "on", Kind::Bool, ACCEPTED),
+    known(
+        "row_security",
+        "on",
+        Kind::Bool,
+        "Whether policies filter rows. If off, a query that they would affect fails.",
+    ),
     known(
         "search_path",
         super::DEFAULT_SEARCH_PATH,
@@ -163,8 +168,13 @@ pub(super) static KNOWN: &[Known] = &[
         Kind::Fixed,
         "The compatible PostgreSQL version, as an integer.",
     ),
-    reported("session_authorization", "", Kind::Fixed, "The user of the session."),
-    known("session_replication_role", "origin", Kind::Text, ACCEPTED),
+    reported("session_authorization", "", Kind::Text, "The user of the session."),
+    known(
+        "session_replication_role",
+        "origin",
+        Kind::Word(&["origin", "replica", "local"]),
+        "Selects the triggers that fire.",
+    ),
     known("statement_timeout", "0", Kind::Milliseconds, "How long a statement may run."),
     reported("standard_conforming_strings", "on", Kind::Word(&["on", "true", "yes", "1"]), "Always on."),
     known("synchronize_seqscans", "on", Kind::Bool, ACCEPTED),
@@ -247,6 +257,16 @@ pub(super) static KNOWN: &[Known] = &[
     known("parallel_setup_cost", "1000", Kind::Real(0, i32::MAX), ACCEPTED),
     known("parallel_tuple_cost", "0.1", Kind::Real(0, i32::MAX), ACCEPTED),
     known("plan_cache_mode", "auto", Kind::Word(&["auto", "force_generic_plan", "force_custom_plan"]), ACCEPTED),
+    known("plpgsql.check_asserts", "on", Kind::Bool, "Whether ASSERT statements are checked."),
+    known("plpgsql.extra_errors", "none", Kind::Text, "Additional PL/pgSQL checks that raise errors."),
+    known("plpgsql.extra_warnings", "none", Kind::Text, "Additional PL/pgSQL checks that raise warnings."),
+    known("plpgsql.print_strict_params", "off", Kind::Bool, "Whether errors of INTO STRICT show the parameters."),
+    known(
+        "plpgsql.variable_conflict",
+        "error",
+        Kind::Word(&["error", "use_variable", "use_column"]),
+        "The meaning of a name that is both a variable and a column.",
+    ),
     known("random_page_cost", "4", Kind::Real(0, i32::MAX), ACCEPTED),
     known("recursive_worktable_factor", "10", Kind::Real(0, 1_000_000), ACCEPTED),
     known("seq_page_cost", "1", Kind::Real(0, i32::MAX), ACCEPTED),
@@ -256,7 +276,9 @@ pub(super) static KNOWN: &[Known] = &[
 
 /// Whether only superusers may change a setting, as in PostgreSQL.
 pub fn needs_superuser(name: &str) -> bool {
-    ["lc_messages", "log_statement", "session_replication_role"].iter().any(|known| known.eq_ignore_ascii_case(name))
+    ["lc_messages", "log_statement", "plpgsql.variable_conflict", "session_replication_role"]
+        .iter()
+        .any(|known| known.eq_ignore_ascii_case(name))
 }
 
 /// The setting of this name, in any case.

@@ -103,6 +103,12 @@ pub(super) fn object_comment(context: Context<'_>, a: &[Value]) -> Result<Value>
             ("pg_class", catalog.relation_address(oid)),
             ("pg_namespace", catalog.schema_by_oid(oid).map(|schema| Address::whole(schema.id))),
             ("pg_type", catalog.type_definition(oid).map(|_| Address::whole(oid))),
+            ("pg_proc", catalog.routine(oid).map(|_| Address::whole(oid))),
+            (
+                "pg_trigger",
+                catalog.trigger(oid).map(|(table, _)| Address { object: table.id, part: Part::Trigger(oid) }),
+            ),
+            ("pg_policy", catalog.policy(oid).map(|(table, _)| Address { object: table.id, part: Part::Policy(oid) })),
             ("pg_extension", catalog.extensions().find(|it| it.id == oid).map(|_| Address::whole(oid))),
             ("pg_constraint", constraint.map(|(object, part)| Address { object, part })),
         ];

@@ -112,6 +112,14 @@ pub(super) fn on_schema(context: Context<'_>, a: &[Value]) -> Result<Value, Erro
     })
 }
 
+pub(super) fn on_function(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
+    ask(context, a, |rights, catalog, [function, list]| {
+        let oid = function.as_str().map_or(Ok(oid(function)), |name| super::reg::function_oid(context, name, true))?;
+        let of_built_in = Acl::for_all(Privileges::EXECUTE);
+        has(rights, catalog.routine(oid).map_or(&of_built_in, |it| &it.acl), ObjectKind::Function, list, |_| false)
+    })
+}
+
 pub(super) fn on_type(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
     ask(context, a, |rights, catalog, [ty, list]| {
         let oid = ty.as_str().map_or(Ok(oid(ty)), |name| super::user_types::type_oid(context, name))?;

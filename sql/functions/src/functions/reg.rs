@@ -8,7 +8,7 @@ use crate::catalog::{no_schema, oids};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::extended::reg::{NamedOid, Vector};
-use crate::format::parse_type_name;
+
 use crate::keywords::quote_ident;
 use crate::parse::qualified::without_database;
 use crate::types::{Extended, Type};
@@ -103,13 +103,18 @@ fn from_oid(context: Context<'_>, value: &Value, to: &Type) -> Result<Value, Err
         let types: Vec<String> = procedure.parameters.iter().map(|parameter| parameter.ty.to_string()).collect();
         format!("{}({})", procedure.name, types.join(","))
     };
+    let routine = context.catalog().and_then(|catalog| catalog.routine(oid));
     let name = match (kind, procedure_by_oid(oid)) {
         (Extended::Regnamespace, _) => context.catalog().and_then(|catalog| catalog.schema_name(oid)).map(quote_ident),
         (Extended::Regrole, _) => context.rights()?.name_of(oid).map(quote_ident),
         (Extended::Regprocedure, Some(procedure)) => Some(signature(procedure)),
         (_, Some(procedure)) if overloads(procedure.name).len() > 1 => Some(format!("pg_catalog.{}", procedure.name)),
         (_, Some(procedure)) => Some(procedure.name.to_owned()),
-        (_, None) => support_functions().find(|name| oids::function(name.as_bytes()) == oid),
+        (_, None) => match routine {
+            Some(routine) if kind == Extended::Regprocedure => Some(super::routine_signature(context, routine)?),
+            Some(routine) => Some(super::routines::unique_name(context, routine)?),
+            None => support_functions().find(|name| oids::function(name.as_bytes()) == oid),
+        },
     };
     Ok(Value::of(NamedOid { kind, oid, name: name.unwrap_or_default() }))
 }
@@ -142,11 +147,11 @@ fn from_name(context: Context<'_>, value: &Value, to: &Type) -> Result<Value, Er
 }
 
 /// The OID of a type in a signature, which may be a pseudo-type that only support functions take.
-fn argument_oid(written: &str) -> Result<u32, Error> {
+fn argument_oid(context: Context<'_>, written: &str) -> Result<u32, Error> {
     match &unquoted(written.trim())[..] {
         "cstring" => Ok(CSTRING),
         "internal" => Ok(INTERNAL),
-        _ => Ok(parse_type_name(written)?.oid()),
+        _ => super::user_types::type_oid(context, written.trim()),
     }
 }
 
@@ -161,10 +166,10 @@ fn is_support_function(name: &str, types: Option<&[u32]>) -> bool {
     types.is_none_or(fits) && support_functions().any(|support| support == name)
 }
 
-fn function_oid(context: Context<'_>, written: &str, with_types: bool) -> Result<u32, Error> {
+pub(super) fn function_oid(context: Context<'_>, written: &str, with_types: bool) -> Result<u32, Error> {
     let (name, types) = match written.strip_suffix(')').and_then(|call| call.split_once('(')) {
         Some((name, list)) if with_types => {
-            let types = list.split(',').filter(|ty| !ty.trim().is_empty()).map(argument_oid);
+            let types = list.split(',').filter(|ty| !ty.trim().is_empty()).map(|ty| argument_oid(context, ty));
             (name, Some(types.collect::<Result<Vec<u32>, Error>>()?))
         }
         _ if with_types => {
@@ -173,13 +178,23 @@ fn function_oid(context: Context<'_>, written: &str, with_types: bool) -> Result
         _ => (written, None),
     };
     let name = without_database(name.trim(), context.database())?;
-    let name = unquoted(name.strip_prefix("pg_catalog.").unwrap_or(name));
+    let mut parts = crate::parse::stored::name_parts(name);
+    let (name, schema, path) = (parts.pop().unwrap_or_default(), parts.pop(), context.search_path()?);
+    let routines = context
+        .catalog()
+        .map(|catalog| catalog.find_routines(&path, schema.as_deref(), &name, &mut Vec::new()))
+        .transpose()?;
+    let routines =
+        routines.into_iter().flatten().filter(|it| types.as_ref().is_none_or(|types| it.input_oids() == *types));
+    let is_built_in = schema.is_none_or(|schema| schema == "pg_catalog");
     let has_types = |procedure: &&Procedure| {
         types.as_ref().is_none_or(|types| procedure.parameters.iter().map(|p| p.ty.oid()).eq(types.iter().copied()))
     };
-    match overloads(&name).iter().filter(has_types).collect::<Vec<_>>()[..] {
-        [only] => Ok(only.oid()),
-        [] if is_support_function(&name, types.as_deref()) => Ok(oids::function(name.as_bytes())),
+    let built_in = overloads(&name).iter().filter(|_| is_built_in).filter(has_types).map(Procedure::oid);
+    match built_in.chain(routines.map(|routine| routine.id)).collect::<Vec<_>>()[..] {
+        [only] => Ok(only),
+        [first, ..] if with_types => Ok(first),
+        [] if is_built_in && is_support_function(&name, types.as_deref()) => Ok(oids::function(name.as_bytes())),
         [] => Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function \"{written}\" does not exist"))),
         _ => Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, format!("more than one function named \"{written}\""))),
     }

@@ -16,6 +16,9 @@ use crate::value::Value;
 /// The OID of the type that a string names, as `regtype` reads it.
 pub(super) fn type_oid(context: &dyn EvalContext, written: &str) -> Result<u32, Error> {
     let written = without_database(written, context.database())?;
+    if let Some(pseudo) = crate::parse::ddl::PseudoType::named(written.strip_prefix("pg_catalog.").unwrap_or(written)) {
+        return Ok(pseudo.oid());
+    }
     let error = match parse_type_name(written) {
         Ok(ty) if Extension::of_type(&ty).is_none() => return Ok(ty.oid()),
         Ok(_) => no_type(None, written),

@@ -29,7 +29,7 @@ impl Reader<'_> {
         if kind != RelationKind::Index && self.words(&["SET", "SCHEMA"]) {
             return Ok(Change::SetSchema { kind, name, if_exists, to: self.identifier()? });
         }
-        if kind != RelationKind::Table && self.storage_action()? {
+        if matches!(kind, RelationKind::Index | RelationKind::Sequence) && self.storage_action()? {
             return Ok(Change::AlterTable {
                 name,
                 if_exists,
@@ -37,7 +37,7 @@ impl Reader<'_> {
             });
         }
         match kind {
-            RelationKind::Table => {
+            RelationKind::Table | RelationKind::View | RelationKind::MaterializedView => {
                 Ok(Change::AlterTable { name, if_exists, operations: self.list(Self::alter_operation)? })
             }
             RelationKind::Index => self.refuse_action("ALTER INDEX"),
@@ -105,6 +105,10 @@ impl Reader<'_> {
                 collation: self.collation()?,
                 using: self.word("USING").then(|| self.stored_expression()).transpose()?,
             })
+        } else if let Some(operation) = self.trigger_operation()?.or_else(|| self.row_security_operation()) {
+            operation
+        } else if let Some(operation) = self.view_operation()? {
+            operation
         } else if self.storage_action()? {
             AlterOperation::Ignored { column: None }
         } else {

@@ -51,7 +51,6 @@ impl Reader<'_> {
             "SAVEPOINT" => Ok(Statement::Savepoint(self.identifier()?)),
             "RELEASE" => Ok(Statement::Release(self.savepoint()?)),
             "SET" => self.set(),
-            "RESET" if self.words(&["SESSION", "AUTHORIZATION"]) => Ok(Statement::Reset(Some("role".to_owned()))),
             "RESET" => Ok(Statement::Reset(self.setting_or_all()?)),
             "SHOW" => Ok(Statement::Show(self.setting_or_all()?)),
             "GRANT" | "REVOKE" => self.grant(first == "GRANT"),
@@ -63,7 +62,7 @@ impl Reader<'_> {
             "DROP" if self.word("DATABASE") => self.drop_database(),
             "ALTER" if self.words(&["DEFAULT", "PRIVILEGES"]) => self.default_privileges(),
             "ALTER" if ["DATABASE", "ROLE", "USER"].iter().any(|word| self.sees(word)) => self.set_default(),
-            "CREATE" | "ALTER" | "DROP" | "TRUNCATE" | "REINDEX" | "COMMENT" => {
+            "CREATE" | "ALTER" | "DROP" | "TRUNCATE" | "REINDEX" | "COMMENT" | "REFRESH" => {
                 Ok(Statement::Ddl(Box::new(self.ddl(&first)?)))
             }
             "COPY" => self.copy(),
@@ -75,6 +74,7 @@ impl Reader<'_> {
                 Ok(Statement::Deallocate(if self.word("ALL") { None } else { Some(self.identifier()?) }))
             }
             "CALL" => self.call(),
+            "DO" => self.do_block(),
             "DISCARD" => self.discard(),
             "DECLARE" => self.declare(),
             "FETCH" => self.fetch(false),
@@ -207,16 +207,19 @@ impl Reader<'_> {
             }
             return Ok(Statement::SetConstraints { names, deferred });
         }
-        // Any other is refused before.
-        if self.words(&["SESSION", "AUTHORIZATION", "DEFAULT"]) {
-            return Ok(Statement::Set { scope: SetScope::Session, name: "role".to_owned(), value: SetValue::Default });
-        }
         let scope = if self.word("LOCAL") {
             SetScope::Local
         } else {
-            self.word("SESSION");
+            if !is_word(self.parser.peek_nth_token_ref(1), "AUTHORIZATION") {
+                self.word("SESSION");
+            }
             SetScope::Session
         };
+        if self.words(&["SESSION", "AUTHORIZATION"]) {
+            let value =
+                if self.word("DEFAULT") { SetValue::Default } else { SetValue::Values(vec![self.setting_value()?]) };
+            return Ok(Statement::Set { scope, name: "session_authorization".to_owned(), value });
+        }
         if self.words(CHARACTERISTICS) {
             return Ok(Statement::SetTransaction { modes: self.transaction_modes()?, defaults: Some(scope) });
         }
@@ -373,16 +376,6 @@ impl Reader<'_> {
             self.parser.expect_token(&Token::RParen)?;
         }
         Ok(Statement::Execute { name, arguments })
-    }
-
-    /// CALL, its first word already read.
-    fn call(&mut self) -> Result<Statement, Stop> {
-        if !self.word("epoch_create") {
-            self.parser.prev_token();
-            let refusal = Error::unsupported("CALL", "The only procedure is epoch_create().");
-            return Err(super::at(refusal, Some(self.parser.peek_token_ref()), self.positions).into());
-        }
-        self.in_parentheses(|_| Ok(Statement::CreateEpoch))
     }
 
     fn discard(&mut self) -> Result<Statement, Stop> {

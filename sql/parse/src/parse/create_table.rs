@@ -26,7 +26,7 @@ const LIKE_OPTIONS: [(&str, LikeOption); 6] = [
 ];
 
 #[derive(Clone, Copy)]
-enum Persistence {
+pub(super) enum Persistence {
     Permanent,
     /// Stored like a permanent relation.
     Unlogged,
@@ -35,7 +35,7 @@ enum Persistence {
 
 impl Persistence {
     /// Puts the name of a temporary relation into the temporary schema.
-    fn qualify(self, name: TableName) -> Result<TableName, Error> {
+    pub(super) fn qualify(self, name: TableName) -> Result<TableName, Error> {
         let message = match (self, name.schema.as_deref().map(is_temporary_schema)) {
             (Persistence::Temporary, None) => {
                 return Ok(TableName { schema: Some(TEMPORARY_ALIAS.to_owned()), ..name });
@@ -77,16 +77,21 @@ fn take_into(mut body: &mut SetExpr) -> Option<ast::SelectInto> {
 }
 
 impl Reader<'_> {
-    /// The tag and content of CREATE TABLE or CREATE SEQUENCE, after CREATE. `None` for other kinds of objects.
-    pub(super) fn create_relation(&mut self) -> Result<Option<(&'static str, Change)>, Stop> {
+    /// `[TEMPORARY | UNLOGGED]`
+    pub(super) fn persistence(&mut self) -> Persistence {
         let is_temporary = ["TEMP", "TEMPORARY"]
             .into_iter()
             .any(|word| self.word(word) || self.words(&["LOCAL", word]) || self.words(&["GLOBAL", word]));
-        let persistence = match is_temporary {
+        match is_temporary {
             true => Persistence::Temporary,
             false if self.word("UNLOGGED") => Persistence::Unlogged,
             false => Persistence::Permanent,
-        };
+        }
+    }
+
+    /// The tag and content of CREATE TABLE or CREATE SEQUENCE, after CREATE. `None` for other kinds of objects.
+    pub(super) fn create_relation(&mut self) -> Result<Option<(&'static str, Change)>, Stop> {
+        let persistence = self.persistence();
         let is_table = self.word("TABLE");
         if !is_table && !self.word("SEQUENCE") {
             return if matches!(persistence, Persistence::Permanent) { Ok(None) } else { self.unexpected() };
@@ -224,7 +229,7 @@ impl Reader<'_> {
         refused.map_or(Ok(()), |(_, feature, hint)| Err(Error::unsupported(feature, *hint)))
     }
 
-    fn distribution(&mut self) -> Result<Option<DistributeBy>, Stop> {
+    pub(super) fn distribution(&mut self) -> Result<Option<DistributeBy>, Stop> {
         if !self.word("DISTRIBUTE") {
             return Ok(self.word("DUPLICATE").then_some(DistributeBy::Duplicate));
         }

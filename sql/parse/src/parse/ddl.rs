@@ -1,11 +1,22 @@
 //! Statements that change the catalog, as they were written. Expressions are the text that the catalog keeps ([`super::stored`]).
 
 mod comment;
+mod policy;
+mod routine;
 mod schema;
+mod trigger;
 mod types;
+mod view;
 
+pub use policy::{PolicyAction, PolicyClauses, PolicyCommand};
+pub use routine::{
+    CreateRoutine, Language, Parallel, ParameterDefinition, ParameterMode, PseudoType, RoutineAction, RoutineBody,
+    RoutineKind, RoutineName, RoutineOptions, RoutineStatement, RoutineVolatility, SettingClause, WrittenType,
+};
 use serde::{Deserialize, Serialize};
+pub use trigger::{CreateTrigger, TriggerAction, TriggerEvent, TriggerSelection, TriggerState, TriggerTime};
 pub use types::{DOMAIN_VALUE, DomainChange, LabelChange, NewType, TypeAction, TypeName, TypeStatement};
+pub use view::{CheckOption, CreateView, ViewOption};
 
 use super::TableName;
 use super::privileges::{Grant, Owned};
@@ -99,6 +110,24 @@ pub enum Change {
     /// `None` removes the comment.
     Comment(CommentTarget, Option<String>),
     Type(TypeStatement),
+    Routine(RoutineStatement),
+    Trigger {
+        table: TableName,
+        name: String,
+        action: TriggerAction,
+    },
+    Policy {
+        table: TableName,
+        name: String,
+        action: PolicyAction,
+    },
+    CreateView(Box<CreateView>),
+    /// REFRESH MATERIALIZED VIEW. Unlike an index build, it may run CONCURRENTLY in a transaction block.
+    Refresh {
+        name: TableName,
+        concurrently: bool,
+        with_data: bool,
+    },
 }
 
 /// The object of COMMENT ON.
@@ -110,6 +139,9 @@ pub enum CommentTarget {
     Schema(String),
     Type(TypeName),
     Extension(String),
+    Routine(RoutineName),
+    Trigger(TableName, String),
+    Policy(TableName, String),
 }
 
 /// What shares the names of a schema.
@@ -118,6 +150,9 @@ pub enum RelationKind {
     Table,
     Index,
     Sequence,
+    /// The catalog lists both kinds of views as tables; only DDL tells them apart.
+    View,
+    MaterializedView,
 }
 
 impl RelationKind {
@@ -126,6 +161,8 @@ impl RelationKind {
             RelationKind::Table => "table",
             RelationKind::Index => "index",
             RelationKind::Sequence => "sequence",
+            RelationKind::View => "view",
+            RelationKind::MaterializedView => "materialized view",
         }
     }
 }
@@ -344,6 +381,10 @@ pub enum AlterOperation {
     },
     AlterConstraint(String, Timing),
     ValidateConstraint(String),
+    SetTriggerState(TriggerSelection, TriggerState),
+    EnableRowSecurity(bool),
+    ForceRowSecurity(bool),
+    SetViewOptions(Vec<ViewOption>),
     /// A storage option, which has no effect. The column that it names must exist.
     Ignored {
         column: Option<String>,

@@ -5,7 +5,7 @@ use std::ops::BitOr;
 use serde::{Deserialize, Serialize};
 use sqlparser::tokenizer::Token;
 
-use super::ddl::{Change, Ddl, TypeName};
+use super::ddl::{Change, Ddl, RoutineKind, RoutineName, TypeName};
 use super::roles::RoleName;
 use super::{Reader, Statement, Stop, TableName};
 use crate::error::{Error, SqlState};
@@ -26,6 +26,7 @@ impl Privileges {
     pub const CREATE: Privileges = Privileges(1 << 8);
     pub const TEMPORARY: Privileges = Privileges(1 << 9);
     pub const CONNECT: Privileges = Privileges(1 << 10);
+    pub const EXECUTE: Privileges = Privileges(1 << 11);
 
     /// In the order of the bits, each with the letter that PostgreSQL shows.
     const NAMES: [(&str, char); 12] = [
@@ -88,6 +89,9 @@ pub enum ObjectKind {
     Database,
     Type,
     Extension,
+    /// In default privileges it stands for procedures too.
+    Function,
+    Procedure,
 }
 
 impl ObjectKind {
@@ -100,6 +104,8 @@ impl ObjectKind {
             ObjectKind::Database => "database",
             ObjectKind::Type => "type",
             ObjectKind::Extension => "extension",
+            ObjectKind::Function => "function",
+            ObjectKind::Procedure => "procedure",
         }
     }
 
@@ -114,6 +120,7 @@ impl ObjectKind {
             ObjectKind::Database => P::CREATE | P::TEMPORARY | P::CONNECT,
             ObjectKind::Type => P::USAGE,
             ObjectKind::Extension => P::default(),
+            ObjectKind::Function | ObjectKind::Procedure => P::EXECUTE,
         }
     }
 
@@ -149,7 +156,10 @@ pub enum Objects {
     Schemas(Vec<String>),
     Database(String),
     Types(Vec<TypeName>),
-    /// All functions, or future types: scripts name them, and their privileges are not stored.
+    Routines(Vec<RoutineName>),
+    /// ALL FUNCTIONS, PROCEDURES or ROUTINES IN SCHEMA.
+    AllRoutines(Option<RoutineKind>, Vec<String>),
+    /// Future types: scripts name them, and their privileges are not stored.
     Nothing,
 }
 
@@ -270,15 +280,25 @@ impl Reader<'_> {
     }
 
     fn objects(&mut self) -> Result<Objects, Stop> {
-        const OTHERS: [&str; 5] = ["FUNCTION", "PROCEDURE", "ROUTINE", "LANGUAGE", "TABLESPACE"];
+        const OTHERS: [&str; 2] = ["LANGUAGE", "TABLESPACE"];
         // A table may be called so.
         let is_kind = ["TO", "FROM"].iter().all(|word| !super::is_word(self.parser.peek_nth_token_ref(1), word))
             && matches!(self.parser.peek_nth_token_ref(1).token, Token::Word(_));
         if is_kind && self.word("ALL") {
+            let routines = [("FUNCTIONS", RoutineKind::Function), ("PROCEDURES", RoutineKind::Procedure)]
+                .into_iter()
+                .find_map(|(word, kind)| self.sees(word).then_some(kind));
             let kind = self.plural_kind()?;
             ["IN", "SCHEMA"].iter().try_for_each(|word| self.expect_word(word))?;
             let schemas = self.list(Self::identifier)?;
-            Ok(kind.map_or(Objects::Nothing, |kind| Objects::All(kind, schemas)))
+            Ok(match kind {
+                Some(ObjectKind::Function) => Objects::AllRoutines(routines, schemas),
+                Some(kind) => Objects::All(kind, schemas),
+                None => Objects::Nothing,
+            })
+        } else if is_kind && self.sees_routine() {
+            let kind = self.routine_kind();
+            self.list(|reader| reader.routine_name(kind)).map(Objects::Routines)
         } else if is_kind && self.word("SCHEMA") {
             self.list(Self::identifier).map(Objects::Schemas)
         } else if is_kind && self.word("DATABASE") {
@@ -303,7 +323,9 @@ impl Reader<'_> {
             Ok(Some(ObjectKind::Table))
         } else if self.word("SEQUENCES") {
             Ok(Some(ObjectKind::Sequence))
-        } else if ["FUNCTIONS", "PROCEDURES", "ROUTINES", "TYPES"].iter().any(|word| self.word(word)) {
+        } else if ["FUNCTIONS", "PROCEDURES", "ROUTINES"].iter().any(|word| self.word(word)) {
+            Ok(Some(ObjectKind::Function))
+        } else if self.word("TYPES") {
             Ok(None)
         } else {
             self.unexpected()

@@ -95,9 +95,10 @@ pub struct RoleOptions {
     pub login: Option<bool>,
     pub inherits: Option<bool>,
     pub creates_databases: Option<bool>,
+    pub bypasses_row_security: Option<bool>,
     /// CONNECTION LIMIT -1, which has no effect.
     pub has_connection_limit: bool,
-    /// NOREPLICATION or NOBYPASSRLS, which have no effect.
+    /// NOREPLICATION, which has no effect.
     pub has_superuser_option: bool,
     pub verifier: Option<Option<Verifier>>,
     pub valid_until: Option<String>,
@@ -176,6 +177,7 @@ impl Reader<'_> {
                 ("SUPERUSER", &mut options.superuser),
                 ("CREATEROLE", &mut options.creates_roles),
                 ("CREATEDB", &mut options.creates_databases),
+                ("BYPASSRLS", &mut options.bypasses_row_security),
                 ("LOGIN", &mut options.login),
                 ("INHERIT", &mut options.inherits),
             ];
@@ -205,12 +207,12 @@ impl Reader<'_> {
                     .into());
                 }
                 options.has_connection_limit = true;
-            } else if self.sees("REPLICATION") || self.sees("BYPASSRLS") {
-                return Err(Error::unsupported("a role with REPLICATION or BYPASSRLS", "Leave it out.").into());
+            } else if self.sees("REPLICATION") {
+                return Err(Error::unsupported("a role with REPLICATION", "Leave it out.").into());
             } else if text_of(&self.parser.peek_token_ref().token).is_some() {
                 // The usual error would quote it.
                 return Err(Error::syntax("a string in role options must follow PASSWORD or VALID UNTIL").into());
-            } else if self.word("NOREPLICATION") || self.word("NOBYPASSRLS") {
+            } else if self.word("NOREPLICATION") {
                 options.has_superuser_option = true;
             } else {
                 return self.unexpected();

@@ -116,6 +116,10 @@ pub enum Statement {
     Vacuum(Vec<TableName>),
     /// `CALL epoch_create()`.
     CreateEpoch,
+    /// CALL of any other procedure.
+    Call(Box<ast::Function>),
+    /// DO, with its PL/pgSQL code.
+    Do(String),
     /// LOCK TABLE.
     Lock(LockTables),
     /// LISTEN.
@@ -157,6 +161,8 @@ impl Statement {
                 | Statement::With(..)
                 | Statement::Copy(_)
                 | Statement::Ddl(_)
+                | Statement::Call(_)
+                | Statement::Do(_)
                 | Statement::Execute { .. }
         )
     }

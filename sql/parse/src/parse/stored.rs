@@ -116,6 +116,31 @@ pub fn with_column_renamed(stored: &str, from: &str, to: &str) -> String {
     })
 }
 
+/// As [`with_column_renamed`], for the condition of a trigger, which qualifies columns with OLD or NEW.
+pub fn with_field_renamed(stored: &str, from: &str, to: &str) -> String {
+    rewritten(stored, &mut |part| {
+        if let ast::Expr::CompoundIdentifier(names) = part
+            && let [_, column] = &mut names[..]
+            && fold(column) == from
+        {
+            *column = ast::Ident::new(quote_ident(to));
+        }
+    })
+}
+
+/// Whether it contains a subquery.
+pub fn has_subquery(stored: &str) -> bool {
+    struct Finder;
+    impl ast::Visitor for Finder {
+        type Break = ();
+
+        fn pre_visit_query(&mut self, _: &ast::Query) -> ControlFlow<()> {
+            ControlFlow::Break(())
+        }
+    }
+    parse_expression(stored).is_ok_and(|expr| ast::Visit::visit(&expr, &mut Finder).is_break())
+}
+
 /// With the string constant at a place of the text, from 1, replaced where `other` has one for it.
 pub fn with_constants(stored: &str, other: &dyn Fn(u32) -> Option<String>) -> String {
     let positions = Positions::new(stored);

@@ -10,17 +10,44 @@ use crate::error::Error;
 use crate::keywords;
 
 /// Each kind of relation with the tags of ALTER and DROP.
-const KINDS: [(RelationKind, &str, &str); 3] = [
+const KINDS: [(RelationKind, &str, &str); 5] = [
     (RelationKind::Table, "ALTER TABLE", "DROP TABLE"),
     (RelationKind::Index, "ALTER INDEX", "DROP INDEX"),
     (RelationKind::Sequence, "ALTER SEQUENCE", "DROP SEQUENCE"),
+    (RelationKind::View, "ALTER VIEW", "DROP VIEW"),
+    (RelationKind::MaterializedView, "ALTER MATERIALIZED VIEW", "DROP MATERIALIZED VIEW"),
 ];
 
+impl Ddl {
+    /// The kind that ALTER VIEW or ALTER MATERIALIZED VIEW requires of its target. ALTER TABLE accepts both.
+    pub fn altered_view_kind(&self) -> Option<RelationKind> {
+        KINDS[3..].iter().find(|(_, tag, _)| *tag == self.tag).map(|(kind, ..)| *kind)
+    }
+}
+
 impl Reader<'_> {
+    /// Consumes the words for a kind of relation, if they come next.
+    pub(super) fn relation_kind(&mut self) -> Option<RelationKind> {
+        self.kind_with_tags().map(|(kind, ..)| kind)
+    }
+
+    fn kind_with_tags(&mut self) -> Option<(RelationKind, &'static str, &'static str)> {
+        KINDS.into_iter().find(|(kind, ..)| self.words(&Vec::from_iter(kind.word().split(' '))))
+    }
+
     /// A statement that changes the catalog, its `first` word already read.
     pub(super) fn ddl(&mut self, first: &str) -> Result<Ddl, Stop> {
         let mut concurrently = false;
+        let or_replace = first == "CREATE" && self.words(&["OR", "REPLACE"]);
         let (tag, change) = match first {
+            "CREATE" | "ALTER" | "DROP" if self.sees_routine() => self.routine_statement(first, or_replace)?,
+            "CREATE" | "ALTER" | "DROP" if self.sees("TRIGGER") || self.sees("CONSTRAINT") => {
+                self.trigger_statement(first, or_replace)?
+            }
+            "CREATE" if self.sees_view() => self.create_view(or_replace)?,
+            _ if or_replace => return Err(Error::unsupported("CREATE OR REPLACE for this kind of object", "").into()),
+            "CREATE" | "ALTER" | "DROP" if self.word("POLICY") => self.policy_statement(first)?,
+            "REFRESH" => ("REFRESH MATERIALIZED VIEW", self.refresh()?),
             "CREATE" | "ALTER" | "DROP" if self.word("SCHEMA") => self.schema_statement(first)?,
             "CREATE" | "ALTER" | "DROP" if self.sees("TYPE") || self.sees("DOMAIN") => self.type_statement(first)?,
             "CREATE" | "ALTER" | "DROP" if self.word("EXTENSION") => self.extension_statement(first)?,
@@ -36,7 +63,7 @@ impl Reader<'_> {
             "REINDEX" => {
                 return Err(Error::unsupported("this form of REINDEX", "Use REINDEX TABLE or REINDEX INDEX.").into());
             }
-            _ => match KINDS.into_iter().find(|(kind, ..)| self.word(kind.word())) {
+            _ => match self.kind_with_tags() {
                 None => return self.unexpected(),
                 Some((kind, tag, _)) if first == "ALTER" => (tag, self.alter(kind)?),
                 Some((kind, _, tag)) => {

@@ -39,6 +39,10 @@ pub enum Clause {
     Index,
     /// What a column is worked out by: GENERATED, and USING of a change of its type.
     Generation,
+    /// WHEN of a trigger.
+    TriggerCondition,
+    /// USING and WITH CHECK of a policy.
+    Policy,
     /// The arguments of EXECUTE.
     Execute,
     /// The moment of AS OF SYSTEM TIME.
@@ -89,6 +93,8 @@ impl Clause {
             Clause::Check => "check constraints",
             Clause::Index => "index expressions",
             Clause::Generation => "column generation expressions",
+            Clause::TriggerCondition => "trigger WHEN conditions",
+            Clause::Policy => "policy expressions",
             Clause::Execute => "EXECUTE parameters",
             Clause::Aggregate => "calls of aggregates",
             Clause::Window => "calls of window functions",

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use super::binder::Binder;
 use super::level::Relation;
 use crate::board::locked;
-use crate::catalog::{Acl, Catalog, Rights, Table, system_table_acl};
+use crate::catalog::{Acl, Address, Catalog, Part, Rights, Table, system_table_acl};
 use crate::error::Error;
 use crate::parse::privileges::{ObjectKind, Privileges};
 
@@ -45,6 +45,18 @@ enum RequiredPrivilege {
 }
 
 impl Need {
+    /// The columns that it is needed on.
+    pub(super) fn columns(&self) -> Vec<Address> {
+        let RequiredPrivilege::Table { table, on: On::Columns(named) | On::OnlyColumns(named), .. } = &self.0 else {
+            return Vec::new();
+        };
+        locked(&named.0)
+            .iter()
+            .filter_map(|position| table.columns.get(*position))
+            .map(|column| Address { object: table.id, part: Part::Column(column.id) })
+            .collect()
+    }
+
     /// By the privileges that there are in `present`, also where the table is read as it was. One that has been dropped is for its owner of then, if that owns the database now.
     pub fn check(&self, rights: &Rights, present: &Catalog) -> Result<(), Error> {
         let (table, privileges, on) = match &self.0 {

@@ -139,7 +139,7 @@ impl<'a> Binder<'a> {
     }
 
     /// The text with those literals written out that `bind` reads by the session's settings, or by the clock.
-    fn with_times_fixed(
+    pub(super) fn with_times_fixed(
         &self,
         text: &str,
         bind: impl FnOnce(&mut Binder<'_>) -> Result<(), Error>,

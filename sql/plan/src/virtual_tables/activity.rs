@@ -138,7 +138,7 @@ fn used<'a>(sources: &Sources<'a>) -> Result<Vec<Used<'a>>, Error> {
         let estimates = sources.context.displayed_statistics(table);
         (table.id, table.name.as_str(), used.get(&table.id).copied().unwrap_or_default(), estimates)
     };
-    Ok(sources.tables().map(row).collect())
+    Ok(sources.tables().filter(|table| table.has_storage()).map(row).collect())
 }
 
 system_table! {

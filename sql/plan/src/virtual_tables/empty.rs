@@ -1,4 +1,4 @@
-//! Tables about what does not exist here: partitions, triggers, views and so on. They have columns and never a row.
+//! Tables about what does not exist here: partitions, rules and so on. They have columns and never a row.
 //!
 //! So do those that count what indexes and blocks were used for, which is not counted, and those of comments.
 
@@ -40,28 +40,10 @@ pub(super) static TABLES: &[Definition] = &[
     catalog("pg_init_privs", 3394, "objoid oid, classoid oid, objsubid int4, privtype char, initprivs text[]"),
     catalog("pg_largeobject_metadata", 2995, "oid oid, lomowner oid, lomacl text[]"),
     catalog(
-        "pg_matviews",
-        12038,
-        "schemaname name, matviewname name, matviewowner name, tablespace name, hasindexes bool, ispopulated bool, \
-         definition text",
-    ),
-    catalog(
         "pg_partitioned_table",
         3350,
         "partrelid oid, partstrat char, partnatts int2, partdefid oid, partattrs int2[], partclass oid[], \
          partcollation oid[], partexprs text",
-    ),
-    catalog(
-        "pg_policies",
-        12018,
-        "schemaname name, tablename name, policyname name, permissive text, roles name[], cmd text, qual text, \
-         with_check text",
-    ),
-    catalog(
-        "pg_policy",
-        3256,
-        "oid oid, polname name, polrelid oid, polcmd char, polpermissive bool, polroles oid[], polqual text, \
-         polwithcheck text",
     ),
     catalog("pg_prepared_xacts", 12090, "transaction oid, gid text, prepared timestamptz, owner name, database name"),
     catalog(
@@ -83,12 +65,6 @@ pub(super) static TABLES: &[Definition] = &[
         "slot_name name, plugin name, slot_type text, datoid oid, database name, temporary bool, active bool, \
          active_pid int4, xmin oid, catalog_xmin oid, restart_lsn text, confirmed_flush_lsn text, wal_status text, \
          safe_wal_size int8, two_phase bool",
-    ),
-    catalog(
-        "pg_rewrite",
-        2618,
-        "oid oid, rulename name, ev_class oid, ev_type char, ev_enabled char, is_instead bool, ev_qual text, \
-         ev_action text",
     ),
     catalog("pg_rules", 12023, "schemaname name, tablename name, rulename name, definition text"),
     catalog(
@@ -128,16 +104,7 @@ pub(super) static TABLES: &[Definition] = &[
          substream bool, subtwophasestate char, subdisableonerr bool, subconninfo text, subslotname name, \
          subsynccommit text, subpublications text[]",
     ),
-    catalog(
-        "pg_trigger",
-        2620,
-        "oid oid, tgrelid oid, tgparentid oid, tgname name, tgfoid oid, tgtype int2, tgenabled char, \
-         tgisinternal bool, tgconstrrelid oid, tgconstrindid oid, tgconstraint oid, tgdeferrable bool, \
-         tginitdeferred bool, tgnargs int2, tgattr int2[], tgargs bytea, tgqual text, tgoldtable name, \
-         tgnewtable name",
-    ),
     catalog("pg_user_mapping", 1418, "oid oid, umuser oid, umserver oid, umoptions text[]"),
-    catalog("pg_views", 12028, "schemaname name, viewname name, viewowner name, definition text"),
     standard(
         "element_types",
         13013,
@@ -149,15 +116,6 @@ pub(super) static TABLES: &[Definition] = &[
          interval_type varchar, interval_precision int4, domain_default varchar, udt_catalog name, udt_schema name, \
          udt_name name, scope_catalog name, scope_schema name, scope_name name, maximum_cardinality int4, \
          dtd_identifier name",
-    ),
-    standard(
-        "triggers",
-        13016,
-        "trigger_catalog name, trigger_schema name, trigger_name name, event_manipulation varchar, \
-         event_object_catalog name, event_object_schema name, event_object_table name, action_order int4, \
-         action_condition varchar, action_statement varchar, action_orientation varchar, action_timing varchar, \
-         action_reference_old_table name, action_reference_new_table name, action_reference_old_row name, \
-         action_reference_new_row name, created timestamptz",
     ),
     standard(
         "user_defined_types",
@@ -176,12 +134,5 @@ pub(super) static TABLES: &[Definition] = &[
         13018,
         "view_catalog name, view_schema name, view_name name, table_catalog name, table_schema name, \
          table_name name",
-    ),
-    standard(
-        "views",
-        13019,
-        "table_catalog name, table_schema name, table_name name, view_definition varchar, check_option varchar, \
-         is_updatable varchar, is_insertable_into varchar, is_trigger_updatable varchar, \
-         is_trigger_deletable varchar, is_trigger_insertable_into varchar",
     ),
 ];

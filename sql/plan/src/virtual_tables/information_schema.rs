@@ -19,9 +19,15 @@ system_table! {
     }
 }
 
+/// The standard knows no materialized views.
+fn standard_tables<'a>(sources: &Sources<'a>) -> impl Iterator<Item = &'a std::sync::Arc<Table>> + use<'a> {
+    sources.tables().filter(|table| table.view.as_ref().is_none_or(|view| !view.is_materialized))
+}
+
 /// Schema, name, and whether rows can be put in.
 fn tables<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'a str, &'a str, &'a str, bool)> {
-    let stored = sources.tables().map(|table| (sources.database, &*table.schema.name, table.name.as_str(), true));
+    let stored = standard_tables(sources)
+        .map(|table| (sources.database, &*table.schema.name, table.name.as_str(), table.view.is_none()));
     stored.chain(sources.system_tables().map(|table| (sources.database, table.schema, table.name, false)))
 }
 
@@ -32,6 +38,7 @@ system_table! {
         "table_schema" "name" by SchemaName = schema;
         "table_name" "name" by Name = name;
         "table_type" "varchar" = match schema {
+            _ if !stored && system_schema(schema).is_none() => "VIEW",
             crate::parse::ddl::TEMPORARY_SCHEMA => "LOCAL TEMPORARY",
             _ if kind_of(schema) == "v" => "VIEW",
             _ => "BASE TABLE",
@@ -65,7 +72,7 @@ struct Place<'a> {
 
 fn columns<'a>(sources: &'a Sources<'_>) -> Vec<Place<'a>> {
     let mut found: Vec<Place<'a>> = Vec::new();
-    for table in sources.tables() {
+    for table in standard_tables(sources) {
         found.extend(table.columns.iter().map(|column| Place {
             database: sources.database,
             schema: &table.schema.name,

@@ -2,8 +2,8 @@
 
 use super::statistics::RelationSize;
 use super::{Definition, Sources, collations, system_table, types};
-use crate::catalog::{Column, Distribution, SchemaName, Table, TypeKind, oids, system_schema};
-use crate::parse::ddl::Generated;
+use crate::catalog::{Column, Distribution, SchemaName, Table, TypeKind, View, oids, system_schema};
+use crate::parse::ddl::{Generated, RelationKind};
 use crate::parse::privileges::ObjectKind;
 use crate::types::Type;
 use crate::value::Value;
@@ -26,19 +26,23 @@ struct Relation<'a> {
     acl: Option<&'a crate::catalog::Acl>,
 }
 
-fn has_indexes(table: &Table) -> bool {
+pub(super) fn has_indexes(table: &Table) -> bool {
     table.visible_indexes().next().is_some()
 }
 
 /// Foreign keys are triggers in PostgreSQL, and psql looks for them only where there are any.
 fn has_triggers(table: &Table) -> bool {
-    !table.foreign_keys.is_empty() || !table.references.is_empty()
+    !table.foreign_keys.is_empty() || !table.references.is_empty() || !table.triggers.is_empty()
 }
 
 impl Relation<'_> {
+    fn view(&self) -> Option<&View> {
+        self.table?.view.as_deref()
+    }
+
     fn method(&self) -> u32 {
         match self.kind {
-            "r" => oids::HEAP,
+            "r" | "m" => oids::HEAP,
             "i" => oids::BTREE,
             _ => 0,
         }
@@ -68,11 +72,16 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
     };
     let mut found = Vec::new();
     for table in sources.tables() {
+        let (kind, storage) = match table.kind() {
+            RelationKind::View => ("v", 0),
+            RelationKind::MaterializedView => ("m", table.storage_id),
+            _ => ("r", table.storage_id),
+        };
         found.push(Relation {
             table: Some(table),
-            size: RelationSize::of(sources, table, None),
+            size: if table.has_storage() { RelationSize::of(sources, table, None) } else { RelationSize::UNKNOWN },
             acl: Some(&table.acl),
-            ..stored(&table.schema, table.id, &table.name, "r", table.layout.len(), table.storage_id)
+            ..stored(&table.schema, table.id, &table.name, kind, table.layout.len(), storage)
         });
         found.extend(table.visible_indexes().map(|index| Relation {
             size: RelationSize::of(sources, table, Some(&index)),
@@ -134,23 +143,23 @@ system_table! {
         "relkind" "char" = relation.kind;
         "relnatts" "int2" = number(relation.columns);
         "relchecks" "int2" = number(relation.table.map_or(0, |table| table.checks.len()));
-        "relhasrules" "bool" = relation.kind == "v";
+        "relhasrules" "bool" = matches!(relation.kind, "v" | "m");
         "relhastriggers" "bool" = relation.table.is_some_and(has_triggers);
         "relhassubclass" "bool" = false;
-        "relrowsecurity" "bool" = false;
-        "relforcerowsecurity" "bool" = false;
-        "relispopulated" "bool" = true;
-        "relreplident" "char" = if relation.table.is_some() { "d" } else { "n" };
+        "relrowsecurity" "bool" = relation.table.is_some_and(|table| table.row_security);
+        "relforcerowsecurity" "bool" = relation.table.is_some_and(|table| table.forces_row_security);
+        "relispopulated" "bool" = relation.kind != "m" || relation.view().is_some_and(|view| view.is_populated);
+        "relreplident" "char" = if relation.table.is_some_and(Table::has_storage) { "d" } else { "n" };
         "relispartition" "bool" = false;
         "relrewrite" "oid" = Value::Oid(0);
         "relfrozenxid" "oid" = Value::Oid(0);
         "relminmxid" "oid" = Value::Oid(0);
         "relacl" "text[]" = match relation.kind {
-            "r" => sources.acl_items(relation.acl, Ok(ObjectKind::Table)),
+            "r" | "v" | "m" => sources.acl_items(relation.acl, Ok(ObjectKind::Table)),
             "S" => sources.acl_items(relation.acl, Ok(ObjectKind::Sequence)),
             _ => Value::Null,
         };
-        "reloptions" "text[]" = Value::Null;
+        "reloptions" "text[]" = super::text_array(relation.view().map(View::options).unwrap_or_default());
         "relpartbound" "text" = Value::Null;
     }
 }
@@ -256,7 +265,7 @@ system_table! {
 
 system_table! {
     PG_TABLES = "pg_catalog"."pg_tables"(12033, PerObject(1)),
-    |sources| sources.tables(), |table| {
+    |sources| sources.tables().filter(|table| table.view.is_none()), |table| {
         "schemaname" "name" by SchemaName = &*table.schema.name;
         "tablename" "name" by Name = table.name.as_str();
         "tableowner" "name" = sources.owner(Some(&table.acl)).1;
@@ -264,12 +273,13 @@ system_table! {
         "hasindexes" "bool" = has_indexes(table);
         "hasrules" "bool" = false;
         "hastriggers" "bool" = has_triggers(table);
-        "rowsecurity" "bool" = false;
+        "rowsecurity" "bool" = table.row_security;
     }
 }
 
 system_table! {
-    QUORATE_TABLES = "pg_catalog"."quorate_tables"(19999, PerObject(1)), |sources| sources.tables(), |table| {
+    QUORATE_TABLES = "pg_catalog"."quorate_tables"(19999, PerObject(1)),
+    |sources| sources.tables().filter(|table| table.has_storage()), |table| {
         "schemaname" "name" by SchemaName = &*table.schema.name;
         "tablename" "name" by Name = table.name.as_str();
         "oid" "oid" by Oid = Value::Oid(table.id);

@@ -16,6 +16,7 @@ fn roles<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a str, GridRole)>
         superuser: true,
         creates_roles: true,
         creates_databases: true,
+        bypasses_row_security: true,
         login,
         inherits: true,
         ..GridRole::default()
@@ -36,7 +37,7 @@ system_table! {
         "rolconnlimit" "int4" = -1;
         "rolpassword" "text" = "********";
         "rolvaliduntil" "timestamptz" = role.valid_until.map(Value::TimestampTz);
-        "rolbypassrls" "bool" = role.oid == oids::USER;
+        "rolbypassrls" "bool" = role.bypasses_row_security;
         "rolconfig" "text[]" = Value::Null;
         "oid" "oid" = Value::Oid(role.oid);
     }
@@ -52,7 +53,7 @@ system_table! {
         "rolcreatedb" "bool" = role.creates_databases;
         "rolcanlogin" "bool" = role.login;
         "rolreplication" "bool" = role.oid == oids::USER;
-        "rolbypassrls" "bool" = role.oid == oids::USER;
+        "rolbypassrls" "bool" = role.bypasses_row_security;
         "rolconnlimit" "int4" = -1;
         "rolpassword" "text" = Value::Null;
         "rolvaliduntil" "timestamptz" = role.valid_until.map(Value::TimestampTz);
@@ -69,7 +70,7 @@ macro_rules! users {
                 "usecreatedb" "bool" = role.creates_databases;
                 "usesuper" "bool" = role.superuser;
                 "userepl" "bool" = role.oid == oids::USER;
-                "usebypassrls" "bool" = role.oid == oids::USER;
+                "usebypassrls" "bool" = role.bypasses_row_security;
                 "passwd" "text" = $password;
                 "valuntil" "timestamptz" = role.valid_until.map(Value::TimestampTz);
                 "useconfig" "text[]" = Value::Null;
@@ -109,6 +110,7 @@ system_table! {
         "defaclobjtype" "char" = match kind {
             ObjectKind::Table => "r",
             ObjectKind::Schema => "n",
+            ObjectKind::Function => "f",
             _ => "S",
         };
         "defaclacl" "text[]" = sources.acl_items(Some(acl), Ok(*kind));

@@ -91,6 +91,9 @@ impl Selection {
             Key::TypeName => {
                 let built_in = built_in_types().filter(|ty| pattern.matches(&ty.internal_name()));
                 self.types.extend(built_in.map(|ty| ty.oid()));
+                self.types.extend(
+                    crate::parse::ddl::PseudoType::ALL.iter().filter(|it| pattern.matches(it.1)).map(|it| it.2),
+                );
                 // The name of an array type is not indexed, so only an exact one can be traced to its element.
                 let Some(name) = pattern.as_exact() else {
                     return self.stored.extend(catalog.objects().map(Object::id));

@@ -6,6 +6,7 @@ use super::{Definition, Sources, array, system_table};
 use crate::catalog::{Acl, CatalogType, Column, Extension, Object, SchemaName, Table, TypeDefinition, oids};
 use crate::functions::{io_function, support_function};
 use crate::keywords::quote_ident;
+use crate::parse::ddl::PseudoType;
 use crate::parse::privileges::ObjectKind;
 use crate::types::{Category, Extended, Type};
 use crate::value::Value;
@@ -96,11 +97,18 @@ struct TypeRow<'a> {
     ty: Type,
     /// `None` for a built-in type.
     source: Option<CatalogType<'a>>,
+    /// A pseudo-type that only signatures have; `ty` is then `void`.
+    pseudo: Option<PseudoType>,
 }
 
 impl<'a> TypeRow<'a> {
     fn oid(&self) -> u32 {
-        self.source.map_or_else(|| self.ty.oid(), CatalogType::oid)
+        self.source.map_or_else(|| self.pseudo.map_or(self.ty.oid(), PseudoType::oid), CatalogType::oid)
+    }
+
+    fn name(&self) -> String {
+        let built_in = || self.pseudo.map_or_else(|| self.ty.internal_name(), |pseudo| pseudo.name().to_owned());
+        self.source.map_or_else(built_in, CatalogType::internal_name)
     }
 
     /// The object that defines it, unless it is an array type.
@@ -167,15 +175,20 @@ fn types<'a>(sources: &Sources<'a>) -> impl Iterator<Item = TypeRow<'a>> + use<'
     let built_in = built_in_types().filter(move |ty| selected.is_none_or(|oids| oids.contains(&ty.oid())));
     let defined = sources.objects().filter_map(CatalogType::of).flat_map(|source| {
         let ty = source.value_type();
-        [TypeRow { ty: ty.clone(), source: Some(source) }, TypeRow { ty: ty.array(), source: Some(source.array()) }]
+        [
+            TypeRow { ty: ty.clone(), source: Some(source), pseudo: None },
+            TypeRow { ty: ty.array(), source: Some(source.array()), pseudo: None },
+        ]
     });
-    built_in.map(|ty| TypeRow { ty: ty.clone(), source: None }).chain(defined)
+    let pseudo = PseudoType::ALL.into_iter().filter(move |entry| selected.is_none_or(|oids| oids.contains(&entry.2)));
+    let pseudo = pseudo.map(|entry| TypeRow { ty: Type::Void, source: None, pseudo: Some(entry.0) });
+    built_in.map(|ty| TypeRow { ty: ty.clone(), source: None, pseudo: None }).chain(pseudo).chain(defined)
 }
 
 system_table! {
     TYPE = "pg_catalog"."pg_type"(1247, PerObject(2)), |sources| types(sources), |row| {
         "oid" "oid" by TypeOid = Value::Oid(row.oid());
-        "typname" "name" by TypeName = row.source.map_or_else(|| row.ty.internal_name(), CatalogType::internal_name);
+        "typname" "name" by TypeName = row.name();
         "typnamespace" "oid" = Value::Oid(row.source.and_then(|it| it.object.schema()).map_or(oids::PG_CATALOG, SchemaName::oid));
         "typowner" "oid" = Value::Oid(row.source.map_or(oids::USER, |it| sources.owner(Some(it.object.acl())).0));
         "typlen" "int2" = row.ty.length();

@@ -15,7 +15,7 @@ impl Editor<'_> {
     pub(super) async fn analyze(&mut self, targets: &[(TableName, Vec<String>)]) -> Result<(), Error> {
         let mut named = Vec::new();
         for (name, columns) in targets {
-            let table = self.table(self.find_table(name)?);
+            let table = self.table(self.find_table_or_view(name)?);
             columns.iter().try_for_each(|column| table.find_column(column).map(drop))?;
             named.push(table.id);
         }
@@ -24,7 +24,12 @@ impl Editor<'_> {
         }
         let mut snapshot = self.snapshot()?;
         let origin = Origin::Manual { uncommitted: self.transaction.has_written() };
-        for old in self.catalog().tables().filter(|table| named.is_empty() || named.contains(&table.id)) {
+        for old in self
+            .catalog()
+            .tables()
+            .filter(|table| table.has_storage())
+            .filter(|table| named.is_empty() || named.contains(&table.id))
+        {
             if !self.rights.owns(&old.acl) && !self.rights.owns(&self.context.catalog.acl().database) {
                 if !named.is_empty() {
                     self.notice(

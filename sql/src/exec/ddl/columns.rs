@@ -122,7 +122,15 @@ impl Editor<'_> {
             }
             ColumnChange::Rename(to) => {
                 column.name.clone_from(to);
+                self.refuse_stale_names(&self.context.catalog, id, Some(was.id))?;
+                // In a trigger's condition, only a name after OLD or NEW is a column.
+                let mut triggers = std::mem::take(&mut table.triggers);
                 table.expressions_mut().for_each(|text| *text = stored::with_column_renamed(text, name, to));
+                triggers
+                    .iter_mut()
+                    .filter_map(|trigger| trigger.condition.as_mut())
+                    .for_each(|text| *text = stored::with_field_renamed(text, name, to));
+                table.triggers = triggers;
             }
             ColumnChange::Default(_) | ColumnChange::NotNull(false) if was.is_identity() => {
                 return Err(column_error(SqlState::SYNTAX_ERROR, &old, name, "is an identity column"));

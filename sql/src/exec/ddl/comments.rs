@@ -30,6 +30,10 @@ impl Editor<'_> {
                 self.edit_sequence(sequence.id, |sequence| change(&mut sequence.comments));
                 Ok(())
             }
+            Some(Object::Routine(routine)) => {
+                self.edit_routine(routine, |routine| change(&mut routine.comments));
+                Ok(())
+            }
             None => Err(Error::internal("the target of a comment has no descriptor")),
         }
     }
@@ -39,12 +43,21 @@ impl Editor<'_> {
             CommentTarget::Schema(name) => Address::whole(self.own_schema(name)?.id),
             CommentTarget::Type(name) => Address::whole(self.own_type(name)?.shape.id),
             CommentTarget::Extension(name) => Address::whole(self.own_extension(name)?.id),
+            CommentTarget::Routine(name) => Address::whole(self.own_routine(name)?.id),
+            CommentTarget::Trigger(table, name) => {
+                let table = self.table(self.find_table_or_view(table)?);
+                Address { object: table.id, part: Part::Trigger(table.find_trigger(name)?.id) }
+            }
+            CommentTarget::Policy(table, name) => {
+                let table = self.table(self.find_table(table)?);
+                Address { object: table.id, part: Part::Policy(table.find_policy(name)?.id) }
+            }
             CommentTarget::Relation(kind, name) => {
                 let oid = of_kind(*kind, name, self.find(name)?)?;
                 self.context.catalog.relation_address(oid).unwrap_or(Address::whole(oid))
             }
             CommentTarget::Column(table, name) => {
-                let table = self.table(self.find_table(table)?);
+                let table = self.table(self.find_table_or_view(table)?);
                 Address { object: table.id, part: Part::Column(table.columns[table.find_column(name)?].id) }
             }
             CommentTarget::Constraint(table, name) => {

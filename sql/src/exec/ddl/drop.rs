@@ -8,7 +8,7 @@ use super::names::of_kind;
 use crate::catalog::{Address, Constraint, DependencyKind, Distribution, Object, Part, Role, oids};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
-use crate::functions::user_type_name;
+use crate::functions::{routine_signature, user_type_name};
 use crate::parse::ddl::RelationKind;
 use crate::parse::{TableName, stored};
 
@@ -19,12 +19,12 @@ fn required(dropped: &str, by: &str) -> Error {
 
 impl Editor<'_> {
     /// An object or a part as messages about dependencies name it.
-    fn describe(&self, Address { object, part }: Address) -> String {
+    pub(super) fn describe(&self, Address { object, part }: Address) -> String {
         let catalog = &self.context.catalog;
         let relation = |kind: &str, oid| format!("{kind} {}", self.context.relation_name(oid).unwrap_or_default());
-        let owner = || match user_type_name(&self.context, object) {
-            Some(name) => format!("type {name}"),
-            None => relation("table", object),
+        let owner = || match catalog.table_by_id(object) {
+            Some(table) => relation(table.kind().word(), object),
+            None => format!("type {}", user_type_name(&self.context, object).unwrap_or_default()),
         };
         let column = |id| {
             let name = catalog.object(object).and_then(Object::shape).map_or("", |it| &it.column_by_id(id).name);
@@ -34,7 +34,16 @@ impl Editor<'_> {
             (_, None) => String::new(),
             (_, Some(Object::Schema(schema))) => format!("schema {}", schema.name),
             (_, Some(Object::Extension(extension))) => format!("extension {}", extension.name),
-            (Part::Whole, Some(Object::Type(_))) => owner(),
+            (_, Some(Object::Routine(routine))) => {
+                format!("function {}", routine_signature(&self.context, routine).unwrap_or_default())
+            }
+            (Part::Whole, Some(Object::Type(_) | Object::Table(_))) | (Part::Query, _) => owner(),
+            (Part::Trigger(oid), _) => {
+                format!("trigger {} on {}", catalog.trigger(oid).map_or("", |(_, it)| &it.name), owner())
+            }
+            (Part::Policy(oid), _) => {
+                format!("policy {} on {}", catalog.policy(oid).map_or("", |(_, it)| &it.name), owner())
+            }
             (Part::Whole, Some(whole)) => relation(whole.kind().word(), object),
             (Part::Column(id), _) => column(id),
             (Part::Default(id), _) => format!("default value for {}", column(id)),
@@ -76,7 +85,13 @@ impl Editor<'_> {
                 true => Error::new(code, format!("{} \"{}\" does not exist", kind.word(), name.name)),
                 false => error,
             });
-            let id = self.if_exists(if_exists, found)?.map(|found| of_kind(kind, name, found)).transpose()?;
+            let checked = |found: (RelationKind, u32)| {
+                of_kind(kind, name, found).map_err(|error| {
+                    let (word, article) = (found.0.word(), if found.0 == RelationKind::Index { "an" } else { "a" });
+                    error.with_hint(format!("Use DROP {} to remove {article} {word}.", word.to_uppercase()))
+                })
+            };
+            let id = self.if_exists(if_exists, found)?.map(checked).transpose()?;
             ids.extend(id.filter(|id| !ids.contains(id)));
         }
         let catalog = self.catalog();
@@ -124,7 +139,10 @@ impl Editor<'_> {
         let (catalog, mut parts) = (self.catalog(), BTreeSet::new());
         for id in &dropped {
             for edge in catalog.dependents(*id) {
-                if !dropped.contains(&edge.dependent.object) && parts.insert(edge.dependent) {
+                if !dropped.contains(&edge.dependent.object)
+                    && parts.insert(edge.dependent)
+                    && edge.kind == DependencyKind::Normal
+                {
                     self.cascade_to(edge.dependent, &self.describe(Address::whole(*id)), cascade)?;
                 }
             }
@@ -152,7 +170,11 @@ impl Editor<'_> {
         let (mut dropped, mut unvisited) = (BTreeSet::from_iter(named.iter().copied()), named.to_vec());
         let mut cascades = Vec::new();
         while let Some(id) = unvisited.pop() {
-            for edge in catalog.dependents(id).into_iter().filter(|edge| edge.dependent.part == Part::Whole) {
+            for edge in catalog
+                .dependents(id)
+                .into_iter()
+                .filter(|edge| matches!(edge.dependent.part, Part::Whole | Part::Query))
+            {
                 if dropped.insert(edge.dependent.object) {
                     unvisited.push(edge.dependent.object);
                     cascades.push(edge);
@@ -177,13 +199,32 @@ impl Editor<'_> {
         Ok(dropped)
     }
 
-    /// Drops a default, an index, a check or a foreign key: the parts that can depend on other objects.
+    /// The triggers, policies, views and routines that use a column.
+    pub(super) fn users_of_column(&self, column: Address) -> BTreeSet<Address> {
+        let catalog = &self.context.catalog;
+        let own = catalog.object(column.object).map(|table| catalog.dependencies(table)).unwrap_or_default();
+        let users = own
+            .into_iter()
+            .chain(catalog.dependents(column.object))
+            .filter(|edge| edge.referenced == column)
+            .map(|edge| edge.dependent);
+        users
+            .filter(|user| {
+                matches!(user.part, Part::Trigger(_) | Part::Policy(_) | Part::Query)
+                    || catalog.routine(user.object).is_some()
+            })
+            .collect()
+    }
+
+    /// Drops a part that depends on another object.
     fn drop_dependent_part(&mut self, Address { object, part }: Address) -> Result<(), Error> {
         match part {
             Part::Default(id) => self.edit(object, |table| {
                 let position = table.position(id);
                 (table.columns[position].default, table.columns[position].generated) = (None, None);
             }),
+            Part::Trigger(id) => self.edit(object, |table| table.triggers.retain(|trigger| trigger.id != id)),
+            Part::Policy(id) => self.edit(object, |table| table.policies.retain(|policy| policy.id != id)),
             Part::Index(id) => self.edit(object, |table| table.indexes.retain(|index| index.id != id)),
             Part::Constraint(id) if self.context.catalog.link(object, id).is_ok() => self.drop_foreign_key(object, id),
             Part::Constraint(id) => self.edit(object, |table| table.checks.retain(|check| check.id != id)),
@@ -268,6 +309,17 @@ impl Editor<'_> {
         let position = table.find_column(name)?;
         let column = table.columns[position].id;
         let dropped = self.describe(Address { object: id, part: Part::Column(column) });
+        for user in self.users_of_column(Address { object: id, part: Part::Column(column) }) {
+            // It may have gone with an earlier one.
+            if self.context.catalog.object(user.object).is_none() {
+                continue;
+            }
+            self.cascade_to(user, &dropped, cascade)?;
+            match user.part {
+                Part::Whole | Part::Query => self.drop_objects(&[user.object], cascade)?,
+                _ => self.drop_dependent_part(user)?,
+            }
+        }
         table
             .foreign_keys
             .iter()

@@ -23,7 +23,7 @@ impl Editor<'_> {
         if_not_exists: bool,
         definition: &IndexDefinition,
     ) -> Result<(), Error> {
-        let table = self.table(self.find_table(table)?);
+        let table = self.table(self.find_stored_table(table)?);
         let index = self.new_index(&table, name, Role::Plain, definition).await?;
         if self.is_free(&table.schema, &index.name, if_not_exists)? {
             self.add_index(table, index).await
@@ -154,7 +154,7 @@ impl Editor<'_> {
     pub(super) async fn reindex(&mut self, name: &TableName) -> Result<(), Error> {
         let catalog = self.catalog();
         let one = catalog.index(self.find(name)?.1);
-        let id = one.as_ref().map_or_else(|| self.find_table(name), |(table, _)| Ok(table.id))?;
+        let id = one.as_ref().map_or_else(|| self.find_stored_table(name), |(table, _)| Ok(table.id))?;
         for (at, old) in self.table(id).indexes.into_iter().enumerate() {
             let is_named = |one: &Index| one.id == old.id || (one.is_of_rows() && old.role == Role::Anchor);
             // A replacement is left to its build, which is what removes it from the table.

@@ -6,7 +6,7 @@
 use super::Editor;
 use crate::error::Error;
 use crate::parse::TableName;
-use crate::parse::ddl::{Change, CommentTarget, TypeName, TypeStatement};
+use crate::parse::ddl::{Change, CommentTarget, RoutineName, RoutineStatement, TypeName, TypeStatement};
 use crate::parse::privileges::{Grant, Objects, Owned};
 use crate::storage::locked_catalog;
 
@@ -32,7 +32,13 @@ impl Editor<'_> {
         let relation = |name: &TableName| Some(catalog.relation_address(self.find(name).ok()?.1)?.object);
         let schema = |name: &String| self.own_schema(name).ok().map(|schema| schema.id);
         let own_type = |name: &TypeName| self.own_type(name).ok().map(|found| found.shape.id);
+        let routine = |name: &RoutineName| self.own_routine(name).ok().map(|found| found.id);
         match change {
+            Change::Routine(RoutineStatement::Alter(name, _)) | Change::Comment(CommentTarget::Routine(name), _) => {
+                Vec::from_iter(routine(name))
+            }
+            Change::Routine(RoutineStatement::Drop { names, .. })
+            | Change::Grant(Grant { on: Objects::Routines(names), .. }) => names.iter().filter_map(routine).collect(),
             Change::CreateIndex { table: name, .. }
             | Change::AlterTable { name, .. }
             | Change::AlterSequence { name, .. }
@@ -40,9 +46,16 @@ impl Editor<'_> {
             | Change::SetSchema { name, .. }
             | Change::Owner(Owned::Relation { name, .. }, _)
             | Change::Comment(
-                CommentTarget::Relation(_, name) | CommentTarget::Column(name, _) | CommentTarget::Constraint(name, _),
+                CommentTarget::Relation(_, name)
+                | CommentTarget::Column(name, _)
+                | CommentTarget::Constraint(name, _)
+                | CommentTarget::Trigger(name, _)
+                | CommentTarget::Policy(name, _),
                 _,
             )
+            | Change::Policy { table: name, .. }
+            | Change::Trigger { table: name, .. }
+            | Change::Refresh { name, .. }
             | Change::Reindex(name) => Vec::from_iter(relation(name)),
             Change::Drop { names, .. } | Change::Grant(Grant { on: Objects::Relations(names), .. }) => {
                 names.iter().filter_map(relation).collect()

@@ -2,10 +2,11 @@
 
 use super::Editor;
 use super::user_types::with_dependents;
-use crate::catalog::{Catalog, Constraint, Role, SchemaName, Table, no_schema};
+use crate::catalog::{Catalog, Constraint, Description, Object, Part, Role, SchemaName, Table, no_schema};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
-use crate::parse::ddl::RelationKind;
+use crate::parse::ddl::{Change, RelationKind};
+use crate::parse::privileges::Owned;
 use crate::parse::type_references::{Name, with_names};
 use crate::parse::{MAX_NAME_BYTES, TableName, stored};
 use crate::plan::names::no_table;
@@ -34,13 +35,77 @@ impl Editor<'_> {
         }
         path.require_usage(catalog, schema)?;
         match resolve(catalog, &path, schema, &name.name) {
-            Some(Resolved::Stored(kind, oid)) => Ok((kind, oid)),
+            Some(Resolved::Stored(kind, oid)) => Ok((catalog.table_by_id(oid).map_or(kind, |table| table.kind()), oid)),
             _ => Err(no_table(&name)),
         }
     }
 
     pub(super) fn find_table(&self, name: &TableName) -> Result<u32, Error> {
         of_kind(RelationKind::Table, name, self.find(name)?)
+    }
+
+    /// As [`Editor::find_table`], but views and materialized views are accepted too.
+    pub(super) fn find_table_or_view(&self, name: &TableName) -> Result<u32, Error> {
+        match self.find(name)? {
+            (RelationKind::View | RelationKind::MaterializedView, id) => Ok(id),
+            found => of_kind(RelationKind::Table, name, found),
+        }
+    }
+
+    /// As [`Editor::find_table`], but materialized views are accepted too.
+    pub(super) fn find_stored_table(&self, name: &TableName) -> Result<u32, Error> {
+        match self.find(name)? {
+            (RelationKind::MaterializedView, id) => Ok(id),
+            found => of_kind(RelationKind::Table, name, found),
+        }
+    }
+
+    /// 42809 if the relation that ALTER names is of another kind.
+    pub(super) fn require_kind(&self, kind: RelationKind, change: &Change) -> Result<(), Error> {
+        let (Change::AlterTable { name, .. }
+        | Change::Rename { name, .. }
+        | Change::SetSchema { name, .. }
+        | Change::Owner(Owned::Relation { name, .. }, _)) = change
+        else {
+            return Ok(());
+        };
+        self.find(name).map_or(Ok(()), |found| of_kind(kind, name, found).map(drop))
+    }
+
+    /// 0A000 if a name of this object, or of this column, changes while text that is not rewritten still uses the old one:
+    /// a query, or the call of a routine.
+    pub(super) fn refuse_stale_names(&self, before: &Catalog, id: u32, column: Option<usize>) -> Result<(), Error> {
+        let own = before.object(id).map(|object| before.dependencies(object)).unwrap_or_default();
+        for edge in own.into_iter().chain(before.dependents(id)).filter(|edge| edge.referenced.object == id) {
+            let is_recorded = |object: &Object| match object {
+                Object::Routine(routine) => routine.uses.contains(&edge.referenced),
+                _ => object.shape().is_some_and(|shape| shape.uses.contains(&(edge.dependent.part, edge.referenced))),
+            };
+            let Some(dependent) = before.object(edge.dependent.object).filter(|object| is_recorded(object)) else {
+                continue;
+            };
+            let is_stale = match (edge.dependent.part, dependent) {
+                (Part::Query, _) => true,
+                (_, Object::Routine(routine)) if !matches!(routine.body, crate::parse::ddl::RoutineBody::Text(_)) => {
+                    true
+                }
+                (Part::Policy(oid), _)
+                    if before.policy(oid).is_some_and(|(_, it)| {
+                        it.using.iter().chain(&it.check).any(|text| stored::has_subquery(text))
+                    }) =>
+                {
+                    true
+                }
+                _ => before.routine(id).is_some(),
+            };
+            if is_stale && column.is_none_or(|column| edge.referenced.part == Part::Column(column)) {
+                return Err(Error::unsupported(
+                    format_args!("renaming or moving an object that {} uses", self.describe(edge.dependent)),
+                    "Drop the dependent object, and create it again afterwards.",
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Whether no relation in the schema has this name; if one has, that is 42P07 but for IF NOT EXISTS.
@@ -97,7 +162,7 @@ impl Editor<'_> {
         }
         let before = self.catalog();
         before.relation_schema(id).map(|schema| self.is_free(schema, to, false)).transpose()?;
-        if kind == RelationKind::Table {
+        if kind != RelationKind::Sequence {
             self.admit_type_name(&self.table(id).schema, to)?;
             self.edit(id, |table| table.name = to.to_owned())?;
         } else {
@@ -117,12 +182,27 @@ impl Editor<'_> {
             let old = before.stored_type(schema, name).filter(|_| !is_function)?;
             Some(after.type_by_oid(old.oid())?.stored_name()).filter(|new| *new != old.stored_name())
         };
-        for old in with_dependents(before, renamed).into_iter().filter_map(|id| after.object(id)?.shape()) {
-            let mut table = Table::clone(old);
-            for text in table.expressions_mut() {
-                *text = stored::with_relations(text, |literal| after.stored_name(before.stored_relation(literal)?));
-                *text = with_names(text, new_name);
+        let renamed = Vec::from_iter(renamed);
+        for (old, new) in renamed.iter().filter_map(|id| before.object(*id).zip(after.object(*id))) {
+            if (old.name(), old.schema()) != (new.name(), new.schema()) {
+                self.refuse_stale_names(before, old.id(), None)?;
             }
+        }
+        let follow = |text: &mut String| {
+            *text = stored::with_relations(text, |literal| after.stored_name(before.stored_relation(literal)?));
+            *text = with_names(text, new_name);
+        };
+        let affected = with_dependents(before, renamed);
+        for old in affected.iter().filter_map(|id| after.routine(*id)) {
+            let mut routine = Box::new((**old).clone());
+            routine.parameters.iter_mut().filter_map(|parameter| parameter.default.as_mut()).for_each(follow);
+            if *routine != **old {
+                self.store(Description::Routine(routine));
+            }
+        }
+        for old in affected.into_iter().filter_map(|id| after.object(id)?.shape()) {
+            let mut table = Table::clone(old);
+            table.expressions_mut().for_each(follow);
             table.refresh_types(&after);
             if table != *old {
                 self.save(table)?;

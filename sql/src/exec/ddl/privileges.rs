@@ -4,7 +4,7 @@ use super::Editor;
 use crate::catalog::{Acl, DatabaseAcl, Description, Granted, Object, Schema, SchemaName, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
-use crate::parse::ddl::{Change, CommentTarget, RelationKind};
+use crate::parse::ddl::{Change, CommentTarget, RelationKind, TriggerAction};
 use crate::parse::privileges::{Grant, ObjectKind, Objects, Owned, Privileges};
 use crate::parse::roles::RoleName;
 
@@ -13,10 +13,14 @@ fn edit_default(
     defaults: &mut Vec<(ObjectKind, Acl)>,
     kind: ObjectKind,
     owner: &Option<String>,
+    is_global: bool,
     change: impl FnOnce(&mut Acl),
 ) {
     let at = defaults.iter().position(|(of, known)| *of == kind && known.owner == *owner);
-    let mut acl = at.map_or(Acl { owner: owner.clone(), grants: Vec::new() }, |at| defaults.remove(at).1);
+    // The defaults of a schema only add to those of the database.
+    let initial =
+        if is_global { Acl::initial(kind, owner.clone()) } else { Acl { owner: owner.clone(), grants: Vec::new() } };
+    let mut acl = at.map_or(initial, |at| defaults.remove(at).1);
     change(&mut acl);
     defaults.insert(at.unwrap_or(defaults.len()), (kind, acl));
 }
@@ -26,6 +30,11 @@ impl Editor<'_> {
     pub(super) fn authorize(&self, change: &Change) -> Result<(), Error> {
         let owns = |name: &TableName| self.find(name).map_or(Ok(()), |found| self.require_owner(found, &name.name));
         match change {
+            Change::Trigger { table, action: TriggerAction::Create(_), .. } => {
+                let table = self.find(table).ok().and_then(|(_, id)| self.context.catalog.table_by_id(id));
+                table
+                    .map_or(Ok(()), |it| self.rights.require(&it.acl, Privileges::TRIGGER, ObjectKind::Table, &it.name))
+            }
             Change::CreateIndex { table: name, .. }
             | Change::AlterTable { name, .. }
             | Change::AlterSequence { name, .. }
@@ -33,9 +42,16 @@ impl Editor<'_> {
             | Change::SetSchema { name, .. }
             | Change::Owner(Owned::Relation { name, .. }, _)
             | Change::Comment(
-                CommentTarget::Relation(_, name) | CommentTarget::Column(name, _) | CommentTarget::Constraint(name, _),
+                CommentTarget::Relation(_, name)
+                | CommentTarget::Column(name, _)
+                | CommentTarget::Constraint(name, _)
+                | CommentTarget::Trigger(name, _)
+                | CommentTarget::Policy(name, _),
                 _,
             )
+            | Change::Policy { table: name, .. }
+            | Change::Trigger { table: name, .. }
+            | Change::Refresh { name, .. }
             | Change::Reindex(name) => owns(name),
             Change::Grant(Grant { on: Objects::Relations(names), .. }) => names.iter().try_for_each(owns),
             // The owner of a schema may drop everything in it.
@@ -50,6 +66,10 @@ impl Editor<'_> {
             | Change::DropSchemas { .. }
             | Change::Owner(Owned::Schema(_), _)
             | Change::Type(_)
+            | Change::Routine(_)
+            | Change::CreateView(_)
+            | Change::Comment(CommentTarget::Routine(_), _)
+            | Change::Grant(Grant { on: Objects::Routines(_) | Objects::AllRoutines(..), .. })
             | Change::Comment(CommentTarget::Schema(_) | CommentTarget::Type(_) | CommentTarget::Extension(_), _)
             | Change::Grant(Grant { on: Objects::Nothing | Objects::Schemas(_) | Objects::Types(_), .. }) => Ok(()),
             Change::Grant(Grant { on: Objects::Database(name), .. }) | Change::Owner(Owned::Database(name), _) => {
@@ -91,7 +111,10 @@ impl Editor<'_> {
         let mut acl = self.default_acl(kind, schema, self.rights.existing(&RoleName::Current).ok());
         // Defaults that were set while the grid was open apply to every superuser.
         if self.rights.is_superuser {
-            self.default_acl(kind, schema, None).grants.into_iter().for_each(|granted| acl.grant(granted));
+            let (shared, initial) = (self.default_acl(kind, schema, None).grants, Acl::initial(kind, None).grants);
+            // The privileges that every new object has count only while neither has revoked them.
+            initial.iter().filter(|granted| !shared.contains(granted)).for_each(|granted| acl.revoke(granted));
+            shared.into_iter().filter(|granted| !initial.contains(granted)).for_each(|granted| acl.grant(granted));
         }
         acl
     }
@@ -130,6 +153,7 @@ impl Editor<'_> {
             Some(Object::Schema(_)) => self.edit_schema(id, |schema| schema.acl = acl)?,
             Some(Object::Table(_) | Object::Type(_)) => self.edit(id, |table| table.acl = acl)?,
             Some(Object::Extension(extension)) => self.edit_extension(extension, |extension| extension.acl = acl),
+            Some(Object::Routine(routine)) => self.edit_routine(routine, |routine| routine.acl = acl),
             Some(Object::Sequence(_)) => self.edit_sequence(id, |sequence| sequence.acl = acl),
             None => {
                 let message = "an index has no owner or privileges of its own; change those of its table";
@@ -144,7 +168,7 @@ impl Editor<'_> {
         let mut acl = old.acl().clone();
         change(&mut acl);
         acl.schema.owner.clone_from(&acl.database.owner);
-        acl.defaults.retain(|(_, default)| !default.grants.is_empty());
+        acl.defaults.retain(|(kind, default)| *default != Acl::initial(*kind, default.owner.clone()));
         if old.has_implicit_schema() && old.acl().schema.gives_more(&acl.schema, Privileges::USAGE) {
             self.edit_contents(Schema::INITIAL, None)?;
         }
@@ -207,12 +231,23 @@ impl Editor<'_> {
                     .iter()
                     .try_for_each(|name| self.edit_acl(self.own_type(name)?.shape.id, |acl| apply(acl, &all)));
             }
+            Objects::Routines(names) => {
+                let all = self.granted(grant, ObjectKind::Function, None)?;
+                return names
+                    .iter()
+                    .try_for_each(|name| self.edit_acl(self.own_routine(name)?.id, |acl| apply(acl, &all)));
+            }
+            Objects::AllRoutines(kind, schemas) => {
+                let (all, ids) =
+                    (self.granted(grant, ObjectKind::Function, None)?, self.own_routines_in(*kind, schemas)?);
+                return ids.into_iter().try_for_each(|id| self.edit_acl(id, |acl| apply(acl, &all)));
+            }
             Objects::Database(_) => {
                 let all = self.granted(grant, ObjectKind::Database, None)?;
                 return self.edit_database(|acl| apply(&mut acl.database, &all));
             }
             // Earlier releases accept this, and have no schemas for it to apply to.
-            Objects::Future(ObjectKind::Schema, ..) if !self.has_descriptors() => Vec::new(),
+            Objects::Future(ObjectKind::Schema | ObjectKind::Function, ..) if !self.has_descriptors() => Vec::new(),
             Objects::Future(kind, owners, schemas) => {
                 let all = self.granted(grant, *kind, None)?;
                 let mut owners =
@@ -222,8 +257,10 @@ impl Editor<'_> {
                 if !grant.gives && self.rights.is_superuser && owners.iter().flatten().any(is_superuser) {
                     owners.push(None);
                 }
-                return self.edit_defaults(schemas, grant.gives, |defaults| {
-                    owners.iter().for_each(|owner| edit_default(defaults, *kind, owner, |acl| apply(acl, &all)));
+                return self.edit_defaults(schemas, *kind, grant.gives, |defaults| {
+                    owners.iter().for_each(|owner| {
+                        edit_default(defaults, *kind, owner, schemas.is_empty(), |acl| apply(acl, &all))
+                    });
                 });
             }
         };
@@ -239,6 +276,7 @@ impl Editor<'_> {
     fn edit_defaults(
         &mut self,
         schemas: &[String],
+        kind: ObjectKind,
         gives: bool,
         change: impl Fn(&mut Vec<(ObjectKind, Acl)>),
     ) -> Result<(), Error> {
@@ -248,7 +286,7 @@ impl Editor<'_> {
         for name in schemas {
             let id = self.find_schema(name)?.id;
             // Below feature level 3, IN SCHEMA public is stored with the database, so REVOKE has to look there too.
-            if id == Schema::INITIAL && !(gives && self.has_descriptors()) {
+            if id == Schema::INITIAL && kind != ObjectKind::Function && !(gives && self.has_descriptors()) {
                 self.edit_database(|acl| change(&mut acl.defaults))?;
             }
             if self.has_descriptors() {
@@ -316,6 +354,7 @@ impl Editor<'_> {
     /// DROP OWNED: their objects, and all that they were granted.
     pub(super) async fn drop_owned_by(&mut self, roles: &[RoleName], cascade: bool) -> Result<(), Error> {
         let roles = roles.iter().map(|role| self.rights.existing(role)).collect::<Result<Vec<_>, _>>()?;
+        self.remove_from_policies(&roles)?;
         self.drop_with_columns(&self.owned_by(&roles), cascade).await?;
         let (catalog, rights) = (self.catalog(), self.rights.clone());
         for object in catalog.objects().filter(|object| rights.owns(object.acl())) {

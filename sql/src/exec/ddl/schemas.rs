@@ -75,6 +75,7 @@ impl Editor<'_> {
     fn place_in(&mut self, object: &Object, schema: &SchemaName) -> Result<(), Error> {
         match object {
             Object::Schema(_) => {}
+            Object::Routine(routine) => self.edit_routine(routine, |it| it.schema = schema.clone()),
             Object::Table(table) => self.edit(table.id, |table| table.schema = schema.clone())?,
             Object::Type(definition) => self.edit(definition.shape.id, |shape| shape.schema = schema.clone())?,
             Object::Extension(extension) => self.edit_extension(extension, |it| it.schema = Some(schema.clone())),
@@ -163,8 +164,16 @@ impl Editor<'_> {
         to: &str,
     ) -> Result<(), Error> {
         let Some(found) = self.if_exists(if_exists, self.find(name))? else { return Ok(()) };
-        // ALTER TABLE also accepts a sequence.
-        let id = of_kind(if found.0 == RelationKind::Sequence { found.0 } else { kind }, name, found)?;
+        // ALTER TABLE also accepts a sequence or a view.
+        let id = of_kind(
+            if found.0 == RelationKind::Sequence || kind == RelationKind::Table && found.0 != RelationKind::Index {
+                found.0
+            } else {
+                kind
+            },
+            name,
+            found,
+        )?;
         let (before, schema) = (self.catalog(), self.creation_schema(Some(to))?);
         let owner = before.sequence_by_id(id).and_then(|sequence| before.table_by_id(sequence.owner?.0));
         if let Some(table) = owner {

@@ -3,13 +3,13 @@
 mod like;
 
 use super::Editor;
-use super::names::of_kind;
+use super::views::admit_operation;
 use crate::catalog::{Distribution, Index, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
 use crate::parse::ddl::{
-    AlterOperation, ColumnChange, ConstraintDefinition, CreateTable, DistributeBy, Filling, OnCommit, RelationKind,
-    Rule, SequenceOptions,
+    AlterOperation, ColumnChange, ConstraintDefinition, CreateTable, DistributeBy, Filling, OnCommit, Rule,
+    SequenceOptions,
 };
 use crate::parse::privileges::{ObjectKind, Privileges};
 
@@ -150,12 +150,16 @@ impl Editor<'_> {
         if_exists: bool,
         operations: &[AlterOperation],
     ) -> Result<(), Error> {
-        let Some(found) = self.if_exists(if_exists, self.find(name))? else { return Ok(()) };
+        if self.if_exists(if_exists, self.find(name))?.is_none() {
+            return Ok(());
+        }
         // Indexes and sequences take storage options too.
         if operations.iter().all(|operation| matches!(operation, AlterOperation::Ignored { column: None })) {
             return Ok(());
         }
-        let id = of_kind(RelationKind::Table, name, found)?;
+        let id = self.find_table_or_view(name)?;
+        let table = self.table(id);
+        operations.iter().try_for_each(|operation| admit_operation(&table, operation))?;
         self.alone &= matches!(
             operations,
             [AlterOperation::AlterType(_) | AlterOperation::AddConstraint(_) | AlterOperation::ValidateConstraint(_)]
@@ -204,6 +208,14 @@ impl Editor<'_> {
                 AlterOperation::RenameConstraint { from, to } => self.rename_constraint(id, from, to)?,
                 AlterOperation::AlterConstraint(name, timing) => self.set_timing(id, name, *timing)?,
                 AlterOperation::ValidateConstraint(name) => self.validate_constraint(id, name).await?,
+                AlterOperation::SetTriggerState(selection, state) => self.set_trigger_state(id, selection, *state)?,
+                AlterOperation::EnableRowSecurity(value) => {
+                    self.set_row_security(id, |it| &mut it.row_security, *value)?
+                }
+                AlterOperation::ForceRowSecurity(value) => {
+                    self.set_row_security(id, |it| &mut it.forces_row_security, *value)?
+                }
+                AlterOperation::SetViewOptions(options) => self.set_view_options(id, options)?,
                 AlterOperation::Ignored { column: Some(name) } => drop(self.table(id).find_column(name)?),
                 AlterOperation::Ignored { column: None } => {}
             }

@@ -1,7 +1,7 @@
 //! Changing the types of columns: all of one statement together, each new value from the old row.
 
 use super::Editor;
-use crate::catalog::{Column, Table, admit_key};
+use crate::catalog::{Address, Column, Part, Table, admit_key};
 use crate::error::{Error, SqlState};
 use crate::keywords::quote_ident;
 use crate::parse::ddl::{SequenceOptions, Timing, TypeChange};
@@ -140,6 +140,20 @@ impl Editor<'_> {
                 SqlState::FEATURE_NOT_SUPPORTED,
                 "cannot alter type of a column used by a generated column",
             ));
+        }
+        let column = Address { object: old.id, part: Part::Column(old.columns[position].id) };
+        if let Some(user) = self.users_of_column(column).first() {
+            let kind = match user.part {
+                Part::Trigger(_) => "in a trigger definition",
+                Part::Policy(_) => "in a policy definition",
+                Part::Query => "by a view or rule",
+                _ => "by a function or procedure",
+            };
+            return Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                format!("cannot alter type of a column used {kind}"),
+            )
+            .with_detail(format!("{} depends on column \"{name}\"", self.describe(*user))));
         }
         table.columns[position].domain = *domain;
         table.columns[position].collation = icu_collation(collation.as_deref(), ty)?;

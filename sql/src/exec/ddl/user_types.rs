@@ -143,6 +143,7 @@ impl Editor<'_> {
                 self.define_domain(&mut shape, value, checks).await.map(|()| TypeKind::Domain)?
             }
         };
+        self.record_routine_uses(&mut shape);
         self.store(Description::Type(TypeDefinition { shape, kind }));
         Ok(())
     }
@@ -229,6 +230,9 @@ impl Editor<'_> {
                 let after = self.catalog();
                 for id in with_dependents(&before.catalog, [old.shape.id]).into_iter().filter(|id| *id != old.shape.id)
                 {
+                    if after.routine(id).is_some() {
+                        continue;
+                    }
                     let mut shape = self.table(id);
                     before.binder().rewrite_literals(&mut shape, &after)?;
                     self.save(shape)?;
@@ -241,7 +245,8 @@ impl Editor<'_> {
     /// Writes a new version of everything that depends on a type. Statements compare only the rows of their tables
     /// with a gateway's catalog, so they would not notice a change of the type alone.
     pub(super) fn renew_dependents(&mut self, id: u32) -> Result<(), Error> {
-        let dependents = with_dependents(&self.context.catalog, [id]);
+        let mut dependents = with_dependents(&self.context.catalog, [id]);
+        dependents.retain(|other| self.context.catalog.routine(*other).is_none());
         dependents.into_iter().filter(|other| *other != id).try_for_each(|other| self.edit(other, |_| {}))
     }
 

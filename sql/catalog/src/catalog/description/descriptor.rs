@@ -1,6 +1,7 @@
 //! The descriptor: the extensible stored form of every kind of object, from feature level 3 on.
 
 mod messages;
+mod routines;
 
 use prost::Message as _;
 use serde::Serialize;
@@ -10,7 +11,8 @@ use super::positional::take;
 use super::{DESCRIPTOR, Description};
 use crate::catalog::{
     Acl, Check, Column, Comments, Distribution, Extension, ForeignKey, Granted, Index, IndexKey, LabelEntry, Labels,
-    Part, PrimaryKey, Reference, Schema, SchemaName, Sequence, Steps, Successor, Table, TypeDefinition, TypeKind,
+    Part, PrimaryKey, Reference, Routine, Schema, SchemaName, Sequence, Steps, Successor, Table, TypeDefinition,
+    TypeKind,
 };
 use crate::error::Error;
 use crate::parse::ddl::Indexed;
@@ -68,6 +70,11 @@ pub(super) fn encode_extension(Extension { id, name, schema, acl, comments }: &E
     encode(*id, schema.as_ref(), name, acl, comments, Body::Extension(messages::Extension {}))
 }
 
+pub(super) fn encode_routine(routine: &Routine) -> Vec<u8> {
+    let body = Body::Routine(Box::new(routines::routine_message(routine)));
+    encode(routine.id, Some(&routine.schema), &routine.name, &routine.acl, &routine.comments, body)
+}
+
 fn encode(id: u32, schema: Option<&SchemaName>, name: &str, acl: &Acl, comments: &Comments, body: Body) -> Vec<u8> {
     let descriptor = messages::Descriptor {
         id,
@@ -109,6 +116,9 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Description, Error> {
         Body::Domain(stored) => {
             let shape = Table { id, name, acl, schema, comments, ..read_table(*stored)? };
             Description::Type(TypeDefinition { shape, kind: TypeKind::Domain })
+        }
+        Body::Routine(stored) => {
+            Description::Routine(Box::new(routines::read_routine(*stored, id, name, schema, acl, comments)?))
         }
         Body::Extension(_) => {
             let schema = Some(schema).filter(|schema| schema.id != 0);
@@ -180,27 +190,41 @@ fn read_acl(stored: Option<messages::Acl>) -> Result<Acl, Error> {
     Ok(Acl { owner, grants })
 }
 
-fn comment_message((part, text): (&Part, &String)) -> messages::Comment {
-    let (part_kind, part_id) = match *part {
+/// The kind and id under which a part is stored.
+fn part_tag(part: Part) -> (u32, u32) {
+    match part {
         Part::Whole => (0, 0),
         Part::Column(id) => (1, narrow(id)),
         Part::Default(id) => (2, narrow(id)),
         Part::Index(id) => (3, id),
         Part::Constraint(id) => (4, id),
-    };
+        Part::Trigger(id) => (5, id),
+        Part::Policy(id) => (6, id),
+        Part::Query => (7, 0),
+    }
+}
+
+fn part_of(kind: u32, id: u32) -> Result<Part, Error> {
+    Ok(match kind {
+        0 => Part::Whole,
+        1 => Part::Column(id as usize),
+        2 => Part::Default(id as usize),
+        3 => Part::Index(id),
+        4 => Part::Constraint(id),
+        5 => Part::Trigger(id),
+        6 => Part::Policy(id),
+        7 => Part::Query,
+        _ => return Err(damaged("the kind of a part is unknown")),
+    })
+}
+
+fn comment_message((part, text): (&Part, &String)) -> messages::Comment {
+    let (part_kind, part_id) = part_tag(*part);
     messages::Comment { part_kind, part_id, text: text.clone() }
 }
 
 fn read_comment(stored: messages::Comment) -> Result<(Part, String), Error> {
-    let part = match stored.part_kind {
-        0 => Part::Whole,
-        1 => Part::Column(stored.part_id as usize),
-        2 => Part::Default(stored.part_id as usize),
-        3 => Part::Index(stored.part_id),
-        4 => Part::Constraint(stored.part_id),
-        _ => return Err(damaged("a comment belongs to an unknown part")),
-    };
-    Ok((part, stored.text))
+    Ok((part_of(stored.part_kind, stored.part_id)?, stored.text))
 }
 
 fn table_message(table: &Table) -> messages::Table {
@@ -234,6 +258,12 @@ fn table_message(table: &Table) -> messages::Table {
         foreign_keys: table.foreign_keys.iter().map(foreign_key_message).collect(),
         references: table.references.iter().map(reference).collect(),
         successor: table.successor.as_ref().map(successor_message),
+        view: table.view.as_deref().map(routines::view_message),
+        triggers: table.triggers.iter().map(routines::trigger_message).collect(),
+        policies: table.policies.iter().map(routines::policy_message).collect(),
+        row_security: table.row_security,
+        forces_row_security: table.forces_row_security,
+        uses: table.uses.iter().map(routines::edge_message).collect(),
     }
 }
 
@@ -275,6 +305,12 @@ fn read_table(stored: messages::Table) -> Result<Table, Error> {
         foreign_keys: read_all(stored.foreign_keys, read_foreign_key)?,
         references: stored.references.into_iter().map(reference).collect(),
         successor: stored.successor.map(read_successor).transpose()?,
+        view: stored.view.map(routines::read_view).transpose()?.map(Into::into),
+        triggers: read_all(stored.triggers, routines::read_trigger)?,
+        policies: read_all(stored.policies, routines::read_policy)?,
+        row_security: stored.row_security,
+        forces_row_security: stored.forces_row_security,
+        uses: read_all(stored.uses, routines::read_edge)?,
         ..Table::new(0, "")
     })
 }

@@ -2,7 +2,7 @@
 
 use crate::functions::registry::definition::{Definition, function, typed};
 use crate::functions::sessions::{EXCLUSIVE, SESSION, SHARED, TRANSACTION};
-use crate::functions::{catalog, privileges, sequences, sessions, sizes, system, user_types};
+use crate::functions::{catalog, privileges, routines, sequences, sessions, sizes, system, user_types};
 use crate::value::Value;
 
 pub(super) const LEVEL_2: &[Definition] = &[
@@ -28,7 +28,7 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("to_regclass(text) -> regclass", system::to_regclass).reads_catalog(),
     function("pg_table_is_visible(oid) -> bool", catalog::table_is_visible).reads_catalog(),
     function("pg_type_is_visible(oid) -> bool", user_types::is_visible).reads_catalog(),
-    function("pg_function_is_visible(oid) -> bool", system::always_true).stable(),
+    function("pg_function_is_visible(oid) -> bool", routines::visible).reads_catalog(),
     function("pg_is_in_recovery() -> bool", system::always_false).stable(),
     function("pg_advisory_lock(int8) -> text", sessions::lock::<SESSION, EXCLUSIVE>).volatile(),
     function("pg_advisory_lock(int4, int4) -> text", sessions::lock::<SESSION, EXCLUSIVE>).volatile(),
@@ -71,15 +71,15 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("pg_get_indexdef(oid, int4, bool) -> text", catalog::index_definition).reads_catalog(),
     function("pg_get_constraintdef(oid) -> text", catalog::constraint_definition).reads_catalog(),
     function("pg_get_constraintdef(oid, bool) -> text", catalog::constraint_definition).reads_catalog(),
-    function("pg_get_function_result(oid) -> text", catalog::function_result).stable(),
-    function("pg_get_function_arguments(oid) -> text", catalog::function_arguments).stable(),
-    function("pg_get_function_identity_arguments(oid) -> text", catalog::function_arguments).stable(),
+    function("pg_get_function_result(oid) -> text", routines::result).reads_catalog(),
+    function("pg_get_function_arguments(oid) -> text", routines::arguments::<true>).reads_catalog(),
+    function("pg_get_function_identity_arguments(oid) -> text", routines::arguments::<false>).reads_catalog(),
     function("pg_get_viewdef(oid) -> text", catalog::nothing).stable(),
     function("pg_get_viewdef(oid, bool) -> text", catalog::nothing).stable(),
     function("pg_get_viewdef(text) -> text", catalog::nothing).stable(),
-    function("pg_get_functiondef(oid) -> text", catalog::nothing).stable(),
-    function("pg_get_triggerdef(oid) -> text", catalog::nothing).stable(),
-    function("pg_get_triggerdef(oid, bool) -> text", catalog::nothing).stable(),
+    function("pg_get_functiondef(oid) -> text", routines::definition).reads_catalog(),
+    function("pg_get_triggerdef(oid) -> text", routines::trigger_definition).reads_catalog(),
+    function("pg_get_triggerdef(oid, bool) -> text", routines::trigger_definition).reads_catalog(),
     function("pg_get_ruledef(oid) -> text", catalog::nothing).stable(),
     function("pg_get_ruledef(oid, bool) -> text", catalog::nothing).stable(),
     function("pg_get_partkeydef(oid) -> text", catalog::nothing).stable(),
@@ -128,8 +128,8 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("has_schema_privilege(any, any, text) -> bool", privileges::on_schema).reads_catalog(),
     function("has_database_privilege(any, text) -> bool", privileges::on_database).stable(),
     function("has_database_privilege(any, any, text) -> bool", privileges::on_database).stable(),
-    function("has_function_privilege(any, text) -> bool", system::always_true).stable(),
-    function("has_function_privilege(any, any, text) -> bool", system::always_true).stable(),
+    function("has_function_privilege(any, text) -> bool", privileges::on_function).reads_catalog(),
+    function("has_function_privilege(any, any, text) -> bool", privileges::on_function).reads_catalog(),
     function("has_sequence_privilege(any, text) -> bool", privileges::on_sequence).stable(),
     function("has_sequence_privilege(any, any, text) -> bool", privileges::on_sequence).stable(),
     function("has_tablespace_privilege(any, text) -> bool", system::always_true).stable(),
@@ -150,6 +150,7 @@ pub(super) const LEVEL_2: &[Definition] = &[
 ];
 
 pub(super) const LEVEL_3: &[Definition] = &[
+    function("pg_get_function_sqlbody(oid) -> text", routines::sql_body).reads_catalog(),
     typed("pg_column_size(any) -> int4", sizes::column).stable(),
     typed("pg_get_keywords() -> setof (word text, catcode \"char\", catdesc text)", catalog::keywords).stable(),
     // No table is a partition.

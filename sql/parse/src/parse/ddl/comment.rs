@@ -2,7 +2,7 @@
 
 use sqlparser::tokenizer::Token;
 
-use super::{Change, CommentTarget, RelationKind};
+use super::{Change, CommentTarget};
 use crate::error::Error;
 use crate::parse::strings::text_of;
 use crate::parse::{Reader, Stop, TableName, fold, is_word};
@@ -24,9 +24,17 @@ impl Reader<'_> {
     }
 
     fn comment_target(&mut self) -> Result<CommentTarget, Stop> {
-        let kinds = [RelationKind::Table, RelationKind::Index, RelationKind::Sequence];
-        if let Some(kind) = kinds.into_iter().find(|kind| self.word(kind.word())) {
+        if let Some(kind) = self.relation_kind() {
             Ok(CommentTarget::Relation(kind, self.table_name()?))
+        } else if self.sees_routine() {
+            let kind = self.routine_kind();
+            Ok(CommentTarget::Routine(self.routine_name(kind)?))
+        } else if self.sees("TRIGGER") || self.sees("POLICY") {
+            let target = if self.sees("TRIGGER") { CommentTarget::Trigger } else { CommentTarget::Policy };
+            self.parser.next_token();
+            let name = self.identifier()?;
+            self.expect_word("ON")?;
+            Ok(target(self.table_name()?, name))
         } else if self.word("SCHEMA") {
             Ok(CommentTarget::Schema(self.identifier()?))
         } else if self.sees("TYPE") || self.sees("DOMAIN") {
@@ -49,8 +57,7 @@ impl Reader<'_> {
             }
             Ok(CommentTarget::Constraint(self.table_name()?, name))
         } else if let Token::Word(kind) = &self.parser.peek_token_ref().token {
-            let hint =
-                "Tables, columns, indexes, sequences, constraints, schemas, types and extensions can have comments.";
+            let hint = "Relations, their parts, routines, schemas, types and extensions can have comments.";
             Err(Error::unsupported(format_args!("COMMENT ON {}", kind.value.to_uppercase()), hint).into())
         } else {
             self.unexpected()

@@ -134,7 +134,10 @@ impl Reader<'_> {
     }
 
     /// A list in parentheses that may be empty.
-    fn optional_list<T>(&mut self, item: impl FnMut(&mut Self) -> Result<T, Stop>) -> Result<Vec<T>, Stop> {
+    pub(in crate::parse) fn optional_list<T>(
+        &mut self,
+        item: impl FnMut(&mut Self) -> Result<T, Stop>,
+    ) -> Result<Vec<T>, Stop> {
         if self.parser.consume_tokens(&[Token::LParen, Token::RParen]) {
             return Ok(Vec::new());
         }

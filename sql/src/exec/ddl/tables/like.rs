@@ -21,7 +21,7 @@ impl Editor<'_> {
     ) -> Result<(Vec<ColumnDefinition>, Sources<'c>), Error> {
         let (mut columns, mut sources, mut written) = (Vec::new(), Vec::new(), 0);
         for like in &create.likes {
-            let source = self.table(self.find_table(&like.source)?);
+            let source = self.table(self.find_table_or_view(&like.source)?);
             self.rights.require(&source.acl, Privileges::SELECT, ObjectKind::Table, &source.name)?;
             columns.extend_from_slice(&create.columns[written..like.columns_before]);
             written = like.columns_before;

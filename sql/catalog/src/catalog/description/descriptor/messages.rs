@@ -3,6 +3,8 @@
 //! A tag is never reused. A new field gets a new tag, and its default must mean what rows without it meant. A new kind
 //! of object gets a new variant of [`Body`]. Fields of type `bytes` hold a small enum or a type in postcard.
 
+use super::routines::{EdgeMessage, PolicyMessage, RoutineMessage, TriggerMessage, ViewMessage};
+
 /// The properties of every object, and the body of its kind.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Descriptor {
@@ -18,7 +20,7 @@ pub(super) struct Descriptor {
     pub acl: Option<Acl>,
     #[prost(message, repeated, tag = "6")]
     pub comments: Vec<Comment>,
-    #[prost(oneof = "Body", tags = "16, 17, 18, 19, 20, 21, 22")]
+    #[prost(oneof = "Body", tags = "16, 17, 18, 19, 20, 21, 22, 23")]
     pub body: Option<Body>,
 }
 
@@ -38,6 +40,8 @@ pub(super) enum Body {
     Domain(Box<Table>),
     #[prost(message, tag = "22")]
     Extension(Extension),
+    #[prost(message, boxed, tag = "23")]
+    Routine(Box<RoutineMessage>),
 }
 
 /// The body of an enum.
@@ -140,6 +144,18 @@ pub(super) struct Table {
     pub references: Vec<Reference>,
     #[prost(message, optional, tag = "13")]
     pub successor: Option<Successor>,
+    #[prost(message, optional, tag = "14")]
+    pub view: Option<ViewMessage>,
+    #[prost(message, repeated, tag = "15")]
+    pub triggers: Vec<TriggerMessage>,
+    #[prost(message, repeated, tag = "16")]
+    pub policies: Vec<PolicyMessage>,
+    #[prost(bool, tag = "17")]
+    pub row_security: bool,
+    #[prost(bool, tag = "18")]
+    pub forces_row_security: bool,
+    #[prost(message, repeated, tag = "19")]
+    pub uses: Vec<EdgeMessage>,
 }
 
 /// A column. Its type is in the table's layout.

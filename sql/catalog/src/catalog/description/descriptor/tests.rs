@@ -4,9 +4,10 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::*;
-use crate::catalog::Role;
 use crate::catalog::testing::table;
+use crate::catalog::{Address, Estimate, Policy, Role, RoutineParameter, SignatureType, Trigger, View};
 use crate::corrections::Semantics;
+use crate::parse::ddl;
 use crate::parse::ddl::{Action, Generated, SequenceOptions, Timing};
 use crate::parse::privileges::{ObjectKind, Privileges};
 
@@ -91,7 +92,82 @@ fn random_table(rng: &mut StdRng) -> Table {
     new
 }
 
-fn random_objects(rng: &mut StdRng) -> [Description; 3] {
+fn with_programs(mut table: Table, rng: &mut StdRng) -> Table {
+    table.triggers.push(Trigger {
+        id: rng.random(),
+        name: text(rng),
+        time: ddl::TriggerTime::After,
+        events: vec![ddl::TriggerEvent::Update],
+        columns: vec![1],
+        for_each_row: rng.random(),
+        constraint: Some(Timing::InitiallyDeferred),
+        referenced: Some(rng.random()),
+        old_table: optional_text(rng),
+        new_table: optional_text(rng),
+        condition: optional_text(rng),
+        function: rng.random(),
+        arguments: vec![text(rng)],
+        state: ddl::TriggerState::Replica,
+    });
+    table.policies.push(Policy {
+        id: rng.random(),
+        name: text(rng),
+        is_permissive: rng.random(),
+        command: ddl::PolicyCommand::Update,
+        roles: vec![text(rng)],
+        using: optional_text(rng),
+        check: optional_text(rng),
+    });
+    table.view = Some(
+        View {
+            query: text(rng),
+            is_materialized: rng.random(),
+            is_populated: rng.random(),
+            check_option: Some(ddl::CheckOption::Local),
+            security_barrier: Some(rng.random()),
+            security_invoker: None,
+        }
+        .into(),
+    );
+    (table.row_security, table.forces_row_security) = rng.random();
+    for part in [Part::Query, Part::Trigger(rng.random()), Part::Policy(rng.random())] {
+        table.set_uses(part, [Address { object: rng.random(), part: Part::Column(3) }]);
+    }
+    table
+}
+
+fn random_routine(schema: &Schema, rng: &mut StdRng) -> Routine {
+    let parameter = RoutineParameter {
+        name: optional_text(rng),
+        mode: ddl::ParameterMode::InOut,
+        ty: SignatureType::Defined(rng.random()),
+        default: optional_text(rng),
+    };
+    Routine {
+        id: rng.random(),
+        name: text(rng),
+        schema: schema.reference(),
+        acl: acl(rng),
+        comments: schema.comments.clone(),
+        kind: ddl::RoutineKind::Procedure,
+        parameters: vec![parameter],
+        result: SignatureType::BuiltIn(Type::Record(None)),
+        returns_set: rng.random(),
+        language: ddl::Language::Plpgsql,
+        body: ddl::RoutineBody::Atomic(vec![text(rng)]),
+        volatility: ddl::RoutineVolatility::Stable,
+        is_strict: rng.random(),
+        is_leakproof: rng.random(),
+        is_security_definer: rng.random(),
+        parallel: ddl::Parallel::Restricted,
+        cost: Estimate(rng.random()),
+        rows: Estimate(rng.random()),
+        settings: vec![(text(rng), text(rng))],
+        uses: vec![Address::whole(rng.random())],
+    }
+}
+
+fn random_objects(rng: &mut StdRng) -> [Description; 4] {
     let parts = [Part::Whole, Part::Column(0), Part::Index(rng.random()), Part::Constraint(rng.random())];
     let comments = Comments::from(parts.map(|part| (part, text(rng))));
     let defaults = vec![(ObjectKind::Sequence, acl(rng))];
@@ -108,7 +184,13 @@ fn random_objects(rng: &mut StdRng) -> [Description; 3] {
         ..Sequence::new(rng.random(), text(rng), &SequenceOptions::default()).unwrap()
     };
     let table = Table { schema: schema.reference(), comments: schema.comments.clone(), ..random_table(rng) };
-    [Description::Schema(schema), Description::Sequence(sequence), Description::Table(table)]
+    let (routine, table) = (Box::new(random_routine(&schema, rng)), with_programs(table, rng));
+    [
+        Description::Schema(schema),
+        Description::Sequence(sequence),
+        Description::Table(table),
+        Description::Routine(routine),
+    ]
 }
 
 #[test]

@@ -1,0 +1,257 @@
+//! Describes user-defined routines and triggers as PostgreSQL does: `pg_get_functiondef`, `pg_get_triggerdef` and so on.
+
+use std::sync::Arc;
+
+use super::catalog::oid;
+use super::{overloads, procedure_by_oid};
+use crate::catalog::definition::{column_list, qualified_name};
+use crate::catalog::{Routine, RoutineParameter, SignatureType, Table};
+use crate::context::EvalContext;
+use crate::error::Error;
+use crate::keywords::quote_ident;
+use crate::parse::ddl::{Parallel, ParameterMode, RoutineBody, RoutineKind, RoutineVolatility, Timing, TriggerEvent};
+use crate::parse::stored;
+use crate::value::Value;
+
+type Result<T> = std::result::Result<T, Error>;
+type Context<'a> = &'a dyn EvalContext;
+
+fn routine<'a>(context: Context<'a>, value: &Value) -> Option<&'a Arc<Routine>> {
+    context.catalog()?.routine(oid(value))
+}
+
+fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+fn type_name(context: Context<'_>, ty: &SignatureType) -> Result<String> {
+    let catalog = context.catalog().ok_or_else(|| Error::internal("a routine has no catalog"))?;
+    Ok(ty.visible_name(catalog, &context.search_path()?))
+}
+
+fn is_visible(context: Context<'_>, routine: &Routine) -> Result<bool> {
+    let path = context.search_path()?;
+    let is_hidden = overloads(&routine.name).iter().any(|built_in| {
+        built_in.extension().is_none() && built_in.parameters.iter().map(|it| it.ty.oid()).eq(routine.input_oids())
+    });
+    Ok(!is_hidden && context.catalog().is_some_and(|catalog| catalog.routine_is_visible(&path, routine)))
+}
+
+fn visible_name(context: Context<'_>, routine: &Routine) -> Result<String> {
+    Ok(if is_visible(context, routine)? {
+        quote_ident(&routine.name)
+    } else {
+        qualified_name(&routine.schema.name, &routine.name)
+    })
+}
+
+/// A routine as `regproc` prints it: qualified unless its name alone is unambiguous.
+pub(super) fn unique_name(context: Context<'_>, routine: &Routine) -> Result<String> {
+    let path = context.search_path()?;
+    let found = context
+        .catalog()
+        .map(|catalog| catalog.find_routines(&path, None, &routine.name, &mut Vec::new()))
+        .transpose()?;
+    let is_unique =
+        overloads(&routine.name).is_empty() && matches!(found.as_deref(), Some([only]) if only.id == routine.id);
+    Ok(if is_unique { quote_ident(&routine.name) } else { qualified_name(&routine.schema.name, &routine.name) })
+}
+
+/// A routine as `regprocedure` prints it: `f(integer,text)`.
+///
+/// # Errors
+/// As [`EvalContext::search_path`].
+pub fn routine_signature(context: Context<'_>, routine: &Routine) -> Result<String> {
+    let types = routine.inputs().map(|parameter| type_name(context, &parameter.ty)).collect::<Result<Vec<_>>>()?;
+    Ok(format!("{}({})", visible_name(context, routine)?, types.join(",")))
+}
+
+/// The default of a parameter as PostgreSQL prints it.
+pub fn parameter_default(context: Context<'_>, parameter: &RoutineParameter) -> Option<String> {
+    let text = parameter.default.as_ref()?;
+    let ty = parameter.ty.resolved(context.catalog()?).map(|(ty, _)| ty);
+    Some(context.deparse(&Table::new(0, ""), text, ty.as_ref(), false))
+}
+
+/// The parameters, or else the columns of RETURNS TABLE.
+fn parameter_list(context: Context<'_>, routine: &Routine, of_table: bool, with_defaults: bool) -> Result<String> {
+    let mut items = Vec::new();
+    for parameter in routine.parameters.iter().filter(|it| (it.mode == ParameterMode::Table) == of_table) {
+        let shows_mode = !of_table && (parameter.mode != ParameterMode::In || routine.kind == RoutineKind::Procedure);
+        let default =
+            parameter_default(context, parameter).filter(|_| with_defaults).map(|text| format!("DEFAULT {text}"));
+        let words = [
+            shows_mode.then(|| parameter.mode.word().to_owned()),
+            parameter.name.as_deref().map(quote_ident),
+            Some(type_name(context, &parameter.ty)?),
+            default,
+        ];
+        items.push(Vec::from_iter(words.into_iter().flatten()).join(" "));
+    }
+    Ok(items.join(", "))
+}
+
+fn result_text(context: Context<'_>, routine: &Routine) -> Result<Option<String>> {
+    let (columns, ty) = (parameter_list(context, routine, true, false)?, type_name(context, &routine.result)?);
+    Ok(match routine.kind {
+        RoutineKind::Procedure => None,
+        _ if !columns.is_empty() => Some(format!("TABLE({columns})")),
+        _ if routine.returns_set => Some(format!("SETOF {ty}")),
+        _ => Some(ty),
+    })
+}
+
+/// A body in the standard's form, as it was written; `None` for one in a string.
+pub fn standard_body(routine: &Routine) -> Option<String> {
+    // A statement may end in a comment.
+    let ended = |text: &String| format!(" {text}{};\n", if text.contains("--") { "\n" } else { "" });
+    match &routine.body {
+        RoutineBody::Text(_) => None,
+        RoutineBody::Return(text) => Some(format!("RETURN {text}")),
+        RoutineBody::Atomic(statements) => {
+            Some(format!("BEGIN ATOMIC\n{}END", String::from_iter(statements.iter().map(ended))))
+        }
+    }
+}
+
+/// `pg_get_function_sqlbody(oid)`
+pub(super) fn sql_body(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    Ok(routine(context, &a[0]).and_then(|routine| standard_body(routine)).into())
+}
+
+/// `pg_get_function_result(oid)`
+pub(super) fn result(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    match routine(context, &a[0]) {
+        Some(routine) => result_text(context, routine).map(Value::from),
+        None => super::catalog::function_result(context, a),
+    }
+}
+
+/// `pg_get_function_arguments(oid)`, or without defaults `pg_get_function_identity_arguments(oid)`.
+pub(super) fn arguments<const DEFAULTS: bool>(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    match routine(context, &a[0]) {
+        Some(routine) => parameter_list(context, routine, false, DEFAULTS).map(Value::from),
+        None => super::catalog::function_arguments(context, a),
+    }
+}
+
+/// `pg_function_is_visible(oid)`
+pub(super) fn visible(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    match routine(context, &a[0]) {
+        Some(routine) => is_visible(context, routine).map(Value::from),
+        None => Ok(procedure_by_oid(oid(&a[0])).map(|_| true).into()),
+    }
+}
+
+fn options(routine: &Routine) -> String {
+    let options = [
+        (routine.volatility == RoutineVolatility::Immutable, " IMMUTABLE"),
+        (routine.volatility == RoutineVolatility::Stable, " STABLE"),
+        (routine.parallel == Parallel::Safe, " PARALLEL SAFE"),
+        (routine.parallel == Parallel::Restricted, " PARALLEL RESTRICTED"),
+        (routine.is_strict, " STRICT"),
+        (routine.is_security_definer, " SECURITY DEFINER"),
+        (routine.is_leakproof, " LEAKPROOF"),
+        (routine.cost.0 != 100.0, &format!(" COST {}", routine.cost.0)),
+        (routine.returns_set && routine.rows.0 != 1000.0, &format!(" ROWS {}", routine.rows.0)),
+    ];
+    let mut text = String::from_iter(options.into_iter().filter_map(|(is_set, words)| is_set.then_some(words)));
+    if !text.is_empty() {
+        text.push('\n');
+    }
+    for (name, value) in &routine.settings {
+        let values = if name == "search_path" { stored::identifiers(value, ',') } else { vec![value.clone()] };
+        text += &format!(
+            " SET {} TO {}\n",
+            quote_ident(&crate::settings::display_name(name)),
+            Vec::from_iter(values.iter().map(|value| literal(value))).join(", ")
+        );
+    }
+    text
+}
+
+/// `pg_get_functiondef(oid)`
+pub(super) fn definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    let Some(routine) = routine(context, &a[0]) else { return Ok(Value::Null) };
+    let body = match &routine.body {
+        RoutineBody::Text(text) => {
+            let mut tag = format!("${}", routine.kind.word());
+            while text.contains(&tag) {
+                tag.push('x');
+            }
+            format!("AS {tag}${text}{tag}$")
+        }
+        _ => standard_body(routine).unwrap_or_default(),
+    };
+    Ok(format!(
+        "CREATE OR REPLACE {} {}({})\n{} LANGUAGE {}\n{}{body}\n",
+        routine.kind.word().to_uppercase(),
+        qualified_name(&routine.schema.name, &routine.name),
+        parameter_list(context, routine, false, true)?,
+        result_text(context, routine)?.map(|result| format!(" RETURNS {result}\n")).unwrap_or_default(),
+        routine.language.name(),
+        options(routine)
+    )
+    .into())
+}
+
+/// `EXECUTE FUNCTION f('argument')`
+///
+/// # Errors
+/// As [`EvalContext::search_path`].
+pub fn trigger_action(context: Context<'_>, trigger: &crate::catalog::Trigger) -> Result<String> {
+    let function = context
+        .catalog()
+        .and_then(|catalog| catalog.routine(trigger.function))
+        .ok_or_else(|| Error::internal("a trigger has no function"))?;
+    Ok(format!(
+        "EXECUTE FUNCTION {}({})",
+        visible_name(context, function)?,
+        Vec::from_iter(trigger.arguments.iter().map(|text| literal(text))).join(", ")
+    ))
+}
+
+/// `pg_get_triggerdef(oid [, pretty])`
+pub(super) fn trigger_definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    let Some((table, trigger)) = context.catalog().and_then(|catalog| catalog.trigger(oid(&a[0]))) else {
+        return Ok(Value::Null);
+    };
+    let pretty = a.get(1) == Some(&Value::Bool(true));
+    let events = trigger.events.iter().map(|event| match event {
+        TriggerEvent::Update if !trigger.columns.is_empty() => {
+            format!("UPDATE OF {}", column_list(table, &trigger.columns))
+        }
+        _ => event.word().to_owned(),
+    });
+    let relation = context
+        .relation_name(table.id)
+        .filter(|_| pretty)
+        .unwrap_or_else(|| qualified_name(&table.schema.name, &table.name));
+    let timing = trigger.constraint.map(|timing| match timing {
+        Timing::NotDeferrable => "NOT DEFERRABLE INITIALLY IMMEDIATE",
+        Timing::InitiallyImmediate => "DEFERRABLE INITIALLY IMMEDIATE",
+        Timing::InitiallyDeferred => "DEFERRABLE INITIALLY DEFERRED",
+    });
+    let transition =
+        |word: &str, name: &Option<String>| name.as_ref().map(|name| format!("{word} TABLE AS {}", quote_ident(name)));
+    let parts = [
+        Some(format!(
+            "CREATE {}TRIGGER {}",
+            if timing.is_some() { "CONSTRAINT " } else { "" },
+            quote_ident(&trigger.name)
+        )),
+        Some(format!("{} {} ON {relation}", trigger.time.words(), Vec::from_iter(events).join(" OR "))),
+        trigger.referenced.and_then(|id| context.relation_name(id)).map(|name| format!("FROM {name}")),
+        timing.map(str::to_owned),
+        trigger.old_table.as_ref().or(trigger.new_table.as_ref()).map(|_| "REFERENCING".to_owned()),
+        transition("OLD", &trigger.old_table),
+        transition("NEW", &trigger.new_table),
+        Some(format!("FOR EACH {}", if trigger.for_each_row { "ROW" } else { "STATEMENT" })),
+        trigger
+            .condition
+            .as_ref()
+            .map(|text| if pretty { format!("WHEN ({text})") } else { format!("WHEN (({text}))") }),
+        Some(trigger_action(context, trigger)?),
+    ];
+    Ok(Vec::from_iter(parts.into_iter().flatten()).join(" ").into())
+}

@@ -1,0 +1,125 @@
+//! User-defined routines in `information_schema`: `routines` and `parameters`.
+
+use super::information_schema::{TypeColumns, yes};
+use super::{Definition, Sources, system_table};
+use crate::catalog::{Object, Routine, RoutineParameter, SignatureType};
+use crate::functions::parameter_default;
+use crate::parse::ddl::{Language, RoutineBody, RoutineKind, RoutineVolatility};
+use crate::value::Value;
+
+pub(super) const TABLES: &[&Definition] = &[&ROUTINES, &PARAMETERS];
+
+pub(super) fn routines<'a>(sources: &Sources<'a>) -> impl Iterator<Item = &'a Routine> + use<'a> {
+    sources.objects().filter_map(|object| if let Object::Routine(routine) = object { Some(&**routine) } else { None })
+}
+
+/// `prosrc`, which is empty for a body in the standard's form.
+pub(super) fn source(routine: &Routine) -> &str {
+    if let RoutineBody::Text(text) = &routine.body { text } else { "" }
+}
+
+struct TypeName<'a> {
+    data_type: String,
+    schema: &'a str,
+    name: String,
+}
+
+fn type_name<'a>(sources: &Sources<'a>, ty: &SignatureType) -> Option<TypeName<'a>> {
+    Some(match ty {
+        SignatureType::BuiltIn(ty) => TypeName {
+            data_type: TypeColumns::of(sources, ty).data_type,
+            schema: "pg_catalog",
+            name: ty.internal_name(),
+        },
+        SignatureType::Pseudo(pseudo) => {
+            TypeName { data_type: pseudo.name().to_owned(), schema: "pg_catalog", name: pseudo.name().to_owned() }
+        }
+        SignatureType::Defined(_) => {
+            let found = ty.definition(sources.catalog)?;
+            TypeName {
+                data_type: if found.is_array { "ARRAY" } else { "USER-DEFINED" }.to_owned(),
+                schema: found.schema_name(),
+                name: found.internal_name(),
+            }
+        }
+    })
+}
+
+fn result<'a>(sources: &Sources<'a>, routine: &Routine) -> Option<TypeName<'a>> {
+    type_name(sources, &routine.result).filter(|_| routine.kind == RoutineKind::Function)
+}
+
+fn parameters<'a>(sources: &Sources<'a>) -> Vec<(&'a Routine, i32, &'a RoutineParameter, Option<TypeName<'a>>)> {
+    let all = routines(sources).flat_map(|routine| {
+        (1..).zip(&routine.parameters).map(move |(number, it)| (routine, number, it, type_name(sources, &it.ty)))
+    });
+    all.collect()
+}
+
+system_table! {
+    ROUTINES = "information_schema"."routines"(13195, PerObject(1)),
+    |sources| routines(sources).map(|routine| (routine, result(sources, routine))),
+    |(routine, ty)| {
+        "specific_catalog" "name" = sources.database;
+        "specific_schema" "name" by SchemaName = &*routine.schema.name;
+        "specific_name" "name" = format!("{}_{}", routine.name, routine.id);
+        "routine_catalog" "name" = sources.database;
+        "routine_schema" "name" by SchemaName = &*routine.schema.name;
+        "routine_name" "name" = routine.name.as_str();
+        "routine_type" "varchar" = routine.kind.word().to_uppercase();
+        "data_type" "varchar" = ty.as_ref().map(|ty| ty.data_type.as_str());
+        "character_maximum_length" "int4" = Value::Null;
+        "character_octet_length" "int4" = Value::Null;
+        "numeric_precision" "int4" = Value::Null;
+        "numeric_precision_radix" "int4" = Value::Null;
+        "numeric_scale" "int4" = Value::Null;
+        "datetime_precision" "int4" = Value::Null;
+        "character_set_name" "name" = Value::Null;
+        "collation_name" "name" = Value::Null;
+        "type_udt_catalog" "name" = ty.as_ref().map(|_| sources.database);
+        "type_udt_schema" "name" = ty.as_ref().map(|ty| ty.schema);
+        "type_udt_name" "name" = ty.as_ref().map(|ty| ty.name.as_str());
+        "dtd_identifier" "name" = ty.as_ref().map(|_| "0");
+        "routine_body" "varchar" = if routine.language == Language::Sql { "SQL" } else { "EXTERNAL" };
+        "routine_definition" "varchar" = sources.rights.owns(&routine.acl).then(|| source(routine));
+        "external_name" "varchar" = Value::Null;
+        "external_language" "varchar" = routine.language.name().to_uppercase();
+        "parameter_style" "varchar" = "GENERAL";
+        "is_deterministic" "varchar" = yes(routine.volatility == RoutineVolatility::Immutable);
+        "sql_data_access" "varchar" = "MODIFIES";
+        "is_null_call" "varchar" = ty.as_ref().map(|_| yes(routine.is_strict));
+        "schema_level_routine" "varchar" = "YES";
+        "security_type" "varchar" = if routine.is_security_definer { "DEFINER" } else { "INVOKER" };
+        "created" "timestamptz" = Value::Null;
+        "last_altered" "timestamptz" = Value::Null;
+    }
+}
+
+system_table! {
+    PARAMETERS = "information_schema"."parameters"(13196, PerObject(1)),
+    |sources| parameters(sources),
+    |(routine, number, parameter, ty)| {
+        "specific_catalog" "name" = sources.database;
+        "specific_schema" "name" by SchemaName = &*routine.schema.name;
+        "specific_name" "name" = format!("{}_{}", routine.name, routine.id);
+        "ordinal_position" "int4" = number;
+        "parameter_mode" "varchar" = ["IN", "OUT", "INOUT", "IN", "OUT"][parameter.mode as usize];
+        "is_result" "varchar" = "NO";
+        "as_locator" "varchar" = "NO";
+        "parameter_name" "name" = parameter.name.as_deref();
+        "data_type" "varchar" = ty.as_ref().map(|ty| ty.data_type.as_str());
+        "character_maximum_length" "int4" = Value::Null;
+        "character_octet_length" "int4" = Value::Null;
+        "numeric_precision" "int4" = Value::Null;
+        "numeric_precision_radix" "int4" = Value::Null;
+        "numeric_scale" "int4" = Value::Null;
+        "datetime_precision" "int4" = Value::Null;
+        "character_set_name" "name" = Value::Null;
+        "collation_name" "name" = Value::Null;
+        "udt_catalog" "name" = ty.as_ref().map(|_| sources.database);
+        "udt_schema" "name" = ty.as_ref().map(|ty| ty.schema);
+        "udt_name" "name" = ty.as_ref().map(|ty| ty.name.as_str());
+        "dtd_identifier" "name" = number.to_string();
+        "parameter_default" "varchar" = parameter_default(sources.context, parameter);
+    }
+}
