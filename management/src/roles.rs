@@ -45,6 +45,9 @@ pub struct Role {
     /// CREATEDB; recorded from feature level 3 on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub creates_databases: bool,
+    /// BYPASSRLS; recorded from feature level 3 on.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub bypasses_row_security: bool,
     /// LOGIN.
     pub login: bool,
     /// INHERIT.
