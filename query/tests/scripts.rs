@@ -1,7 +1,8 @@
 //! Runs the golden scripts of `testscripts/` against the database in memory.
 //!
 //! `UPDATE_GOLDENFILES=1 make test-quick ARGS=golden_scripts` rewrites the expected output; read the diff before you
-//! commit it. Commands, each for the session that its prefix names (`a: > SELECT 1`):
+//! commit it. `QUORATE_SCRIPT=testscripts/schema` limits the run to one folder or file. Commands, each for the session
+//! that its prefix names (`a: > SELECT 1`):
 //!
 //! - `> SQL`: a simple query. Rows are shown with `|` between values, NULL as `∅`, then the tag; errors with SQLSTATE and position.
 //! - `bind SQL VALUE...`: the extended protocol with values as text (`NULL` is NULL) and a Sync right behind; `[types]` shows parameters
@@ -290,17 +291,19 @@ impl goldenscript::Runner for Runner {
     }
 }
 
-fn scripts(directory: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(directory).expect("the directory can be read") {
-        let path = entry.expect("the entry can be read").path();
-        if path.is_dir() { scripts(&path, found) } else { found.push(path) }
+fn scripts(path: &Path, found: &mut Vec<PathBuf>) {
+    if !path.is_dir() {
+        return found.push(path.to_owned());
+    }
+    for entry in std::fs::read_dir(path).expect("the directory can be read") {
+        scripts(&entry.expect("the entry can be read").path(), found);
     }
 }
 
 #[test]
 fn golden_scripts() {
     let mut found = Vec::new();
-    scripts(Path::new("testscripts"), &mut found);
+    scripts(&std::env::var_os("QUORATE_SCRIPT").map_or_else(|| "testscripts".into(), PathBuf::from), &mut found);
     found.sort();
     assert!(!found.is_empty());
     for path in found {
