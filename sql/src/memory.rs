@@ -7,6 +7,8 @@
 mod ddl;
 mod gateways;
 mod locks;
+mod marks;
+mod past;
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -25,12 +27,13 @@ use crate::error::Error;
 use crate::storage::{
     Database, DetachedView, Epoch, Gateways, IfLocked, Isolation, Moment, Past, Placement, RangeRows, RangeScan,
     ReadCounters, ReadMode, RowLock, Scan, ScanCursor, ScanPage, SequenceBlocks, StatementOptions, StoredRow,
-    Transaction, TransactionOptions,
+    Transaction, TransactionOptions, WriteMark,
 };
 use crate::value::timestamp_from_system;
 pub use ddl::DdlFault;
 use ddl::Draft;
 use locks::Locks;
+use past::MemoryPast;
 
 const SETS: usize = 3;
 /// Rows of a page of a scan.
@@ -186,37 +189,15 @@ impl MemoryDatabase {
             catalog_read: false,
             altered: None,
             savepoints: Vec::new(),
+            marks: Vec::new(),
+            read_mark: None,
+            log: Vec::new(),
             txid: None,
             watched: options.id.clone(),
             isolation: None,
             view: None,
             lock_timeout: None,
         }
-    }
-}
-
-/// A database as it was after one commit.
-struct MemoryPast {
-    database: MemoryDatabase,
-    snapshot: u64,
-    catalog: Arc<Catalog>,
-}
-
-impl std::fmt::Debug for MemoryPast {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "after commit {}", self.snapshot)
-    }
-}
-
-impl Past for MemoryPast {
-    fn catalog(&self) -> Arc<Catalog> {
-        self.catalog.clone()
-    }
-
-    fn begin(&self) -> Box<dyn Transaction> {
-        let mut transaction = self.database.transaction(&TransactionOptions::default());
-        (transaction.snapshot, transaction.past) = (Some(self.snapshot), Some(self.catalog()));
-        Box::new(transaction)
     }
 }
 
@@ -319,6 +300,10 @@ struct MemoryTransaction {
     catalog_read: bool,
     altered: Option<Draft>,
     savepoints: Vec<Copy>,
+    marks: Vec<marks::Marked>,
+    read_mark: Option<WriteMark>,
+    /// The keys written while there were marks.
+    log: Vec<Bytes>,
     txid: Option<i64>,
     watched: Option<Arc<AtomicU64>>,
     /// Of its first statement.
@@ -332,6 +317,7 @@ struct MemoryTransaction {
 /// What a savepoint brings back.
 struct Copy {
     number: u64,
+    log_length: usize,
     writes: BTreeMap<(usize, Bytes), Option<Bytes>>,
     inserts: BTreeSet<(usize, Bytes)>,
     altered: Option<Draft>,
@@ -454,7 +440,7 @@ impl Drop for MemoryTransaction {
 #[async_trait]
 impl Transaction for MemoryTransaction {
     fn begin_statement(&mut self, options: StatementOptions) {
-        self.lock_timeout = options.lock_timeout;
+        (self.lock_timeout, self.read_mark) = (options.lock_timeout, None);
         let database = self.database.clone();
         let state = lock(&database.state);
         match self.isolation.get_or_insert(options.isolation) {
@@ -590,7 +576,7 @@ impl Transaction for MemoryTransaction {
             if binds {
                 self.keys_read.insert((set, key.clone()));
             }
-            found.push(match self.own(set, key) {
+            found.push(match self.visible_writes(mode == ReadMode::Client, key).get(&(set, key.clone())) {
                 Some(own) => own.clone(),
                 None => state.at(set, key, snapshot),
             });
@@ -625,7 +611,8 @@ impl Transaction for MemoryTransaction {
             for (key, versions) in state.sets[set].range(scan.range.clone()) {
                 merged.insert(key.clone(), version_at(versions, snapshot));
             }
-            let own = self.writes.range((set, scan.range.start.clone())..(set, scan.range.end.clone()));
+            let writes = self.visible_writes(scan.client, &scan.range.start);
+            let own = writes.range((set, scan.range.start.clone())..(set, scan.range.end.clone()));
             wrote |= own.clone().next().is_some();
             merged.extend(own.map(|((_, key), value)| (key.clone(), value.clone())));
             rows.extend(merged.into_iter().filter_map(|(key, value)| value.map(|value| (set, key, value))));
@@ -677,6 +664,7 @@ impl Transaction for MemoryTransaction {
             }
             self.writes.insert((set, key.clone()), value.clone());
         }
+        self.log.extend((!self.marks.is_empty()).then_some(key));
         Ok(())
     }
 
@@ -705,7 +693,7 @@ impl Transaction for MemoryTransaction {
 
     fn savepoint(&mut self, number: u64) {
         let (writes, inserts, altered) = (self.writes.clone(), self.inserts.clone(), self.altered.clone());
-        self.savepoints.push(Copy { number, writes, inserts, altered });
+        self.savepoints.push(Copy { number, log_length: self.log.len(), writes, inserts, altered });
     }
 
     fn release(&mut self, savepoint: u64) {
@@ -715,10 +703,32 @@ impl Transaction for MemoryTransaction {
     async fn rollback_to(&mut self, savepoint: u64) -> Result<(), Error> {
         self.savepoints.retain(|copy| copy.number <= savepoint);
         let copy = self.savepoints.last().ok_or_else(|| Error::internal("a savepoint that is not there"))?;
+        self.log.truncate(copy.log_length);
         self.writes = copy.writes.clone();
         self.inserts = copy.inserts.clone();
         self.altered = copy.altered.clone();
         Ok(())
+    }
+
+    fn mark(&mut self, storage_ids: &[u32]) -> WriteMark {
+        self.add_mark(storage_ids)
+    }
+
+    fn drop_mark(&mut self, mark: WriteMark) {
+        self.read_mark.take_if(|current| *current == mark);
+        self.marks.retain(|marked| marked.mark != mark);
+    }
+
+    fn read_as_of(&mut self, mark: Option<WriteMark>) {
+        self.read_mark = mark;
+    }
+
+    fn read_mark(&self) -> Option<WriteMark> {
+        self.read_mark
+    }
+
+    fn written_since(&self, mark: WriteMark, key: &Bytes) -> Result<bool, Error> {
+        self.is_logged_since(mark, key)
     }
 
     async fn validate(&mut self) -> Result<(), Error> {

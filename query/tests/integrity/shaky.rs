@@ -15,7 +15,7 @@ use quorate_sql::error::{Error, SqlState};
 use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::storage::{
     Database, DetachedView, Epoch, Gateways, Moment, Past, Placement, ReadMode, Scan, ScanCursor, ScanPage,
-    SequenceBlocks, StatementOptions, Transaction, TransactionOptions,
+    SequenceBlocks, StatementOptions, Transaction, TransactionOptions, WriteMark,
 };
 
 /// The storage id of the rows that tell of builds under way (`docs/internals/row-formats.md`).
@@ -272,6 +272,26 @@ impl Transaction for Shaken {
 
     async fn rollback_to(&mut self, savepoint: u64) -> Result<(), Error> {
         self.inner.rollback_to(savepoint).await
+    }
+
+    fn mark(&mut self, storage_ids: &[u32]) -> WriteMark {
+        self.inner.mark(storage_ids)
+    }
+
+    fn drop_mark(&mut self, mark: WriteMark) {
+        self.inner.drop_mark(mark);
+    }
+
+    fn read_as_of(&mut self, mark: Option<WriteMark>) {
+        self.inner.read_as_of(mark);
+    }
+
+    fn read_mark(&self) -> Option<WriteMark> {
+        self.inner.read_mark()
+    }
+
+    fn written_since(&self, mark: WriteMark, key: &Bytes) -> Result<bool, Error> {
+        self.inner.written_since(mark, key)
     }
 
     async fn validate(&mut self) -> Result<(), Error> {

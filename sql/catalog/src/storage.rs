@@ -8,6 +8,7 @@ pub mod databases;
 mod extents;
 mod gateways;
 mod isolation;
+mod marks;
 mod pages;
 mod past;
 mod ranges;
@@ -27,6 +28,7 @@ pub use blocks::SequenceBlocks;
 pub use extents::{Extent, Extents};
 pub use gateways::Gateways;
 pub use isolation::{DetachedView, IfLocked, ReadMode, RowLock, StatementOptions};
+pub use marks::WriteMark;
 pub use pages::Pages;
 pub use past::{Durability, Epoch, Moment, Past};
 pub use ranges::{RangeRows, RangeScan, ReadCounters};
@@ -386,6 +388,22 @@ pub trait Transaction: Send {
     /// # Errors
     /// 54000 if too much was written since, with nothing done; 40001 if the transaction can only be rolled back.
     async fn rollback_to(&mut self, savepoint: u64) -> Result<(), Error>;
+    /// Marks the present state of the own writes under these storage ids. Marks nest, and outlast savepoints that are
+    /// made later. A rollback to an earlier savepoint makes a mark unusable; it must still be dropped.
+    fn mark(&mut self, storage_ids: &[u32]) -> WriteMark;
+    /// Forgets a mark, in any order. If it was in effect, client reads see the newest writes again.
+    fn drop_mark(&mut self, mark: WriteMark);
+    /// Puts a mark into effect, or none, until the next statement begins. Client reads of the mark's storage ids then
+    /// see the own writes as of it; all other reads see the newest. Such a client read fails with 54000 once more
+    /// than `transaction_memory` was written under those ids.
+    fn read_as_of(&mut self, mark: Option<WriteMark>);
+    /// The mark in effect.
+    fn read_mark(&self) -> Option<WriteMark>;
+    /// Whether a key under one of the mark's storage ids was written since the mark, and not rolled back.
+    ///
+    /// # Errors
+    /// 54000 as for reads.
+    fn written_since(&self, mark: WriteMark, key: &Bytes) -> Result<bool, Error>;
     /// Validates what was read so far, so that an error which depends on data may be reported.
     async fn validate(&mut self) -> Result<(), Error>;
     /// Whether it has something to commit.

@@ -17,7 +17,7 @@ use crate::error::{Error, SqlState};
 use crate::key;
 use crate::storage::{
     DetachedView, Placement, RangeRows, RangeScan, ReadCounters, ReadExtent, ReadMode, Scan, ScanCursor, ScanPage,
-    StatementOptions, Transaction,
+    StatementOptions, Transaction, WriteMark,
 };
 
 /// The most rows of one page of a scan.
@@ -25,7 +25,14 @@ const PAGE_ROWS: u64 = 1024;
 
 /// Adds a session's temporary objects to its transaction, which may be in progress.
 pub(crate) fn wrap(inner: Box<dyn Transaction>, store: Arc<TemporaryStore>) -> Box<dyn Transaction> {
-    Box::new(TemporaryTransaction { inner, store: Guard(store), savepoints: Vec::new(), catalogs: None, rows_read: 0 })
+    Box::new(TemporaryTransaction {
+        inner,
+        store: Guard(store),
+        savepoints: Vec::new(),
+        marks: Vec::new(),
+        catalogs: None,
+        rows_read: 0,
+    })
 }
 
 struct TemporaryTransaction {
@@ -36,6 +43,8 @@ struct TemporaryTransaction {
     /// The stored and the merged catalog that were last returned or set.
     catalogs: Option<(Arc<Catalog>, Arc<Catalog>)>,
     rows_read: u64,
+    /// Only the marks that watch temporary tables, with their storage ids.
+    marks: Vec<(WriteMark, Vec<u32>, Snapshot)>,
 }
 
 /// Rolls the store back when the transaction is dropped.
@@ -64,8 +73,19 @@ impl TemporaryTransaction {
         self.savepoints.partition_point(|(own, _)| *own < number)
     }
 
+    fn marked(&self, mark: Option<WriteMark>, key: &[u8]) -> Option<&Snapshot> {
+        let id = temporary_storage(key)?;
+        self.marks.iter().find(|(own, ids, _)| Some(*own) == mark && ids.contains(&id)).map(|(.., snapshot)| snapshot)
+    }
+
+    /// The state that a read of this key sees.
+    fn visible(&self, client: bool, key: &[u8]) -> Snapshot {
+        let marked = self.marked(self.inner.read_mark().filter(|_| client), key);
+        marked.cloned().unwrap_or_else(|| self.state().current.clone())
+    }
+
     fn scan_temporary(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
-        let snapshot = self.state().current.clone();
+        let snapshot = self.visible(scan.client, &scan.range.start);
         if from.is_some() && !snapshot.has_storage(&scan.range.start) {
             let message = "a temporary table was dropped or rewritten while this query was reading it";
             return Err(Error::new(SqlState::OBJECT_IN_USE, message));
@@ -216,9 +236,8 @@ impl Transaction for TemporaryTransaction {
         }
         let stored: Vec<_> = keys.iter().filter(|(_, key)| !is_temporary(key)).cloned().collect();
         let mut stored = if stored.is_empty() { Vec::new() } else { self.inner.get(&stored, mode).await? }.into_iter();
-        let snapshot = self.state().current.clone();
         let read = |(_, key): &(Placement, Bytes)| match is_temporary(key) {
-            true => snapshot.get(key).inspect(|_| self.rows_read += 1).cloned(),
+            true => self.visible(mode == ReadMode::Client, key).get(key).inspect(|_| self.rows_read += 1).cloned(),
             false => stored.next().flatten(),
         };
         Ok(keys.iter().map(read).collect())
@@ -286,6 +305,36 @@ impl Transaction for TemporaryTransaction {
         let mut state = self.state();
         state.current = self.savepoints.last().map_or(&state.committed, |(_, snapshot)| snapshot).clone();
         Ok(())
+    }
+
+    fn mark(&mut self, storage_ids: &[u32]) -> WriteMark {
+        let (temporary, stored): (Vec<u32>, Vec<u32>) = storage_ids.iter().partition(|id| IDS.contains(id));
+        let mark = self.inner.mark(&stored);
+        if !temporary.is_empty() {
+            let snapshot = self.state().current.clone();
+            self.marks.push((mark, temporary, snapshot));
+        }
+        mark
+    }
+
+    fn drop_mark(&mut self, mark: WriteMark) {
+        self.marks.retain(|(own, ..)| *own != mark);
+        self.inner.drop_mark(mark);
+    }
+
+    fn read_as_of(&mut self, mark: Option<WriteMark>) {
+        self.inner.read_as_of(mark);
+    }
+
+    fn read_mark(&self) -> Option<WriteMark> {
+        self.inner.read_mark()
+    }
+
+    fn written_since(&self, mark: WriteMark, key: &Bytes) -> Result<bool, Error> {
+        let Some(marked) = self.marked(Some(mark), key) else { return self.inner.written_since(mark, key) };
+        // Each write copies its value, and the mark keeps the old copy alive, so addresses identify versions.
+        let version = |snapshot: &Snapshot| snapshot.get(key).map(|value| value.as_ptr());
+        Ok(version(marked) != version(&self.state().current))
     }
 
     async fn validate(&mut self) -> Result<(), Error> {

@@ -201,14 +201,16 @@ impl WriteBuffer {
     }
 
     /// Takes all writes that no savepoint takes back, in key order and in batches of about `most` bytes.
-    pub(crate) fn take(&mut self, most: usize) -> Vec<Vec<Write>> {
+    /// Keys for which `stays` holds are left in the buffer.
+    pub(crate) fn take(&mut self, most: usize, stays: impl Fn(&[u8]) -> bool) -> Vec<Vec<Write>> {
         let (mut batches, mut guarded, mut sum) = (Vec::<Vec<Write>>::new(), Vec::new(), 0);
         for (key, pending) in std::mem::take(&mut self.writes) {
-            if pending.guard == self.epoch {
+            if pending.guard == self.epoch || stays(&key) {
                 guarded.push((key, pending));
                 continue;
             }
             let size = weight(&key, &pending);
+            self.bytes -= size;
             let write = Write { key, value: pending.value, insert: pending.insert };
             match batches.last_mut().filter(|_| sum + size <= most) {
                 Some(batch) => {
@@ -221,7 +223,7 @@ impl WriteBuffer {
                 }
             }
         }
-        (self.writes, self.bytes) = (guarded.into_iter().collect(), self.guarded);
+        self.writes = guarded.into_iter().collect();
         batches
     }
 
@@ -247,14 +249,36 @@ impl WriteBuffer {
         if self.writes.is_empty() || start >= end {
             return rows;
         }
-        let own = self.writes.range::<Bytes, _>((Bound::Included(start), Bound::Excluded(end)));
-        if reverse { overlay(rows, own.rev(), |a, b| a > b) } else { overlay(rows, own, |a, b| a < b) }
+        overlay(rows, self.range(start, end), reverse)
+    }
+
+    /// The writes of `[start, end)`, which must not be empty, in key order.
+    pub(crate) fn range(
+        &self,
+        start: &Bytes,
+        end: &Bytes,
+    ) -> impl DoubleEndedIterator<Item = (&Bytes, &Option<Bytes>)> {
+        self.writes.range::<Bytes, _>(start..end).map(|(key, pending)| (key, &pending.value))
+    }
+
+    /// The keys that a rollback to the savepoint restores, some perhaps several times.
+    pub(crate) fn written_after(&self, savepoint: u64) -> impl Iterator<Item = &Bytes> {
+        self.layers.iter().rev().take_while(move |layer| layer.savepoint >= savepoint).flat_map(|it| it.before.keys())
     }
 }
 
-fn overlay<'a>(
+/// Lays writes in key order over rows in scan order.
+pub(crate) fn overlay<'a>(
     rows: Vec<(Bytes, Bytes)>,
-    own: impl Iterator<Item = (&'a Bytes, &'a Pending)>,
+    own: impl DoubleEndedIterator<Item = (&'a Bytes, &'a Option<Bytes>)>,
+    reverse: bool,
+) -> Vec<(Bytes, Bytes)> {
+    if reverse { overlay_in_order(rows, own.rev(), |a, b| a > b) } else { overlay_in_order(rows, own, |a, b| a < b) }
+}
+
+fn overlay_in_order<'a>(
+    rows: Vec<(Bytes, Bytes)>,
+    own: impl Iterator<Item = (&'a Bytes, &'a Option<Bytes>)>,
     before: impl Fn(&Bytes, &Bytes) -> bool,
 ) -> Vec<(Bytes, Bytes)> {
     let mut own = own.peekable();
@@ -263,12 +287,12 @@ fn overlay<'a>(
     }
     let mut merged = Vec::with_capacity(rows.len());
     let mut rows = rows.into_iter().peekable();
-    for (key, pending) in own {
+    for (key, value) in own {
         while let Some(row) = rows.next_if(|row| before(&row.0, key)) {
             merged.push(row);
         }
         rows.next_if(|row| row.0 == *key);
-        if let Some(value) = &pending.value {
+        if let Some(value) = value {
             merged.push((key.clone(), value.clone()));
         }
     }
@@ -363,13 +387,13 @@ mod tests {
         put(&mut w, "c", Some("1"), false);
         w.put(b("b"), Some(b("2")), false, Some(1)).expect("no own duplicate");
         w.put(b("c"), Some(b("2")), false, Some(1)).expect("no own duplicate");
-        assert_eq!(w.take(usize::MAX).concat(), [Write { key: b("a"), value: Some(b("1")), insert: false }]);
-        assert_eq!((w.take(usize::MAX), w.settled()), (Vec::new(), 0));
+        assert_eq!(w.take(usize::MAX, |_| false).concat(), [Write { key: b("a"), value: Some(b("1")), insert: false }]);
+        assert_eq!((w.take(usize::MAX, |_| false), w.settled()), (Vec::new(), 0));
         w.roll_back_to(1);
-        assert_eq!(w.take(usize::MAX).concat(), [Write { key: b("c"), value: Some(b("1")), insert: false }]);
+        assert_eq!(w.take(usize::MAX, |_| false).concat(), [Write { key: b("c"), value: Some(b("1")), insert: false }]);
         w.put(b("d"), None, false, Some(1)).expect("no own duplicate");
         w.settle();
-        assert_eq!(w.take(usize::MAX).concat().len(), 1);
+        assert_eq!(w.take(usize::MAX, |_| false).concat().len(), 1);
         assert_eq!((w.is_empty(), w.bytes()), (true, 0));
     }
 
@@ -410,7 +434,7 @@ mod tests {
                         assert_eq!(w.to_vec(), before);
                     }
                     _ => {
-                        for write in w.take(500).concat() {
+                        for write in w.take(500, |_| false).concat() {
                             for (_, copy) in &mut copies {
                                 assert!(copy.contains(&write), "no savepoint brings back another value of it");
                                 copy.retain(|other| other.key != write.key);
@@ -435,7 +459,7 @@ mod tests {
             w.put(Bytes::from(vec![i]), Some(Bytes::from(vec![0; 1000])), false, None).expect("no own duplicate");
         }
         let mut seen = 0;
-        for piece in w.take(10_000) {
+        for piece in w.take(10_000, |_| false) {
             assert!((1..=9).contains(&piece.len()), "{}", piece.len());
             seen += piece.len();
         }

@@ -35,6 +35,8 @@
 //!
 //! A transaction's command that is not answered within 50 ms prints `waits`; `wait` waits for its answer (60 s).
 
+mod marks;
+
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;

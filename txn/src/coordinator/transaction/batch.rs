@@ -50,6 +50,9 @@ impl Transaction {
         intent_wait_ms: Option<u32>,
     ) -> Result<Vec<SetResults>, TxnError> {
         self.usable()?;
+        self.check_mark(
+            batch.iter().flat_map(|reads| reads.keys.iter().chain(reads.ranges.iter().map(|it| &it.start))),
+        )?;
         let parts: Vec<usize> = batch.iter().map(|reads| self.part(reads.set)).collect();
         let ops: Vec<Vec<ReadOp>> = batch.iter().zip(&parts).map(|(reads, at)| self.read_ops(*at, reads)).collect();
         if self.staging.is_some() && ops.iter().zip(&parts).any(|(ops, at)| self.parts[*at].has_staged(ops)) {
@@ -77,8 +80,11 @@ impl Transaction {
 
     /// The reads that the write buffer cannot answer: keys first, then ranges.
     fn read_ops(&self, at: usize, reads: &SetReads) -> Vec<ReadOp> {
-        let own = &self.parts[at].writes;
-        let gets = reads.keys.iter().filter(|key| own.get(key).is_none()).map(|key| ReadOp::Get { key: key.clone() });
+        let gets = reads
+            .keys
+            .iter()
+            .filter(|key| self.own_write(at, key).is_none())
+            .map(|key| ReadOp::Get { key: key.clone() });
         let ranges = reads.ranges.iter().filter(|range| range.start < range.end);
         gets.chain(ranges.map(|range| self.scan_op(at, range))).collect()
     }
@@ -112,7 +118,7 @@ impl Transaction {
     ) -> Result<SetResults, TxnError> {
         let (mut results, mut found) = (results.into_iter(), SetResults::default());
         for key in &reads.keys {
-            if let Some(own) = self.parts[at].writes.get(key) {
+            if let Some(own) = self.own_write(at, key) {
                 found.values.push(own.clone());
                 continue;
             }
@@ -131,7 +137,7 @@ impl Transaction {
             let mut page = reader.record_page(its, range, result)?;
             if page.output.is_none() {
                 let (start, end) = covered(range, page.resume.as_ref());
-                page.rows = self.parts[at].writes.merge(page.rows, start, end, range.reverse);
+                page.rows = self.merge_own(at, page.rows, (start, end), range.reverse);
             }
             found.pages.push(page);
         }

@@ -88,6 +88,7 @@ impl Transaction {
             return Ok(None);
         }
         // Nothing is taken back any more, so all of it can be staged. What is not, is validated and installed while others wait.
+        (self.marks, self.read_mark) = (Vec::new(), None);
         self.parts.iter_mut().for_each(|part| part.writes.settle());
         if self.parts.iter().any(|part| part.staged > 0 || part.writes.settled() > UNSTAGED_MAX) {
             Box::pin(self.stage(UNSTAGED_REST)).await?;

@@ -10,6 +10,7 @@ mod commit;
 mod fetch;
 mod local;
 mod lock;
+mod marks;
 mod omission;
 mod read;
 mod savepoint;
@@ -95,6 +96,9 @@ pub struct Transaction {
     savepoints: Vec<u64>,
     /// The newest savepoint there was when writes were staged that it takes back: up to this one there is no way back.
     crossed: Option<u64>,
+    marks: Vec<marks::Mark>,
+    /// The mark as of which reads see the own writes.
+    read_mark: Option<u64>,
     /// Messages that commit are out, and what became of them is not known.
     committing: bool,
     lock_limit: LockLimit,
@@ -157,6 +161,8 @@ impl Transaction {
             doomed: false,
             savepoints: Vec::new(),
             crossed: None,
+            marks: Vec::new(),
+            read_mark: None,
             committing: false,
             lock_limit: LockLimit::Usual,
             keys_shared: 0,

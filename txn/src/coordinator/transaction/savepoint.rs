@@ -37,6 +37,7 @@ impl Transaction {
             )));
         }
         self.savepoints.truncate(self.savepoints.partition_point(|known| *known <= savepoint));
+        self.roll_back_marks(savepoint);
         for part in &mut self.parts {
             part.writes.roll_back_to(savepoint);
         }

@@ -33,6 +33,9 @@ impl Transaction {
             return Err(TxnError::Limit(format!("row is too big: size {size}, maximum size {WRITE_BYTES_MAX}")));
         }
         let (at, savepoint) = (self.part(set), self.within());
+        if !self.marks.is_empty() && !(insert && matches!(self.parts[at].writes.get(&key), Some(Some(_)))) {
+            self.keep_images(set, &key);
+        }
         if self.parts[at].writes.put(key.clone(), value, insert, savepoint).is_err() {
             return Err(Box::pin(self.answer(TxnError::Duplicate { key })).await);
         }
@@ -53,6 +56,17 @@ impl Transaction {
     /// help, the rest too, and there is no way back to the savepoints that there are.
     async fn relieve(&mut self) -> Result<(), TxnError> {
         let most = self.shared.config.transaction_memory;
+        if self.image_bytes() > 0 {
+            if self.buffered() + self.image_bytes() <= most {
+                return Ok(());
+            }
+            Box::pin(self.stage(0)).await?;
+            // Without some headroom, every further write would be staged on its own.
+            if self.buffered() + self.image_bytes() <= most / 4 * 3 {
+                return Ok(());
+            }
+            self.lose_marks();
+        }
         // So much would be staged at the commit anyway, and travels better while more is made.
         let settled_most = most.min(BATCHES_BUFFERED * self.shared.config.staged_batch * self.parts.len());
         let settled: usize = self.parts.iter().map(|part| part.writes.settled()).sum();
@@ -74,8 +88,10 @@ impl Transaction {
     pub(super) async fn stage(&mut self, above: usize) -> Result<(), TxnError> {
         self.await_staging().await?;
         let (txn, shared, snapshot) = (self.unfinished().txn(), Arc::clone(&self.shared), self.snapshot);
-        let due = self.parts.iter_mut().filter(|part| part.writes.settled() > above);
-        let shipments: Vec<Shipment> = due.map(|part| part.ship(shared.config.staged_batch)).collect();
+        let due = self.parts.iter_mut().enumerate().filter(|(_, part)| part.writes.settled() > above);
+        let is_marked = |at, key: &[u8]| self.marks.iter().any(|mark| mark.has_image(at, key));
+        let shipments: Vec<Shipment> =
+            due.map(|(at, part)| part.ship(shared.config.staged_batch, |key| is_marked(at, key))).collect();
         let delivery = async move {
             let shared = &*shared;
             let validation = snapshot.map(|snapshot| Validation { shared, txn: Some(txn), snapshot, raise_to: None });
@@ -115,11 +131,11 @@ struct Shipment {
 
 impl Part {
     /// Takes the settled writes out of the buffer. From now on they count as staged, for reads and for the end.
-    fn ship(&mut self, batch_bytes: usize) -> Shipment {
+    fn ship(&mut self, batch_bytes: usize, stays: impl Fn(&[u8]) -> bool) -> Shipment {
         if self.hold.is_none() {
             self.hold = Some(Hold::new(&self.link));
         }
-        let (first, batches) = (self.staged, self.writes.take(batch_bytes));
+        let (first, batches) = (self.staged, self.writes.take(batch_bytes, stays));
         let keys = || batches.iter().flatten().map(|write| &write.key);
         self.staged += batches.len() as u32;
         if let (Some(low), Some(high)) = (keys().next().cloned(), keys().next_back().cloned()) {

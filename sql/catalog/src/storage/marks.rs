@@ -1,0 +1,15 @@
+//! Marks: points in a transaction's own writes, as of which its client can read.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Names a point made by [`Transaction::mark`](super::Transaction::mark).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WriteMark(pub u64);
+
+impl WriteMark {
+    /// A name that no other mark of this process has.
+    pub fn unique() -> WriteMark {
+        static NEXT: AtomicU64 = AtomicU64::new(1);
+        WriteMark(NEXT.fetch_add(1, Ordering::Relaxed))
+    }
+}

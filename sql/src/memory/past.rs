@@ -1,0 +1,32 @@
+//! Historical snapshots of the database in memory.
+
+use std::sync::Arc;
+
+use super::MemoryDatabase;
+use crate::catalog::Catalog;
+use crate::storage::{Past, Transaction, TransactionOptions};
+
+/// A database as it was after one commit.
+pub(super) struct MemoryPast {
+    pub database: MemoryDatabase,
+    pub snapshot: u64,
+    pub catalog: Arc<Catalog>,
+}
+
+impl std::fmt::Debug for MemoryPast {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "after commit {}", self.snapshot)
+    }
+}
+
+impl Past for MemoryPast {
+    fn catalog(&self) -> Arc<Catalog> {
+        self.catalog.clone()
+    }
+
+    fn begin(&self) -> Box<dyn Transaction> {
+        let mut transaction = self.database.transaction(&TransactionOptions::default());
+        (transaction.snapshot, transaction.past) = (Some(self.snapshot), Some(self.catalog()));
+        Box::new(transaction)
+    }
+}

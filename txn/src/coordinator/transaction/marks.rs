@@ -1,0 +1,166 @@
+//! Marks: reading the transaction's own writes as they were at an earlier point.
+//!
+//! A mark watches the keys with some prefixes. At the first write of such a key it keeps the key's buffered state as
+//! an image. Reads as of the mark take the image in place of the buffer. Where the key was not buffered they go to
+//! the replica set, so keys with an image must not be staged. If memory runs out nevertheless, the mark is *lost*:
+//! reads of its keys then fail, and everything else goes on.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::Transaction;
+use crate::coordinator::error::TxnError;
+use crate::coordinator::writes::overlay;
+use crate::protocol::SetId;
+
+/// Bytes accounted for an image, beside its key and value.
+const OVERHEAD: usize = 96;
+
+pub(super) struct Mark {
+    number: u64,
+    prefixes: Vec<Bytes>,
+    /// The newest savepoint when the mark was made.
+    savepoint: Option<u64>,
+    /// By the set's position in [`Transaction::parts`].
+    images: BTreeMap<usize, BTreeMap<Bytes, Image>>,
+    bytes: usize,
+    is_lost: bool,
+}
+
+struct Image {
+    /// `None` if the key was not buffered.
+    buffered: Option<Option<Bytes>>,
+    /// The newest savepoint at the key's first write.
+    savepoint: Option<u64>,
+}
+
+fn weight(key: &[u8], image: &Image) -> usize {
+    OVERHEAD + key.len() + image.buffered.iter().flatten().map(Bytes::len).sum::<usize>()
+}
+
+impl Mark {
+    fn watches(&self, key: &[u8]) -> bool {
+        self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    pub(super) fn has_image(&self, at: usize, key: &[u8]) -> bool {
+        self.images.get(&at).is_some_and(|images| images.contains_key(key))
+    }
+
+    fn lose(&mut self) {
+        (self.images, self.bytes, self.is_lost) = (BTreeMap::new(), 0, true);
+    }
+}
+
+impl Transaction {
+    /// Marks the present state of the own writes to keys with these prefixes. Live marks have different numbers.
+    pub fn mark(&mut self, number: u64, prefixes: Vec<Bytes>) {
+        let savepoint = self.savepoints.last().copied();
+        self.marks.push(Mark { number, prefixes, savepoint, images: BTreeMap::new(), bytes: 0, is_lost: false });
+    }
+
+    /// Forgets a mark. Marks can be dropped in any order.
+    pub fn drop_mark(&mut self, number: u64) {
+        self.marks.retain(|mark| mark.number != number);
+    }
+
+    /// Makes the following reads see the own writes as of a mark, or the newest. Not for locking reads.
+    pub fn read_as_of(&mut self, number: Option<u64>) {
+        self.read_mark = number;
+    }
+
+    /// Whether a key that the mark watches was written since, and not rolled back.
+    ///
+    /// # Errors
+    /// [`TxnError::Limit`] if the mark is lost.
+    pub fn written_since(&self, number: u64, key: &[u8]) -> Result<bool, TxnError> {
+        Ok(self.usable_mark(number, key)?.images.values().any(|images| images.contains_key(key)))
+    }
+
+    fn usable_mark(&self, number: u64, key: &[u8]) -> Result<&Mark, TxnError> {
+        match self.marks.iter().find(|mark| mark.number == number) {
+            None => Err(TxnError::Fatal(format!("mark {number} does not exist"))),
+            Some(mark) if mark.is_lost && mark.watches(key) => Err(TxnError::Limit(format!(
+                "cannot read a table as of the start of the statement: its changes since exceed transaction_memory \
+                 ({} bytes) or were rolled back; use separate statements",
+                self.shared.config.transaction_memory
+            ))),
+            Some(mark) => Ok(mark),
+        }
+    }
+
+    /// Fails if one of these keys, or starts of ranges, cannot be read as of the mark in effect.
+    pub(super) fn check_mark<'k>(&self, mut keys: impl Iterator<Item = &'k Bytes>) -> Result<(), TxnError> {
+        self.read_mark.map_or(Ok(()), |number| keys.try_for_each(|key| self.usable_mark(number, key).map(drop)))
+    }
+
+    fn read_images(&self, at: usize) -> Option<&BTreeMap<Bytes, Image>> {
+        let number = self.read_mark?;
+        self.marks.iter().find(|mark| mark.number == number)?.images.get(&at)
+    }
+
+    /// The buffered write of a key that reads see.
+    pub(super) fn own_write(&self, at: usize, key: &[u8]) -> Option<&Option<Bytes>> {
+        match self.read_images(at).and_then(|images| images.get(key)) {
+            Some(image) => image.buffered.as_ref(),
+            None => self.parts[at].writes.get(key),
+        }
+    }
+
+    /// Lays the buffered writes that reads see over the stored rows of `[start, end)`.
+    pub(super) fn merge_own(
+        &self,
+        at: usize,
+        rows: Vec<(Bytes, Bytes)>,
+        (start, end): (&Bytes, &Bytes),
+        reverse: bool,
+    ) -> Vec<(Bytes, Bytes)> {
+        let writes = &self.parts[at].writes;
+        let Some(images) = self.read_images(at).filter(|_| start < end) else {
+            return writes.merge(rows, start, end, reverse);
+        };
+        let mut own: BTreeMap<_, _> = writes.range(start, end).filter(|(key, _)| !images.contains_key(*key)).collect();
+        let earlier = images.range::<Bytes, _>(start..end);
+        own.extend(earlier.filter_map(|(key, image)| Some((key, image.buffered.as_ref()?))));
+        overlay(rows, own.into_iter(), reverse)
+    }
+
+    /// Before a write: keeps the key's state for each mark that has no image of it yet.
+    pub(super) fn keep_images(&mut self, set: SetId, key: &Bytes) {
+        let (at, savepoint) = (self.part(set), self.savepoints.last().copied());
+        for mark in &mut self.marks {
+            if !mark.is_lost && mark.watches(key) && !mark.has_image(at, key) {
+                let image = Image { buffered: self.parts[at].writes.get(key).cloned(), savepoint };
+                mark.bytes += weight(key, &image);
+                mark.images.entry(at).or_default().insert(key.clone(), image);
+            }
+        }
+    }
+
+    /// Before a rollback: forgets the images of keys that were first written since the savepoint.
+    pub(super) fn roll_back_marks(&mut self, savepoint: u64) {
+        for mark in &mut self.marks {
+            if mark.savepoint >= Some(savepoint) {
+                mark.lose();
+            }
+            for (at, images) in &mut mark.images {
+                for key in self.parts[*at].writes.written_after(savepoint) {
+                    if let Some(image) = images.get(key).filter(|image| image.savepoint >= Some(savepoint)) {
+                        mark.bytes -= weight(key, image);
+                        images.remove(key);
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) fn image_bytes(&self) -> usize {
+        self.marks.iter().map(|mark| mark.bytes).sum()
+    }
+
+    /// Gives up the marks that keep writes from being staged.
+    pub(super) fn lose_marks(&mut self) {
+        self.marks.iter_mut().filter(|mark| mark.bytes > 0).for_each(Mark::lose);
+    }
+}

@@ -1,0 +1,103 @@
+//! Marks against a model that copies all rows, with savepoints and with staging.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::{Broken, Script};
+use crate::coordinator::{Options, ScanRange, Transaction, TxnError};
+use crate::sim::rng::Rng;
+
+#[derive(Clone, Default)]
+struct State {
+    rows: BTreeMap<Bytes, Bytes>,
+    log: Vec<Bytes>,
+}
+
+/// Marks watch the first of two tables.
+fn key(table: u8, row: usize) -> Bytes {
+    vec![b'k', b'k', b'k', table, row as u8].into()
+}
+
+async fn scan(txn: &mut Transaction, reverse: bool) -> Result<Vec<(Bytes, Bytes)>, TxnError> {
+    let (start, end) = (key(0, 0), key(0, 255));
+    let mut range = ScanRange { start, end, reverse, rows_max: 3, bytes_max: 1 << 20, program: None, condition: None };
+    let mut rows = Vec::new();
+    loop {
+        let page = txn.scan(1, &range).await?;
+        rows.extend(page.rows);
+        let Some(resume) = page.resume else { break };
+        *(if reverse { &mut range.end } else { &mut range.start }) = resume;
+    }
+    if reverse {
+        rows.reverse();
+    }
+    Ok(rows)
+}
+
+/// Whether the mark was usable.
+async fn compare(txn: &mut Transaction, (number, then): &(u64, State), now: &State, rng: &Rng) -> bool {
+    txn.read_as_of(Some(*number));
+    let rows = match scan(txn, rng.chance(50)).await {
+        Err(TxnError::Limit(_)) => return false,
+        rows => rows.unwrap(),
+    };
+    assert_eq!(rows, then.rows.clone().into_iter().filter(|(key, _)| key[3] == 0).collect::<Vec<_>>());
+    let keys = [key(0, rng.below(12)), key(1, rng.below(12))];
+    let expected = [then.rows.get(&keys[0]).cloned(), now.rows.get(&keys[1]).cloned()];
+    assert_eq!(txn.get(1, &keys).await.unwrap(), expected);
+    assert_eq!(txn.written_since(*number, &keys[0]).unwrap(), now.log[then.log.len()..].contains(&keys[0]));
+    true
+}
+
+#[test]
+fn reads_as_of_marks_agree_with_copies() {
+    let script = Script::new(&Broken::default());
+    script.pass(1000);
+    let (mut committed, mut outcomes) = (BTreeMap::new(), BTreeSet::new());
+    script.runtime.block_on(async {
+        for seed in 0..100 {
+            let (rng, mut txn) = (Rng::new(seed), script.gateways[0].1.begin(Options::default()));
+            let mut now = State { rows: committed.clone(), log: Vec::new() };
+            let (mut marks, mut savepoints): (Vec<(u64, State)>, Vec<(u64, State)>) = Default::default();
+            for number in 1..120 {
+                match rng.below(100) {
+                    0..50 => {
+                        let key = key(rng.below(2) as u8, rng.below(12));
+                        let value = rng.chance(70).then(|| Bytes::from(number.to_string()));
+                        txn.put(1, key.clone(), value.clone(), false).await.unwrap();
+                        now.rows.remove(&key);
+                        now.rows.extend(value.map(|value| (key.clone(), value)));
+                        now.log.push(key);
+                    }
+                    50..56 => {
+                        txn.mark(number, vec![key(0, 0).slice(..4)]);
+                        marks.push((number, now.clone()));
+                    }
+                    56..61 if !marks.is_empty() => txn.drop_mark(marks.remove(rng.below(marks.len())).0),
+                    61..67 => {
+                        txn.savepoint(number);
+                        savepoints.push((number, now.clone()));
+                    }
+                    67..73 => savepoints.pop().into_iter().for_each(|(savepoint, _)| txn.release(savepoint)),
+                    73..80 => {
+                        if let Some((savepoint, then)) = savepoints.last()
+                            && txn.roll_back_to(*savepoint).is_ok()
+                        {
+                            now = then.clone();
+                            marks.extract_if(.., |mark| mark.0 > *savepoint).for_each(|mark| txn.drop_mark(mark.0));
+                        }
+                    }
+                    _ if !marks.is_empty() => {
+                        outcomes.insert(compare(&mut txn, &marks[rng.below(marks.len())], &now, &rng).await);
+                        txn.read_as_of(None);
+                    }
+                    _ => {}
+                }
+            }
+            txn.commit().await.unwrap();
+            committed = now.rows;
+        }
+    });
+    assert_eq!(outcomes.len(), 2, "some marks are usable and some are lost");
+}
