@@ -19,9 +19,11 @@ mod index_reader;
 mod integrity;
 pub(crate) mod locking;
 pub(crate) mod mend;
+mod merge;
 mod old_rows;
 mod operator;
 pub(crate) mod orphans;
+mod parts;
 mod profile;
 mod pushdown;
 mod reader;
@@ -42,8 +44,10 @@ pub use crate::cancel::check_interrupt;
 pub use context::StatementContext;
 pub use frame::Frame;
 pub use index_build::Build;
+pub use merge::merge;
 pub use operator::Materialized;
 pub use orphans::OrphanReport;
+pub use parts::{StatementEnd, run_parts};
 pub use profile::{Meter, Profile, explain_analyze};
 pub use reader::{Batcher, Reader};
 pub use row_limits::ROW_BYTES_MAX;
@@ -115,14 +119,22 @@ impl Run {
     pub async fn prepare(&mut self, database: &dyn Database, transaction: &mut dyn Transaction) -> Result<(), Error> {
         let plan = self.plan.clone();
         for prerequisite in &plan.prerequisites {
-            let slot = match self.prerequisite(prerequisite, database, transaction).await {
-                Ok(slot) => slot,
-                Err(error) if matches!(error.code.class(), "21" | "22") => Slot::Failed(error),
-                Err(error) => return Err(error),
-            };
+            let slot = self.slot(prerequisite, database, transaction).await?;
             self.slots.push(slot);
         }
         Ok(())
+    }
+
+    async fn slot(
+        &self,
+        prerequisite: &Prerequisite,
+        database: &dyn Database,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Slot, Error> {
+        match self.prerequisite(prerequisite, database, transaction).await {
+            Err(error) if matches!(error.code.class(), "21" | "22") => Ok(Slot::Failed(error)),
+            result => result,
+        }
     }
 
     async fn prerequisite(
@@ -141,6 +153,7 @@ impl Run {
                 rows.pop().and_then(|mut row| row.pop()).unwrap_or(Value::Null)
             }
             Prerequisite::Unused => Value::Null,
+            Prerequisite::Part(_) => return Err(Error::internal("a data-modifying CTE was run as a subquery")),
             Prerequisite::List(select, element) => {
                 let rows = self.collect(select, transaction, usize::MAX).await?;
                 let values = rows.into_iter().filter_map(|mut row| row.pop()).collect();

@@ -109,6 +109,10 @@ pub trait EvalContext: Send + Sync {
     fn search_path(&self) -> Result<SearchPath<'_>, Error> {
         Ok(SearchPath { setting: DEFAULT_SEARCH_PATH, rights: self.rights()? })
     }
+    /// The transaction's values of `ctid`; `None` outside a session.
+    fn row_identifiers(&self) -> Option<&std::sync::Mutex<crate::row_identifiers::RowIdentifiers>> {
+        None
+    }
     /// The process id that was reported to the client.
     fn backend_pid(&self) -> i32;
     /// What `version()` says.

@@ -13,6 +13,7 @@ pub mod name_pattern;
 pub mod statistics;
 
 pub mod catalog;
+pub mod row_identifiers;
 pub mod settings;
 
 pub mod table_statistics;

@@ -35,6 +35,10 @@ pub(super) async fn run(
         return Err(Error::retry("a table of the query was changed by a concurrent transaction"));
     }
     let is_skipped = notices[earlier..].iter().any(|notice| notice.code == SqlState::DUPLICATE_TABLE.as_str());
+    if is_skipped && run.plan.effects.writers > 0 {
+        let feature = "skipping CREATE TABLE IF NOT EXISTS with a data-modifying statement in WITH";
+        return Err(Error::unsupported(feature, "The table exists. Use INSERT ... SELECT."));
+    }
     if is_skipped || create.query.as_ref().is_some_and(|source| !source.with_data) {
         return Ok(CommandTag::plain(TAG));
     }
@@ -45,7 +49,7 @@ pub(super) async fn run(
     let source = InsertSource::Query(Box::new(query.clone()), (0..query.columns.len()).map(Expr::Column).collect());
     let target = context.binder().target(table.clone())?;
     let plan = InsertPlan { target, source, reads_itself: false, upsert: None, returning: None };
-    Ok(CommandTag::counted("SELECT", insert(&plan, run, transaction).await?.count))
+    Ok(CommandTag::counted("SELECT", insert(&plan, run, transaction, None).await?.count))
 }
 
 /// The equivalent plain CREATE TABLE.

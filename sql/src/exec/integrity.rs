@@ -127,7 +127,16 @@ impl Obligations {
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        let (mut changed, mut doubts, mut acted) = (vec![(table, self)], Vec::new(), false);
+        Obligations::settle_all(vec![(table, self)], context, transaction).await
+    }
+
+    /// As [`Obligations::settle`], for all parts of a statement, each with its table.
+    pub(super) async fn settle_all(
+        mut changed: Vec<(u32, Obligations)>,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let (mut doubts, mut acted) = (Vec::new(), false);
         let mut circles = Circles::default();
         while !changed.is_empty() {
             circles.next_round();

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::{Run, SelectStream, change, insert};
+use super::{Run, SelectStream, change, insert, merge, run_parts};
 use crate::error::Error;
 use crate::plan::Body;
 use crate::plan::explain::{Explanation, Measurements, PlanActuals, Stage, Timing};
@@ -146,8 +146,12 @@ pub async fn explain_analyze(
     // These are the reads of earlier statements.
     transaction.take_read_counters();
     let began = Instant::now();
-    run.prepare(database, transaction).await?;
-    let rows = execute(run, transaction).await?;
+    let rows = if run.plan.shared_storage.is_some() {
+        run_parts(run, database, transaction).await?.rows.len()
+    } else {
+        run.prepare(database, transaction).await?;
+        execute(run, transaction).await?
+    };
     let time = began.elapsed();
     profile.collect_reads(transaction);
     let State { plans, reads } = std::mem::take(&mut *profile.state());
@@ -170,8 +174,9 @@ async fn execute(run: &Run, transaction: &mut dyn Transaction) -> Result<usize, 
             }
             Ok(rows)
         }
-        Body::Insert(plan) => Ok(insert(plan, run, transaction).await?.rows.len()),
-        Body::Change(plan) => Ok(change(plan, run, transaction).await?.rows.len()),
+        Body::Insert(plan) => Ok(insert(plan, run, transaction, None).await?.rows.len()),
+        Body::Change(plan) => Ok(change(plan, run, transaction, None).await?.rows.len()),
+        Body::Merge(plan) => Ok(merge(plan, run, transaction, None).await?.rows.len()),
         Body::CopyIn(_) | Body::CopyOut(..) | Body::Explain(_) | Body::Utility(_) => {
             Err(Error::internal("a utility statement cannot be analyzed"))
         }

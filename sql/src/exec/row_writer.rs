@@ -13,10 +13,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::StatementContext;
 use super::integrity::Obligations;
 use super::row_limits;
 use super::source::{Found, KEYS_AT_ONCE};
+use super::{StatementContext, StatementEnd};
 use crate::catalog::{Index, Role, Table, show_values};
 use crate::error::{Error, SqlState};
 use crate::key;
@@ -306,6 +306,19 @@ impl RowWriter {
             }
         }
         Ok(std::mem::take(&mut self.obligations))
+    }
+
+    /// Ends one part of a statement: writes the rows held back, and leaves foreign keys to the statement's end.
+    pub(super) async fn finish_part(
+        &mut self,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+        end: &mut StatementEnd,
+    ) -> Result<(), Error> {
+        context.count(&self.target.table, std::mem::take(&mut self.used));
+        let obligations = self.flush(transaction).await?;
+        end.checks.extend((!obligations.is_empty()).then_some((self.target.table.id, obligations)));
+        Ok(())
     }
 
     /// Writes what was held back, and sees to foreign keys.

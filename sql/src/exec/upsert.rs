@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::index_reader::rows_named;
 use super::operator::evaluate_for_row;
+use super::parts::is_self_modified;
 use super::row_writer::complete;
 use super::source::{Found, fetch};
 use super::write::{Changes, evaluate};
@@ -92,7 +93,8 @@ impl<'a> Upserter<'a> {
                 }
             };
             self.written.extend(self.arbiters(&scope, &new)?.iter().map(|(.., key)| xxh3_128(key)));
-            changes.make(old, Some(new), Row::new(), transaction).await?;
+            let xmax = if changes.returns() { vec![Value::Int64(old.is_some().into())] } else { Row::new() };
+            changes.make(old, Some(new), xmax, transaction).await?;
         }
         Ok(())
     }
@@ -128,7 +130,12 @@ impl<'a> Upserter<'a> {
         if updates && self.plan.arbiters.iter().all(|bound| bound.index.is_of_rows()) {
             return Ok(());
         }
-        let mut seen = transaction.get(&keys_of(arbiters), ReadMode::Client).await?.into_iter();
+        // Conflicts are with the newest rows, whatever other parts of the statement have done to them.
+        let mark = transaction.read_mark();
+        transaction.read_as_of(None);
+        let seen = transaction.get(&keys_of(arbiters), ReadMode::Client).await;
+        transaction.read_as_of(mark);
+        let mut seen = seen?.into_iter();
         let mut in_the_way = Vec::new();
         for (row, its) in std::mem::take(rows).into_iter().zip(std::mem::take(arbiters)) {
             let before = in_the_way.len();
@@ -151,9 +158,18 @@ impl<'a> Upserter<'a> {
         transaction: &mut dyn Transaction,
     ) -> Result<Found, Error> {
         if index.is_of_rows() {
-            return Found::new(&self.access, entry);
+            return if is_self_modified(transaction, &entry.key)? {
+                Err(second_time())
+            } else {
+                Found::new(&self.access, entry)
+            };
         }
         let keys = rows_named(&self.target.table, index, &[entry])?;
+        for (_, key) in &keys {
+            if is_self_modified(transaction, key)? {
+                return Err(second_time());
+            }
+        }
         let row = fetch(&self.access, &keys, ReadMode::EXCLUSIVE, transaction).await?.pop();
         row.ok_or_else(|| Error::retry("could not serialize access due to concurrent delete"))
     }

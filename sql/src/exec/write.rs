@@ -14,7 +14,7 @@ use super::row_writer::{KeyCheck, RowWriter};
 use super::select::keep;
 use super::source::{Found, KEYS_MAX, TableReader, lock};
 use super::upsert::Upserter;
-use super::{BATCH_ROWS, Frame, Reader, Run, SelectStream};
+use super::{BATCH_ROWS, Frame, Reader, Run, SelectStream, StatementEnd};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::error::Error;
 use crate::plan::explain::{CHANGE_SCAN, Stage};
@@ -48,9 +48,14 @@ pub(super) struct Changes<'a> {
 }
 
 impl<'a> Changes<'a> {
-    fn new(target: Arc<Target>, returning: Option<&'a Returning>, run: &'a Run) -> Changes<'a> {
+    pub(super) fn new(target: Arc<Target>, returning: Option<&'a Returning>, run: &'a Run) -> Changes<'a> {
         let check = if run.commits { KeyCheck::Storage } else { KeyCheck::Statement };
         Changes { writer: RowWriter::new(target, check), returning, run, written: Written::default(), held: 0 }
+    }
+
+    /// Whether there is a RETURNING clause.
+    pub(super) fn returns(&self) -> bool {
+        self.returning.is_some()
     }
 
     /// Changes one row. `beside` is what RETURNING wants of other relations.
@@ -66,7 +71,8 @@ impl<'a> Changes<'a> {
         if let (Some(returning), Some(mut row)) = (self.returning, new.or(old.map(|old| old.row))) {
             row.extend(beside);
             let output = evaluate(&returning.output, self.run, &row)?;
-            self.held += row_memory(&output);
+            // The rows of a CTE are bounded by the session's memory alone, so that a table can be moved.
+            self.held += if self.run.plan.shared_storage.is_none() { row_memory(&output) } else { 0 };
             self.written.rows.push(output);
         }
         self.run.check_memory(self.held + self.writer.held())
@@ -88,8 +94,16 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
-    async fn finish(&mut self, transaction: &mut dyn Transaction) -> Result<Written, Error> {
-        self.writer.finish(&self.run.context, transaction).await?;
+    /// Completes the changes. A part of a statement leaves its constraint checks in `end`.
+    pub(super) async fn finish(
+        &mut self,
+        transaction: &mut dyn Transaction,
+        end: Option<&mut StatementEnd>,
+    ) -> Result<Written, Error> {
+        match end {
+            Some(end) => Box::pin(self.writer.finish_part(&self.run.context, transaction, end)).await?,
+            None => self.writer.finish(&self.run.context, transaction).await?,
+        }
         Ok(std::mem::take(&mut self.written))
     }
 }
@@ -98,7 +112,12 @@ impl<'a> Changes<'a> {
 ///
 /// # Errors
 /// 23505, 23502, 54000, and what evaluation and reading report.
-pub async fn insert(plan: &InsertPlan, run: &Run, transaction: &mut dyn Transaction) -> Result<Written, Error> {
+pub async fn insert(
+    plan: &InsertPlan,
+    run: &Run,
+    transaction: &mut dyn Transaction,
+    end: Option<&mut StatementEnd>,
+) -> Result<Written, Error> {
     let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run);
     let mut upserter = plan.upsert.as_ref().map(|upsert| Box::new(Upserter::new(upsert, &plan.target)));
     // An upsert asks for many keys at once; else no more than one whole row is held.
@@ -134,7 +153,7 @@ pub async fn insert(plan: &InsertPlan, run: &Run, transaction: &mut dyn Transact
             }
         }
     }
-    changes.finish(transaction).await
+    changes.finish(transaction, end).await
 }
 
 /// Whether a query may read a table that it names after its first row has come out. Plain subqueries of expressions are worked out before.
@@ -152,13 +171,18 @@ fn goes_on_reading(query: &SelectPlan, table: u32) -> bool {
 ///
 /// # Errors
 /// 23505, 23502, 54000, and what evaluation and reading report.
-pub async fn change(plan: &ChangePlan, run: &Run, transaction: &mut dyn Transaction) -> Result<Written, Error> {
+pub async fn change(
+    plan: &ChangePlan,
+    run: &Run,
+    transaction: &mut dyn Transaction,
+    end: Option<&mut StatementEnd>,
+) -> Result<Written, Error> {
     let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run);
     match &plan.found_by {
         Some(query) => Box::pin(change_found(plan, query, &mut changes, transaction)).await?,
         None => change_locked(plan, &mut changes, transaction).await?,
     }
-    changes.finish(transaction).await
+    changes.finish(transaction, end).await
 }
 
 /// By key, rows are locked and their newest versions read; else a scan finds them, and the condition is looked at again once they are locked.

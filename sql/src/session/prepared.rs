@@ -78,7 +78,7 @@ impl Compiled {
 
     pub(super) fn is_query(&self) -> bool {
         match &*self.parsed.statement {
-            Statement::Query(query) => query.locks.is_empty(),
+            Statement::Query(query) => query.locks.is_empty() && !self.parsed.statement.may_change(),
             other => matches!(other, Statement::Fetch(_)),
         }
     }

@@ -23,9 +23,10 @@ use crate::exec::context::{Identity, Remembered};
 use crate::exec::copy::{CopyInState, CopyOutState};
 use crate::exec::deferred::set_constraints;
 use crate::exec::locking::lock_tables;
-use crate::exec::{Build, Frame, Reader, Run, SelectStream, StatementContext, change, ddl_scope, insert, memory};
+use crate::exec::{
+    Build, Frame, Reader, Run, SelectStream, StatementContext, change, ddl_scope, insert, memory, merge, run_parts,
+};
 use crate::parse::Statement;
-use crate::parse::ddl::Change;
 use crate::plan::{Body, Plan};
 use crate::settings::{View, Wishes};
 use crate::storage::{Database, DetachedView, Durability, Isolation, ReadExtent, StatementOptions, Transaction};
@@ -353,7 +354,7 @@ impl Session {
         commits: bool,
     ) -> Execution {
         let serial = self.open.as_ref().map_or(0, |open| open.serial);
-        let partial = run.context.settings.partial_results() && only_reads(&run.plan);
+        let partial = run.context.settings.partial_results() && run.plan.effects.only_reads();
         let live = Live { serial, deadline, commits, partial, view };
         match outcome {
             Outcome::Rows(rows, None) => {
@@ -380,7 +381,7 @@ async fn work(
 ) -> Result<Attempted, Error> {
     let mut notices = Vec::new();
     let mut run = plan(compiled, parameters, surroundings, open).await?;
-    if run.plan.may_wait || surroundings.settings.isolation() == Isolation::ReadCommitted {
+    if run.plan.effects.may_wait || surroundings.settings.isolation() == Isolation::ReadCommitted {
         return Box::pin(repeatably(run, compiled, parameters, surroundings, open, hold)).await;
     }
     match perform(&mut run, surroundings, &mut *open.transaction, hold, &mut notices).await {
@@ -467,7 +468,7 @@ pub(super) async fn plan(
         }
         if let Ok(plan) = &planned
             && open.transaction.meets_ddl()
-            && open.transaction.await_tables(&plan.tables, !only_reads(plan)).await?
+            && open.transaction.await_tables(&plan.tables, !plan.effects.only_reads()).await?
         {
             continue;
         }
@@ -489,10 +490,10 @@ pub(super) async fn plan(
                 open.transaction.uses_catalog_row(row);
             }
             open.catalog = Some(catalog);
-            open.transaction.allow_partial(surroundings.settings.partial_results() && only_reads(&plan));
-            if surroundings.commits && only_reads(&plan) {
+            open.transaction.allow_partial(surroundings.settings.partial_results() && plan.effects.only_reads());
+            if surroundings.commits && plan.effects.only_reads() {
                 open.transaction.only_reads(ReadExtent::Statement);
-            } else if is_plain_change(&plan) {
+            } else if plan.effects.is_plain_change() {
                 open.transaction.only_changes();
             }
             return Ok(Box::new(Run {
@@ -510,20 +511,6 @@ pub(super) async fn plan(
     }
 }
 
-/// Whether a statement does nothing but read. What its functions may do besides is up to the transaction.
-fn only_reads(plan: &Plan) -> bool {
-    match plan.body {
-        Body::Select(_) | Body::CopyOut(..) => !plan.locks,
-        Body::Insert(_) | Body::Change(_) | Body::CopyIn(_) | Body::Explain(_) | Body::Utility(_) => false,
-    }
-}
-
-/// Whether a statement locks rows only to change them, and leaves no trace when it is repeated.
-fn is_plain_change(plan: &Plan) -> bool {
-    let has_effects = plan.locks || plan.may_wait || plan.signals || !plan.sequences.is_empty();
-    matches!(plan.body, Body::Insert(_) | Body::Change(_)) && !has_effects
-}
-
 fn check(plan: &Plan, parameters: &[Value], surroundings: &Surroundings) -> Result<(), Error> {
     if plan.parameters.len() > parameters.len() {
         return Err(Error::new(
@@ -534,20 +521,7 @@ fn check(plan: &Plan, parameters: &[Value], surroundings: &Surroundings) -> Resu
     if !surroundings.read_only && surroundings.database.durability() != Durability::ReadOnly {
         return Ok(());
     }
-    let command = match &plan.body {
-        _ if plan.writes_only_temporary() => return Ok(()),
-        Body::Insert(_) => "INSERT",
-        Body::Change(change) if change.is_update() => "UPDATE",
-        Body::Change(_) => "DELETE",
-        Body::CopyIn(_) => "COPY FROM",
-        Body::Select(_) | Body::CopyOut(..) if plan.locks => "SELECT FOR UPDATE",
-        Body::Utility(statement) => match &**statement {
-            Statement::Ddl(ddl) if !matches!(ddl.change, Change::Analyze(_)) => ddl.tag,
-            Statement::SetDefault(statement) => statement.tag,
-            _ => return Ok(()),
-        },
-        Body::Select(_) | Body::CopyOut(..) | Body::Explain(_) => return Ok(()),
-    };
+    let Some(command) = plan.effects.read_only_refusal else { return Ok(()) };
     Err(if surroundings.read_only { Error::read_only(command) } else { Durability::refusal(command) })
 }
 
@@ -558,7 +532,7 @@ async fn prepare_numbers(
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
     let (numbers, database) = (&surroundings.remembered.numbers, &*surroundings.database);
-    let only_inserts = matches!(plan.body, Body::Insert(_)) && !plan.shows_catalog;
+    let only_inserts = matches!(plan.body, Body::Insert(_)) && plan.effects.is_single_change && !plan.shows_catalog;
     numbers.forget_epochs();
     for sequence in &plan.sequences {
         transaction.uses_sequence(sequence);
@@ -591,12 +565,17 @@ pub(super) async fn perform(
             Box::pin(crate::exec::explain_analyze(explanation, run, &*surroundings.database, transaction)).await?;
         return Ok(Outcome::Written(rows, CommandTag::plain("EXPLAIN")));
     }
-    if !run.plan.prerequisites.is_empty() {
+    if run.plan.shared_storage.is_some() {
+        let written = Box::pin(run_parts(run, &*surroundings.database, transaction)).await?;
+        if !matches!(run.plan.body, Body::CopyOut(..) | Body::Utility(_)) {
+            return Ok(Outcome::Written(written.rows, CommandTag::counted(run.plan.body.command(), written.count)));
+        }
+    } else if !run.plan.prerequisites.is_empty() {
         Box::pin(run.prepare(&*surroundings.database, transaction)).await?;
     }
     let plan = run.plan.clone();
     match &plan.body {
-        Body::Select(select) if surroundings.is_cursor && plan.locks => {
+        Body::Select(select) if surroundings.is_cursor && plan.effects.locks => {
             Ok(Outcome::Rows(Vec::new(), Some(Box::new(SelectStream::start(select, &Frame::new(run), Some(1))?))))
         }
         Body::Select(select) => {
@@ -623,13 +602,15 @@ pub(super) async fn perform(
             }
         }
         Body::Insert(plan) => {
-            let written = Box::pin(insert(plan, run, transaction)).await?;
+            let written = Box::pin(insert(plan, run, transaction, None)).await?;
             Ok(Outcome::Written(written.rows, CommandTag::counted("INSERT", written.count)))
         }
-        Body::Change(plan) => {
-            let written = Box::pin(change(plan, run, transaction)).await?;
-            let command = if plan.is_update() { "UPDATE" } else { "DELETE" };
-            Ok(Outcome::Written(written.rows, CommandTag::counted(command, written.count)))
+        Body::Change(update) => {
+            let written = Box::pin(change(update, run, transaction, None)).await?;
+            Ok(Outcome::Written(written.rows, CommandTag::counted(plan.body.command(), written.count)))
+        }
+        Body::Merge(plan) => {
+            Ok(Outcome::Done(CommandTag::counted("MERGE", Box::pin(merge(plan, run, transaction, None)).await?.count)))
         }
         Body::CopyIn(plan) => Ok(Outcome::CopyIn(Box::new(CopyInState::new(plan, run)?))),
         Body::CopyOut(plan, options) => Ok(Outcome::CopyOut(Box::new(CopyOutState::new(plan, options, run)?))),

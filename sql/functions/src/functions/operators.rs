@@ -64,6 +64,7 @@ pub(super) const COMPARISONS: &[Definition] = &[
     comparable("=(macaddr8, macaddr8) -> bool"),
     comparable("=(bit, bit) -> bool"),
     comparable("=(varbit, varbit) -> bool"),
+    comparable("=(tid, tid) -> bool"),
     comparable("=(timetz, timetz) -> bool"),
     comparable("=(citext, citext) -> bool"),
 ];

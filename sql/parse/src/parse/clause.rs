@@ -31,8 +31,8 @@ pub fn refuse_clauses(query: &Query) -> Result<(), Error> {
         SetExpr::Select(select) => refuse_select_clauses(select),
         SetExpr::SetOperation { .. } | SetExpr::Values(_) | SetExpr::Query(_) | SetExpr::Table(_) => Ok(()),
         SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_) => {
-            let hint = "Run it as a separate statement.";
-            Err(Error::unsupported("a data-modifying statement in a subquery or WITH clause", hint))
+            let hint = "Put it into a WITH clause of the top-level statement.";
+            Err(Error::unsupported("a data-modifying statement in a subquery", hint))
         }
     }
 }

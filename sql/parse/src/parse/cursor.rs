@@ -6,7 +6,7 @@ use sqlparser::tokenizer::Token;
 
 use super::statement::{Declare, Fetch, Statement};
 use super::{Reader, Stop};
-use crate::error::Error;
+use crate::error::{Error, SqlState};
 
 impl Reader<'_> {
     /// DECLARE, its first word already read: `NAME [BINARY] [INSENSITIVE] [[NO] SCROLL] CURSOR [{WITH | WITHOUT} HOLD] FOR query`.
@@ -35,6 +35,10 @@ impl Reader<'_> {
         }
         self.expect_word("FOR")?;
         let query = Arc::new(Statement::Query(self.parser.parse_query()?));
+        if query.may_change() {
+            let message = "DECLARE CURSOR must not contain data-modifying statements in WITH";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).into());
+        }
         Ok(Statement::Declare(Declare { name, hold, query }))
     }
 

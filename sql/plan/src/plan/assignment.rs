@@ -26,7 +26,9 @@ impl Binder<'_> {
             | Prerequisite::List(plan, _)
             | Prerequisite::Exists(plan)
             | Prerequisite::Rows(plan) => plan.is_volatile(),
-            Prerequisite::Unused | Prerequisite::TxidCurrent | Prerequisite::TxidStatus(_) => false,
+            Prerequisite::Unused | Prerequisite::Part(_) | Prerequisite::TxidCurrent | Prerequisite::TxidStatus(_) => {
+                false
+            }
         };
         if is_volatile(&assigned) || self.prerequisites[before..].iter().any(differs) {
             return Err(Error::unsupported(

@@ -74,6 +74,8 @@ pub enum Prerequisite {
     Exists(Box<SelectPlan>),
     /// All rows of a relation that is read several times and may be different each time.
     Rows(Box<SelectPlan>),
+    /// A data-modifying CTE; the slot gets the rows of its RETURNING.
+    Part(Box<super::parts::Part>),
     /// `txid_current()`.
     TxidCurrent,
     /// `txid_status(expr)`.
@@ -95,6 +97,12 @@ pub struct Binder<'a> {
     pub prerequisites: Vec<Prerequisite>,
     /// Tables used.
     pub tables: Vec<Arc<Table>>,
+    /// The ids of the tables that are named more than once.
+    pub(super) repeated_tables: Vec<u32>,
+    /// The next WITH clause is that of the statement itself.
+    pub(super) is_top_level: bool,
+    /// The value of `xmax` while the RETURNING clause of an INSERT is bound.
+    pub(super) returned_xmax: Option<Expr>,
     /// Sequences drawn from.
     pub sequences: Vec<Arc<Sequence>>,
     pub(super) names: NameLookups,
@@ -145,6 +153,9 @@ impl<'a> Binder<'a> {
             parameters: parameters.to_vec(),
             prerequisites: Vec::new(),
             tables: Vec::new(),
+            repeated_tables: Vec::new(),
+            is_top_level: false,
+            returned_xmax: None,
             sequences: Vec::new(),
             names: NameLookups::default(),
             shows_catalog: false,
@@ -219,7 +230,9 @@ impl<'a> Binder<'a> {
     /// 42P01.
     pub fn table(&mut self, name: &TableName) -> Result<Arc<Table>, Error> {
         let table = as_table(self.catalog, self.resolve(name)?, name)?.clone();
-        if !self.tables.iter().any(|used| used.id == table.id) {
+        if self.tables.iter().any(|used| used.id == table.id) {
+            self.repeated_tables.push(table.id);
+        } else {
             self.tables.push(table.clone());
         }
         Ok(table)
@@ -276,8 +289,16 @@ impl<'a> Binder<'a> {
         if let Some(found) = self.level.find(qualifier, name, position).map_err(|e| self.locate_at(e, position))? {
             return Ok(found);
         }
-        for (levels, outer) in (1..).zip(self.outer.iter_mut().rev()) {
-            let Some(mut found) = outer.find(qualifier, name, position)? else { continue };
+        let alias = qualifier.map(|(_, table)| table);
+        if let Some(found) = self.system_column(0, alias, name, position)? {
+            return Ok(found);
+        }
+        for (levels, outer) in (1..).zip((0..self.outer.len()).rev()) {
+            let found = match self.outer[outer].find(qualifier, name, position)? {
+                None => self.system_column(levels, alias, name, position)?,
+                found => found,
+            };
+            let Some(mut found) = found else { continue };
             found.expr.push_out(levels);
             return Ok(found);
         }
@@ -439,7 +460,12 @@ impl<'a> Binder<'a> {
     pub fn bind_condition(&mut self, expr: &ast::Expr, scope: impl Into<NameScope>) -> Result<Expr, Error> {
         self.within(scope, |binder| {
             let typed = binder.expression(expr)?;
-            binder.condition(typed, binder.level.scope.clause.name()).map_err(|error| binder.locate(error, expr))
+            let clause = binder.level.scope.clause;
+            let mut bound = binder.condition(typed, clause.name()).map_err(|error| binder.locate(error, expr))?;
+            if clause == Clause::Where {
+                binder.look_up_by_ctid(&mut bound)?;
+            }
+            Ok(bound)
         })
     }
 

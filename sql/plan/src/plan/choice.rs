@@ -112,12 +112,16 @@ impl Binder<'_> {
             return vec![Candidate { path, remaining: Some(remaining), ordered: 0, reverse: false, estimate }];
         }
         let statistics = self.statistics(table);
-        let column = |position: usize| Distribution::of_column(table, position, statistics.as_ref());
+        // The position after the last column is the row's key.
+        let column = |position: usize| match position < table.columns.len() {
+            true => Distribution::of_column(table, position, statistics.as_ref()),
+            false => Distribution::default(),
+        };
         let estimator = Estimator { context: self.context, column: &column };
         let (rows, charged) = (table_rows(statistics.as_ref()), table_rows(statistics.as_ref()).max(ROWS_MIN));
         let over_rows = |expr: &Expr| {
             let mut expr = expr.clone();
-            expr.map_columns(&mut |place| access.columns[place]);
+            expr.map_columns(&mut |place| access.columns.get(place).copied().unwrap_or(table.columns.len()));
             expr
         };
         let conditions: Vec<Expr> = filter.iter().map(over_rows).collect();

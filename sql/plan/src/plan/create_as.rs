@@ -15,7 +15,7 @@ fn query_of(statement: &Statement) -> Option<&TableQuery> {
 
 /// Binds the statement's query, if it has one, as the body to optimize.
 pub(super) fn bind(binder: &mut Binder<'_>, statement: &Statement) -> Result<Option<Body>, Error> {
-    query_of(statement).map(|source| binder.query(&source.query).map(Body::Select)).transpose()
+    query_of(statement).map(|source| binder.utility_query(&source.query).map(Body::Select)).transpose()
 }
 
 /// The optimized query. WITH NO DATA evaluates none of its subqueries.

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 pub use measurements::{CHANGE_SCAN, Measurements, PlanActuals, Stage, Timing};
 
+use super::effects::Effects;
 use super::{Body, Plan};
 use crate::answer::Column;
 use crate::context::EvalContext;
@@ -79,9 +80,8 @@ impl Plan {
             columns,
             prerequisites: Vec::new(),
             sequences: Vec::new(),
-            locks: false,
-            may_wait: false,
-            signals: false,
+            effects: Effects::of_explain(),
+            shared_storage: None,
             ..self
         }
     }

@@ -410,6 +410,8 @@ impl Binder<'_> {
 
     /// The rows of a source, with the columns at these places of the level.
     fn scan(&self, mut places: Vec<usize>, source: Source, mut filter: Vec<Expr>) -> (Node, Vec<usize>) {
+        // A table gives its key last.
+        places.sort_by_key(|place| self.level.is_key(*place));
         let wanted: Vec<usize> = places.iter().map(|place| self.level.used[*place].column).collect();
         let columns: Vec<Column> = places
             .iter()

@@ -59,6 +59,8 @@ pub struct Relation {
 
 /// The `number` of the hidden column that is true in every row of its relation.
 const PRESENCE: i16 = -1;
+/// The `number` of the hidden column with the key of a table's rows.
+const ROW_KEY: i16 = -2;
 
 impl RelationColumn {
     /// A result column with its name, type and collation.
@@ -293,16 +295,34 @@ impl Level {
         })
     }
 
-    /// The place of the key of a table's rows. No other column of the table may be used for the first time after this.
+    /// The place of the key of a table's rows. Only a tree of operators can provide it.
     pub(super) fn key_place(&mut self, relation: usize) -> usize {
-        let columns = &mut self.relations[relation].columns;
-        columns.push((String::new(), Type::Bytea).into());
-        let column = columns.len() - 1;
+        let column = self.key_column(relation);
         self.hidden_place(relation, column, None)
+    }
+
+    /// The hidden column for the key, which directly follows the visible ones.
+    fn key_column(&mut self, relation: usize) -> usize {
+        let relation = &mut self.relations[relation];
+        let column = relation.visible_columns().len();
+        if relation.columns.len() == column {
+            relation.columns.push(RelationColumn { number: ROW_KEY, ..(String::new(), Type::Bytea).into() });
+        }
+        column
+    }
+
+    /// Whether the column at this place is the key of a table's rows.
+    pub(super) fn is_key(&self, place: usize) -> bool {
+        self.column_at(place).1.number == ROW_KEY
+    }
+
+    pub(super) fn uses_key(&self) -> bool {
+        (0..self.used.len()).any(|place| self.is_key(place))
     }
 
     /// The place of a hidden column that is NULL only where an outer join found no row of the relation.
     pub(super) fn presence_place(&mut self, relation: usize) -> usize {
+        self.key_column(relation);
         let columns = &mut self.relations[relation].columns;
         let column = columns.iter().position(RelationColumn::is_presence).unwrap_or_else(|| {
             columns.push(RelationColumn { number: PRESENCE, ..(String::new(), Type::Bool).into() });

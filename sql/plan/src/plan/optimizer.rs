@@ -88,10 +88,15 @@ impl<'b, 'a> Optimizer<'b, 'a> {
                 Prerequisite::Scalar(plan) | Prerequisite::List(plan, _) | Prerequisite::Rows(plan) => {
                     self.query(plan, None)?;
                 }
+                Prerequisite::Part(part) => self.body(&mut part.body)?,
                 Prerequisite::Unused | Prerequisite::TxidCurrent | Prerequisite::TxidStatus(_) => {}
             }
         }
         self.binder.prerequisites = prerequisites;
+        self.body(body)
+    }
+
+    fn body(&mut self, body: &mut Body) -> Result<(), Error> {
         match body {
             Body::Select(plan) => self.query(plan, None),
             Body::CopyOut(plan, _) => self.query(plan, None),
@@ -106,6 +111,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
                 }
             }
             Body::Change(change) => change.found_by.as_mut().map_or(Ok(()), |plan| self.query(plan, None)),
+            Body::Merge(merge) => self.query(&mut merge.rows, None),
             Body::CopyIn(_) | Body::Explain(_) | Body::Utility(_) => Ok(()),
         }
     }

@@ -59,7 +59,7 @@ impl Binder<'_> {
     pub(super) fn recursive_union<'q>(&self, cte: &'q ast::Cte) -> Result<Option<RecursiveUnion<'q>>, Error> {
         let name = fold(&cte.alias.name);
         let mut query = &*cte.query;
-        if !References::collect(|references| references.query(query, None)).iter().any(|found| found.name == name) {
+        if !refers_to(query, &name) {
             return Ok(None);
         }
         let invalid =
@@ -102,6 +102,11 @@ impl Binder<'_> {
         }
         Ok(Some(RecursiveUnion { with, quantifier: *set_quantifier, first: left, step: right }))
     }
+}
+
+/// Whether a query reads a relation of this unqualified name.
+pub(super) fn refers_to(query: &ast::Query, name: &str) -> bool {
+    References::collect(|references| references.query(query, None)).iter().any(|found| found.name == name)
 }
 
 fn refuse_clauses(query: &ast::Query) -> Result<(), Error> {
@@ -202,6 +207,14 @@ impl References {
                 if let (None, Some(name)) = (&table.schema_name, &table.table_name) {
                     self.relation(name, None, within);
                 }
+            }
+            SetExpr::Update(ast::Statement::Update(ast::Update {
+                from: Some(ast::UpdateTableFromKind::AfterSet(from)),
+                ..
+            }))
+            | SetExpr::Delete(ast::Statement::Delete(ast::Delete { using: Some(from), .. })) => {
+                from.iter().for_each(|item| self.joins(item, None, within));
+                self.expressions(body);
             }
             other => {
                 self.expressions(other);

@@ -266,6 +266,7 @@ impl Binder<'_> {
                 || grouping.aggregates.iter().any(AggregateCall::is_relational)
         });
         let relational = sources.len() > 1
+            || self.level.uses_key()
             || matches!(sources.first(), Some(Source::Relational(_)))
             || !windows.is_empty()
             || !sets.is_empty()

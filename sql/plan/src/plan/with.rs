@@ -15,7 +15,7 @@ use super::select::{SelectPlan, Source};
 use crate::answer::Column;
 use crate::cast::{CastContext, common_type, resolve_cast};
 use crate::error::{Error, SqlState};
-use crate::parse::{TableName, fold};
+use crate::parse::{TableName, fold, is_modifying};
 use crate::types::Type;
 
 /// A query that a name stands for.
@@ -28,12 +28,14 @@ pub(super) struct WithQuery {
     levels: usize,
     /// Of its name in the text.
     position: Option<u32>,
+    /// The slot of a data-modifying statement. It has no columns if it lacks RETURNING.
+    part: Option<usize>,
 }
 
 impl Binder<'_> {
     /// Plans the queries of `query`'s WITH, or of one before a row change; their names are visible until the caller drops them.
     pub(super) fn bind_with(&mut self, with: &ast::With, query: Option<&ast::Query>) -> Result<(), Error> {
-        let begin = self.with.len();
+        let (begin, is_top_level) = (self.with.len(), std::mem::take(&mut self.is_top_level));
         let order = self.cte_order(with)?;
         for (n, table) in order.iter().map(|index| &with.cte_tables[*index]).enumerate() {
             let name = fold(&table.alias.name);
@@ -44,6 +46,11 @@ impl Binder<'_> {
             }
             if table.from.is_some() {
                 return Err(Error::syntax("syntax error at or near \"FROM\""));
+            }
+            if is_modifying(&table.query) {
+                let query = self.modifying_cte(name, table, is_top_level, with.recursive)?;
+                self.with.push(query);
+                continue;
             }
             let union = if with.recursive { self.recursive_union(table)? } else { None };
             let query = match union {
@@ -80,12 +87,36 @@ impl Binder<'_> {
                         plan,
                         levels: self.outer.len(),
                         position: self.place_of(&table.alias.name),
+                        part: None,
                     }
                 }
             };
             self.with.push(query);
         }
         Ok(())
+    }
+
+    fn modifying_cte(
+        &mut self,
+        name: String,
+        cte: &ast::Cte,
+        is_top_level: bool,
+        is_recursive: bool,
+    ) -> Result<WithQuery, Error> {
+        let position = self.place_of(&cte.alias.name);
+        if !is_top_level {
+            let message = "WITH clause containing a data-modifying statement must be at the top level";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).located(position));
+        }
+        if is_recursive && super::recursion::refers_to(&cte.query, &name) {
+            let message = format!("recursive query \"{name}\" must not contain data-modifying statements");
+            return Err(Error::new(SqlState::INVALID_RECURSION, message).located(position));
+        }
+        let (slot, returned) = self.modifying_part(&cte.query, "WITH query")?;
+        let returned = returned.unwrap_or_default();
+        let columns = self.with_columns(&name, &cte.alias, &returned)?;
+        let plan = SelectPlan::of_slot(slot, returned);
+        Ok(WithQuery { name, columns, plan, levels: 0, position, part: Some(slot) })
     }
 
     fn with_columns(&self, name: &str, alias: &ast::TableAlias, columns: &[Column]) -> Result<Vec<Column>, Error> {
@@ -126,6 +157,7 @@ impl Binder<'_> {
             plan: work,
             levels: self.outer.len(),
             position: self.place_of(&table.alias.name),
+            part: None,
         });
         let earlier = self.prerequisites.len();
         let step = self.arm(union.step);
@@ -164,24 +196,32 @@ impl Binder<'_> {
             plan,
             levels: self.outer.len(),
             position: self.place_of(&table.alias.name),
+            part: None,
         })
     }
 
     /// The source and relation that a name of WITH stands for.
     pub(super) fn with_source(
-        &self,
+        &mut self,
         name: &TableName,
         alias: Option<String>,
     ) -> Result<Option<(Source, Relation)>, Error> {
         let query = self.with.iter().rev().find(|query| name.schema.is_none() && query.name == name.name);
         let Some(query) = query else { return Ok(None) };
         self.refuse_other_past(query.position, name.position)?;
+        if query.part.is_some() && query.columns.is_empty() {
+            let message = format!("WITH query \"{}\" does not have a RETURNING clause", query.name);
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).located(name.position));
+        }
         let relation = Relation::of_columns(alias.unwrap_or_else(|| name.name.clone()), &query.columns);
         let mut source = query.plan.clone().into_source();
         if let Source::Relational(node) = &mut source
             && self.outer.len() > query.levels
         {
             node.with_levels(self.outer.len() - query.levels);
+        }
+        if let Some(slot) = query.part {
+            self.read_part(slot);
         }
         Ok(Some((source, relation)))
     }

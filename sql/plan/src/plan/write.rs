@@ -186,7 +186,18 @@ impl Binder<'_> {
             Some(_) => return Err(Error::syntax("syntax error at or near \"ON\"")),
             None => None,
         };
+        if upsert.as_ref().is_some_and(|upsert| upsert.new_row.is_some()) && self.level.uses_key() {
+            return Err(Error::unsupported("ctid in ON CONFLICT on a table without a primary key", ""));
+        }
+        // An upsert appends the value of `xmax` to the row.
+        let xmax = if upsert.is_some() {
+            Expr::Column(table.columns.len())
+        } else {
+            Expr::Constant(crate::value::Value::Int64(0))
+        };
+        self.returned_xmax = insert.returning.is_some().then(|| Expr::Coalesce(vec![xmax]));
         let returning = insert.returning.as_ref().map(|items| self.over_row(&table, alias, items)).transpose()?;
+        self.returned_xmax = None;
         Ok(InsertPlan { target: self.target(table)?, source, reads_itself, upsert, returning })
     }
 
@@ -332,7 +343,7 @@ impl Binder<'_> {
         self.table(name)
     }
 
-    fn target_relation(
+    pub(super) fn target_relation(
         &mut self,
         target: &ast::TableWithJoins,
         command: &str,
@@ -518,7 +529,10 @@ impl Binder<'_> {
             None => None,
         };
         let of_rows = |expr: &Expr| expr.is_relational();
-        if others.sources.len() > 1 || filter.iter().chain(new_row.iter().flatten()).any(of_rows) {
+        if others.sources.len() > 1
+            || self.level.uses_key()
+            || filter.iter().chain(new_row.iter().flatten()).any(of_rows)
+        {
             return self.change_found(table, others, filter, new_row, returning);
         }
 

@@ -7,6 +7,7 @@ pub mod json;
 pub mod network;
 pub mod range;
 pub mod reg;
+pub mod tid;
 pub mod timetz;
 
 use bytes::BytesMut;
@@ -106,8 +107,16 @@ impl Codec {
 /// The codecs of one module, each with the types that it serves.
 type Codecs = &'static [(&'static [Extended], Codec)];
 
-const CODECS: &[Codecs] =
-    &[json::CODECS, network::CODECS, bits::CODECS, timetz::CODECS, range::CODECS, reg::CODECS, citext::CODECS];
+const CODECS: &[Codecs] = &[
+    json::CODECS,
+    network::CODECS,
+    bits::CODECS,
+    timetz::CODECS,
+    range::CODECS,
+    reg::CODECS,
+    citext::CODECS,
+    tid::CODECS,
+];
 
 /// The codec of an extended type or an enum.
 pub(crate) fn codec(ty: &Type) -> Result<&'static Codec, Error> {

@@ -66,6 +66,7 @@ extended_types! {
     DateRange 3912 3913 Range -1 ["daterange"];
     Int8Range 3926 3927 Range -1 ["int8range"];
     Citext 12000 12001 String -1 ["citext"];
+    Tid 27 1010 User 6 ["tid"];
 }
 
 impl Extended {

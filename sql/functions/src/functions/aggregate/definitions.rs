@@ -97,6 +97,8 @@ pub(in crate::functions) const LEVEL_3: &[Definition] = &[
     aggregate("max(anyenum) -> anyenum", max),
     aggregate("min(inet) -> inet", min),
     aggregate("max(inet) -> inet", max),
+    aggregate("min(tid) -> tid", min),
+    aggregate("max(tid) -> tid", max),
     aggregate("min(timetz) -> timetz", min),
     aggregate("max(timetz) -> timetz", max),
     aggregate("min(citext) -> citext", min),

@@ -121,15 +121,23 @@ pub(super) fn statement(
 }
 
 impl Describer<'_> {
-    fn root(&mut self, plan: &Plan) -> PlanNode {
-        let mut root = match &plan.body {
+    fn body(&mut self, body: &Body) -> PlanNode {
+        match body {
+            Body::Merge(merge) => {
+                let input = self.select(&merge.rows).0;
+                self.modify("Merge", &merge.target.table, None, input)
+            }
             Body::Select(select) => self.select(select).0,
             Body::Insert(insert) => self.insert(insert),
             Body::Change(change) => self.change(change),
             Body::CopyIn(_) | Body::CopyOut(..) | Body::Explain(_) | Body::Utility(_) => {
                 PlanNode::new("Result", "Utility statement")
             }
-        };
+        }
+    }
+
+    fn root(&mut self, plan: &Plan) -> PlanNode {
+        let mut root = self.body(&plan.body);
         let mut init_plans = Vec::new();
         for (slot, prerequisite) in plan.prerequisites.iter().enumerate() {
             let node = match prerequisite {
@@ -137,6 +145,10 @@ impl Describer<'_> {
                 | Prerequisite::List(select, _)
                 | Prerequisite::Exists(select)
                 | Prerequisite::Rows(select) => self.select(select).0,
+                Prerequisite::Part(part) => {
+                    // Only the statement as a whole is measured as a change.
+                    PlanNode { actual: None, ..self.body(&part.body) }
+                }
                 Prerequisite::Unused => continue,
                 Prerequisite::TxidCurrent => self.constant_rows(PlanNode::new("Result", "Current transaction ID"), 1),
                 Prerequisite::TxidStatus(_) => self.constant_rows(PlanNode::new("Result", "Transaction status"), 1),

@@ -1,0 +1,43 @@
+//! INSERT, UPDATE and DELETE where the library parses them as a query: in WITH and in COPY.
+
+use sqlparser::ast::{self, SetExpr};
+
+use super::{Insert, Statement, parse};
+use crate::error::{Error, SqlState};
+
+/// Whether the query is a data-modifying statement.
+pub fn is_modifying(query: &ast::Query) -> bool {
+    matches!(*query.body, SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_))
+}
+
+/// Whether the query's own WITH clause has a data-modifying statement.
+pub fn has_modifying_cte(query: &ast::Query) -> bool {
+    query.with.iter().flat_map(|with| &with.cte_tables).any(|cte| is_modifying(&cte.query))
+}
+
+/// The statement that a query [is](is_modifying), without its WITH clause. `place` names where it stands.
+///
+/// # Errors
+/// 0A000 for MERGE.
+pub fn modifying_statement(query: &ast::Query, place: &str) -> Result<Statement, Error> {
+    match &*query.body {
+        SetExpr::Insert(ast::Statement::Insert(syntax)) => {
+            let mut insert = Insert { syntax: syntax.clone(), arbiter: None };
+            // The library has parsed the conflict target, which the planner needs as an index definition.
+            if let Some(ast::OnInsert::OnConflict(conflict)) = &syntax.on
+                && let Some(ast::ConflictTarget::Columns { columns, predicate }) = &conflict.conflict_target
+            {
+                let columns = columns.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+                let predicate = predicate.as_ref().map(|it| format!("WHERE {it}")).unwrap_or_default();
+                let alone = parse(&format!("INSERT INTO t VALUES (0) ON CONFLICT ({columns}) {predicate} DO NOTHING"))?;
+                if let Some(Statement::Insert(alone)) = alone.first().map(|parsed| &*parsed.statement) {
+                    insert.arbiter.clone_from(&alone.arbiter);
+                }
+            }
+            Ok(Statement::Insert(Box::new(insert)))
+        }
+        SetExpr::Update(ast::Statement::Update(update)) => Ok(Statement::Update(Box::new(update.clone()))),
+        SetExpr::Delete(ast::Statement::Delete(delete)) => Ok(Statement::Delete(Box::new(delete.clone()))),
+        _ => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("MERGE not supported in {place}"))),
+    }
+}

@@ -1,0 +1,108 @@
+//! Statements of several parts: INSERT, UPDATE and DELETE in WITH.
+//!
+//! Each such CTE is a [`Part`] among the plan's prerequisites, and its slot holds the rows of RETURNING.
+
+use std::sync::Arc;
+
+use sqlparser::ast;
+
+use super::Body;
+use super::binder::{Binder, Prerequisite};
+use super::expression::Expr;
+use super::joins::rows;
+use super::select::{SelectPlan, Source};
+use crate::answer::Column;
+use crate::error::{Error, SqlState};
+use crate::parse::{Statement, is_modifying, modifying_statement};
+
+/// A part of a statement that runs exactly once and to completion.
+#[derive(Clone, Debug)]
+pub struct Part {
+    /// INSERT, UPDATE or DELETE; or the query of a COPY or CREATE TABLE AS that has other parts.
+    pub body: Body,
+    /// Whether anything reads its rows. If not, it runs after the main statement, as in PostgreSQL.
+    pub is_read: bool,
+}
+
+impl Binder<'_> {
+    /// Plans INSERT, UPDATE, DELETE or MERGE; `None` for another statement.
+    pub(super) fn row_change(&mut self, statement: &Statement) -> Result<Option<Body>, Error> {
+        Ok(Some(match statement {
+            Statement::Insert(insert) => Body::Insert(Box::new(self.insert(insert)?)),
+            Statement::Update(update) => Body::Change(Box::new(self.update(update)?)),
+            Statement::Delete(delete) => Body::Change(Box::new(self.delete(delete)?)),
+            Statement::Merge(merge) => Body::Merge(Box::new(self.merge_statement(merge)?)),
+            _ => return Ok(None),
+        }))
+    }
+
+    /// Plans the outermost query of a statement, whose WITH clause may modify data.
+    pub(super) fn top_query(&mut self, query: &ast::Query) -> Result<SelectPlan, Error> {
+        self.is_top_level = query.with.is_some();
+        self.query(query)
+    }
+
+    /// Plans the query of COPY or CREATE TABLE AS. If it modifies data, it is complete before its first row is used.
+    pub(super) fn utility_query(&mut self, query: &ast::Query) -> Result<SelectPlan, Error> {
+        let (slot, columns) = if is_modifying(query) {
+            self.is_top_level = query.with.is_some();
+            let (slot, columns) = self.modifying_part(query, "COPY")?;
+            let message = "COPY query must have a RETURNING clause";
+            (slot, columns.ok_or_else(|| Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))?)
+        } else {
+            let plan = self.top_query(query)?;
+            if !self.has_parts() {
+                return Ok(plan);
+            }
+            let columns = plan.columns.clone();
+            (self.add_part(Body::Select(plan)), columns)
+        };
+        self.read_part(slot);
+        Ok(SelectPlan::of_slot(slot, columns))
+    }
+
+    /// Plans a query that is a data-modifying statement. Returns its slot and the columns of its RETURNING.
+    pub(super) fn modifying_part(
+        &mut self,
+        query: &ast::Query,
+        place: &str,
+    ) -> Result<(usize, Option<Arc<[Column]>>), Error> {
+        let (statement, visible) = (modifying_statement(query, place)?, self.with.len());
+        query.with.iter().try_for_each(|with| self.bind_with(with, None))?;
+        let body = self.row_change(&statement)?.ok_or_else(|| Error::internal("a part changes no rows"))?;
+        self.with.truncate(visible);
+        self.level = super::level::Level::new(None, super::name_scope::Clause::From);
+        let columns = body.columns();
+        Ok((self.add_part(body), columns))
+    }
+
+    fn add_part(&mut self, body: Body) -> usize {
+        self.prerequisites.push(Prerequisite::Part(Box::new(Part { body, is_read: false })));
+        self.prerequisites.len() - 1
+    }
+
+    pub(super) fn read_part(&mut self, slot: usize) {
+        if let Prerequisite::Part(part) = &mut self.prerequisites[slot] {
+            part.is_read = true;
+        }
+    }
+
+    pub(super) fn has_parts(&self) -> bool {
+        self.prerequisites.iter().any(|it| matches!(it, Prerequisite::Part(_)))
+    }
+
+    /// The storage ids under which one part of the statement could meet the writes of another: those of the tables
+    /// that it names more than once.
+    pub(super) fn shared_storage(&self) -> Vec<u32> {
+        let shared = self.tables.iter().filter(|table| self.repeated_tables.contains(&table.id));
+        shared.flat_map(|table| table.indexes.iter().map(|index| index.storage_id).chain([table.storage_id])).collect()
+    }
+}
+
+impl SelectPlan {
+    /// The rows in a slot.
+    pub(super) fn of_slot(slot: usize, columns: Arc<[Column]>) -> SelectPlan {
+        let output = (0..columns.len()).map(Expr::Column).collect();
+        SelectPlan { output, columns, ..rows(Source::Kept(slot), Vec::new(), Vec::new()) }
+    }
+}

@@ -1,0 +1,134 @@
+//! The system columns `ctid`, `tableoid` and `xmax`. They are expressions: no row stores them.
+
+use super::binder::{Binder, Typed};
+use super::expression::Expr;
+use super::level::Level;
+use super::name_scope::Clause;
+use crate::board::locked;
+use crate::catalog::Table;
+use crate::context::EvalContext;
+use crate::error::{Error, SqlState};
+use crate::extended::tid::Tid;
+use crate::functions::{BinaryOp, Body, FunctionSig, Volatility};
+use crate::types::{Extended, Type};
+use crate::value::Value;
+
+/// The name of the function from a table's storage id and a row's key to its `ctid`.
+const ROW_IDENTIFIER: &str = "row_identifier";
+
+fn stable_call(name: &str, arguments: Vec<(Expr, Type)>, result: Type, body: Body) -> Typed {
+    let (arguments, types) = arguments.into_iter().unzip();
+    let function =
+        FunctionSig { volatility: Volatility::Stable, ..FunctionSig::new(name, types, result.clone(), body) };
+    Typed::new(Expr::Function(Box::new(function), arguments), result)
+}
+
+fn identify(context: &dyn EvalContext, row: &[Value]) -> Result<Value, Error> {
+    let identifiers = context.row_identifiers().ok_or_else(|| Error::unsupported("ctid in this place", ""))?;
+    quorate_budget::check()?;
+    Ok(Value::of(locked(identifiers).identify(row)))
+}
+
+/// From a `tid`, a storage id and an ordinal to that part of the row's key; NULL if the table has no such row.
+fn key_part(context: &dyn EvalContext, arguments: &[Value]) -> Result<Value, Error> {
+    let (tid, ordinal) = (*arguments[0].datum::<Tid>()?, arguments[2].as_i64().unwrap_or(0) as usize);
+    let part = context.row_identifiers().and_then(|identifiers| {
+        locked(identifiers).row(tid).filter(|row| row[0] == arguments[1])?.get(ordinal).cloned()
+    });
+    Ok(part.unwrap_or(Value::Null))
+}
+
+impl Level {
+    fn ctid(&mut self, relation: usize, table: &Table, position: Option<u32>) -> Typed {
+        let mut row = vec![(Expr::Constant(Value::Oid(table.storage_id)), Type::Oid)];
+        for column in table.key_columns() {
+            row.push((Expr::Column(self.place(relation, *column, position)), table.columns[*column].ty.base()));
+        }
+        if table.primary_key.is_none() {
+            self.relations[relation].named.iter().for_each(|named| named.note(0..table.columns.len()));
+            row.push((Expr::Column(self.key_place(relation)), Type::Bytea));
+        }
+        stable_call(ROW_IDENTIFIER, row, Extended::Tid.ty(), Body::Code(identify))
+    }
+
+    fn tableoid(&mut self, relation: usize) -> Typed {
+        let mut oid = Expr::Constant(Value::Oid(self.relations[relation].table));
+        if self.nullable.contains(&relation) {
+            let branches = vec![(Expr::Column(self.presence_place(relation)), oid)];
+            oid = Expr::Case { branches, otherwise: Box::new(Expr::Constant(Value::Null)) };
+        }
+        // A bare constant would be taken for a literal.
+        Typed::new(Expr::Coalesce(vec![oid]), Type::Oid)
+    }
+}
+
+impl Binder<'_> {
+    /// The system column that a name means in the level `distance` further out; `None` if it means none.
+    pub(super) fn system_column(
+        &mut self,
+        distance: usize,
+        alias: Option<&String>,
+        name: &str,
+        position: Option<u32>,
+    ) -> Result<Option<Typed>, Error> {
+        if !matches!(name, "ctid" | "tableoid" | "xmax" | "xmin" | "cmin" | "cmax") {
+            return Ok(None);
+        }
+        let outer = self.outer.len() - distance;
+        let level = self.outer.get_mut(outer).unwrap_or(&mut self.level);
+        let is_candidate = |at: &usize| {
+            let relation = &level.relations[*at];
+            relation.named.is_some() && alias.is_none_or(|alias| relation.alias == *alias)
+        };
+        let relation = match level.visible().filter(is_candidate).collect::<Vec<_>>()[..] {
+            [] => return Ok(None),
+            [relation] => relation,
+            _ => {
+                let message = format!("column reference \"{name}\" is ambiguous");
+                return Err(Error::new(SqlState::AMBIGUOUS_COLUMN, message).located(position));
+            }
+        };
+        let (found, is_returning) = (&level.relations[relation], level.scope.clause == Clause::Returning);
+        // A historical snapshot may have other columns.
+        let is_same = |table: &Table| {
+            table.columns.iter().map(|it| it.number()).eq(found.visible_columns().iter().map(|it| it.number))
+        };
+        let table = self.catalog.table_by_id(found.table).filter(|table| is_same(table));
+        match (name, table, &self.returned_xmax) {
+            ("tableoid", ..) => Ok(Some(level.tableoid(relation))),
+            ("ctid", Some(table), _) if table.primary_key.is_some() || !is_returning => {
+                Ok(Some(level.ctid(relation, table, position)))
+            }
+            ("xmax", _, Some(xmax)) if is_returning && distance == 0 => Ok(Some(Typed::new(xmax.clone(), Type::Int64))),
+            _ => {
+                let hint = "Identify rows by a primary key, and keep a version number in a column.";
+                Err(Error::unsupported(format_args!("the system column {name} in this place"), hint).located(position))
+            }
+        }
+    }
+
+    /// Turns each conjunct `ctid = value` into a condition on the row's key, which an access path can use.
+    pub(super) fn look_up_by_ctid(&mut self, condition: &mut Expr) -> Result<(), Error> {
+        let (function, row, tid) = match condition {
+            Expr::And(conjuncts) => return conjuncts.iter_mut().try_for_each(|it| self.look_up_by_ctid(it)),
+            Expr::Binary(binary) if binary.0.op == BinaryOp::Equal => match (&binary.1, &binary.2) {
+                (Expr::Function(function, row), tid) | (tid, Expr::Function(function, row))
+                    if function.name == ROW_IDENTIFIER && super::access::is_fixed(tid) && !tid.is_relational() =>
+                {
+                    (function, row, tid)
+                }
+                _ => return Ok(()),
+            },
+            _ => return Ok(()),
+        };
+        let mut conjuncts = Vec::new();
+        for (ordinal, (column, ty)) in row.iter().zip(&function.arguments).enumerate().skip(1) {
+            let ordinal = (Expr::Constant(Value::Int64(ordinal as i64)), Type::Int64);
+            let arguments = vec![(tid.clone(), Extended::Tid.ty()), (row[0].clone(), Type::Oid), ordinal];
+            let part = stable_call("row_key", arguments, ty.clone(), Body::Code(key_part));
+            conjuncts.push(self.binary(BinaryOp::Equal, Typed::new(column.clone(), ty.clone()), part)?.expr);
+        }
+        *condition = Expr::And(conjuncts);
+        Ok(())
+    }
+}

@@ -1,0 +1,79 @@
+//! MERGE. The whole join is spooled, and its target rows are locked, before the first row changes.
+//!
+//! If a concurrent transaction has updated or deleted one of those rows, the chosen action may be wrong. That is a
+//! serialization conflict, after which READ COMMITTED retries the statement with the locks that it has.
+
+use std::collections::HashSet;
+
+use super::collected::Collected;
+use super::locking::{key_of_seen, lock_seen};
+use super::parts::{StatementEnd, is_self_modified};
+use super::source::Found;
+use super::write::{Changes, Written};
+use super::{Reader, Run, SelectStream};
+use crate::cancel::{check_interrupt, yield_now};
+use crate::error::{Error, SqlState};
+use crate::plan::merge::{MergePlan, RowAction};
+use crate::storage::{Placement, RowLock, Transaction};
+use crate::value::{Row, Value};
+
+/// MERGE.
+///
+/// # Errors
+/// 21000 for a row that would change twice, 40001, and the errors of changing rows.
+pub async fn merge(
+    plan: &MergePlan,
+    run: &Run,
+    transaction: &mut dyn Transaction,
+    end: Option<&mut StatementEnd>,
+) -> Result<Written, Error> {
+    let table = &plan.target.table;
+    let width = table.columns.len();
+    let key_of = |row: &Row| key_of_seen(table, row, row.last());
+    let action_of = |row: &Row| row[2 * width].as_i64().map_or(RowAction::Nothing, |at| plan.actions[at as usize]);
+    let (mut spool, mut seen) = (Collected::default(), HashSet::new());
+    let mut stream = SelectStream::new(&plan.rows, run)?;
+    while let Some(rows) = stream.next(&plan.rows, run, transaction).await? {
+        for row in rows.into_iter().filter(|row| action_of(row) != RowAction::Nothing) {
+            if action_of(&row) != RowAction::Insert {
+                let key = key_of(&row)?;
+                if is_self_modified(transaction, &key)? || !seen.insert(key) {
+                    return Err(second_time());
+                }
+            }
+            spool.push(row, run)?;
+        }
+        yield_now().await;
+    }
+    drop((stream, seen));
+    let parts = spool.into_parts()?;
+    for part in &parts {
+        let mut rows = part.rows()?;
+        rows.retain(|row| action_of(row) != RowAction::Insert);
+        let seen: Vec<&[Value]> = rows.iter().map(|row| &row[..width]).collect();
+        let keys = rows.iter().map(key_of).collect::<Result<Vec<_>, _>>()?;
+        let storage = &mut Reader::Direct(transaction);
+        if lock_seen(&plan.access, RowLock::EXCLUSIVE, &keys, &seen, run, storage).await?.contains(&false) {
+            return Err(Error::retry("could not serialize access due to concurrent delete"));
+        }
+    }
+    let mut changes = Changes::new(plan.target.clone(), None, run);
+    for part in parts {
+        for mut row in part.rows()? {
+            check_interrupt()?;
+            let action = action_of(&row);
+            let key = (action != RowAction::Insert).then(|| key_of(&row)).transpose()?;
+            row.truncate(2 * width);
+            let new = Some(row.split_off(width)).filter(|_| action != RowAction::Delete);
+            let old = key.map(|key| Placement::of_key(table, &key).map(|placement| Found { placement, key, row }));
+            changes.make(old.transpose()?, new, Row::new(), transaction).await?;
+        }
+        yield_now().await;
+    }
+    changes.finish(transaction, end).await
+}
+
+fn second_time() -> Error {
+    Error::new(SqlState::CARDINALITY_VIOLATION, "MERGE command cannot affect row a second time")
+        .with_hint("Ensure that not more than one source row matches any one target row.")
+}

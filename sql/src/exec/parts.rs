@@ -1,0 +1,123 @@
+//! Runs a statement that has data-modifying CTEs.
+//!
+//! ```text
+//! mark → prerequisites and the CTEs that are read → main statement → the other CTEs → drop the mark → constraints
+//! ```
+//!
+//! Every part runs once and to completion, and reads as of the mark. A locking read skips rows that another part has
+//! changed, so no row changes twice.
+
+use super::integrity::Obligations;
+use super::merge::merge;
+use super::write::{Written, change, insert};
+use super::{Run, SelectStream};
+use crate::cancel::yield_now;
+use crate::error::Error;
+use crate::plan::Body;
+use crate::plan::binder::Prerequisite;
+use crate::plan::expression::Slot;
+use crate::storage::{Database, Transaction, WriteMark};
+
+/// The work that the parts of a statement leave for its end.
+#[derive(Default)]
+pub struct StatementEnd {
+    /// By table id.
+    pub(super) checks: Vec<(u32, Obligations)>,
+}
+
+impl StatementEnd {
+    /// Carries out referential actions and checks foreign keys. No mark may be in effect.
+    pub(super) async fn finish(self, run: &Run, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        if self.checks.is_empty() {
+            return Ok(());
+        }
+        Box::pin(Obligations::settle_all(self.checks, &run.context, transaction)).await
+    }
+}
+
+/// Keeps a mark in effect until it is dropped, also by an error or a cancellation.
+struct Marked<'a> {
+    transaction: &'a mut dyn Transaction,
+    mark: Option<WriteMark>,
+    outer: Option<WriteMark>,
+}
+
+impl<'a> Marked<'a> {
+    fn new(transaction: &'a mut dyn Transaction, storage_ids: &[u32]) -> Marked<'a> {
+        let outer = transaction.read_mark();
+        let mark = (!storage_ids.is_empty()).then(|| transaction.mark(storage_ids));
+        transaction.read_as_of(mark);
+        Marked { transaction, mark, outer }
+    }
+}
+
+impl Drop for Marked<'_> {
+    fn drop(&mut self) {
+        if let Some(mark) = self.mark {
+            self.transaction.drop_mark(mark);
+        }
+        self.transaction.read_as_of(self.outer);
+    }
+}
+
+/// Runs the prerequisites and all parts of a plan. The body of COPY or a utility is left to the caller.
+///
+/// # Errors
+/// Those of any part.
+pub async fn run_parts(
+    run: &mut Run,
+    database: &dyn Database,
+    transaction: &mut dyn Transaction,
+) -> Result<Written, Error> {
+    let (plan, mut end) = (run.plan.clone(), StatementEnd::default());
+    let marked = Marked::new(transaction, plan.shared_storage.as_deref().unwrap_or_default());
+    let mut unread = Vec::new();
+    for prerequisite in &plan.prerequisites {
+        let slot = match prerequisite {
+            Prerequisite::Part(part) if part.is_read => {
+                Slot::Rows(run_body(&part.body, run, marked.transaction, &mut end).await?.rows.into())
+            }
+            Prerequisite::Part(part) => {
+                unread.push(&part.body);
+                Slot::Rows(Default::default())
+            }
+            other => run.slot(other, database, marked.transaction).await?,
+        };
+        run.slots.push(slot);
+    }
+    let written = run_body(&plan.body, run, marked.transaction, &mut end).await?;
+    for body in unread.into_iter().rev() {
+        run_body(body, run, marked.transaction, &mut end).await?;
+    }
+    drop(marked);
+    end.finish(run, transaction).await?;
+    Ok(written)
+}
+
+async fn run_body(
+    body: &Body,
+    run: &Run,
+    transaction: &mut dyn Transaction,
+    end: &mut StatementEnd,
+) -> Result<Written, Error> {
+    match body {
+        Body::Insert(plan) => Box::pin(insert(plan, run, transaction, Some(end))).await,
+        Body::Change(plan) => Box::pin(change(plan, run, transaction, Some(end))).await,
+        Body::Merge(plan) => Box::pin(merge(plan, run, transaction, Some(end))).await,
+        Body::Select(plan) => {
+            let (mut stream, mut rows) = (SelectStream::new(plan, run)?, Vec::new());
+            while let Some(batch) = stream.next(plan, run, transaction).await? {
+                rows.extend(batch);
+                quorate_budget::check()?;
+                yield_now().await;
+            }
+            Ok(Written { count: rows.len() as u64, rows })
+        }
+        Body::CopyIn(_) | Body::CopyOut(..) | Body::Explain(_) | Body::Utility(_) => Ok(Written::default()),
+    }
+}
+
+/// Whether the transaction has written this key since the mark in effect.
+pub(super) fn is_self_modified(transaction: &dyn Transaction, key: &bytes::Bytes) -> Result<bool, Error> {
+    transaction.read_mark().map_or(Ok(false), |mark| transaction.written_since(mark, key))
+}
