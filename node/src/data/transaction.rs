@@ -24,7 +24,7 @@ use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::storage::{
     DetachedView, Durability, Extents, Isolation, Placement, RangeRows, RangeScan, ReadCounters, ReadExtent, ReadMode,
-    Scan, ScanCursor, ScanPage, StatementOptions, Transaction,
+    Scan, ScanCursor, ScanPage, StatementOptions, Transaction, WriteMark,
 };
 use quorate_txn::coordinator::{self, LockLimit, RetryCause, TxnError};
 use quorate_txn::protocol::{Epoch, SetId};
@@ -88,6 +88,7 @@ pub struct SessionTransaction {
     has_level: bool,
     /// Unless it is serializable.
     weak: Option<Box<Weak>>,
+    read_mark: Option<WriteMark>,
     age: u64,
 }
 
@@ -146,6 +147,7 @@ impl SessionTransaction {
             shortcut: None,
             has_level: false,
             weak: None,
+            read_mark: None,
             age,
         }
     }
@@ -319,6 +321,7 @@ impl SessionTransaction {
 impl Transaction for SessionTransaction {
     fn begin_statement(&mut self, options: StatementOptions) {
         self.begin_view(options);
+        self.read_mark = None;
         self.statement_has_table = false;
         if options.alone && options.repeated {
             self.database.optimism.note_loss();
@@ -517,6 +520,7 @@ impl Transaction for SessionTransaction {
     }
 
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
+        self.txn.read_as_of(self.read_mark.filter(|_| mode == ReadMode::Client).map(|mark| mark.0));
         self.get_keys(keys, mode).await
     }
 
@@ -533,6 +537,7 @@ impl Transaction for SessionTransaction {
     }
 
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
+        self.txn.read_as_of(self.read_mark.filter(|_| scan.client).map(|mark| mark.0));
         let in_view = scan.client && self.weak.is_some();
         if !in_view {
             self.relies_on_map().await;
@@ -555,6 +560,7 @@ impl Transaction for SessionTransaction {
     }
 
     async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
+        self.txn.read_as_of(self.read_mark.map(|mark| mark.0));
         self.scan_many(scan).await
     }
 
@@ -563,6 +569,7 @@ impl Transaction for SessionTransaction {
     }
 
     async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
+        self.txn.read_as_of(None);
         self.relies_on_map().await;
         match placement {
             Placement::Duplicate => self.put_everywhere(key, value, insert).await,
@@ -627,6 +634,31 @@ impl Transaction for SessionTransaction {
         };
         // The id was given out, and can be asked for.
         if self.recorded { self.record().await } else { Ok(()) }
+    }
+
+    fn mark(&mut self, storage_ids: &[u32]) -> WriteMark {
+        let mark = WriteMark::unique();
+        let prefix = |id: &u32| Bytes::copy_from_slice(&quorate_sql::key::storage_prefix(*id));
+        self.txn.mark(mark.0, storage_ids.iter().map(prefix).collect());
+        mark
+    }
+
+    fn drop_mark(&mut self, mark: WriteMark) {
+        self.read_mark.take_if(|current| *current == mark);
+        self.txn.read_as_of(None);
+        self.txn.drop_mark(mark.0);
+    }
+
+    fn read_as_of(&mut self, mark: Option<WriteMark>) {
+        self.read_mark = mark;
+    }
+
+    fn read_mark(&self) -> Option<WriteMark> {
+        self.read_mark
+    }
+
+    fn written_since(&self, mark: WriteMark, key: &Bytes) -> Result<bool, Error> {
+        self.txn.written_since(mark.0, key).map_err(self.fail())
     }
 
     async fn validate(&mut self) -> Result<(), Error> {

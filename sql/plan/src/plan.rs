@@ -6,6 +6,7 @@
 
 pub mod access;
 pub mod binder;
+pub mod effects;
 pub mod estimate;
 pub mod explain;
 pub mod expression;
@@ -13,10 +14,12 @@ pub mod from;
 pub mod index_path;
 pub mod level;
 pub mod locking;
+pub mod merge;
 pub mod name_scope;
 pub mod names;
 pub mod needs;
 pub mod operator;
+pub mod parts;
 pub mod past;
 pub mod portable;
 pub mod pushdown;
@@ -54,6 +57,7 @@ mod row_order;
 mod sequences;
 mod similar;
 mod stages;
+mod system_columns;
 mod table_functions;
 mod tree;
 mod user_types;
@@ -66,6 +70,8 @@ use std::time::Instant;
 
 use binder::{Binder, Prerequisite};
 use choice::UsedStatistics;
+use effects::Effects;
+use merge::MergePlan;
 use optimizer::{Executor, Optimizer};
 use select::SelectPlan;
 use write::{ChangePlan, CopyInPlan, InsertPlan};
@@ -104,12 +110,10 @@ pub struct Plan {
     pub stamp: u64,
     /// Whether its answer shows what is in the catalog, so that an outdated one will not do.
     pub shows_catalog: bool,
-    /// Whether FOR UPDATE or FOR SHARE locks rows anywhere in it.
-    pub locks: bool,
-    /// Whether it may wait for an advisory lock.
-    pub may_wait: bool,
-    /// Whether it signals other sessions, which cannot be taken back.
-    pub signals: bool,
+    /// Its effects besides its result.
+    pub effects: Effects,
+    /// Set if it has data-modifying CTEs: the storage ids under which its parts must not see each other's writes.
+    pub shared_storage: Option<Vec<u32>>,
     /// The privileges that it takes.
     pub needs: Vec<needs::Need>,
     /// The statistics and the setting that the optimizer chose it with.
@@ -118,7 +122,7 @@ pub struct Plan {
 }
 
 /// What a plan does.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant, reason = "each plan lives in an Arc of its own, and most are queries")]
 pub enum Body {
     /// A query.
@@ -127,6 +131,8 @@ pub enum Body {
     Insert(Box<InsertPlan>),
     /// UPDATE or DELETE.
     Change(Box<ChangePlan>),
+    /// MERGE.
+    Merge(Box<MergePlan>),
     /// COPY FROM STDIN.
     CopyIn(Box<CopyInPlan>),
     /// COPY TO STDOUT.
@@ -135,6 +141,42 @@ pub enum Body {
     Explain(Vec<String>),
     /// Nothing to plan: the session or the catalog does it.
     Utility(Arc<Statement>),
+}
+
+impl Body {
+    /// The columns of its result; `None` if it has none.
+    pub fn columns(&self) -> Option<Arc<[Column]>> {
+        match self {
+            Body::Select(select) => Some(select.columns.clone()),
+            Body::Insert(insert) => insert.returning.as_ref().map(|returning| returning.columns.clone()),
+            Body::Change(change) => change.returning.as_ref().map(|returning| returning.columns.clone()),
+            Body::Merge(_) | Body::CopyIn(_) | Body::CopyOut(..) | Body::Explain(_) => None,
+            Body::Utility(statement) => utility_columns(statement),
+        }
+    }
+
+    /// The table whose rows it changes.
+    pub fn target(&self) -> Option<&Arc<Table>> {
+        match self {
+            Body::Insert(insert) => Some(&insert.target.table),
+            Body::Change(change) => Some(&change.target.table),
+            Body::Merge(merge) => Some(&merge.target.table),
+            Body::CopyIn(copy) => Some(&copy.target.table),
+            Body::Select(_) | Body::CopyOut(..) | Body::Explain(_) | Body::Utility(_) => None,
+        }
+    }
+
+    /// The name of a command that changes rows; otherwise SELECT.
+    pub fn command(&self) -> &'static str {
+        match self {
+            Body::Insert(_) => "INSERT",
+            Body::Change(change) if change.is_update() => "UPDATE",
+            Body::Change(_) => "DELETE",
+            Body::Merge(_) => "MERGE",
+            Body::CopyIn(_) => "COPY FROM",
+            Body::Select(_) | Body::CopyOut(..) | Body::Explain(_) | Body::Utility(_) => "SELECT",
+        }
+    }
 }
 
 impl Plan {
@@ -162,14 +204,15 @@ impl Plan {
         }
         let mut statement = &*parsed.statement;
         if let Statement::With(with, change) = statement {
+            if with.recursive && matches!(**change, Statement::Merge(_)) {
+                return Err(Error::syntax("WITH RECURSIVE is not supported for MERGE statement"));
+            }
+            binder.is_top_level = true;
             binder.bind_with(with, None)?;
             statement = change;
         }
         let mut body = match statement {
-            Statement::Query(query) => Body::Select(binder.query(query)?),
-            Statement::Insert(insert) => Body::Insert(Box::new(binder.insert(insert)?)),
-            Statement::Update(update) => Body::Change(Box::new(binder.update(update)?)),
-            Statement::Delete(delete) => Body::Change(Box::new(binder.delete(delete)?)),
+            Statement::Query(query) => Body::Select(binder.top_query(query)?),
             Statement::Copy(copy) => copy_plan(&mut binder, copy)?,
             Statement::SetConstraints { names, .. } => {
                 binder.shows_catalog = !names.is_empty();
@@ -188,23 +231,20 @@ impl Plan {
                 }
                 Body::Utility(parsed.statement.clone())
             }
-            _ => Body::Utility(parsed.statement.clone()),
+            other => binder.row_change(other)?.unwrap_or_else(|| Body::Utility(parsed.statement.clone())),
         };
         let mut table_query = create_as::bind(&mut binder, statement)?;
         let mut optimizer = Optimizer::new(&mut binder);
         optimizer.statement(table_query.as_mut().unwrap_or(&mut body))?;
         let executor = optimizer.executor;
-        let columns = match &body {
-            Body::Select(select) => Some(select.columns.clone()),
-            Body::Insert(insert) => insert.returning.as_ref().map(|returning| returning.columns.clone()),
-            Body::Change(change) => change.returning.as_ref().map(|returning| returning.columns.clone()),
-            Body::CopyIn(_) | Body::CopyOut(..) | Body::Explain(_) => None,
-            Body::Utility(statement) => utility_columns(statement),
-        };
+        let table_query = create_as::finish(&mut binder, statement, table_query);
+        let (columns, effects) = (body.columns(), Effects::of(&body, &binder));
         Ok(Plan {
             body,
             analyze: None,
-            table_query: create_as::finish(&mut binder, statement, table_query),
+            table_query,
+            effects,
+            shared_storage: binder.has_parts().then(|| binder.shared_storage()),
             parameters: binder.parameter_types()?,
             columns,
             prerequisites: std::mem::take(&mut binder.prerequisites),
@@ -213,9 +253,6 @@ impl Plan {
             names: std::mem::take(&mut binder.names),
             stamp: catalog.stamp(),
             shows_catalog: binder.shows_catalog,
-            locks: binder.locking > 0,
-            may_wait: binder.may_wait,
-            signals: binder.signals,
             needs: std::mem::take(&mut binder.needs),
             statistics: std::mem::take(&mut binder.used_statistics),
             executor,
@@ -238,18 +275,6 @@ impl Plan {
             && self.statistics.iter().all(|UsedStatistics { table, statistics }| {
                 context.table_statistics(table).map(|now| now.generation) == statistics.as_ref().map(|it| it.generation)
             })
-    }
-
-    /// Whether it changes and locks rows of temporary tables only, which a read-only transaction may do.
-    pub fn writes_only_temporary(&self) -> bool {
-        let is_target_temporary = match &self.body {
-            Body::Insert(insert) => insert.target.table.is_temporary(),
-            Body::Change(change) => change.target.table.is_temporary(),
-            Body::CopyIn(copy) => copy.target.table.is_temporary(),
-            Body::Select(_) | Body::CopyOut(..) => true,
-            _ => false,
-        };
-        is_target_temporary && (!self.locks || self.tables.iter().all(|table| table.is_temporary()))
     }
 
     /// Whether the plan depends on the catalog as a whole.
@@ -281,6 +306,8 @@ fn copy_plan(binder: &mut Binder<'_>, copy: &Copy) -> Result<Body, Error> {
         (CopyRelation::Table { name, columns }, false) => {
             Ok(Body::CopyOut(Box::new(binder.copy_table(name, columns)?), copy.options.clone()))
         }
-        (CopyRelation::Query(query), _) => Ok(Body::CopyOut(Box::new(binder.query(query)?), copy.options.clone())),
+        (CopyRelation::Query(query), _) => {
+            Ok(Body::CopyOut(Box::new(binder.utility_query(query)?), copy.options.clone()))
+        }
     }
 }

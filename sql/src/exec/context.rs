@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use futures::FutureExt as _;
+use quorate_sql_catalog::row_identifiers::RowIdentifiers;
 
 use super::Build;
 use super::cursor_rows::CursorRows;
@@ -62,6 +63,7 @@ pub(crate) struct Remembered {
     pub coordination: Coordination,
     pub temporary: Arc<crate::temporary::TemporaryStore>,
     pub cursor_rows: CursorRows,
+    row_identifiers: Mutex<RowIdentifiers>,
     deferred: Mutex<Deferred>,
     /// The labels that the open transaction added, by their enum and sort key.
     new_labels: Mutex<BTreeSet<(u32, Vec<u8>)>>,
@@ -70,7 +72,15 @@ pub(crate) struct Remembered {
 impl Remembered {
     pub(crate) fn new(coordination: Coordination) -> Remembered {
         let (numbers, temporary, cursor_rows, deferred, new_labels) = Default::default();
-        Remembered { numbers, coordination, temporary, cursor_rows, deferred, new_labels }
+        Remembered {
+            numbers,
+            coordination,
+            temporary,
+            cursor_rows,
+            row_identifiers: Mutex::default(),
+            deferred,
+            new_labels,
+        }
     }
 
     pub(crate) fn new_labels(&self) -> MutexGuard<'_, BTreeSet<(u32, Vec<u8>)>> {
@@ -87,6 +97,7 @@ impl Remembered {
         self.coordination.restore(Mark::default());
         *self.deferred() = Deferred::default();
         self.new_labels().clear();
+        crate::board::locked(&self.row_identifiers).clear();
     }
 }
 
@@ -195,6 +206,10 @@ impl EvalContext for StatementContext {
             }
         }
         Ok(SearchPath { setting, rights: self.rights()? })
+    }
+
+    fn row_identifiers(&self) -> Option<&Mutex<RowIdentifiers>> {
+        Some(&self.remembered.row_identifiers)
     }
 
     fn backend_pid(&self) -> i32 {

@@ -232,6 +232,8 @@ async fn a_role_without_privileges_reads_and_changes_nothing() {
         ("Insert", "INSERT INTO t VALUES (2)"),
         ("Update", "UPDATE t SET v = 0"),
         ("Delete", "DELETE FROM t"),
+        ("Merge", "MERGE INTO t USING (SELECT 1) one ON true WHEN MATCHED THEN DELETE"),
+        ("Query", "WITH gone AS (DELETE FROM t) SELECT 1"),
         ("With", "WITH one AS (SELECT 1) DELETE FROM t"),
         ("Copy", "COPY t TO STDOUT"),
         ("Copy", "COPY t FROM STDIN"),

@@ -27,6 +27,7 @@ impl Reader<'_> {
             "WITH" if self.changes_rows_behind_with() => return self.with_change(),
             "" | "SELECT" | "WITH" | "VALUES" | "TABLE" => return self.query_or_select_into(),
             "INSERT" => return self.insert(),
+            "MERGE" => return self.merge(),
             "UPDATE" | "DELETE" => return self.row_statement(),
             _ => {}
         }
@@ -106,7 +107,7 @@ impl Reader<'_> {
                     depth -= 1;
                     let next = self.parser.token_at(at + 1);
                     if depth == 0 && next.token != Token::Comma && !is_word(next, "AS") {
-                        return ["INSERT", "UPDATE", "DELETE"].iter().any(|word| is_word(next, word));
+                        return ["INSERT", "UPDATE", "DELETE", "MERGE"].iter().any(|word| is_word(next, word));
                     }
                 }
                 _ => {}
@@ -119,7 +120,7 @@ impl Reader<'_> {
         let with_token = self.parser.next_token().into();
         let recursive = self.word("RECURSIVE");
         let cte_tables = self.list(|reader| Ok(reader.parser.parse_cte()?))?;
-        let change = if self.sees("INSERT") { self.insert()? } else { self.row_statement()? };
+        let change = self.statement(&[])?;
         Ok(Statement::With(Box::new(ast::With { with_token, recursive, cte_tables }), Arc::new(change)))
     }
 

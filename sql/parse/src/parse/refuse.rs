@@ -36,7 +36,6 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
     (&["PREPARE", "TRANSACTION"], "PREPARE TRANSACTION", "Use COMMIT, which is already atomic across replica sets."),
     (&["COMMIT", "PREPARED"], "COMMIT PREPARED", NO_HINT),
     (&["ROLLBACK", "PREPARED"], "ROLLBACK PREPARED", NO_HINT),
-    (&["MERGE"], "MERGE", "Use UPDATE and INSERT in one transaction."),
     (&["DO"], "DO", NO_HINT),
     (&["SECURITY"], "SECURITY LABEL", NO_HINT),
     (&["CHECKPOINT"], "CHECKPOINT", "Commits are durable already."),

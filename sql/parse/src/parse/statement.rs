@@ -33,7 +33,9 @@ pub enum Statement {
     Update(Box<ast::Update>),
     /// DELETE.
     Delete(Box<ast::Delete>),
-    /// One of those three behind WITH.
+    /// MERGE.
+    Merge(Box<super::Merge>),
+    /// One of those four behind WITH.
     With(Box<ast::With>, Arc<Statement>),
     /// Whatever changes the catalog.
     Ddl(Box<Ddl>),
@@ -140,8 +142,8 @@ pub enum Statement {
 impl Statement {
     /// Whether it is a query, INSERT, UPDATE or DELETE.
     pub fn is_about_rows(&self) -> bool {
-        use Statement::{Delete, Insert, Query, Update, With};
-        matches!(self, Query(_) | Insert(_) | Update(_) | Delete(_) | With(..))
+        use Statement::{Delete, Insert, Merge, Query, Update, With};
+        matches!(self, Query(_) | Insert(_) | Update(_) | Delete(_) | Merge(_) | With(..))
     }
 
     /// Whether it may change what queries under way are about to read.
@@ -149,9 +151,13 @@ impl Statement {
         if let Statement::Explain(explain) = self {
             return explain.options.analyze && explain.statement.may_change();
         }
+        if let Statement::Query(query) = self {
+            return super::has_modifying_cte(query);
+        }
         matches!(
             self,
             Statement::Insert(_)
+                | Statement::Merge(_)
                 | Statement::Update(_)
                 | Statement::Delete(_)
                 | Statement::With(..)

@@ -29,6 +29,8 @@ pub enum Clause {
     Values,
     /// SET of UPDATE.
     Set,
+    /// The condition of a WHEN clause of MERGE.
+    MergeWhen,
     /// RETURNING.
     Returning,
     /// A column's DEFAULT.
@@ -84,6 +86,7 @@ impl Clause {
             Clause::Offset => "OFFSET",
             Clause::Values => "VALUES",
             Clause::Set => "UPDATE",
+            Clause::MergeWhen => "MERGE WHEN conditions",
             Clause::Returning => "RETURNING",
             Clause::Default => "DEFAULT expressions",
             Clause::Check => "check constraints",

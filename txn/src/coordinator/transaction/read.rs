@@ -135,8 +135,8 @@ impl Transaction {
 
     /// Whether the value of a key is one that this transaction has written and still holds.
     pub fn writes(&self, set: SetId, key: &[u8]) -> bool {
-        let part = self.parts.iter().find(|part| part.link.set == set);
-        part.is_some_and(|part| part.writes.get(key).is_some())
+        let at = self.parts.iter().position(|part| part.link.set == set);
+        at.is_some_and(|at| self.own_write(at, key).is_some())
     }
 
     /// [`Transaction::get`], even after a failure within a large change: to find out whether the error itself stands. Only for keys that the
@@ -156,9 +156,12 @@ impl Transaction {
         keys: &[Bytes],
     ) -> Result<Vec<Option<Bytes>>, TxnError> {
         let at = self.part(set);
-        let own = &self.parts[at].writes;
-        let reads: Vec<ReadOp> =
-            keys.iter().filter(|key| own.get(key).is_none()).map(|key| ReadOp::Get { key: key.clone() }).collect();
+        self.check_mark(keys.iter())?;
+        let reads: Vec<ReadOp> = keys
+            .iter()
+            .filter(|key| self.own_write(at, key).is_none())
+            .map(|key| ReadOp::Get { key: key.clone() })
+            .collect();
         if self.staging.is_some() && self.parts[at].has_staged(&reads) {
             Box::pin(self.await_staging()).await?;
         }
@@ -169,10 +172,10 @@ impl Transaction {
                 reader.record_key(its, key, matches!(result, ReadResult::Value(Some(_))));
             }
         }
-        let (part, mut results) = (&self.parts[at], results.into_iter());
+        let mut results = results.into_iter();
         let mut values = Vec::with_capacity(keys.len());
         for key in keys {
-            if let Some(own) = part.writes.get(key) {
+            if let Some(own) = self.own_write(at, key) {
                 values.push(own.clone());
                 continue;
             }
