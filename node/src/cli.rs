@@ -4,7 +4,7 @@ use clap::{Parser, Subcommand};
 
 use crate::certificates::Certificate;
 use crate::config::ConfigArgs;
-use crate::{demo, supervise};
+use crate::demo;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -39,7 +39,7 @@ pub enum Command {
         failpoint: Vec<String>,
     },
     /// Run and monitor the instances of this host, and restart those that fail
-    Supervise(supervise::SuperviseArgs),
+    Supervise(quorate_supervisor::SuperviseArgs),
     /// Check the configuration files of a grid, individually and against each other
     Check {
         /// The configuration file of each instance

@@ -3,21 +3,15 @@
 //! - [`cli`]: the command line; [`certificates`]: `quorate cert`
 //! - [`config`]: what an operator configures
 //! - [`instance`]: one instance from its data directory to its doors; the only place that knows every part
-//! - [`data`]: elements, the way to leaders, databases for SQL sessions
 //! - [`management`]: the member of the management group, and reports to the active one
-//! - [`supervise`]: runs the instances of a host
 //! - [`demo`]: a whole grid on one machine
-//! - [`files`]: what its files have in common
 //! - [`signals`]: signals that must not end a server
 //! - [`metrics`]: the name and help of every metric
 //! - [`logging`]: the process's log, which nobody waits for
 
 pub mod certificates;
 pub mod cli;
-pub mod config;
-pub mod data;
 pub mod demo;
-pub mod files;
 pub mod instance;
 pub mod logging;
 pub mod management;
@@ -25,4 +19,5 @@ pub mod metrics;
 #[cfg(test)]
 mod reference;
 pub mod signals;
-pub mod supervise;
+
+pub use quorate_config as config;

@@ -11,7 +11,7 @@ use quorate_budget::Counted;
 use quorate_node::cli::{Arguments, Command};
 use quorate_node::config::{Config, ConfigError};
 use quorate_node::logging::Log;
-use quorate_node::{certificates, demo, instance, signals, supervise};
+use quorate_node::{certificates, demo, instance, signals};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tracing_subscriber::EnvFilter;
@@ -87,7 +87,7 @@ fn report_panics(log: Log, is_server: bool) {
 
 fn run(command: Command) -> anyhow::Result<ExitCode> {
     if !matches!(command, Command::Sql(_)) {
-        quorate_node::files::keep_new_files_private();
+        quorate_files::keep_new_files_private();
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name(instance::SERVING_THREADS)
@@ -118,7 +118,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
             result.map(|()| ExitCode::SUCCESS)
         }
         Command::Supervise(args) => {
-            let result = runtime.block_on(supervise::run(args));
+            let result = runtime.block_on(quorate_supervisor::run(args));
             runtime.shutdown_background();
             result.map(|()| ExitCode::SUCCESS)
         }

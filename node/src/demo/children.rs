@@ -13,12 +13,12 @@ use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use quorate_files::about;
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use super::layout::{Instance, Layout};
-use crate::files::about;
 
 /// Restarts of one instance within [`RESTART_WINDOW`] before it is given up.
 const RESTARTS_MAX: usize = 5;

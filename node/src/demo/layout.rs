@@ -17,12 +17,12 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
+use quorate_files::{Made, about, close_to_others, may_exist};
 use quorate_proto::{DEFAULT_PEER_PORT, DEFAULT_SQL_PORT};
 use serde::{Deserialize, Serialize};
 
 use super::config_file::InstanceConfig;
 use super::{DATABASE, DemoArgs};
-use crate::files::{Made, about, close_to_others, may_exist};
 
 /// Version of `demo.toml`.
 const FORMAT: u32 = 1;

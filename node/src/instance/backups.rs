@@ -13,6 +13,8 @@ use parking_lot::Mutex;
 use quorate_backup::{
     Chain, Epoch, Error, Keep, Kind, Losses, Manifest, Name, Origin, Overseer, Repository, Source as _, Taker,
 };
+use quorate_data::backup::{BackedUp, Restored};
+use quorate_data::database::Database;
 use quorate_management::backup::description::Description;
 use quorate_management::backup::{Change, GRID_BACKUP_LEVEL, Good, Job, Place, Progress, State, Work};
 use quorate_management::databases::Locale;
@@ -23,8 +25,6 @@ use tokio_util::task::AbortOnDropHandle;
 use super::databases::KnownDatabases;
 use super::distributor::Meter;
 use super::panics;
-use crate::data::backup::{BackedUp, Restored};
-use crate::data::database::Database;
 use crate::management::group::{ManagementGroup, now_ms};
 use crate::management::seat::Seat;
 

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_data::database::Database;
 use quorate_management::databases::{Change, Creation, RequestId};
 use quorate_management::{Command, DatabaseNumber, Model};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::databases::KnownDatabases;
 use super::panics;
-use crate::data::database::Database;
 use crate::management::group::{ManagementGroup, now_ms};
 use crate::management::seat::Seat;
 

@@ -7,6 +7,11 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
+use quorate_data::builtin::{self, BuiltinDatabase};
+use quorate_data::database::{Database, Shared};
+use quorate_data::elements::Elements;
+use quorate_data::roles::KnownRoles;
+use quorate_data::router::Router;
 use quorate_gateway::{ConnectionInfo, Databases, Farewell, Gateway};
 use quorate_management::durability::Attempt;
 use quorate_management::orders::{DatabaseDirectory, Orders};
@@ -20,12 +25,6 @@ use quorate_txn::coordinator::Config;
 use quorate_txn::protocol::GatewayId;
 use quorate_txn::traits::Sets;
 use tokio::sync::watch;
-
-use crate::data::builtin::{self, BuiltinDatabase};
-use crate::data::database::{Database, Shared};
-use crate::data::elements::Elements;
-use crate::data::roles::KnownRoles;
-use crate::data::router::Router;
 
 /// What databases of one gateway process need.
 pub struct Surroundings {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{ErrorKind, Write as _};
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,15 +16,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::Context as _;
 use fs2::FileExt as _;
 use parking_lot::Mutex;
+use quorate_data::elements::ElementPaths;
+use quorate_files::{Made, about, close_to_others, may_exist, replace_file};
 use quorate_management::era::{Era, Position};
 use quorate_management::upgrade::FIRST_LEVEL;
 use quorate_management::{FeatureLevel, InstanceSpec};
 use quorate_raft::peers::{FEATURE_LEVEL, draw_start};
+use quorate_supervisor::presence;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
-
-use super::presence;
-use crate::files::{Made, about, close_to_others, may_exist};
 
 /// Starts whose numbers are kept. Nobody knows one as the newest that is older.
 const STARTS_KEPT: usize = 1000;
@@ -372,19 +372,9 @@ impl DataDirectory {
         self.path.join("management")
     }
 
-    /// Store of an element.
-    pub fn element(&self, number: u64) -> PathBuf {
-        self.path.join("elements").join(number.to_string())
-    }
-
     /// Directory for what queries sort on disk.
     pub fn spill(&self) -> PathBuf {
         self.path.join("scratch").join("queries")
-    }
-
-    /// Copies under way to or from an element, on the same file system as its store.
-    pub fn scratch(&self, number: u64) -> PathBuf {
-        self.path.join("scratch").join(number.to_string())
     }
 
     /// Adds a line to the audit log. The file is opened each time, so that it can be moved away.
@@ -408,33 +398,19 @@ impl DataDirectory {
     }
 }
 
+impl ElementPaths for DataDirectory {
+    fn element(&self, number: u64) -> PathBuf {
+        self.path.join("elements").join(number.to_string())
+    }
+
+    fn scratch(&self, number: u64) -> PathBuf {
+        self.path.join("scratch").join(number.to_string())
+    }
+}
+
 /// Whether a file is there; what keeps that from being told is an error.
 fn is_there(path: &Path) -> anyhow::Result<bool> {
     path.try_exists().map_err(about("look for", path))
-}
-
-/// Replaces a file so that after a crash either the old or the new content is there.
-pub fn replace_file(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    let fresh = path.with_extension("new");
-    let replace = || {
-        let mut file = File::create(&fresh)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        std::fs::rename(&fresh, path)?;
-        path.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
-    };
-    replace().map_err(about("write", path))
-}
-
-/// Bytes of the files of a directory and those below; what cannot be read counts nothing.
-pub fn bytes_of(directory: &Path) -> u64 {
-    let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
-    let size = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => bytes_of(&entry.path()),
-        Ok(metadata) => metadata.len(),
-        Err(_) => 0,
-    };
-    entries.flatten().map(size).sum()
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use quorate_data::database::Database;
 use quorate_management::distribution::{Change, Progress};
 use quorate_management::era::ERAS_LEVEL;
 use quorate_management::lifecycle::Target;
@@ -21,7 +22,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::databases::KnownDatabases;
 use super::panics;
-use crate::data::database::Database;
 use crate::management::group::{ManagementGroup, now_ms};
 use crate::management::seat::Seat;
 

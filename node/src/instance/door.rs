@@ -13,6 +13,7 @@ use quorate_management::keys::Proof;
 use quorate_management::service::{self, Clearance};
 use quorate_proto::NEEDS_CERTIFICATE;
 use quorate_raft::peers::{HELLO_BYTES, PREFACE, Peers, is_partial_hello};
+use quorate_supervisor::operator::{TLS_HANDSHAKE, refuse_operator};
 use quorate_tls::{Accepted, Credentials, Kind, Protocol, Stream};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -142,9 +143,6 @@ enum Caller {
 /// What a client of HTTP/2 sends first. Its server waits for all of it without a limit.
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// What a client of TLS sends first.
-pub(crate) const TLS_HANDSHAKE: u8 = 22;
-
 /// Finds out who calls. A client of SQL hears where to go, and there is nothing else to say to it, nor anything to others.
 async fn identify(stream: TcpStream, sql_address: &str) -> io::Result<Option<(Caller, TcpStream)>> {
     let mut room = [0; HELLO_BYTES];
@@ -159,25 +157,6 @@ async fn identify(stream: TcpStream, sql_address: &str) -> io::Result<Option<(Ca
         }
         _ => None,
     })
-}
-
-/// How long an operator who is refused may take to hear it.
-const REFUSED_WITHIN: Duration = Duration::from_secs(1);
-
-/// Tells an operator's tool in HTTP/2 why it is not served: an empty SETTINGS frame, which comes first on any connection, and a GOAWAY frame that names
-/// no request as taken, the reason ENHANCE_YOUR_CALM, and a text.
-pub(crate) async fn refuse_operator(mut stream: Stream, text: &str) -> io::Result<()> {
-    let mut frames = vec![0, 0, 0, 4, 0, 0, 0, 0, 0];
-    frames.extend_from_slice(&(text.len() as u32 + 8).to_be_bytes()[1..]);
-    frames.extend_from_slice(&[7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 11]);
-    frames.extend_from_slice(text.as_bytes());
-    let told = async {
-        stream.write_all(&frames).await?;
-        stream.shutdown().await?;
-        // What it sends must be read, or the operating system takes back what it was told.
-        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
-    };
-    tokio::time::timeout(REFUSED_WITHIN, told).await?
 }
 
 /// Between two looks at a client that has begun to speak.

@@ -19,6 +19,7 @@ use axum::routing::get;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
+use quorate_supervisor::operator::TLS_HANDSHAKE;
 use quorate_tls::Stream;
 use serde::Serialize;
 use tokio::net::{TcpListener, TcpStream};
@@ -26,7 +27,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::console::access::Refusal;
 use super::console::{self, Console};
-use super::door::TLS_HANDSHAKE;
 
 const CONNECTIONS_MAX: usize = 32;
 const REQUEST_BYTES_MAX: usize = 16 << 10;

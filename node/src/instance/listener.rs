@@ -5,30 +5,22 @@
 //! However many connections come, they leave room for the instance's files and its peers: there is a limit to operators, and one to connections that have not
 //! said what they are. Of those the oldest has to go, of the address that has most.
 
-use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quorate_management::service::{self, Guarded, Port};
+use quorate_management::service::{Guarded, Port};
 use quorate_proto::admin::AdminServer;
-use quorate_tls::Stream;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use quorate_supervisor::operator::{ALIVE, Operator, refuse_operator};
 use tokio::net::TcpListener;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::server::Connected;
 
-use super::door::{Admitted, Door, refuse_operator};
+use super::door::{Admitted, Door};
 
 /// A connection that has not said what it is within this time is closed.
 const SPEAK_WITHIN: Duration = Duration::from_secs(10);
-
-/// An operator's connection is looked after so often, and closed when it does not answer for so long.
-pub(crate) const ALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(5));
 
 /// Accepts until `stop`; returns once operators' requests have ended.
 pub async fn serve<P: Port>(
@@ -104,50 +96,5 @@ async fn accept(
                 Err(_) => tracing::debug!(%from, "connection timed out before its handshake"),
             }
         });
-    }
-}
-
-/// An operator's connection, which takes one of the places for them.
-pub(crate) struct Operator {
-    stream: Stream,
-    caller: service::Caller,
-    _place: OwnedSemaphorePermit,
-}
-
-impl Operator {
-    pub(crate) fn new(stream: Stream, caller: service::Caller, place: OwnedSemaphorePermit) -> Operator {
-        Operator { stream, caller, _place: place }
-    }
-}
-
-impl Connected for Operator {
-    type ConnectInfo = service::Caller;
-
-    fn connect_info(&self) -> service::Caller {
-        self.caller.clone()
-    }
-}
-
-impl AsyncRead for Operator {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, buffer)
-    }
-}
-
-impl AsyncWrite for Operator {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
+use quorate_data::disk::Room;
+use quorate_files::bytes_of;
 use quorate_gateway::Gateway;
 use quorate_gateway::metrics::BOUNDS;
 use quorate_management::orders::Goal;
@@ -13,8 +15,7 @@ use quorate_tls::Credentials;
 use tokio::sync::watch;
 
 use super::Running;
-use super::directory::{DataDirectory, bytes_of};
-use super::disk::Room;
+use super::directory::DataDirectory;
 use super::presence::{Phase, Probed};
 use crate::management::founding::Founding;
 use crate::metrics::{self, Metric};
@@ -134,7 +135,7 @@ impl Observed {
         text.gauge(metrics::MEMORY, Some(quorate_budget::in_use()));
         text.gauge(metrics::MEMORY_LIMIT, Some(quorate_budget::limit()));
         text.gauge(metrics::SPILLED, Some(self.queries.spilled()));
-        let (samples, sampling_time) = crate::data::statistics::totals();
+        let (samples, sampling_time) = quorate_data::statistics::totals();
         text.counter(metrics::TABLE_SAMPLES, samples);
         text.family(metrics::TABLE_SAMPLING, [(String::new(), sampling_time.as_secs_f64())]);
         text.gauge(metrics::OPEN_FILES, std::fs::read_dir("/proc/self/fd").ok().map(Iterator::count));

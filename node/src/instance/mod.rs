@@ -15,7 +15,6 @@ pub mod databases;
 mod description;
 mod descriptors;
 pub mod directory;
-pub mod disk;
 mod distributor;
 pub(crate) mod door;
 mod drain;
@@ -25,12 +24,11 @@ mod inquiry;
 mod joining;
 pub(crate) mod listener;
 mod metrics;
-pub(crate) mod notify;
 mod old_copy;
 mod panics;
 mod port;
-pub mod presence;
 mod roles;
+mod spill;
 mod verify;
 mod watchdog;
 
@@ -44,11 +42,17 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::future::BoxFuture;
+use quorate_data::disk::Disk;
+use quorate_data::element::Patience;
+use quorate_data::elements::{self, Elements};
+use quorate_data::router;
 use quorate_gateway::Gateway;
 use quorate_management::InstanceSpec;
 use quorate_raft::log::{LogOptions, LogStore};
 use quorate_raft::peers::{FEATURE_LEVEL, Identity as PeerIdentity, Peers};
 use quorate_raft::{RaftHost, RaftTimes};
+use quorate_supervisor::notify;
+pub use quorate_supervisor::presence;
 use quorate_tls::{Credentials, Kind};
 use quorate_txn::clock::{Clock, SystemTimeSource};
 use quorate_txn::failpoint;
@@ -58,9 +62,6 @@ use tokio::sync::{oneshot, watch};
 use tokio_util::task::TaskTracker;
 
 use crate::config::{Config, PeerTls};
-use crate::data::element::Patience;
-use crate::data::elements::{self, Elements};
-use crate::data::router;
 use crate::management::agent::{self, Agent};
 use crate::management::founding::{self, Founding};
 use crate::management::kept::{KeptOrders, OnOrders};
@@ -69,7 +70,6 @@ use crate::management::survey;
 use databases::KnownDatabases;
 use descriptors::Descriptors;
 use directory::{DataDirectory, Identity, Membership};
-use disk::Disk;
 use distributor::Distributor;
 use port::OperatorPort;
 
@@ -284,8 +284,10 @@ impl Instance {
             spill: Some(self.directory.spill()),
         };
         let engine = Arc::new(quorate_query::Engine::new(&queries).context("prepare for queries")?);
-        self.disk.look(&engine);
-        self.tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(self.disk.clone().watch(engine.clone())));
+        spill::update_limit(&self.disk, &engine);
+        self.tasks.spawn(
+            self.stop.now.clone().run_until_cancelled_owned(spill::keep_updating(self.disk.clone(), engine.clone())),
+        );
         let gateway = Arc::new(Gateway::new(gateway_config, self.databases.clone(), engine.clone()));
         self.databases.serve(&gateway);
         let sql_listener = tokio::net::TcpListener::from_std(listeners.sql).context("listen for SQL")?;
@@ -617,7 +619,7 @@ impl Instance {
         };
         self.peers.register(inquiry::SERVICE, Arc::new(receiver));
         let questions = databases::SessionQuestions(Arc::downgrade(&self.databases));
-        self.peers.register(crate::data::gateways::SERVICE, Arc::new(questions));
+        self.peers.register(quorate_data::gateways::SERVICE, Arc::new(questions));
         self.peers.register(verify::SERVICE, Arc::new(verify::Receiver { elements: Arc::downgrade(&elements) }));
         Ok(elements)
     }

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use quorate_files::replace_file;
 use quorate_management::old_copy::voted_alone;
 use quorate_raft::peers::{Identity as PeerIdentity, Peers, draw_start};
 use quorate_tls::Credentials;
 
-use super::directory::{DataDirectory, Identity, replace_file};
+use super::directory::{DataDirectory, Identity};
 use crate::config::{Config, PeerTls};
 use crate::management::{agent, founding, kept};
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
+use quorate_data::roles::KnownRoles;
 use quorate_management::roles::{Change, Objection};
 use quorate_management::service::{ACTIVE_TIMEOUT, PortError};
 use quorate_management::{Command, InstanceNumber, Refused, Reply, databases};
@@ -17,7 +18,6 @@ use quorate_sql::error::{Error, SqlState};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
-use crate::data::roles::KnownRoles;
 use crate::management::group::now_ms;
 use crate::management::seat::Seat;
 

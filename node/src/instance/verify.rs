@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::future::{BoxFuture, join_all};
+use quorate_data::elements::Elements;
+use quorate_data::router::Router;
 use quorate_management::model::{Database, ReplicaSet};
 use quorate_management::service::SetHashes;
 use quorate_management::{ElementNumber, InstanceNumber, Model};
@@ -17,8 +19,6 @@ use quorate_txn::traits::{CallError as SetError, Sets as _};
 use tokio::time::Instant;
 
 use super::Running;
-use crate::data::elements::Elements;
-use crate::data::router::Router;
 
 /// Asks an element for the hash at a mark.
 pub(crate) const SERVICE: u8 = FIRST_FREE_SERVICE + 3;

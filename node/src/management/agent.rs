@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use quorate_data::disk::Room;
+use quorate_data::elements::Elements;
 use quorate_management::era::Era;
 use quorate_management::orders::Orders;
 use quorate_management::relocation::Location;
@@ -21,10 +23,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::kept;
 use super::seat::Seat;
-use crate::data::elements::Elements;
 use crate::instance::databases::KnownDatabases;
 use crate::instance::directory::{DataDirectory, Identity as DirectoryIdentity};
-use crate::instance::disk::Room;
 
 /// Reports to the active management instance.
 pub const SERVICE: u8 = FIRST_FREE_SERVICE + 1;
@@ -353,7 +353,7 @@ impl Agent {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::instance::directory::{Membership, replace_file};
+    use crate::instance::directory::Membership;
 
     #[test]
     fn a_directory_whose_copy_has_run_since_is_not_started_again() {
@@ -383,7 +383,7 @@ mod tests {
             }]
         });
         let orders: Orders = serde_json::from_value(orders).expect("orders");
-        replace_file(&directory.orders(), &serde_json::to_vec(&orders).expect("encoded")).expect("kept");
+        quorate_files::replace_file(&directory.orders(), &serde_json::to_vec(&orders).expect("encoded")).expect("kept");
         let superseded = [6, 7, 8].map(|incarnation| is_superseded(4, incarnation));
         assert_eq!(superseded, [true, true, false]);
         assert!(!is_superseded(5, 1), "another instance");

@@ -6,14 +6,15 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_files::about;
+use quorate_files::replace_file;
 use quorate_management::era::Position;
 use quorate_management::orders::{Orders, orders};
 use quorate_management::service::PortError;
 use quorate_management::{InstanceNumber, Model, Refused};
 use tokio::sync::watch;
 
-use crate::files::about;
-use crate::instance::directory::{DataDirectory, replace_file};
+use crate::instance::directory::DataDirectory;
 
 /// Called with orders whenever newer ones arrive, one call at a time.
 pub type OnOrders = Box<dyn Fn(&Orders) + Send + Sync>;

@@ -8,13 +8,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_files::remedy;
+use quorate_files::replace_file;
 use quorate_management::{Command, Model, Refused, Reply};
 use quorate_raft::{Committed, MachineFailed, StateMachine};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-
-use crate::files::remedy;
-use crate::instance::directory::replace_file;
 
 const FILE: &str = "state";
 

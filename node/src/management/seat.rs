@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_data::elements::ElementPaths as _;
+use quorate_files::about;
 use quorate_management::InstanceNumber;
 use quorate_management::era::Era;
 use quorate_management::relocation::Location;
@@ -17,7 +19,6 @@ use tokio_util::sync::CancellationToken;
 use super::group::ManagementGroup;
 use super::kept::KeptOrders;
 use super::machine::ManagementMachine;
-use crate::files::about;
 use crate::instance::directory::{DataDirectory, Membership, SeatRecord};
 
 /// How long each management instance leaves it to the one before to found their group.

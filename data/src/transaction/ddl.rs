@@ -1,0 +1,266 @@
+//! A transaction's changes of the catalog.
+//!
+//! From feature level 3 on they are *merged*. They stay in memory, under DDL locks on their footprint, and move along
+//! when the transaction adopts a newer catalog. The commit locks the version row, rebases them onto the newest catalog,
+//! and only then writes them. Consistency rests on that step alone, so a DDL lock may be lost with its leader.
+//!
+//! Below level 3 the first change reads the version row, so any two overlapping DDL transactions conflict.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_sql::catalog::{Catalog, DESCRIPTOR_LEVEL, oids};
+use quorate_sql::error::{Error, SqlState};
+use quorate_sql::storage::{Extents, current_catalog};
+use quorate_txn::coordinator::{LockLimit, Locking, TxnError};
+use quorate_txn::protocol::{LockMode, SetId};
+
+use super::SessionTransaction;
+use super::isolation::changed_catalog;
+use crate::catalog::{ChangeRow, Known, VersionRow, ddl_lock_key, id_counter_key, release_key, table_key};
+use crate::errors::moved;
+
+/// How often the catalog is read before a conflict with other commits is reported.
+const REFRESH_ATTEMPTS: usize = 10;
+
+/// The state of a transaction's DDL that savepoints do not restore.
+#[derive(Default)]
+pub(super) struct DdlState {
+    /// Its changes are merged at the commit.
+    pub(super) merges: bool,
+    /// DDL has begun to work on its catalog, which must not be replaced unnoticed.
+    pub(super) has_begun: bool,
+    exclusive: BTreeSet<u32>,
+    shared: BTreeSet<u32>,
+    /// Some change has left rows behind for the cleanup.
+    releases_storage: bool,
+    /// Above every id that it was given.
+    next_storage_id: u32,
+}
+
+/// Catalog rows as they are stored, by id; `None` deletes.
+type EncodedRows = Vec<(u32, Option<Bytes>)>;
+
+impl SessionTransaction {
+    /// See [`quorate_sql::storage::Transaction::lock_catalog`].
+    pub(super) async fn begin_ddl(&mut self, objects: &[u32]) -> Result<(), Error> {
+        if self.altered.is_none() {
+            self.ddl.merges = self.queues && self.database.feature_level() >= DESCRIPTOR_LEVEL;
+        }
+        if !self.ddl.merges {
+            current_catalog(self).await?;
+            self.ddl.has_begun = true;
+            return Ok(());
+        }
+        self.ddl.has_begun = true;
+        let committed = objects.iter().copied().filter(|id| self.known.catalog.object(*id).is_some()).collect();
+        if !self.take_ddl_locks(committed, LockMode::Exclusive).await? && !objects.is_empty() {
+            return Ok(());
+        }
+        let (before, newest) = (self.known.version, self.newest_catalog().await?);
+        if !self.adopt(newest) {
+            return Err(changed_catalog());
+        }
+        // Catalog rows are compared at the snapshot, which must not be older than they are.
+        if self.known.version != before && self.weak.is_none() && self.txn.snapshot().is_some() {
+            self.txn.catch_up_with(&self.complete()).await.map_err(self.fail())?;
+        }
+        Ok(())
+    }
+
+    /// Reads the committed catalog outside the transaction, so that the commit does not rely on all of it.
+    async fn newest_catalog(&mut self) -> Result<Arc<Known>, Error> {
+        let mut failure = changed_catalog();
+        for _ in 0..REFRESH_ATTEMPTS {
+            let known = self.database.known();
+            let mut sets = known.sets_from(self.database.gateway.instance() as usize);
+            let Some(set) = sets.find(|set| self.found_down != Some(*set)) else { break };
+            match self.database.refresh_catalog(set).await {
+                // A set that has left has the catalog as it was then.
+                Ok(newest) if newest.map.complete().any(|complete| complete == set) => return Ok(newest),
+                Ok(_) => failure = moved(),
+                Err(error) if error.code == SqlState::SYSTEM_ERROR && self.found_down.is_none() => {
+                    (self.found_down, failure) = (Some(set), error);
+                }
+                Err(error) if error.is_retryable() => failure = error,
+                Err(error) => return Err(error),
+            }
+        }
+        Err(self.require_all_sets().err().unwrap_or(failure))
+    }
+
+    /// DDL needs all sets, and its client shall not wait twice for one that is down.
+    fn require_all_sets(&self) -> Result<(), Error> {
+        self.found_down.map_or(Ok(()), |set| Err(self.fail()(TxnError::Unavailable { set })))
+    }
+
+    /// Waits for other DDL on these catalog rows. Returns whether any lock is new.
+    async fn take_ddl_locks(&mut self, mut ids: BTreeSet<u32>, mode: LockMode) -> Result<bool, Error> {
+        let is_shared = mode == LockMode::Shared;
+        ids.retain(|id| !(self.ddl.exclusive.contains(id) || (is_shared && self.ddl.shared.contains(id))));
+        if ids.is_empty() {
+            return Ok(false);
+        }
+        self.require_all_sets()?;
+        let keys = Vec::from_iter(ids.iter().copied().map(ddl_lock_key));
+        let locking = Locking { mode, ..Locking::default() };
+        self.txn.lock(self.known.sets[0].0, &keys, locking).await.map_err(self.fail())?;
+        if is_shared { &mut self.ddl.shared } else { &mut self.ddl.exclusive }.extend(ids);
+        Ok(true)
+    }
+
+    /// Replaces the committed catalog under the transaction's changes. Returns false if they conflict with it.
+    pub(super) fn rebase_onto(&mut self, new: Arc<Known>) -> bool {
+        if let Some(altered) = &self.altered {
+            // Rows of new tables were placed by the old map, and no mover knew of them.
+            let may_merge = self.ddl.merges && new.map.routing == self.known.map.routing;
+            let rebased = may_merge.then(|| altered.rebased(&self.known.catalog, &new.catalog)).flatten();
+            let Some(rebased) = rebased else { return false };
+            self.altered = Some(Arc::new(rebased));
+        }
+        self.known = new;
+        true
+    }
+
+    /// See [`quorate_sql::storage::Transaction::new_storage_id`].
+    pub(super) async fn allocate_id(&mut self) -> Result<u32, Error> {
+        self.require_all_sets()?;
+        let id = if self.ddl.merges { self.database.allocate_id(&self.known).await? } else { self.free_storage_id() };
+        self.ddl.next_storage_id = self.ddl.next_storage_id.max(id + 1);
+        Ok(id)
+    }
+
+    fn free_storage_id(&self) -> u32 {
+        self.ddl.next_storage_id.max(self.known.version.next_storage_id)
+    }
+
+    /// See [`quorate_sql::storage::Transaction::alter_catalog`].
+    pub(super) async fn alter(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
+        let old = self.own_catalog();
+        if self.altered.is_none() {
+            // While the rows of the catalog are still those that it was planned with.
+            self.compare_pending().await?;
+            self.require_all_sets()?;
+        }
+        // Also where they are written later: the statement must fail if the grid cannot store them.
+        let rows = self.encode_changes(&old, &new)?;
+        if self.ddl.merges {
+            self.lock_changes(&old, &new).await?;
+        } else {
+            self.write_at_once(&rows).await?;
+        }
+        self.ddl.releases_storage |= new.releases_storage(&old);
+        if self.complete().into_iter().any(|set| self.hides_rows(set)) {
+            self.own_extents.0.extend(Extents::of(&new).0);
+        }
+        self.altered = Some(new);
+        Ok(())
+    }
+
+    fn encode_changes(&self, old: &Catalog, new: &Catalog) -> Result<EncodedRows, Error> {
+        let ids = new.changed_since(old).filter(|id| self.ddl.merges || !oids::is_name_row(*id));
+        ids.map(|id| Ok((id, new.description(id).map(|row| self.database.encode(&row)).transpose()?))).collect()
+    }
+
+    /// Locks the footprint of an edit. 40001 if a transaction that held part of it has committed a change there.
+    async fn lock_changes(&mut self, old: &Catalog, new: &Catalog) -> Result<(), Error> {
+        if self.altered.is_none() && !self.is_first_attempt {
+            // A block learns now, and not at its commit, that a set is down.
+            self.txn.catch_up_with(&self.known.map.participants()).await.map_err(self.fail())?;
+        }
+        let footprint = new.footprint(old);
+        let shared = footprint.read.iter().copied().chain(new.newly_shadowed(old)).collect();
+        let mut has_new_locks = self.take_ddl_locks(footprint.changed.clone(), LockMode::Exclusive).await?;
+        has_new_locks |= self.take_ddl_locks(shared, LockMode::Shared).await?;
+        let newest = if has_new_locks { self.newest_catalog().await? } else { self.database.known() };
+        let is_newer = newest.version.version > self.known.version.version;
+        if is_newer && !footprint.is_intact(&self.known.catalog, &newest.catalog) {
+            return Err(changed_catalog());
+        }
+        Ok(())
+    }
+
+    /// Below feature level 3.
+    async fn write_at_once(&mut self, rows: &EncodedRows) -> Result<(), Error> {
+        let upgraded = || Error::retry("the grid was upgraded during the transaction");
+        if self.database.feature_level() >= DESCRIPTOR_LEVEL {
+            return Err(upgraded());
+        }
+        if self.altered.is_none() {
+            // Read in every set, so that two changes of the catalog conflict wherever they meet.
+            for set in self.known.map.participants() {
+                let keys = [VersionRow::key(), id_counter_key()];
+                let mut found = self.get_relied_on(set, &keys).await.map_err(self.fail())?;
+                // A gateway that knows of level 3 has reserved ids that the version row would give out again.
+                if found.pop().flatten().is_some() {
+                    return Err(upgraded());
+                }
+                if VersionRow::decode(found.pop().flatten())? != self.known.version {
+                    self.database.refresh_catalog(set).await?;
+                    return Err(changed_catalog());
+                }
+            }
+        }
+        self.write_next_version(rows, Vec::new()).await
+    }
+
+    /// Writes catalog rows, the version row and `others` to every set.
+    async fn write_next_version(&mut self, rows: &EncodedRows, others: Vec<(Bytes, Bytes)>) -> Result<(), Error> {
+        let version = VersionRow { version: self.known.version.version + 1, next_storage_id: self.free_storage_id() };
+        let others =
+            others.into_iter().chain([(VersionRow::key(), version.encode())]).map(|(key, row)| (key, Some(row)));
+        let writes = Vec::from_iter(rows.iter().map(|(id, row)| (table_key(*id), row.clone())).chain(others));
+        for set in self.known.map.participants() {
+            for (key, value) in &writes {
+                self.txn.put(set, key.clone(), value.clone(), false).await.map_err(self.fail())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The last step before the commit of a transaction whose catalog is `altered`.
+    pub(super) async fn prepare_ddl(&mut self, altered: Arc<Catalog>) -> Result<(), Error> {
+        let base = self.known.catalog.clone();
+        // These may take long, and all other DDL commits would wait meanwhile for the version row.
+        self.lock_descriptions(altered.changed_since(&base).chain(altered.newly_shadowed(&base)).collect()).await?;
+        if !self.ddl.merges {
+            return Ok(());
+        }
+        self.txn.await_staging().await.map_err(self.fail())?;
+        self.txn.set_lock_limit(LockLimit::Usual);
+        let newest = self.lock_version().await?;
+        if newest.map.routing != self.known.map.routing {
+            return Err(moved());
+        }
+        if newest.version != self.known.version && !self.rebase_onto(newest) {
+            return Err(changed_catalog());
+        }
+        let (base, merged) = (self.known.catalog.clone(), self.own_catalog());
+        self.lock_descriptions(Vec::from_iter(merged.newly_shadowed(&base))).await?;
+        let rows = self.encode_changes(&base, &merged.with_shadowed_renewed(&base))?;
+        let version = self.known.version.version + 1;
+        let changes = ChangeRow::encode(version, &rows.iter().map(|(id, _)| *id).collect());
+        let release =
+            self.ddl.releases_storage.then(|| (release_key(), Bytes::copy_from_slice(&version.to_be_bytes())));
+        let others = changes.map(|row| (ChangeRow::key(version), row)).into_iter().chain(release).collect();
+        self.write_next_version(&rows, others).await
+    }
+
+    /// Locks the version row in every set, which orders all DDL commits, and returns the catalog of that version.
+    async fn lock_version(&mut self) -> Result<Arc<Known>, Error> {
+        let mut versions: Vec<(SetId, VersionRow)> = Vec::new();
+        for set in self.known.map.participants() {
+            let row = self.txn.lock_get(set, &[VersionRow::key()]).await.map_err(self.fail())?.pop().flatten();
+            versions.push((set, VersionRow::decode(row)?));
+        }
+        let newest = versions.iter().max_by_key(|(_, version)| version.version);
+        let &(set, version) = newest.ok_or_else(|| Error::internal("a map has no replica set"))?;
+        let mut known = self.database.known();
+        if known.version != version {
+            // Outside the transaction, whose commit would be refused for reading rows that other DDL has locked.
+            known = self.database.refresh_catalog(set).await?;
+        }
+        if versions.iter().all(|(_, version)| *version == known.version) { Ok(known) } else { Err(changed_catalog()) }
+    }
+}

@@ -1,0 +1,213 @@
+//! Which replica sets a transaction goes to, by the map that it has begun with (rule 16).
+//!
+//! The map is never taken on trust: every table's row changes with it, and a transaction that compares none of those compares the map's own.
+
+mod batch;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use quorate_sql::error::Error;
+use quorate_sql::storage::Placement;
+use quorate_txn::coordinator::{Coordinator, Omissions, Options, TxnError};
+use quorate_txn::distribution::Slot;
+use quorate_txn::protocol::{SetId, is_system_key};
+
+use super::SessionTransaction;
+use crate::catalog::MAP;
+use crate::database::Access;
+use crate::errors::{moved, recovering, require_room};
+
+/// How long only the nearest set is asked, where any will do.
+const HEAD_START: Duration = Duration::from_millis(100);
+
+/// What a transaction knows that may go on without some sets.
+#[derive(Default)]
+pub(super) struct Partial {
+    /// The running statement may.
+    pub(super) allowed: bool,
+    /// Whether a set has answered when it was first needed. One that fails later fails the statement.
+    answered: BTreeMap<SetId, bool>,
+    /// The sets whose rows were left out, and the client has not been told.
+    pub(super) left_out: Vec<SetId>,
+    /// In-doubt transactions whose rows are left out.
+    omissions: Omissions,
+    /// The numbers that it was told of in this statement.
+    pub(super) told: BTreeSet<u32>,
+}
+
+impl SessionTransaction {
+    /// The set in which copies of duplicate rows are read: one in use already, else one led nearby.
+    pub(super) fn reading_set(&self) -> SetId {
+        let nearby = || self.known.sets[self.database.gateway.instance() as usize % self.known.sets.len()].0;
+        self.wrote_to.last().copied().or(self.read_from).unwrap_or_else(nearby)
+    }
+
+    /// The sets that are read, ascending.
+    pub(super) fn complete(&self) -> Vec<SetId> {
+        self.known.sets_from(0).collect()
+    }
+
+    /// Where the catalog may be read if `set` is down: anywhere, as long as no set takes part.
+    pub(super) fn instead_of(&self, set: SetId) -> Vec<SetId> {
+        let is_free = self.wrote_to.is_empty() && self.read_from.is_none();
+        self.known.sets_from(0).filter(|other| is_free && *other != set).collect()
+    }
+
+    /// To be called before the map is gone by.
+    pub(super) async fn relies_on_map(&mut self) {
+        self.rely_on_tables();
+        if self.compares_map {
+            return;
+        }
+        if self.is_untouched() {
+            self.known = self.database.starting_point().await;
+        }
+        self.compares_map = true;
+        self.uses(MAP);
+    }
+
+    pub(super) fn is_closed(&self, slot: Slot) -> bool {
+        self.access == Access::Open && self.known.map.closed.contains(&slot)
+    }
+
+    fn has_closed(&self) -> bool {
+        self.access == Access::Open && !self.known.map.closed.is_empty()
+    }
+
+    /// The error for a closed slot; 40001 if it has been opened meanwhile, which no comparison has told.
+    async fn closed(&self) -> Error {
+        drop(self.database.refresh_anywhere().await);
+        if self.database.known().map.routing == self.known.map.routing { recovering() } else { moved() }
+    }
+
+    /// Writes to one set. What is needed to remove rows or to mend a loss is never refused for want of room.
+    async fn put_in_set(&mut self, set: SetId, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
+        if value.is_some() && self.access == Access::Open && !is_system_key(&key) {
+            require_room(set, &self.database.router)?;
+        }
+        self.txn.put(set, key, value, insert).await.map_err(self.fail())
+    }
+
+    /// Writes a row of a slot: to its owner, and to where it is moving.
+    pub(super) async fn put_in_slot(
+        &mut self,
+        slot: Slot,
+        key: Bytes,
+        value: Option<Bytes>,
+        insert: bool,
+    ) -> Result<SetId, Error> {
+        if self.is_closed(slot) {
+            return Err(Box::pin(self.closed()).await);
+        }
+        let owner = self.known.map.owner(slot);
+        let copy = self.known.map.target(slot).map(|target| (target, key.clone(), value.clone()));
+        self.put_in_set(owner, key, value, insert).await?;
+        if let Some((target, key, value)) = copy {
+            self.put_in_set(target, key, value, false).await?;
+        }
+        Ok(owner)
+    }
+
+    /// Writes a row that every set has.
+    pub(super) async fn put_everywhere(&mut self, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
+        for set in self.known.map.participants() {
+            let is_read = !self.known.map.members[&set].filling;
+            if is_read {
+                self.writes_in(set);
+            }
+            self.put_in_set(set, key.clone(), value.clone(), insert && is_read).await?;
+        }
+        Ok(())
+    }
+
+    /// The sets in which rows are read, ascending; without those that the statement goes on without.
+    pub(super) async fn sets(&mut self, placement: Placement) -> Result<Vec<SetId>, Error> {
+        let (sets, is_closed) = match placement {
+            Placement::Slot(slot) => (vec![self.known.map.owner(slot)], self.is_closed(slot)),
+            Placement::AllSlots => (self.complete(), self.has_closed()),
+            Placement::Duplicate => (vec![self.reading_set()], false),
+        };
+        match (self.partial.allowed, is_closed) {
+            (false, false) => Ok(sets),
+            (false, true) => Err(Box::pin(self.closed()).await),
+            (true, _) => Ok(Box::pin(self.sets_that_answer(placement, sets)).await),
+        }
+    }
+
+    async fn sets_that_answer(&mut self, placement: Placement, mut sets: Vec<SetId>) -> Vec<SetId> {
+        let closed: Vec<Slot> = match placement {
+            Placement::Slot(slot) => [slot].into_iter().filter(|slot| self.is_closed(*slot)).collect(),
+            Placement::AllSlots => self.known.map.closed.iter().copied().filter(|slot| self.is_closed(*slot)).collect(),
+            Placement::Duplicate => Vec::new(),
+        };
+        self.partial.left_out.extend(closed.iter().map(|slot| self.known.map.owner(*slot)));
+        if placement != Placement::AllSlots && !closed.is_empty() {
+            return Vec::new();
+        }
+        if placement == Placement::Duplicate {
+            // They are all there, wherever they are read.
+            return self.first_to_answer(sets[0]).await.map_or(sets, |set| vec![set]);
+        }
+        self.probe(&sets).await;
+        self.partial.left_out.extend(sets.extract_if(.., |set| !self.partial.answered[set]));
+        sets
+    }
+
+    async fn probe(&mut self, sets: &[SetId]) {
+        let unknown = sets.iter().copied().filter(|set| !self.partial.answered.contains_key(set));
+        let answers = join_all(unknown.map(|set| answers(&self.database.coordinator, set, Duration::ZERO))).await;
+        self.partial.answered.extend(answers);
+    }
+
+    /// Any set that answers, without waiting for one that does not.
+    async fn first_to_answer(&mut self, preferred: SetId) -> Option<SetId> {
+        let (all, answered) = (self.complete(), &mut self.partial.answered);
+        if let Some(set) = [preferred].iter().chain(&all).find(|set| answered.get(set) == Some(&true)) {
+            return Some(*set);
+        }
+        let delay = |set| if set == preferred { Duration::ZERO } else { HEAD_START };
+        let unknown = all.into_iter().filter(|set| !answered.contains_key(set));
+        let mut asked: FuturesUnordered<_> =
+            unknown.map(|set| answers(&self.database.coordinator, set, delay(set))).collect();
+        while let Some((set, has_answered)) = asked.next().await {
+            answered.insert(set, has_answered);
+            if has_answered {
+                return Some(set);
+            }
+        }
+        None
+    }
+
+    /// Whether a set may have rows that a scan has to pass over.
+    pub(super) fn hides_rows(&self, set: SetId) -> bool {
+        self.known.map.has_strays(set) || self.has_closed()
+    }
+
+    /// Those of a set's rows that are read there.
+    pub(super) fn served_by(&self, set: SetId, rows: Vec<(Bytes, Bytes)>) -> Result<Vec<(Bytes, Bytes)>, Error> {
+        let mut served = Vec::with_capacity(rows.len());
+        for (key, value) in rows {
+            let extent = self.own_extents.of_key(&key).or_else(|| self.known.extents().of_key(&key));
+            let extent = extent.ok_or_else(|| Error::internal("rows are scanned that no table or index has"))?;
+            match extent.placement(&key, &value)? {
+                Placement::Slot(slot) if self.known.map.owner(slot) != set || self.is_closed(slot) => {}
+                _ => served.push((key, value)),
+            }
+        }
+        Ok(served)
+    }
+}
+
+/// Whether a set answers when it is asked after a delay.
+async fn answers(coordinator: &Coordinator, set: SetId, delay: Duration) -> (SetId, bool) {
+    if !delay.is_zero() {
+        tokio::time::sleep(delay).await;
+    }
+    let answer = coordinator.begin(Options::default()).get(set, &[super::VersionRow::key()]).await;
+    (set, !matches!(answer, Err(TxnError::Unavailable { .. })))
+}

@@ -1,0 +1,156 @@
+//! What the server's files have in common: they are for its own user alone, and what fails about them is said with the remedy.
+//!
+//! Only an error that says so ([`io::ErrorKind::NotFound`]) makes a file absent. Whatever else keeps it from being read, such as its owner, must cost
+//! nobody the data in it: nothing is made anew or given up for that.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+use nix::sys::stat::{Mode, umask};
+
+/// Permissions that others than the owner have.
+const OTHERS: u32 = 0o077;
+
+/// What helps against an error of a file, if that is known; to be put behind its name.
+pub fn remedy(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            " (it must belong to the user that runs this program: check its owner and permissions, and those of its \
+             parent directories)"
+        }
+        _ => "",
+    }
+}
+
+/// Adds to an error of a file what was to be done with which one, and the remedy.
+pub fn about(what: &str, path: &Path) -> impl FnOnce(io::Error) -> anyhow::Error {
+    let text = format!("{what} {}", path.display());
+    move |error| {
+        let text = format!("{text}{}", remedy(&error));
+        anyhow::Error::new(error).context(text)
+    }
+}
+
+/// Whether something is there, or may be: whatever keeps that from being told is no absence.
+pub fn may_exist(path: &Path) -> bool {
+    !matches!(path.try_exists(), Ok(false))
+}
+
+/// Directories that were made, the innermost last.
+#[derive(Debug, Default)]
+pub struct Made(Vec<PathBuf>);
+
+impl Made {
+    /// Makes a directory and those above it that are missing, for the own user alone. If that fails, none stays.
+    pub fn directory(path: &Path) -> anyhow::Result<Made> {
+        let mut made = Made::default();
+        let missing: Vec<&Path> =
+            path.ancestors().take_while(|above| matches!(above.try_exists(), Ok(false))).collect();
+        for directory in missing.into_iter().rev().filter(|directory| !directory.as_os_str().is_empty()) {
+            match std::fs::DirBuilder::new().mode(0o700).create(directory) {
+                Ok(()) => made.0.push(directory.to_owned()),
+                // Somebody else's.
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+                Err(error) => {
+                    made.remove();
+                    return Err(about("make the directory", directory)(error));
+                }
+            }
+        }
+        Ok(made)
+    }
+
+    /// Removes them again, as far as nothing is in them.
+    pub fn remove(&self) {
+        // The first that is not empty keeps those above it.
+        let _ = self.0.iter().rev().try_for_each(std::fs::remove_dir);
+    }
+}
+
+/// Takes from others what they may do with a directory, and so with all that is in it.
+pub fn close_to_others(path: &Path) {
+    let close = || {
+        let mode = std::fs::metadata(path)?.permissions().mode();
+        if mode & OTHERS != 0 {
+            std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode & !OTHERS))?;
+        }
+        Ok::<_, io::Error>(())
+    };
+    if let Err(error) = close() {
+        tracing::warn!(directory = %path.display(), %error, "cannot restrict the directory's permissions: other users \
+             of this machine may be able to read the data");
+    }
+}
+
+/// Has all files that this process makes from now on belong to its user alone, RocksDB's included.
+pub fn keep_new_files_private() {
+    umask(Mode::S_IRWXG | Mode::S_IRWXO);
+}
+
+/// Replaces a file so that after a crash either the old or the new content is there.
+pub fn replace_file(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
+    let fresh = path.with_extension("new");
+    let replace = || {
+        let mut file = File::create(&fresh)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        std::fs::rename(&fresh, path)?;
+        path.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+    };
+    replace().map_err(about("write", path))
+}
+
+/// Bytes of the files of a directory and those below; what cannot be read counts nothing.
+pub fn bytes_of(directory: &Path) -> u64 {
+    let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
+    let size = |entry: std::fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => bytes_of(&entry.path()),
+        Ok(metadata) => metadata.len(),
+        Err(_) => 0,
+    };
+    entries.flatten().map(size).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mode(path: &Path) -> u32 {
+        std::fs::metadata(path).expect("it is there").permissions().mode() & 0o777
+    }
+
+    #[test]
+    fn made_directories_are_private_and_go_again_unless_they_are_used() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let (above, inner) = (folder.path().join("a"), folder.path().join("a/b/c"));
+        let made = Made::directory(&inner).expect("made");
+        assert_eq!([mode(&above), mode(&inner)], [0o700, 0o700]);
+        Made::directory(&inner).expect("it is there").remove();
+        assert!(inner.is_dir(), "it was there before");
+        std::fs::write(above.join("note"), "").expect("written");
+        made.remove();
+        assert_eq!((above.is_dir(), above.join("b").exists()), (true, false));
+        // The last part is too long for a name.
+        Made::directory(&folder.path().join("x/y").join("z".repeat(300))).expect_err("no such name");
+        assert!(!folder.path().join("x").exists());
+    }
+
+    #[test]
+    fn an_open_directory_is_closed_to_others() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).expect("its owner may");
+        close_to_others(folder.path());
+        assert_eq!(mode(folder.path()), 0o700);
+    }
+
+    #[test]
+    fn the_remedy_is_said_for_files_of_others_only() {
+        let say = |kind: io::ErrorKind| format!("{:#}", about("read", Path::new("/d/identity"))(kind.into()));
+        assert!(
+            say(io::ErrorKind::PermissionDenied).starts_with("read /d/identity (it must belong to the user that runs")
+        );
+        assert_eq!(say(io::ErrorKind::NotADirectory), "read /d/identity: not a directory");
+    }
+}

@@ -1,0 +1,84 @@
+//! An operator's gRPC connection. The ports of a supervisor and of an instance accept and refuse it in the same way.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use quorate_management::service;
+use quorate_tls::Stream;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
+use tokio::sync::OwnedSemaphorePermit;
+use tonic::transport::server::Connected;
+
+/// What a client of TLS sends first.
+pub const TLS_HANDSHAKE: u8 = 22;
+
+/// An operator's connection is looked after so often, and closed when it does not answer for so long.
+pub const ALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(5));
+
+/// How long an operator who is refused may take to hear it.
+const REFUSED_WITHIN: Duration = Duration::from_secs(1);
+
+/// Tells an operator's tool in HTTP/2 why it is not served: an empty SETTINGS frame, which comes first on any connection, and a GOAWAY frame that names
+/// no request as taken, the reason ENHANCE_YOUR_CALM, and a text.
+pub async fn refuse_operator(mut stream: Stream, text: &str) -> io::Result<()> {
+    let mut frames = vec![0, 0, 0, 4, 0, 0, 0, 0, 0];
+    frames.extend_from_slice(&(text.len() as u32 + 8).to_be_bytes()[1..]);
+    frames.extend_from_slice(&[7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 11]);
+    frames.extend_from_slice(text.as_bytes());
+    let told = async {
+        stream.write_all(&frames).await?;
+        stream.shutdown().await?;
+        // What it sends must be read, or the operating system takes back what it was told.
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
+    };
+    tokio::time::timeout(REFUSED_WITHIN, told).await?
+}
+
+/// An operator's connection, which takes one of the places for them.
+pub struct Operator {
+    /// The socket.
+    pub stream: Stream,
+    caller: service::Caller,
+    _place: OwnedSemaphorePermit,
+}
+
+impl Operator {
+    /// Holds `place` until the connection is dropped.
+    pub fn new(stream: Stream, caller: service::Caller, place: OwnedSemaphorePermit) -> Operator {
+        Operator { stream, caller, _place: place }
+    }
+}
+
+impl Connected for Operator {
+    type ConnectInfo = service::Caller;
+
+    fn connect_info(&self) -> service::Caller {
+        self.caller.clone()
+    }
+}
+
+impl AsyncRead for Operator {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for Operator {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}

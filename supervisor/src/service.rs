@@ -1,0 +1,252 @@
+//! A supervisor's port for operators. It lets in whom the ports of its instances would, but knows no passwords, since those need a running instance.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_config::{PeerTls, Role};
+use quorate_management::Model;
+use quorate_management::orders::Orders;
+use quorate_management::service::{Caller, Clearance};
+use quorate_proto::Refused;
+use quorate_proto::supervisor::{self as pb, Supervisor, SupervisorServer};
+use quorate_tls::{Accepted, Credentials, Kind, Protocol, Stream};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::task::JoinSet;
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Request, Response, Status};
+
+use super::judge::State;
+use super::ward::{Handle, Wish};
+use crate::operator::{ALIVE, Operator};
+use crate::operator::{TLS_HANDSHAKE, refuse_operator};
+use crate::presence::{self, Phase};
+
+/// Operators at a time, and as many connections that have not shown who they are.
+const CALLERS_MAX: usize = 64;
+const SPEAK_WITHIN: Duration = Duration::from_secs(10);
+
+/// Who is let in.
+struct Door {
+    wards: Vec<Handle>,
+    /// The last certificates that could be opened, and where.
+    credentials: parking_lot::Mutex<Option<(PathBuf, Arc<Credentials>)>>,
+}
+
+/// The grid as its instances have last heard of it.
+fn newest_model(wards: &[Handle]) -> Option<Box<Model>> {
+    let model_of = |ward: &Handle| presence::read::<Orders>(&ward.config.data.join("orders")).ok()??.model;
+    tokio::task::block_in_place(|| wards.iter().filter_map(model_of).max_by_key(|model| (model.era, model.sequence)))
+}
+
+impl Door {
+    /// By the strictest of the configurations as they are now.
+    fn rules(&self) -> (PeerTls, Option<Arc<Credentials>>) {
+        let mut all: Vec<_> = self.wards.iter().map(|ward| ward.guard.borrow().clone()).collect();
+        all.sort_by_key(|(peer_tls, _)| std::cmp::Reverse(*peer_tls));
+        let mut known = self.credentials.lock();
+        let mut directories = all.iter().filter_map(|(_, directory)| directory.as_ref());
+        if !directories.clone().any(|directory| known.as_ref().is_some_and(|(opened, _)| opened == directory)) {
+            let open = |directory: &PathBuf| {
+                let own = Credentials::open(directory).ok().filter(|own| own.subject().kind == Some(Kind::Instance));
+                Some((directory.clone(), own?))
+            };
+            *known = directories.find_map(open).or(known.take());
+        }
+        (all.first().map_or(PeerTls::Require, |(peer_tls, _)| *peer_tls), known.as_ref().map(|(_, own)| own.clone()))
+    }
+
+    async fn admit(&self, socket: TcpStream, from: SocketAddr) -> io::Result<Option<(Stream, Caller)>> {
+        let caller =
+            |name: &str, clearance| Caller { name: format!("{name} at {}", from.ip()), clearance, proof: None };
+        let mut first = [0];
+        socket.peek(&mut first).await?;
+        let (peer_tls, credentials) = self.rules();
+        let own = match credentials {
+            Some(own) if first == [TLS_HANDSHAKE] && peer_tls >= PeerTls::Accept => own,
+            _ if peer_tls == PeerTls::Require => {
+                return refuse_operator(socket.into(), quorate_proto::NEEDS_CERTIFICATE).await.map(|()| None);
+            }
+            _ => return Ok(Some((socket.into(), caller("somebody", Clearance::Operator)))),
+        };
+        let Accepted { stream, protocol: Some(Protocol::Admin), caller: Some(subject), .. } =
+            own.accept_member(socket).await?
+        else {
+            return Ok(None);
+        };
+        // Those from before stay while the disk is missing.
+        newest_model(&self.wards).into_iter().for_each(|model| own.refuse(model.refused_keys()));
+        let clearance = match subject.kind.filter(|_| !own.refuses(&subject.key)) {
+            Some(Kind::Operator | Kind::Instance) => Clearance::Operator,
+            Some(Kind::Viewer) => Clearance::Viewer,
+            _ => {
+                return refuse_operator(
+                    stream,
+                    "the certificate is revoked, or is not an operator or viewer certificate",
+                )
+                .await
+                .map(|()| None);
+            }
+        };
+        Ok(Some((stream, caller(&format!("{subject} with key {}", subject.key), clearance))))
+    }
+}
+
+/// Serves until it is dropped.
+pub(super) async fn serve(listener: TcpListener, wards: Vec<Handle>) -> anyhow::Result<()> {
+    let door = Arc::new(Door { wards: wards.clone(), credentials: parking_lot::Mutex::default() });
+    let ((operators, admitted), places) = (mpsc::channel(16), Arc::new(Semaphore::new(CALLERS_MAX)));
+    let accept = async {
+        let (mut openings, mut silent) = (JoinSet::new(), quorate_gateway::Openings::default());
+        loop {
+            let Ok((socket, from)) = listener.accept().await else {
+                // Out of file descriptors, most likely: without a pause this would spin.
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                continue;
+            };
+            while openings.try_join_next().is_some() {}
+            let sent_away = silent.enter(from.ip(), |count| count >= CALLERS_MAX);
+            let (door, operators, places) = (door.clone(), operators.clone(), places.clone());
+            openings.spawn(async move {
+                let admitted = tokio::select! {
+                    admitted = tokio::time::timeout(SPEAK_WITHIN, door.admit(socket, from)) => admitted,
+                    _ = sent_away => return,
+                };
+                if let (Ok(Ok(Some((stream, caller)))), Ok(place)) = (admitted, places.try_acquire_owned()) {
+                    drop(operators.send(Operator::new(stream, caller, place)).await);
+                }
+            });
+        }
+    };
+    let serving = tonic::transport::Server::builder()
+        .http2_keepalive_interval(Some(ALIVE.0))
+        .http2_keepalive_timeout(Some(ALIVE.1))
+        .add_service(SupervisorServer::new(Service(wards)))
+        .serve_with_incoming(ReceiverStream::new(admitted).map(io::Result::Ok));
+    tokio::select! {
+        served = serving => Ok(served?),
+        () = accept => Ok(()),
+    }
+}
+
+struct Service(Vec<Handle>);
+
+fn name_of(ward: &Handle) -> String {
+    format!("{}.{}", ward.config.host, ward.config.instance)
+}
+
+fn refusal(code: Code, text: String) -> Status {
+    Refused { number: 0, text, hint: String::new() }.into_status(code)
+}
+
+#[tonic::async_trait]
+impl Supervisor for Service {
+    async fn instances(&self, _: Request<pb::InstancesRequest>) -> Result<Response<pb::InstancesReply>, Status> {
+        let mut all = BTreeMap::new();
+        let mut add = |name: String, data, management, supervisor: Option<String>| {
+            all.insert(
+                name.clone(),
+                pb::KnownInstance { name, data, management, supervisor: supervisor.unwrap_or_default() },
+            );
+        };
+        if let Some(model) = newest_model(&self.0) {
+            for instance in model.instances.values() {
+                let manages = model.management().any(|manager| manager.number == instance.number);
+                add(instance.full_name(), instance.spec.data, manages, instance.supervisor.clone());
+            }
+        }
+        for ward @ Handle { config, .. } in &self.0 {
+            add(
+                name_of(ward),
+                config.has(Role::Data),
+                config.has(Role::Management),
+                config.supervision.reached_at().map(ToString::to_string),
+            );
+        }
+        Ok(Response::new(pb::InstancesReply { instances: all.into_values().collect() }))
+    }
+
+    async fn exec(&self, request: Request<pb::ExecRequest>) -> Result<Response<pb::ExecReply>, Status> {
+        let caller = request.extensions().get::<Caller>().cloned().ok_or_else(|| Status::unauthenticated("nobody"))?;
+        let pb::ExecRequest { instance, action, force } = request.into_inner();
+        let ward = self.0.iter().find(|ward| name_of(ward) == instance);
+        let ward = ward.ok_or_else(|| {
+            refusal(Code::NotFound, format!("its supervisor was not given the configuration of {instance}"))
+        })?;
+        let wish = match action.as_str() {
+            "status" => None,
+            "start" => Some(Wish::Start { force }),
+            "stop" => Some(Wish::Stop { by: caller.name.clone(), force }),
+            "restart" => Some(Wish::Restart { force }),
+            _ => {
+                return Err(refusal(
+                    Code::InvalidArgument,
+                    "the action must be start, stop, restart or status".to_owned(),
+                ));
+            }
+        };
+        let outcome = match wish {
+            None => Ok(String::new()),
+            Some(wish) => {
+                let is_allowed = caller.clearance >= Clearance::Operator;
+                tracing::info!(caller = caller.name, instance, action, force, is_allowed, "an operator's command");
+                if !is_allowed {
+                    return Err(refusal(
+                        Code::PermissionDenied,
+                        format!("This command is not permitted for {}", caller.name),
+                    ));
+                }
+                carry_out(ward.clone(), wish).await
+            }
+        };
+        let (code, message) = outcome.map_or_else(|why| (1, format!("{why:#}")), |message| (0, message));
+        Ok(Response::new(pb::ExecReply { code, message, status: Some(ward.status.borrow().1.clone()) }))
+    }
+}
+
+fn is_ready(state: State) -> bool {
+    matches!(state, State::Running(Phase::Loaded | Phase::Opened))
+}
+
+/// Has a wish fulfilled, and waits for what comes of it. The ward goes on with it if the operator hangs up.
+async fn carry_out(mut ward: Handle, wish: Wish) -> anyhow::Result<String> {
+    let (stops, ((before, _), (answer, answered))) =
+        (matches!(wish, Wish::Stop { .. }), (ward.status.borrow().clone(), oneshot::channel()));
+    // A restart is done when the next instance can be restarted.
+    let has_to_be_ready = matches!(wish, Wish::Restart { .. }) && is_ready(before);
+    if matches!(wish, Wish::Restart { .. }) && before == State::Stopped {
+        return Ok(format!("Instance {} was stopped on purpose, and stays stopped.", ward.config.instance));
+    }
+    let gone = || anyhow::anyhow!("its supervisor is shutting down");
+    ward.orders.send((wish, answer)).await.map_err(|_| gone())?;
+    let ended = answered.await.map_err(|_| gone())??;
+    let (name, address) = (&ward.config.instance, ward.config.peer_listen.to_string());
+    let said = |pid: u32, what: &str| {
+        format!("Instance {name} (PID: {pid}, port: {}) {what}", address.rsplit(':').next().unwrap_or_default())
+    };
+    if stops {
+        return Ok(ended.map_or_else(|| format!("Instance {name} is already stopped."), |pid| said(pid, "stopped.")));
+    }
+    let is_settled = |(state, _): &(State, pb::Supervised)| match state {
+        State::Running(Phase::Starting) | State::Error => false,
+        State::Running(Phase::Loading) => !has_to_be_ready,
+        _ => true,
+    };
+    let limit = ward.config.supervision.start_timeout;
+    drop(tokio::time::timeout(limit, ward.status.wait_for(is_settled)).await);
+    let now = ward.status.borrow().clone();
+    match &now {
+        (State::Running(phase), status) if *phase != Phase::Stopping && is_settled(&now) => {
+            Ok(said(status.process_id, "startup OK."))
+        }
+        (state, status) => {
+            let reason = status.changes.last().map_or("", |change| &change.reason);
+            anyhow::bail!("Instance {name} is {}: {reason}", state.word())
+        }
+    }
+}
