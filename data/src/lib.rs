@@ -1,39 +1,39 @@
-//! What a data instance does: its elements, the way to the leaders of all replica sets, and databases for SQL sessions.
+//! The data plane of an instance: joins SQL, transactions and Raft.
+//!
+//! A request flows down through these layers, and a layer uses only the layers below it:
+//!
+//! | Layer | Responsibility |
+//! |---|---|
+//! | [`gateway`] | Opens a database; background tasks, backups, restores and slot moves |
+//! | [`sql`] | The database as the SQL engine sees it, now or at an epoch |
+//! | [`transaction`] | A session's transaction: catalog validation, isolation, reads and writes by slot |
+//! | [`database`] | State that a database's sessions share: catalog cache, coordinator, epochs, roles |
+//! | [`replica_set`] | Routing to leaders; lifecycle, membership and leadership of the local elements |
+//! | [`store`] | One element's store as a Raft state machine, system rows, disk space |
+//!
+//! The declarations below are in the reverse order, the lowest layer first. `tests/tests/tidy.rs` enforces it.
 
-mod activity;
-mod affinity;
-pub mod backup;
-pub mod builtin;
-pub mod catalog;
-mod compaction;
-mod creation;
-pub mod database;
-pub mod disk;
-mod distribution;
-mod dropped;
-mod durability;
-mod duties;
-pub mod element;
-pub mod elements;
-mod epochs;
-pub mod errors;
-mod followers;
-pub mod gateways;
-mod handover;
-mod held_tables;
-mod indexes;
-mod membership;
-mod optimism;
-mod outcomes;
-mod outdated;
-mod program;
-mod retention;
-mod revival;
-pub mod roles;
-pub mod router;
-pub mod statistics;
-mod storage_ids;
-mod strain;
-mod to_its_end;
-pub mod transaction;
-mod witness;
+mod store;
+
+mod replica_set;
+
+mod database;
+
+mod transaction;
+
+mod sql;
+
+mod gateway;
+
+pub use database::gateways::SERVICE as GATEWAY_SERVICE;
+pub use database::roles::{KnownRoles, Propose};
+pub use database::state::Shared;
+pub use gateway::backup::{BackedUp, Restored};
+pub use gateway::statistics::totals as sampling_totals;
+pub use replica_set::context::{ElementPaths, Surroundings};
+pub use replica_set::elements::{Elements, SetsOf};
+pub use replica_set::router::{Receiver, Router, SERVICE as LEADER_SERVICE};
+pub use sql::builtin::{BuiltinDatabase, list as builtin_databases};
+pub use sql::database::Database;
+pub use store::disk::{Disk, Room};
+pub use store::element::{Element, OpenError, Patience};

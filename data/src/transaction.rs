@@ -29,9 +29,9 @@ use quorate_sql::storage::{
 use quorate_txn::coordinator::{self, LockLimit, RetryCause, TxnError};
 use quorate_txn::protocol::{Epoch, SetId};
 
-use super::catalog::{Known, MAP, VersionRow, table_key, transaction_key};
-use super::database::{Access, Inner};
-use super::errors::{moved, session_error};
+use crate::database::errors::{moved, session_error};
+use crate::database::state::{Access, Inner};
+use crate::store::catalog::{Known, MAP, VersionRow, table_key, transaction_key};
 use ddl::DdlState;
 use isolation::{Weak, changed_catalog};
 use keys::Shortcut;
@@ -110,7 +110,7 @@ enum CutAt {
 }
 
 impl SessionTransaction {
-    pub(super) fn new(
+    pub(crate) fn new(
         database: Arc<Inner>,
         access: Access,
         mut txn: coordinator::Transaction,
@@ -151,7 +151,7 @@ impl SessionTransaction {
     }
 
     /// One that reads at an epoch, whose catalog is `known`.
-    pub(super) fn at_epoch(database: Arc<Inner>, epoch: &Epoch, known: Arc<Known>) -> Self {
+    pub(crate) fn at_epoch(database: Arc<Inner>, epoch: &Epoch, known: Arc<Known>) -> Self {
         let txn = database.coordinator.begin_at(epoch);
         Self { known, ..Self::new(database, Access::Open, txn, false, false) }
     }

@@ -5,28 +5,33 @@
 //! Instances do not depend on their supervisor. When it is killed they go on, and the next one adopts them; when it is asked to end it stops them, and the
 //! next one starts them. It moves no leader: that is done by consensus, whether or not anything is restarted.
 
-mod judge;
-pub mod notify;
 pub mod operator;
 pub mod presence;
+pub mod systemd;
+
+mod policy;
+
+mod probe;
+
+mod instance;
+
 mod service;
-mod sight;
-mod ward;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use futures::future::{LocalBoxFuture, join_all};
-use quorate_config::{Config, ConfigArgs, ConfigError, Wrong};
+use quorate_config::{Config, ConfigArgs};
 use quorate_files::{Made, about};
 use quorate_management::Millis;
 use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
+use instance::Ward;
 use presence::now_ms;
-use ward::Ward;
+use probe::load;
 
 /// A supervisor that has crashed more often than this within so many milliseconds raises an alarm.
 const CRASHES_MAX: (usize, Millis) = (4, 120_000);
@@ -66,18 +71,6 @@ impl Lives {
 /// That no configuration is right, that they do not go together, or that another supervisor runs. Nothing is started then.
 pub fn run(args: SuperviseArgs) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(supervise(args))
-}
-
-fn load(file: &Path) -> Result<Config, ConfigError> {
-    let config = Config::load(&ConfigArgs { config: Some(file.to_owned()), flags: Vec::new() })?;
-    if config.supervision.listen.is_some() {
-        return Ok(config);
-    }
-    let missing = (
-        "supervisor_listen".to_owned(),
-        "missing: the address on which the supervisor listens for operators, such as 127.0.0.1:7530".to_owned(),
-    );
-    Err(ConfigError::Wrong(Wrong { file: Some(file.to_owned()), keys: vec![missing] }))
 }
 
 /// What a file that is wrong says of its instance, if that is enough to supervise it by the rules of `good`. It is not started before it is mended.
@@ -140,13 +133,13 @@ async fn supervise(args: SuperviseArgs) -> anyhow::Result<()> {
     }
     wards.iter_mut().take(1).for_each(|ward| alarms.iter().for_each(|why| ward.alarm(why)));
     tracing::info!(address, instances = wards.len(), "supervising");
-    notify::notify("READY=1");
+    systemd::notify("READY=1");
     let ended = async {
         tokio::select! {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
-        notify::notify("STOPPING=1");
+        systemd::notify("STOPPING=1");
         stop.cancel();
         std::future::pending().await
     };

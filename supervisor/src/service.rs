@@ -21,8 +21,8 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
-use super::judge::State;
-use super::ward::{Handle, Wish};
+use super::instance::{Handle, Wish};
+use super::policy::State;
 use crate::operator::{ALIVE, Operator};
 use crate::operator::{TLS_HANDSHAKE, refuse_operator};
 use crate::presence::{self, Phase};

@@ -71,9 +71,34 @@ const EDGES: &[(&str, &[&str], &str)] = &[
         &["quorate-password", "quorate-proto", "quorate-tls", "quorate-export"],
         "the operators' tool builds without the server",
     ),
+    ("quorate-files", &[], "file helpers know nothing of the files' contents"),
+    ("quorate-config", &["quorate-files"], "a configuration is parsed and validated without starting anything"),
+    (
+        "quorate-data",
+        &[
+            "quorate-files",
+            "quorate-proto",
+            "quorate-raft",
+            "quorate-txn",
+            "quorate-sql",
+            "quorate-gateway",
+            "quorate-management",
+            "quorate-backup",
+        ],
+        "the data plane joins SQL, transactions and Raft, and knows neither the configuration nor the instance",
+    ),
+    (
+        "quorate-supervisor",
+        &["quorate-files", "quorate-config", "quorate-proto", "quorate-tls", "quorate-gateway", "quorate-management"],
+        "the supervisor sees an instance only from outside: its configuration, its files and its probe port",
+    ),
     (
         "quorate-node",
         &[
+            "quorate-files",
+            "quorate-config",
+            "quorate-data",
+            "quorate-supervisor",
             "quorate-budget",
             "quorate-proto",
             "quorate-tls",
@@ -111,6 +136,7 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
     ("quorate-raft", &["sqlparser", "pgwire"], "commands are bytes to the replication"),
     ("quorate-admin", &["rocksdb", "openraft", "pgwire", "sqlparser"], "the operators' tool builds in seconds"),
     ("quorate-shell", &["rocksdb", "openraft", "pgwire", "sqlparser", "tonic"], "the prompt sees what a client sees"),
+    ("quorate-supervisor", &["rocksdb", "openraft"], "the supervisor opens no store and joins no Raft group"),
     ("quorate-gateway", &["rocksdb", "openraft", "tonic"], "the gateway reaches data through a session only"),
 ];
 
@@ -246,10 +272,10 @@ fn modules_named(text: &str, depth: usize) -> Vec<&str> {
 }
 
 #[test]
-fn modules_of_sql_use_only_the_layers_below_them() {
+fn modules_use_only_the_layers_below_them() {
     let files = rust_files();
     let (mut offences, mut uses) = (Vec::new(), 0);
-    for folder in ["sql/types", "sql/catalog", "sql/functions", "sql/plan", "sql"] {
+    for folder in ["sql/types", "sql/catalog", "sql/functions", "sql/plan", "sql", "data", "supervisor"] {
         let sources = root().join(folder).join("src");
         let declared = std::fs::read_to_string(sources.join("lib.rs")).unwrap();
         // Modules of lower crates have no layer here, and `None` sorts below every layer.

@@ -18,8 +18,8 @@ use quorate_txn::protocol::{LockMode, SetId};
 
 use super::SessionTransaction;
 use super::isolation::changed_catalog;
-use crate::catalog::{ChangeRow, Known, VersionRow, ddl_lock_key, id_counter_key, release_key, table_key};
-use crate::errors::moved;
+use crate::database::errors::moved;
+use crate::store::catalog::{ChangeRow, Known, VersionRow, ddl_lock_key, id_counter_key, release_key, table_key};
 
 /// How often the catalog is read before a conflict with other commits is reported.
 const REFRESH_ATTEMPTS: usize = 10;

@@ -13,8 +13,8 @@ use quorate_txn::coordinator::{self, View};
 use quorate_txn::protocol::SetId;
 
 use super::{CutAt, SessionTransaction};
-use crate::catalog::{Known, table_key};
-use crate::errors::moved;
+use crate::database::errors::moved;
+use crate::store::catalog::{Known, table_key};
 
 /// What a transaction keeps that is not serializable.
 pub(super) struct Weak {

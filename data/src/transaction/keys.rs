@@ -9,7 +9,7 @@ use quorate_txn::coordinator::{Locked, Locking, SetReads, TxnError};
 use quorate_txn::protocol::{LockMode, SetId, is_system_key};
 
 use super::SessionTransaction;
-use crate::errors::not_free;
+use crate::database::errors::not_free;
 
 /// How a statement that is a whole transaction may begin at this instance's own element (rule 27).
 #[derive(Clone, Copy, Debug)]

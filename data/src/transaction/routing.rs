@@ -18,9 +18,9 @@ use quorate_txn::distribution::Slot;
 use quorate_txn::protocol::{SetId, is_system_key};
 
 use super::SessionTransaction;
-use crate::catalog::MAP;
-use crate::database::Access;
-use crate::errors::{moved, recovering, require_room};
+use crate::database::errors::{moved, recovering, require_room};
+use crate::database::state::Access;
+use crate::store::catalog::MAP;
 
 /// How long only the nearest set is asked, where any will do.
 const HEAD_START: Duration = Duration::from_millis(100);

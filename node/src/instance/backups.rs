@@ -13,8 +13,7 @@ use parking_lot::Mutex;
 use quorate_backup::{
     Chain, Epoch, Error, Keep, Kind, Losses, Manifest, Name, Origin, Overseer, Repository, Source as _, Taker,
 };
-use quorate_data::backup::{BackedUp, Restored};
-use quorate_data::database::Database;
+use quorate_data::{BackedUp, Database, Restored};
 use quorate_management::backup::description::Description;
 use quorate_management::backup::{Change, GRID_BACKUP_LEVEL, Good, Job, Place, Progress, State, Work};
 use quorate_management::databases::Locale;

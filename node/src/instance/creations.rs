@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_data::database::Database;
+use quorate_data::Database;
 use quorate_management::databases::{Change, Creation, RequestId};
 use quorate_management::{Command, DatabaseNumber, Model};
 use tokio_util::task::AbortOnDropHandle;

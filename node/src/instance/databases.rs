@@ -7,11 +7,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
-use quorate_data::builtin::{self, BuiltinDatabase};
-use quorate_data::database::{Database, Shared};
-use quorate_data::elements::Elements;
-use quorate_data::roles::KnownRoles;
-use quorate_data::router::Router;
+use quorate_data::{BuiltinDatabase, Database, Elements, KnownRoles, Router, Shared, builtin_databases};
 use quorate_gateway::{ConnectionInfo, Databases, Farewell, Gateway};
 use quorate_management::durability::Attempt;
 use quorate_management::orders::{DatabaseDirectory, Orders};
@@ -310,8 +306,13 @@ fn listing(orders: &Orders) -> Vec<DatabaseInfo> {
             ..DatabaseInfo::new(*number, name)
         }
     };
-    let mut all: Vec<DatabaseInfo> =
-        orders.databases.iter().filter(|directory| !directory.is_hidden).map(describe).chain(builtin::list()).collect();
+    let mut all: Vec<DatabaseInfo> = orders
+        .databases
+        .iter()
+        .filter(|directory| !directory.is_hidden)
+        .map(describe)
+        .chain(builtin_databases())
+        .collect();
     // The sort is stable, so a real database hides the built-in one of its name.
     all.sort_by(|one, other| one.name.cmp(&other.name));
     all.dedup_by(|later, earlier| later.name == earlier.name);

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::Context as _;
 use fs2::FileExt as _;
 use parking_lot::Mutex;
-use quorate_data::elements::ElementPaths;
+use quorate_data::ElementPaths;
 use quorate_files::{Made, about, close_to_others, may_exist, replace_file};
 use quorate_management::era::{Era, Position};
 use quorate_management::upgrade::FIRST_LEVEL;

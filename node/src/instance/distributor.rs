@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use quorate_data::database::Database;
+use quorate_data::Database;
 use quorate_management::distribution::{Change, Progress};
 use quorate_management::era::ERAS_LEVEL;
 use quorate_management::lifecycle::Target;

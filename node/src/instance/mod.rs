@@ -42,17 +42,14 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::future::BoxFuture;
-use quorate_data::disk::Disk;
-use quorate_data::element::Patience;
-use quorate_data::elements::{self, Elements};
-use quorate_data::router;
+use quorate_data::{Disk, Elements, Patience};
 use quorate_gateway::Gateway;
 use quorate_management::InstanceSpec;
 use quorate_raft::log::{LogOptions, LogStore};
 use quorate_raft::peers::{FEATURE_LEVEL, Identity as PeerIdentity, Peers};
 use quorate_raft::{RaftHost, RaftTimes};
-use quorate_supervisor::notify;
 pub use quorate_supervisor::presence;
+use quorate_supervisor::systemd;
 use quorate_tls::{Credentials, Kind};
 use quorate_txn::clock::{Clock, SystemTimeSource};
 use quorate_txn::failpoint;
@@ -329,7 +326,7 @@ impl Instance {
             self.tasks.spawn(doors.run_until_cancelled_owned(http::serve(listener, console)));
         }
         // Not later: without a grid it would wait for an operator, who waits for it.
-        notify::notify("READY=1");
+        systemd::notify("READY=1");
 
         let entered = self.enter(&mut identity, &founding, founded).await;
         if let Ok(Some(running)) = &entered {
@@ -340,7 +337,7 @@ impl Instance {
             self.stop.now.run_until_cancelled(drained).await;
         }
         tracing::info!("stopping");
-        notify::notify("STOPPING=1");
+        systemd::notify("STOPPING=1");
         // What is refused ends in the same order: its doors are open.
         self.stop.now.cancel();
         self.running.send_replace(None);
@@ -570,7 +567,7 @@ impl Instance {
         let clock = Arc::new(Clock::new(Arc::new(SystemTimeSource::new())));
         let cache = usize::try_from(self.config.memory_limit / CACHE_SHARE).context("memory_limit")?;
         let room_to_compact = Some(self.disk.reserve()).filter(|reserve| *reserve > 0).unwrap_or(u64::MAX);
-        let elements = Elements::new(elements::Surroundings {
+        let elements = Elements::new(quorate_data::Surroundings {
             directory: self.directory.clone(),
             disk: self.disk.clone(),
             raft: raft.clone(),
@@ -610,8 +607,8 @@ impl Instance {
             databases.upgrade().expect("databases outlive the elements that serve them").sets(database)
         }));
         let runtime = tokio::runtime::Handle::current();
-        let receiver = router::Receiver { elements: Arc::downgrade(&elements), runtime: runtime.clone() };
-        self.peers.register(router::SERVICE, Arc::new(receiver));
+        let receiver = quorate_data::Receiver { elements: Arc::downgrade(&elements), runtime: runtime.clone() };
+        self.peers.register(quorate_data::LEADER_SERVICE, Arc::new(receiver));
         let receiver = inquiry::Receiver {
             running: self.running.subscribe(),
             databases: Arc::downgrade(&self.databases),
@@ -619,7 +616,7 @@ impl Instance {
         };
         self.peers.register(inquiry::SERVICE, Arc::new(receiver));
         let questions = databases::SessionQuestions(Arc::downgrade(&self.databases));
-        self.peers.register(quorate_data::gateways::SERVICE, Arc::new(questions));
+        self.peers.register(quorate_data::GATEWAY_SERVICE, Arc::new(questions));
         self.peers.register(verify::SERVICE, Arc::new(verify::Receiver { elements: Arc::downgrade(&elements) }));
         Ok(elements)
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-use quorate_data::roles::KnownRoles;
+use quorate_data::KnownRoles;
 use quorate_management::roles::{Change, Objection};
 use quorate_management::service::{ACTIVE_TIMEOUT, PortError};
 use quorate_management::{Command, InstanceNumber, Refused, Reply, databases};

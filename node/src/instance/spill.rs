@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_data::disk::Disk;
+use quorate_data::Disk;
 use quorate_query::Engine;
 
 /// Measures the free space and updates the limit.

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::future::{BoxFuture, join_all};
-use quorate_data::elements::Elements;
-use quorate_data::router::Router;
+use quorate_data::{Elements, Router};
 use quorate_management::model::{Database, ReplicaSet};
 use quorate_management::service::SetHashes;
 use quorate_management::{ElementNumber, InstanceNumber, Model};

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use quorate_data::disk::Room;
-use quorate_data::elements::Elements;
+use quorate_data::{Elements, Room};
 use quorate_management::era::Era;
 use quorate_management::orders::Orders;
 use quorate_management::relocation::Location;

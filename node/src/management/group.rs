@@ -462,7 +462,7 @@ pub fn now_ms() -> Millis {
 
 #[cfg(test)]
 mod tests {
-    use quorate_data::elements::ElementPaths as _;
+    use quorate_data::ElementPaths as _;
     use quorate_raft::log::{LogOptions, LogStore};
     use quorate_raft::peers::Identity;
     use quorate_raft::{GroupId, GroupOptions, RaftHost, RaftTimes};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_data::elements::ElementPaths as _;
+use quorate_data::ElementPaths as _;
 use quorate_files::about;
 use quorate_management::InstanceNumber;
 use quorate_management::era::Era;

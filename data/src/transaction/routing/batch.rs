@@ -9,7 +9,7 @@ use quorate_sql::storage::ReadCounters;
 use quorate_txn::coordinator::{PartialRead, SetReads, SetResults, TxnError};
 use quorate_txn::protocol::SetId;
 
-use crate::catalog::table_key;
+use crate::store::catalog::table_key;
 use crate::transaction::SessionTransaction;
 
 impl SessionTransaction {

@@ -1,0 +1,65 @@
+//! A gateway's part of durability 0: it tells management whether epochs can be made, and lets commits wait for the one that has them.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::{Mutex, RwLock};
+use quorate_management::durability::{Attempt, Phase};
+use quorate_management::orders::DurabilityOrder;
+use quorate_sql::storage;
+use quorate_txn::clock::Timestamp;
+use tokio::sync::Notify;
+
+/// See the module's text.
+#[derive(Default)]
+pub(crate) struct Durability {
+    order: RwLock<DurabilityOrder>,
+    /// There is another order.
+    pub(crate) news: Notify,
+    attempt: Mutex<Option<Attempt>>,
+    /// The timestamp of the newest commit.
+    pub(super) committed: AtomicU64,
+    /// That of the newest epoch that was seen to be complete; held by who looks.
+    pub(super) complete: tokio::sync::Mutex<Timestamp>,
+}
+
+impl Durability {
+    pub(crate) fn take_order(&self, order: Option<DurabilityOrder>) {
+        let order = order.unwrap_or_default();
+        if std::mem::replace(&mut *self.order.write(), order) != order {
+            self.news.notify_one();
+        }
+    }
+
+    pub(crate) fn order(&self) -> DurabilityOrder {
+        *self.order.read()
+    }
+
+    pub(crate) fn of_commits(&self) -> storage::Durability {
+        match self.order().phase {
+            Phase::Synced => storage::Durability::Synced,
+            Phase::Changing | Phase::Relaxed => storage::Durability::Relaxed,
+            Phase::ReadOnly | Phase::GoingBack => storage::Durability::ReadOnly,
+        }
+    }
+
+    /// Whether the phase ends with an epoch that this gateway has not made yet.
+    pub(crate) fn awaits_epoch(&self) -> bool {
+        let DurabilityOrder { phase, since, .. } = self.order();
+        matches!(phase, Phase::Changing | Phase::ReadOnly)
+            && *self.attempt.lock() != Some(Attempt { since, is_made: true })
+    }
+
+    /// Of an attempt that began under `order`.
+    pub(crate) fn note_attempt(&self, order: DurabilityOrder, is_made: bool) {
+        *self.attempt.lock() = (order.phase != Phase::Synced).then_some(Attempt { since: order.since, is_made });
+    }
+
+    /// The outcome of the last attempt to create an epoch here.
+    pub(crate) fn last_attempt(&self) -> Option<Attempt> {
+        *self.attempt.lock()
+    }
+
+    pub(crate) fn note_commit(&self, at: Timestamp) {
+        self.committed.fetch_max(at.0, Ordering::Relaxed);
+    }
+}

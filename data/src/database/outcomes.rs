@@ -1,0 +1,89 @@
+//! `txid_status`: what became of a transaction that has asked for its id, by the record that it writes with its rows.
+//!
+//! No record means aborted, unless its slot has lost rows since. Ids tell no time, so after each loss a gateway process writes down once from which id on
+//! it has known of it; of earlier ones in such a slot nothing can be said.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use quorate_sql::error::Error;
+use quorate_txn::coordinator::{Options, TxnError};
+use quorate_txn::distribution::Slot;
+use quorate_txn::protocol::{Outcome, SetId, TxnId, TxnStatus};
+
+use super::errors::recovering;
+use super::state::Inner;
+use crate::store::catalog::{Known, MAP, since_losses_key, table_key, transaction_key};
+
+impl Inner {
+    /// `committed`, `aborted`, `in progress`, or `None` if its record may have been lost.
+    pub(crate) async fn outcome_of(&self, txn: TxnId) -> Result<Option<&'static str>, Error> {
+        let (set, record) = self.find(transaction_key(txn)).await?;
+        if record.is_some() {
+            return Ok(Some("committed"));
+        }
+        // A transaction of a living process may still write its record; one of a process that has ended is refused for good by asking.
+        let own = txn.gateway().instance() == self.gateway.instance();
+        let ended = (own && txn.gateway().incarnation() < self.gateway.incarnation())
+            || self.router.has_departed(txn.gateway().instance());
+        let status = self.coordinator.inquire(set, txn, ended).await.map_err(|error| self.error(error))?;
+        Ok(match status {
+            TxnStatus::Ended(Outcome::Committed(_)) => Some("committed"),
+            TxnStatus::Prepared(_) => Some("in progress"),
+            // It may have committed, and been forgotten, between the two questions.
+            _ if self.find(transaction_key(txn)).await?.1.is_some() => Some("committed"),
+            TxnStatus::Absent => Some("in progress"),
+            TxnStatus::Ended(Outcome::Aborted) | TxnStatus::Forgotten => {
+                (!self.may_be_lost(txn).await?).then_some("aborted")
+            }
+        })
+    }
+
+    async fn may_be_lost(&self, txn: TxnId) -> Result<bool, Error> {
+        let map = &self.known().map;
+        if !map.lost.contains(&transaction_key(txn).1) {
+            return Ok(false);
+        }
+        let (_, first) = self.find(since_losses_key(txn.gateway(), map.losses)).await?;
+        Ok(first.is_none_or(|first| txn.0.to_be_bytes()[..] < first[..]))
+    }
+
+    /// To be called before an id is given out. If it fails, less is known later, and nothing wrong.
+    pub(crate) async fn note_losses(&self, known: &Known) -> Result<(), TxnError> {
+        let map = &known.map;
+        let (key, slot) = since_losses_key(self.gateway, map.losses);
+        if self.losses_noted.load(Ordering::Relaxed) >= map.losses || map.closed.contains(&slot) {
+            return Ok(());
+        }
+        let mut writer = self.coordinator.begin(Options::default());
+        let rows = writer.get(map.owner(slot), &[table_key(MAP), key.clone()]).await?;
+        if rows[0].as_ref() != known.rows.get(&MAP) {
+            return Ok(());
+        }
+        let first = Bytes::copy_from_slice(&writer.id().0.to_be_bytes());
+        for set in [map.owner(slot)].into_iter().chain(map.target(slot)).filter(|_| rows[1].is_none()) {
+            writer.put(set, key.clone(), Some(first.clone()), false).await?;
+        }
+        writer.commit().await?;
+        self.losses_noted.fetch_max(map.losses, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// The set that owns a slot, and what it has under a key of it.
+    async fn find(&self, (key, slot): (Bytes, Slot)) -> Result<(SetId, Option<Bytes>), Error> {
+        let mut known = self.starting_point().await;
+        loop {
+            if known.map.closed.contains(&slot) {
+                self.refresh_anywhere().await?;
+                known = Some(self.known()).filter(|known| !known.map.closed.contains(&slot)).ok_or_else(recovering)?;
+            }
+            let (set, mut reader) = (known.map.owner(slot), self.coordinator.begin(Options::default()));
+            let rows = reader.get(set, &[table_key(MAP), key.clone()]).await.map_err(|error| self.error(error))?;
+            reader.commit().await.map_err(|error| self.error(error))?;
+            if rows[0].as_ref() == known.rows.get(&MAP) {
+                return Ok((set, rows[1].clone()));
+            }
+            known = self.refresh_catalog(set).await?;
+        }
+    }
+}

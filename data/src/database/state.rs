@@ -1,0 +1,360 @@
+//! One database as this instance's SQL sessions see it.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+
+use parking_lot::RwLock;
+use quorate_management::FeatureLevel;
+use quorate_management::model::{DistributionMap, Isolation};
+use quorate_management::orders::DatabaseDirectory;
+use quorate_sql::board::Board;
+use quorate_sql::catalog::{DESCRIPTOR_LEVEL, Description};
+use quorate_sql::databases::Ctype;
+use quorate_sql::error::{Error, SqlState};
+use quorate_sql::storage;
+use quorate_txn::clock::Clock;
+use quorate_txn::coordinator::{Config, Coordinator, Options, Transaction, TxnError};
+use quorate_txn::distribution::Map;
+use quorate_txn::protocol::{Epoch, GatewayId, SetId};
+use tokio::sync::Semaphore;
+
+use super::durability::Durability;
+use super::errors::session_error;
+use super::held_tables::HeldTables;
+use super::optimism::Optimism;
+use super::roles::KnownRoles;
+use crate::replica_set::router::Router;
+use crate::store::catalog::{ChangeRow, Known, VersionRow, table_key, table_range};
+
+/// Most table rows fetched at once when the catalog is read.
+const TABLES_PAGE: u32 = 1000;
+/// Threads that statements of one database may hold while they wait. Well below what the runtime can replace: with all held, nobody would be woken.
+const THREADS_HELD_MAX: usize = 128;
+/// The feature level of indexes, constraints, sequences, epochs, and the weaker isolation levels.
+pub(crate) const LEVEL_2: FeatureLevel = 2;
+
+pub(crate) struct Inner {
+    pub(crate) name: String,
+    pub(crate) number: u32,
+    /// See [`DatabaseDirectory::lineage`].
+    pub(crate) lineage: u16,
+    /// Numbers and names of all databases of the grid.
+    pub(crate) all: Arc<RwLock<Vec<(u32, String)>>>,
+    pub(crate) gateway: GatewayId,
+    pub(crate) coordinator: Coordinator,
+    pub(crate) router: Arc<Router>,
+    /// The map as long as none is stored.
+    pub(crate) first_map: Map,
+    /// The sets that management knows, and the version of the last goal that it has seen reached.
+    recorded: RwLock<(Vec<SetId>, u64)>,
+    known: RwLock<Arc<Known>>,
+    row_ids: AtomicU64,
+    /// How many losses this process has written down that it knows of.
+    pub(crate) losses_noted: AtomicU32,
+    level: AtomicU32,
+    loaded: AtomicBool,
+    pub(crate) held: HeldTables,
+    pub(crate) ids: ReservedIds,
+    pub(crate) optimism: Optimism,
+    pub(crate) maker: Maker,
+    pub(crate) durability: Durability,
+    pub(crate) board: Board,
+    pub(crate) roles: Arc<KnownRoles>,
+    pub(crate) databases: SharedDatabases,
+    pub(crate) ctype: Ctype,
+    /// The instances of the grid.
+    pub(crate) gateways: RwLock<Vec<u32>>,
+    /// The level that its sessions begin with, if it was created with one.
+    pub(crate) isolation: Option<Isolation>,
+    pub(crate) blocks: storage::SequenceBlocks,
+    pub(crate) threads: Semaphore,
+}
+
+/// What the databases of an instance have in common.
+#[derive(Clone, Default)]
+pub struct Shared {
+    /// Numbers and names of all, by name.
+    pub all: Arc<RwLock<Vec<(u32, String)>>>,
+    /// The grid's roles.
+    pub roles: Arc<KnownRoles>,
+    /// The grid's databases, for statements about them. Set before any database exists here.
+    pub databases: SharedDatabases,
+}
+
+type SharedDatabases = Arc<std::sync::OnceLock<Arc<dyn storage::databases::Databases>>>;
+
+/// Which slots the transactions of a session may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// Those that are not closed.
+    Open,
+    /// All: it mends what a loss has torn.
+    Mending,
+}
+
+fn level_too_low(feature: &str, needed: FeatureLevel, level: FeatureLevel) -> Error {
+    let message = format!(
+        "{feature} needs feature level {needed}, and this grid works at level {level} until its upgrade is finalized"
+    );
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("quorate-admin gridUpgrade")
+}
+
+fn sets_of(directory: &DatabaseDirectory) -> Vec<SetId> {
+    directory.sets.iter().map(|set| set.id).collect()
+}
+
+impl Inner {
+    /// A database that this gateway process uses for the first time; `gateway` is unique to the process.
+    pub(crate) fn new(
+        directory: &DatabaseDirectory,
+        gateway: GatewayId,
+        level: FeatureLevel,
+        router: Arc<Router>,
+        Shared { all, roles, databases }: Shared,
+        clock: Arc<Clock>,
+        config: Config,
+    ) -> Self {
+        router.set_directory(directory);
+        let coordinator = Coordinator::new(gateway, 1, router.clone(), clock, config);
+        coordinator.watch(&sets_of(directory));
+        let first = directory.first_sets.map(|sets| DistributionMap::first(&(1..=sets).collect::<Vec<_>>()));
+        let first_map = Map::first(first.unwrap_or_else(|| directory.map.clone()).slots);
+        let known = Known::new(VersionRow::FIRST, [], &first_map).expect("an empty catalog has nothing to decode");
+        let inner = Inner {
+            name: directory.name.clone(),
+            number: directory.number,
+            lineage: directory.lineage,
+            all,
+            roles,
+            databases,
+            ctype: directory.options.locale.ctype.as_deref().map_or(Ctype::Unicode, Ctype::of),
+            gateway,
+            coordinator,
+            router,
+            first_map,
+            recorded: RwLock::new((sets_of(directory), directory.map.version)),
+            known: RwLock::new(Arc::new(known)),
+            row_ids: AtomicU64::new(0),
+            losses_noted: AtomicU32::new(0),
+            level: AtomicU32::new(level),
+            loaded: AtomicBool::new(directory.loaded),
+            held: HeldTables::default(),
+            ids: ReservedIds::default(),
+            optimism: Optimism::default(),
+            maker: Maker::default(),
+            durability: Durability::default(),
+            board: Board::default(),
+            gateways: RwLock::default(),
+            isolation: directory.isolation,
+            blocks: storage::SequenceBlocks::default(),
+            threads: Semaphore::new(THREADS_HELD_MAX),
+        };
+        inner.durability.take_order(directory.durability);
+        inner
+    }
+
+    /// Adopts the current members of the replica sets, and the feature level.
+    pub(crate) fn set_directory(&self, directory: &DatabaseDirectory, level: FeatureLevel) {
+        self.level.store(level, Ordering::Relaxed);
+        self.loaded.store(directory.loaded, Ordering::Relaxed);
+        self.router.set_directory(directory);
+        self.coordinator.watch(&sets_of(directory));
+        *self.recorded.write() = (sets_of(directory), directory.map.version);
+        self.durability.take_order(directory.durability);
+    }
+
+    /// The grid's feature level, as far as this instance has heard.
+    pub(crate) fn feature_level(&self) -> FeatureLevel {
+        self.level.load(Ordering::Relaxed)
+    }
+
+    /// Whether it is loaded, and may have indexes and epochs.
+    pub(crate) fn works_at_level_2(&self) -> bool {
+        self.loaded.load(Ordering::Relaxed) && self.level.load(Ordering::Relaxed) >= LEVEL_2
+    }
+
+    /// A row of the catalog, unless an instance of the grid may be unable to read it (0A000).
+    pub(crate) fn encode(&self, description: &Description) -> Result<bytes::Bytes, Error> {
+        description.feature_of_level_2().map_or(Ok(()), |feature| self.require_level_2(feature))?;
+        let level = self.feature_level();
+        if let Some(feature) = description.feature_of_level_3().filter(|_| level < DESCRIPTOR_LEVEL) {
+            return Err(level_too_low(feature, DESCRIPTOR_LEVEL, level));
+        }
+        Ok(description.encode(level).into())
+    }
+
+    /// 0A000 while an instance of the grid may not know a feature.
+    pub(crate) fn require_level_2(&self, feature: &str) -> Result<(), Error> {
+        let level = self.level.load(Ordering::Relaxed);
+        if level >= LEVEL_2 { Ok(()) } else { Err(level_too_low(feature, LEVEL_2, level)) }
+    }
+
+    pub(crate) fn known(&self) -> Arc<Known> {
+        self.known.read().clone()
+    }
+
+    /// What a failure of the transaction layer is to a session.
+    pub(crate) fn error(&self, error: TxnError) -> Error {
+        session_error(error, &self.known().catalog, &self.router)
+    }
+
+    /// Whether management knows of a newer map. The sets that the old one names may be gone, so that no comparison would tell.
+    pub(crate) fn is_outdated(&self, known: &Known) -> bool {
+        let (sets, goal) = &*self.recorded.read();
+        known.map.goal < *goal || known.map.members.keys().any(|set| !sets.contains(set))
+    }
+
+    /// The catalog to begin a transaction with.
+    pub(crate) async fn starting_point(&self) -> Arc<Known> {
+        let (known, announced) = (self.known(), self.board.announced_catalog());
+        if announced <= known.version.version && !self.is_outdated(&known) {
+            return known;
+        }
+        // If it stays outdated, the statement fails or not by the sets that it needs.
+        drop(Box::pin(self.refresh_anywhere()).await);
+        self.board.forget_announced(announced);
+        self.known()
+    }
+
+    /// Reads the catalog afresh in the first set that answers with one that is not outdated.
+    pub(crate) async fn refresh_anywhere(&self) -> Result<(), Error> {
+        let (known, recorded) = (self.known(), self.recorded.read().0.clone());
+        let mut sets: Vec<SetId> =
+            known.sets_from(self.gateway.instance() as usize).filter(|set| recorded.contains(set)).collect();
+        if self.is_outdated(&known) {
+            sets.extend(recorded.iter().filter(|set| !known.map.complete().any(|asked| asked == **set)));
+        }
+        let mut result = Ok(());
+        for set in sets {
+            result = self.refresh_catalog(set).await.map(drop);
+            if result.is_ok() && !self.is_outdated(&self.known()) {
+                break;
+            }
+        }
+        result
+    }
+
+    /// Waits at `set` until nobody holds a table, and reads what has become of the catalog.
+    pub(crate) async fn await_table(&self, table: u32, set: SetId) -> Result<(), Error> {
+        // A shared lock waits for the holder, and holds no writer itself.
+        let mut waiter = self.coordinator.begin(Options { shared_locks: true, ..Options::default() });
+        let waited = waiter.get(set, &[table_key(table)]).await;
+        waiter.rollback();
+        match waited {
+            Ok(_) => drop(self.refresh_catalog(set).await?),
+            // The statement may not need this set.
+            Err(TxnError::Unavailable { .. }) => {}
+            Err(error) => return Err(self.error(error)),
+        }
+        self.held.retain(|held| *held != table);
+        Ok(())
+    }
+
+    /// A number for a hidden row id, unique in this process.
+    pub(crate) fn next_row_number(&self) -> u64 {
+        self.row_ids.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Reads the catalog at a set and remembers it if it is newer than what is known.
+    pub(crate) async fn read_catalog(&self, txn: &mut Transaction, set: SetId) -> Result<Arc<Known>, Error> {
+        let before = self.known();
+        let version = self.read_version(txn, set).await?;
+        if version == before.version {
+            return Ok(before);
+        }
+        let known = Arc::new(match self.read_changes(txn, set, &before, version).await? {
+            Some(updated) => updated,
+            None => self.read_tables(txn, set, version).await?,
+        });
+        let mut cached = self.known.write();
+        if known.version.version > cached.version.version {
+            self.held.retain(|table| known.catalog.table_by_id(*table).is_some());
+            *cached = known.clone();
+        }
+        Ok(known)
+    }
+
+    pub(crate) async fn read_version(&self, txn: &mut Transaction, set: SetId) -> Result<VersionRow, Error> {
+        let rows = txn.get(set, &[VersionRow::key()]).await;
+        VersionRow::decode(rows.map_err(|error| self.error(error))?.pop().flatten())
+    }
+
+    /// Derives the catalog at `version` from an older one by reading only the changed rows. `None` if the changes of
+    /// some version between them are not recorded.
+    async fn read_changes(
+        &self,
+        txn: &mut Transaction,
+        set: SetId,
+        older: &Known,
+        version: VersionRow,
+    ) -> Result<Option<Known>, Error> {
+        let missed = version.version.saturating_sub(older.version.version);
+        if !(1..=ChangeRow::KEPT).contains(&missed) || self.feature_level() < DESCRIPTOR_LEVEL {
+            return Ok(None);
+        }
+        let versions = older.version.version + 1..=version.version;
+        let keys = Vec::from_iter(versions.clone().map(ChangeRow::key));
+        let changes = txn.get(set, &keys).await.map_err(|error| self.error(error))?;
+        let ids: Option<Vec<_>> =
+            versions.zip(changes).map(|(version, row)| ChangeRow::decode(version, &row?)).collect();
+        let ids = ids.map(|ids| BTreeSet::from_iter(ids.into_iter().flatten()));
+        let Some(ids) = ids.filter(|ids| ids.len() <= ChangeRow::IDS_MAX) else { return Ok(None) };
+        let keys = Vec::from_iter(ids.iter().copied().map(table_key));
+        let rows =
+            if keys.is_empty() { Vec::new() } else { txn.get(set, &keys).await.map_err(|error| self.error(error))? };
+        older.updated(version, ids.into_iter().zip(rows).collect()).map(Some)
+    }
+
+    /// The catalog whose `version` the transaction has read.
+    pub(crate) async fn read_tables(
+        &self,
+        txn: &mut Transaction,
+        set: SetId,
+        version: VersionRow,
+    ) -> Result<Known, Error> {
+        let (mut start, end) = table_range();
+        let mut rows = Vec::new();
+        loop {
+            let range = quorate_txn::coordinator::ScanRange {
+                start,
+                end: end.clone(),
+                reverse: false,
+                rows_max: TABLES_PAGE,
+                bytes_max: 1 << 20,
+                program: None,
+                condition: None,
+            };
+            let page = txn.scan(set, &range).await.map_err(|error| self.error(error))?;
+            rows.extend(page.rows);
+            match page.resume {
+                Some(resume) => start = resume,
+                None => break,
+            }
+        }
+        Known::new(version, rows, &self.first_map)
+    }
+
+    /// Reads the catalog afresh, in a transaction of its own, after a statement met another one than it was planned with.
+    pub(crate) async fn refresh_catalog(&self, set: SetId) -> Result<Arc<Known>, Error> {
+        let mut txn = self.coordinator.begin(Options::default());
+        let known = self.read_catalog(&mut txn, set).await?;
+        txn.commit().await.map_err(|error| self.error(error))?;
+        Ok(known)
+    }
+}
+
+/// Lets all who wait for an epoch share the next one.
+#[derive(Default)]
+pub(crate) struct Maker {
+    pub(super) begun: AtomicU64,
+    /// The last attempt has frozen the sets in vain.
+    pub(super) had_no_cut: AtomicBool,
+    /// Which of those has ended last, and how.
+    pub(super) last: tokio::sync::Mutex<Option<(u64, Result<Epoch, Error>)>>,
+}
+
+/// The ids that a gateway has reserved and not used, and the routing for which they are valid.
+#[derive(Default)]
+pub(crate) struct ReservedIds(pub(super) tokio::sync::Mutex<(Range<u32>, u64)>);

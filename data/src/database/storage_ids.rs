@@ -1,0 +1,53 @@
+//! Allocates the ids of new objects outside their transactions, from feature level 3 on.
+//!
+//! A gateway reserves a block of ids from a counter in the map's first replica set. Ids are unique because:
+//!
+//! - all gateways with one routing of the map use the same counter;
+//! - a block serves only transactions with its routing, and those cannot commit DDL after the routing has changed;
+//! - a reservation starts above the version row's `next_storage_id`, which is above every committed id.
+//!
+//! The counter therefore need not survive moves, losses or restores.
+
+use bytes::Bytes;
+use quorate_sql::catalog::oids;
+use quorate_sql::error::{Error, SqlState};
+use quorate_sql::storage::repeated;
+use quorate_txn::coordinator::Options;
+use quorate_txn::protocol::SetId;
+
+use super::state::Inner;
+use crate::store::catalog::{Known, VersionRow, id_counter_key};
+
+/// Small, because a restart wastes the rest of a block.
+const BLOCK: u32 = 32;
+
+impl Inner {
+    /// An id that no other transaction with the routing of `known` gets.
+    pub(crate) async fn allocate_id(&self, known: &Known) -> Result<u32, Error> {
+        let mut reserved = self.ids.0.lock().await;
+        if reserved.0.is_empty() || reserved.1 != known.map.routing {
+            let first = repeated(|| self.reserve_ids(known.sets[0].0)).await?;
+            *reserved = (first..first + BLOCK, known.map.routing);
+        }
+        reserved.0.start += 1;
+        Ok(reserved.0.start - 1)
+    }
+
+    /// The first id of a new block.
+    async fn reserve_ids(&self, set: SetId) -> Result<u32, Error> {
+        let fail = |error| match self.error(error) {
+            // Only the block is lost; the client's transaction has certainly not committed.
+            error if error.code == SqlState::STATEMENT_COMPLETION_UNKNOWN => Error::retry("could not allocate an OID"),
+            error => error,
+        };
+        let mut txn = self.coordinator.begin(Options { queues: true, ..Options::default() });
+        let mut rows = txn.lock_get(set, &[VersionRow::key(), id_counter_key()]).await.map_err(fail)?;
+        let counter = rows.pop().flatten().map_or(Ok([0; 4]), |row| <[u8; 4]>::try_from(&row[..]));
+        let counter = counter.map_err(|_| Error::corrupted("the catalog's id counter has a wrong length"))?;
+        let committed = VersionRow::decode(rows.pop().flatten())?.next_storage_id;
+        let first = u32::from_be_bytes(counter).max(committed).max(oids::FIRST_USER_OBJECT);
+        let next = Bytes::copy_from_slice(&(first + BLOCK).to_be_bytes());
+        txn.put(set, id_counter_key(), Some(next), false).await.map_err(fail)?;
+        txn.commit().await.map(|_| first).map_err(fail)
+    }
+}

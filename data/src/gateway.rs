@@ -1,0 +1,11 @@
+//! The work that a gateway does for a database besides its clients' statements: opening it, background tasks, backups,
+//! restores and slot moves.
+
+pub(crate) mod backup;
+mod creation;
+mod distribution;
+mod dropped;
+mod indexes;
+mod open;
+mod outdated;
+pub(crate) mod statistics;

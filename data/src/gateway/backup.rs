@@ -1,0 +1,284 @@
+//! A database as what is backed up, and as what is restored.
+//!
+//! A backup has the rows that a set owns at the epoch, those of all sets once, and the catalog without the map. Records of transactions stay behind: their
+//! ids mean nothing in another grid.
+//!
+//! A restore writes by transactions of one set each. With every one it moves a row that says up to which record the set has them; a restore that has been
+//! overtaken finds that row ahead, and writes nothing.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::try_join_all;
+use quorate_backup::{self as backup, Destination, Error, Manifest, Origin, Record, Source, View};
+use quorate_sql::catalog::Description;
+use quorate_sql::error::SqlState;
+use quorate_sql::storage::Placement;
+use quorate_txn::clock::Timestamp;
+use quorate_txn::coordinator::{Options, Transaction, TxnError};
+use quorate_txn::protocol::{Change, Epoch, Selection, SetId};
+
+use crate::database::errors::require_room;
+use crate::database::state::Inner;
+use crate::sql::database::Database;
+use crate::store::catalog::{Known, MAP, VersionRow, range_of, restored_key, table_key};
+
+/// How long an epoch is held for a backup that nobody goes on with, or for the next incremental one.
+const HOLD: Duration = Duration::from_secs(3 * 24 * 3600);
+/// Sets that are read at once.
+const SETS_AT_ONCE: usize = 4;
+/// Keys and values of one transaction of a restore, in bytes; each row counts for [`ROW_BYTES`] more, lest short ones hold apply up.
+const BATCH_BYTES: usize = 1 << 20;
+const ROW_BYTES: usize = 64;
+/// The position of a set whose restore is over.
+const RESTORED: u64 = u64::MAX;
+
+fn failed(error: quorate_sql::error::Error) -> Error {
+    if error.code == SqlState::SNAPSHOT_TOO_OLD { Error::EpochGone } else { Error::Database(error.message.clone()) }
+}
+
+impl Inner {
+    fn backup_error(&self, error: TxnError) -> Error {
+        failed(self.error(error))
+    }
+}
+
+fn stored(Epoch { number, at, time_ms, sets }: Epoch) -> backup::Epoch {
+    backup::Epoch { number, at: at.0, time_ms, sets }
+}
+
+/// A database, for the backups to one location.
+pub struct BackedUp<'a> {
+    /// Which.
+    pub database: &'a Database,
+    /// How backups know it.
+    pub origin: Origin,
+    /// Under which epochs are held for this location.
+    pub hold: u64,
+    /// The backups follow each other without end.
+    pub is_continuous: bool,
+}
+
+#[async_trait]
+impl Source for BackedUp<'_> {
+    fn origin(&self) -> Origin {
+        self.origin.clone()
+    }
+
+    async fn create_epoch(&self) -> Result<backup::Epoch, Error> {
+        self.database.inner.create_epoch().await.map(stored).map_err(failed)
+    }
+
+    async fn epoch_after(&self, last: &backup::Epoch) -> Result<Option<backup::Epoch>, Error> {
+        let inner = &self.database.inner;
+        // Each one holds writers up for a moment, so one that is there anyway is taken.
+        let newest = match inner.find_epochs(Selection::Newest(1)).await.map_err(failed)?.pop() {
+            Some(newest) if newest.number > last.number => newest,
+            _ => inner.make_epoch(true).await.map_err(failed)?,
+        };
+        Ok((newest.number > last.number).then(|| stored(newest)))
+    }
+
+    async fn hold(&self, epochs: &[&backup::Epoch]) -> Result<bool, Error> {
+        let inner = &self.database.inner;
+        let sets = match epochs.last() {
+            Some(newest) if inner.router.any_ended(&newest.sets) => return Ok(false),
+            Some(newest) => newest.sets.clone(),
+            None => inner.starting_point().await.sets_from(0).collect(),
+        };
+        let epochs = epochs.iter().map(|epoch| Timestamp(epoch.at)).collect();
+        let held = inner.coordinator.hold_epochs(&sets, self.hold, epochs, (HOLD, self.is_continuous)).await;
+        held.map_err(|error| inner.backup_error(error))
+    }
+
+    async fn view(&self, epoch: &backup::Epoch) -> Result<Box<dyn View + '_>, Error> {
+        let backup::Epoch { number, at, time_ms, sets } = epoch.clone();
+        let (inner, epoch) = (&*self.database.inner, Epoch { number, at: Timestamp(at), time_ms, sets });
+        Ok(Box::new(AtEpoch { inner, known: inner.known_at(&epoch).await.map_err(failed)?, epoch }))
+    }
+}
+
+struct AtEpoch<'a> {
+    inner: &'a Inner,
+    epoch: Epoch,
+    known: Arc<Known>,
+}
+
+impl AtEpoch<'_> {
+    /// The first key from `key` on that a set may give to the backup.
+    fn next_start(&self, set: SetId, key: Bytes) -> Option<Bytes> {
+        let id = key.first_chunk().map_or(0, |id| u32::from_be_bytes(*id));
+        let mut extents = self.known.extents().0.range(id..);
+        let (next, _) = extents.find(|(_, extent)| !extent.is_duplicate() || set == self.epoch.sets[0])?;
+        Some(key.max(range_of(*next).0))
+    }
+
+    /// A piece of one set, and where it goes on.
+    async fn page_of(
+        &self,
+        set: SetId,
+        since: Option<Timestamp>,
+        start: Bytes,
+    ) -> Result<(Vec<Record>, Option<Bytes>), Error> {
+        let extents = self.known.extents();
+        let (Some(start), Some((last, _))) = (self.next_start(set, start), extents.0.last_key_value()) else {
+            return Ok((Vec::new(), None));
+        };
+        let page = self.inner.coordinator.changes(set, since, self.epoch.at, (start, range_of(*last).1)).await;
+        let page = page.map_err(|error| self.inner.backup_error(error))?;
+        let mut records = Vec::with_capacity(page.changes.len());
+        for Change { key, value, deleted } in page.changes {
+            let slot =
+                match extents.of_key(&key).map(|extent| extent.placement(&key, &value)).transpose().map_err(failed)? {
+                    Some(Placement::Slot(slot)) if self.known.map.owner(slot) == set => Some(slot),
+                    Some(Placement::Duplicate) if set == self.epoch.sets[0] => None,
+                    _ => continue,
+                };
+            records.push(Record { slot, key, value: (!deleted).then_some(value) });
+        }
+        Ok((records, page.resume))
+    }
+}
+
+#[async_trait]
+impl View for AtEpoch<'_> {
+    fn layout(&self) -> u64 {
+        self.known.map.routing
+    }
+
+    fn catalog(&self) -> Vec<Record> {
+        let described =
+            self.known.rows.iter().filter(|(id, _)| **id != MAP).map(|(id, row)| (table_key(*id), row.clone()));
+        // Its versions begin anew; storage ids go on.
+        let version = VersionRow { version: 1, ..self.known.version };
+        let rows: BTreeMap<_, _> = described.chain([(VersionRow::key(), version.encode())]).collect();
+        rows.into_iter().map(|(key, value)| Record { slot: None, key, value: Some(value) }).collect()
+    }
+
+    fn extents(&self) -> Vec<Range<Bytes>> {
+        self.known.extents().0.keys().map(|id| range_of(*id)).map(|(start, end)| start..end).collect()
+    }
+
+    /// The cursor lists the sets that are left, each with where it goes on.
+    async fn page(
+        &self,
+        since: Option<&backup::Epoch>,
+        cursor: &[u8],
+    ) -> Result<(Vec<Record>, Option<Vec<u8>>), Error> {
+        if self.inner.router.any_ended(&self.epoch.sets) {
+            return Err(Error::EpochGone);
+        }
+        let mut left: Vec<(SetId, Bytes)> = match cursor {
+            [] => self.epoch.sets.iter().map(|set| (*set, Bytes::new())).collect(),
+            // Written by another program: the backup begins anew.
+            cursor => postcard::from_bytes(cursor).map_err(|_| Error::EpochGone)?,
+        };
+        let (now, since) =
+            (Vec::from_iter(left.drain(..SETS_AT_ONCE.min(left.len()))), since.map(|since| Timestamp(since.at)));
+        let pages = try_join_all(now.iter().map(|(set, start)| self.page_of(*set, since, start.clone()))).await?;
+        let mut records = Vec::new();
+        for ((set, _), (page, resume)) in now.into_iter().zip(pages) {
+            records.extend(page);
+            left.extend(resume.map(|resume| (set, resume)));
+        }
+        let cursor = || postcard::to_stdvec(&left).expect("numbers and bytes can be serialised");
+        Ok((records, (!left.is_empty()).then(cursor)))
+    }
+}
+
+/// A database that was made for one backup, and has the map that it was made with.
+pub struct Restored<'a> {
+    inner: &'a Inner,
+    /// Of the backup's database.
+    layout: u64,
+}
+
+impl<'a> Restored<'a> {
+    /// What is written to it gets timestamps above all in the backup.
+    pub fn new(database: &'a Database, backup: &Manifest) -> Self {
+        Self::at(database, &backup.epoch, backup.layout)
+    }
+
+    /// The same for rows that are read from another database at `epoch`.
+    pub(crate) fn at(database: &'a Database, epoch: &backup::Epoch, layout: u64) -> Self {
+        database.inner.coordinator.come_after(Timestamp(epoch.at));
+        Restored { inner: &database.inner, layout }
+    }
+
+    async fn position_of(set: SetId, txn: &mut Transaction) -> Result<u64, TxnError> {
+        let row = txn.get(set, &[restored_key()]).await?.pop().flatten();
+        Ok(row.and_then(|row| row.first_chunk().copied()).map_or(0, u64::from_be_bytes))
+    }
+
+    /// Writes rows to some sets, unless those have come to `end` before.
+    async fn advance(&self, sets: &[SetId], records: &[&Record], end: u64) -> Result<(), TxnError> {
+        let mut txn = self.inner.coordinator.begin(Options::default());
+        for set in sets {
+            if Self::position_of(*set, &mut txn).await? >= end {
+                return Ok(());
+            }
+            for Record { key, value, .. } in records {
+                txn.put(*set, key.clone(), value.clone(), false).await?;
+            }
+            txn.put(*set, restored_key(), Some(Bytes::copy_from_slice(&end.to_be_bytes())), false).await?;
+        }
+        txn.commit().await.map(drop)
+    }
+
+    async fn write_to(&self, set: SetId, records: &[(u64, Record)], end: u64) -> Result<(), TxnError> {
+        let (map, mut batch, mut bytes) = (&self.inner.first_map, Vec::new(), 0);
+        for (number, record) in
+            records.iter().filter(|(_, record)| record.slot.is_none_or(|slot| map.owner(slot) == set))
+        {
+            if bytes >= BATCH_BYTES {
+                self.advance(&[set], &std::mem::take(&mut batch), *number).await?;
+                bytes = 0;
+            }
+            bytes += record.weight() + ROW_BYTES;
+            batch.push(record);
+        }
+        self.advance(&[set], &batch, end).await
+    }
+}
+
+#[async_trait]
+impl Destination for Restored<'_> {
+    async fn position(&self) -> Result<u64, Error> {
+        let of_set = async |set| Self::position_of(set, &mut self.inner.coordinator.begin(Options::default())).await;
+        let positions = try_join_all(self.inner.first_map.complete().map(of_set)).await;
+        Ok(positions.map_err(|error| self.inner.backup_error(error))?.into_iter().min().unwrap_or(0))
+    }
+
+    /// Instances of the previous release may still run here, and one row that they cannot decode fails the catalog.
+    fn check_catalog(&self, catalog: &[Record]) -> Result<(), Error> {
+        let descriptors = catalog.iter().filter(|record| record.key != VersionRow::key());
+        let needed = descriptors.filter_map(|record| record.value.as_deref()).map(Description::feature_level_of).max();
+        match (needed, self.inner.feature_level()) {
+            (Some(needed), level) if needed > level => Err(Error::FeatureLevel { needed, level }),
+            _ => Ok(()),
+        }
+    }
+
+    async fn write(&self, records: Vec<(u64, Record)>, end: u64) -> Result<(), Error> {
+        let slots = self.inner.first_map.slots().count();
+        if records.iter().any(|(_, record)| record.slot.is_some_and(|slot| usize::from(slot) >= slots)) {
+            return Err(Error::Damaged("the slot of a row".to_owned()));
+        }
+        self.inner.first_map.complete().try_for_each(|set| require_room(set, &self.inner.router)).map_err(failed)?;
+        let written = try_join_all(self.inner.first_map.complete().map(|set| self.write_to(set, &records, end))).await;
+        written.map(drop).map_err(|error| self.inner.backup_error(error))
+    }
+
+    async fn finish(&self, mut catalog: Vec<Record>) -> Result<(), Error> {
+        // Builds of indexes that were under way have cursors into the old sets: by another routing they begin anew.
+        let mut map = self.inner.first_map.clone();
+        map.routing = self.layout + 1;
+        catalog.push(Record { slot: None, key: table_key(MAP), value: Some(map.encode()) });
+        let sets: Vec<SetId> = map.complete().collect();
+        self.advance(&sets, &Vec::from_iter(&catalog), RESTORED).await.map_err(|error| self.inner.backup_error(error))
+    }
+}

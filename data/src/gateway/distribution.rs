@@ -1,0 +1,183 @@
+//! What is done with a database when its replica sets change: SQL's rows as the mover sees them, and what operators ask before and after a loss.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use quorate_proto::admin as pb;
+use quorate_sql::catalog::{Description, Distribution, Table};
+use quorate_sql::error::Error;
+use quorate_sql::exec::OrphanReport;
+use quorate_sql::storage::Placement;
+use quorate_txn::coordinator::{Omissions, Options, PartialRead, ScanRange, SetReads, TxnError};
+use quorate_txn::distribution::{
+    Breaks, CatalogRows, Extent, Goal, Map, Mover, Overseer, Renewal, Schema, Slot, SlotOf,
+};
+use quorate_txn::protocol::SetId;
+use tokio::time::Instant;
+
+use crate::database::state::Access;
+use crate::sql::database::{Database, own_session};
+use crate::store::catalog::{
+    Known, MAP, TRANSACTIONS, VersionRow, range_of, slot_of_transaction, table_key, table_of_key, table_range,
+};
+
+/// More changes of one table, and more storage ids, than a lost set can have been ahead of those that are left.
+const LEAP: u32 = 1 << 16;
+
+/// How long the rows of all tables are counted for an estimate.
+const CENSUS_MAX: Duration = Duration::from_secs(5);
+
+fn failed(error: Error) -> TxnError {
+    TxnError::Limit(error.message.clone())
+}
+
+fn version_of(catalog: &CatalogRows) -> Result<VersionRow, TxnError> {
+    VersionRow::decode(catalog.get(&VersionRow::key()).cloned()).map_err(failed)
+}
+
+#[async_trait]
+impl Schema for Database {
+    fn catalog(&self) -> (Bytes, Bytes) {
+        (VersionRow::key(), table_range().1)
+    }
+
+    fn map_key(&self) -> Bytes {
+        table_key(MAP)
+    }
+
+    fn first_map(&self) -> Map {
+        self.inner.first_map.clone()
+    }
+
+    fn version(&self, catalog: &CatalogRows) -> Result<u64, TxnError> {
+        Ok(version_of(catalog)?.version)
+    }
+
+    fn renew(&self, catalog: &mut CatalogRows, renewal: Renewal) -> Result<(), TxnError> {
+        let VersionRow { version, next_storage_id } = version_of(catalog)?;
+        let (version, next_storage_id, versions) = match renewal {
+            Renewal::Quiet => (version + 1, next_storage_id, 0),
+            Renewal::Announced => (version + 1, next_storage_id, 1),
+            Renewal::AfterLoss(losses) => ((version + 1).max((losses as u64) << 32), next_storage_id + LEAP, LEAP),
+        };
+        catalog.insert(VersionRow::key(), VersionRow { version, next_storage_id }.encode());
+        for (_, row) in
+            catalog.iter_mut().filter(|(key, _)| versions > 0 && table_of_key(key).is_some_and(|id| id != MAP))
+        {
+            if let Some(table) = Description::decode(row).map_err(failed)?.renewed(versions) {
+                *row = table.encode(Description::feature_level_of(row)).into();
+            }
+        }
+        Ok(())
+    }
+
+    fn extents(&self, catalog: &CatalogRows) -> Result<Vec<Extent>, TxnError> {
+        let known = Known::new(version_of(catalog)?, catalog.clone(), &self.inner.first_map).map_err(failed)?;
+        let of_sql = known.extents().0.clone().into_iter().map(|(id, extent)| {
+            let is_spread = !extent.is_duplicate();
+            let slot_of: SlotOf = Box::new(move |key, value| match extent.placement(key, value).map_err(failed)? {
+                Placement::Slot(slot) => Ok(slot),
+                other => Err(TxnError::Fatal(format!("a row of storage id {id} belongs to {other:?}"))),
+            });
+            (id, is_spread.then_some(slot_of))
+        });
+        let records: SlotOf = Box::new(|key, _| Ok(slot_of_transaction(key)));
+        let extent = |(id, slot_of)| Extent { start: range_of(id).0, end: range_of(id).1, slot_of };
+        Ok(of_sql.chain([(TRANSACTIONS, Some(records))]).map(extent).collect())
+    }
+
+    async fn mend(&self, lost: &BTreeSet<Slot>) -> Result<Vec<String>, TxnError> {
+        self.inner.refresh_anywhere().await.map_err(failed)?;
+        let mut session = own_session(&self.inner, Access::Mending).map_err(failed)?;
+        let notes = session.mend_after_loss(&|slot| lost.contains(&slot)).await.map_err(failed)?;
+        notes.iter().for_each(
+            |note| tracing::warn!(database = self.inner.name, note = ?note, "recovery after the loss of a replica set"),
+        );
+        Ok(notes)
+    }
+}
+
+impl Database {
+    /// See [`Mover::reach`]. The error is for operators.
+    pub async fn reach(&self, goal: &Goal, overseer: &dyn Overseer) -> Result<Option<Vec<String>>, String> {
+        let mover = Mover { coordinator: &self.inner.coordinator, schema: self, overseer, breaks: Breaks::default() };
+        mover.reach(goal).await.map_err(|error| self.inner.error(error).message.clone())
+    }
+
+    /// Lets `sets`, which are all there are, forget the commits that every one of them has known for `retention`.
+    pub async fn release_outcomes(&self, sets: &[SetId], retention: Duration) -> Result<(), TxnError> {
+        self.inner.coordinator.release_outcomes(sets, retention).await
+    }
+
+    /// The child rows without parents, which are deleted on request.
+    pub async fn orphans(&self, delete: bool) -> Result<Vec<OrphanReport>, Error> {
+        own_session(&self.inner, Access::Open)?.orphans(delete).await
+    }
+
+    /// The set of each slot, by the map that one set has.
+    pub async fn owners(&self, set: SetId) -> Result<Vec<SetId>, Error> {
+        Ok(self.inner.refresh_catalog(set).await?.map.slots().map(|(_, owner)| owner).collect())
+    }
+
+    /// How many rows one set owns of each table that is spread over the sets.
+    pub async fn census(&self, set: SetId) -> Result<Vec<pb::TableRows>, Error> {
+        let (known, until) = (self.inner.refresh_catalog(set).await?, Instant::now() + CENSUS_MAX);
+        let mut tables: Vec<_> =
+            known.catalog.tables().filter(|table| table.distribution != Distribution::Duplicate).collect();
+        tables.sort_by_cached_key(|table| table.display_name());
+        let mut counted = Vec::new();
+        for (done, table) in tables.iter().enumerate() {
+            let share = until.saturating_duration_since(Instant::now())
+                / u32::try_from(tables.len() - done).unwrap_or(u32::MAX);
+            let (rows, at_least) = self
+                .count(&known.map, set, table, Instant::now() + share)
+                .await
+                .map_err(|error| self.inner.error(error))?;
+            counted.push(pb::TableRows {
+                table: table.display_name(),
+                rows,
+                at_least,
+                referenced_by: known.catalog.referrers(table),
+            });
+        }
+        Ok(counted)
+    }
+
+    /// The rows of a table that are found until then, and whether there are more.
+    async fn count(&self, map: &Map, set: SetId, table: &Table, until: Instant) -> Result<(u64, bool), TxnError> {
+        let ((start, end), mut rows) = (range_of(table.storage_id), 0);
+        let is_stray = |key: &Bytes| {
+            map.has_strays(set)
+                && matches!(Placement::of_key(table, key), Ok(Placement::Slot(slot)) if map.owner(slot) != set)
+        };
+        let mut range = ScanRange {
+            start,
+            end,
+            reverse: false,
+            rows_max: 4096,
+            bytes_max: 1 << 20,
+            program: None,
+            condition: None,
+        };
+        let mut in_doubt = Omissions::default();
+        loop {
+            let batch = [SetReads { set, keys: Vec::new(), ranges: vec![range.clone()] }];
+            let mut reader = self.inner.coordinator.begin(Options::default());
+            let page = match reader.read_batch_omitting(None, &batch, &mut in_doubt).await? {
+                PartialRead::Done(results) => results.into_iter().flat_map(|it| it.pages).next().unwrap_or_default(),
+                // The count is an estimate, and is mostly needed when a set is down.
+                PartialRead::BlockedBy(transaction) => {
+                    in_doubt.omit(transaction);
+                    continue;
+                }
+            };
+            rows += page.rows.iter().filter(|(key, _)| !is_stray(key)).count() as u64;
+            match page.resume {
+                Some(resume) if Instant::now() < until => range.start = resume,
+                more => return Ok((rows, more.is_some())),
+            }
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Removes the rows and entries of what was dropped, truncated or rewritten, in the replica sets that this instance leads (rule 23).
+//!
+//! A storage id is *dead* if a store has committed rows under it, and a catalog that is read afterwards has nothing
+//! under it. Rows are committed with or after the catalog that names their id, and ids are never reused, so it stays
+//! dead. The order matters: ids are not committed in the order of their allocation.
+//!
+//! The dead ids are not stored. A new leader finds the same ids, and takes the last change of the catalog for the moment at which they died.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_sql::catalog::DESCRIPTOR_LEVEL;
+use quorate_sql::error::Error;
+use quorate_txn::clock::Timestamp;
+use quorate_txn::coordinator::Options;
+use quorate_txn::protocol::SetId;
+use quorate_txn::{ReplicaSet, StoreError};
+
+use crate::database::state::Inner;
+use crate::store::catalog::{FIRST_STORAGE_ID, Known, VersionRow, range_of, release_key};
+
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// Commits from before feature level 3 and recoveries write no release row, so other changes are looked at this often.
+const RESCAN_AFTER: Duration = Duration::from_secs(300);
+
+/// The most storage ids in one command.
+const AT_ONCE: usize = 256;
+
+/// What is known of one set.
+#[derive(Default)]
+struct Dropped {
+    /// When the catalog was committed by which its store was last gone through.
+    looked_at: Timestamp,
+    /// When that was done, and when the release row had been committed.
+    last_scan: Option<(Instant, Option<Timestamp>)>,
+    /// The dead ids that it has rows of, each with a moment at which it was dead.
+    dead: BTreeMap<u32, Timestamp>,
+}
+
+/// Never ends. Unless it `makes_epochs`, rows stay until others have made two.
+pub(crate) async fn keep_discarding(database: Arc<Inner>, makes_epochs: bool) {
+    let mut sets: BTreeMap<SetId, Dropped> = BTreeMap::new();
+    loop {
+        quorate_raft::beat(LOOK_EVERY).await;
+        let known = database.known();
+        sets.retain(|set, _| is_whole(&known, *set));
+        for set in known.sets_from(0).filter(|set| is_whole(&known, *set) && database.works_at_level_2()) {
+            if let Err(error) = sets.entry(set).or_default().tend(&database, set, makes_epochs).await {
+                tracing::debug!(database = database.name, set, %error, "cannot remove dropped rows yet; will retry");
+            }
+        }
+    }
+}
+
+/// This instance's element, if it leads. Nobody may hold it while they wait for others: that would keep it from being unloaded.
+fn leader(database: &Inner, set: SetId) -> Option<Arc<ReplicaSet>> {
+    database.router.led(set).map(|element| element.replica())
+}
+
+/// Whether a set has the whole catalog: one that is being filled or mended gets it piece by piece.
+fn is_whole(known: &Known, set: SetId) -> bool {
+    known.map.complete().any(|complete| complete == set) && known.map.closed.is_empty()
+}
+
+/// The ids under which a store has committed rows.
+fn stored_ids(replica: &ReplicaSet) -> Result<Vec<u32>, StoreError> {
+    let (mut ids, mut from) = (Vec::new(), FIRST_STORAGE_ID);
+    while let Some(key) = replica.first_key(&from.to_be_bytes())? {
+        let id = key.first_chunk().map_or(u32::MAX, |id| u32::from_be_bytes(*id));
+        let Some(next) = id.checked_add(1) else { break };
+        ids.push(id);
+        from = next;
+    }
+    Ok(ids)
+}
+
+/// Whether an id that had rows before the catalog was read is dead.
+fn is_dead(known: &Known, id: u32) -> bool {
+    id < known.version.next_storage_id && !known.extents().0.contains_key(&id)
+}
+
+impl Dropped {
+    async fn tend(&mut self, database: &Inner, set: SetId, makes_epochs: bool) -> Result<(), Error> {
+        self.find(database, set).await?;
+        let Some(replica) = leader(database, set) else { return Ok(()) };
+        let standing = replica.standing();
+        let readable_from = standing.readable_from();
+        let due: Vec<u32> =
+            self.dead.iter().filter(|(_, since)| **since <= readable_from).map(|(id, _)| *id).take(AT_ONCE).collect();
+        let ranges = due.iter().map(|id| range_of(*id)).map(|(start, end)| start..end).collect();
+        if !due.is_empty() && replica.discard(readable_from, ranges).await == Ok(true) {
+            tracing::info!(database = database.name, set, storage_ids = ?due, "dropped rows were removed");
+            self.dead.retain(|id, _| !due.contains(id));
+        }
+        // The last two epochs are always kept, so in a database that rests the one before the last change would be for ever.
+        let written = database.router.has_full_disk(set).then_some(standing.written);
+        let passed = self.dead.values().copied().chain(written).filter(|since| *since <= standing.garbage).max();
+        let lacks_epochs = passed.is_some_and(|passed| replica.lacks_epochs(passed));
+        drop(replica);
+        if makes_epochs && lacks_epochs {
+            database.create_epoch().await?;
+        }
+        Ok(())
+    }
+
+    /// Goes through the store, if a change of the catalog may have left rows behind.
+    async fn find(&mut self, database: &Inner, set: SetId) -> Result<(), Error> {
+        let failed = |error: StoreError| Error::internal(error.to_string());
+        let newest = |key: &[u8]| leader(database, set).map_or(Ok(None), |replica| replica.newest(key)).map_err(failed);
+        let Some((changed, _)) = newest(&VersionRow::key())?.filter(|(changed, _)| *changed != self.looked_at) else {
+            return Ok(());
+        };
+        let released = newest(&release_key())?.map(|(released, _)| released);
+        let is_scanned = self.last_scan.is_some_and(|(at, seen)| seen == released && at.elapsed() < RESCAN_AFTER);
+        if is_scanned && database.feature_level() >= DESCRIPTOR_LEVEL {
+            return Ok(());
+        }
+        let stored = leader(database, set).map(|replica| tokio::task::block_in_place(|| stored_ids(&replica)));
+        let Some(mut dead) = stored.transpose().map_err(failed)? else { return Ok(()) };
+        let mut known = database.refresh_catalog(set).await?;
+        dead.retain(|id| is_dead(&known, *id));
+        if dead.iter().any(|id| !self.dead.contains_key(id)) {
+            // From the set itself, and not what is cached: rows are destroyed on its word.
+            let mut reader = database.coordinator.begin(Options::default());
+            let version = database.read_version(&mut reader, set).await?;
+            known = Arc::new(database.read_tables(&mut reader, set, version).await?);
+            reader.commit().await.map_err(|error| database.error(error))?;
+            dead.retain(|id| is_dead(&known, *id));
+        }
+        // A commit that is not older than the catalog, so the ids were dead at its timestamp.
+        let Some((committed, row)) = newest(&VersionRow::key())? else { return Ok(()) };
+        if VersionRow::decode(Some(row))?.version >= known.version.version && is_whole(&known, set) {
+            self.dead = dead.into_iter().map(|id| (id, self.dead.get(&id).copied().unwrap_or(committed))).collect();
+            (self.looked_at, self.last_scan) = (changed, Some((Instant::now(), released)));
+        }
+        Ok(())
+    }
+}

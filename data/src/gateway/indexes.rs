@@ -1,0 +1,85 @@
+//! What an instance does about indexes without a client: it goes on with builds whose sessions have gone, and compares indexes with their tables.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_sql::error::Error;
+use quorate_sql::exec::{Build, IndexReport};
+use quorate_txn::clock::Timestamp;
+use quorate_txn::protocol::SetId;
+
+use super::outdated::OutdatedObjects;
+use crate::database::state::{Access, Inner};
+use crate::sql::database::{Database, own_session};
+
+/// A build that has not moved between two looks is gone on with. If its session was only held up, it is left to that again.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// How long the sets may take to say that no look is needed.
+const ANSWER_MAX: Duration = Duration::from_millis(500);
+const VERIFY_ATTEMPTS: usize = 3;
+
+impl Database {
+    /// Compares all indexes with their tables.
+    pub async fn verify_indexes(&self) -> Result<Vec<IndexReport>, Error> {
+        verify(&self.inner).await
+    }
+}
+
+async fn verify(database: &Arc<Inner>) -> Result<Vec<IndexReport>, Error> {
+    // After rows have moved, the first attempt may only find out that this gateway's map is outdated.
+    for _ in 1..VERIFY_ATTEMPTS {
+        match own_session(database, Access::Open)?.verify_indexes().await {
+            Err(error) if error.is_retryable() => database.refresh_anywhere().await?,
+            result => return result,
+        }
+    }
+    own_session(database, Access::Open)?.verify_indexes().await
+}
+
+/// Never ends.
+pub(crate) async fn keep_building(database: Arc<Inner>) {
+    let (mut seen, mut looked_after, mut outdated) = (Vec::new(), None, OutdatedObjects::default());
+    loop {
+        // Instances look at different times, so that mostly one goes on and the others see it move.
+        tokio::time::sleep(LOOK_EVERY.mul_f64(1.0 + rand::random::<f64>() / 2.0)).await;
+        if !database.works_at_level_2() {
+            continue;
+        }
+        // A leader that is read keeps its horizon ahead through the log, so a database that is looked at would never rest.
+        let written = last_writes(&database).await;
+        if written.is_some() && written == looked_after && seen.is_empty() && !outdated.is_due(&database) {
+            continue;
+        }
+        match look(&database, &mut seen, &mut outdated).await {
+            Ok(()) => looked_after = written,
+            Err(error) => {
+                tracing::debug!(database = database.name, %error, "cannot check for stalled index builds yet; will \
+                     retry");
+            }
+        }
+    }
+}
+
+/// When each set was last written; `None` unless all say so soon.
+async fn last_writes(database: &Inner) -> Option<Vec<(SetId, Timestamp)>> {
+    let sets: Vec<SetId> = database.starting_point().await.sets_from(0).collect();
+    let standings = tokio::time::timeout(ANSWER_MAX, database.coordinator.standings(&sets)).await.ok()?.ok()?;
+    Some(sets.into_iter().zip(standings.iter().map(|standing| standing.written)).collect())
+}
+
+async fn look(database: &Arc<Inner>, seen: &mut Vec<Build>, outdated: &mut OutdatedObjects) -> Result<(), Error> {
+    // Statistics and quiet changes of the map are compared by no transaction, so this is how a gateway comes by them.
+    database.refresh_anywhere().await?;
+    let mut session = own_session(database, Access::Open)?;
+    let before = std::mem::replace(seen, session.index_builds().await?);
+    for build in before.into_iter().filter(|build| seen.contains(build)) {
+        match session.continue_build(build).await {
+            Ok(false) => {}
+            Ok(true) => tracing::info!(database = database.name, "completed a stalled index build"),
+            Err(error) => {
+                tracing::info!(database = database.name, error = ?error.message, "could not complete a stalled index build")
+            }
+        }
+    }
+    outdated.review(database, &mut session).await
+}

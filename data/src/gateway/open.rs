@@ -1,0 +1,38 @@
+//! Opens a database at this gateway and starts its background tasks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_management::FeatureLevel;
+use quorate_management::orders::DatabaseDirectory;
+use quorate_txn::clock::Clock;
+use quorate_txn::coordinator::Config;
+use quorate_txn::protocol::GatewayId;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{dropped, indexes, statistics};
+use crate::database::epochs;
+use crate::database::state::{Inner, Shared};
+use crate::replica_set::router::Router;
+use crate::sql::database::Database;
+
+impl Database {
+    /// Opens a database that this process uses for the first time. `gateway` is unique to the process.
+    pub fn new(
+        directory: &DatabaseDirectory,
+        gateway: GatewayId,
+        level: FeatureLevel,
+        router: Arc<Router>,
+        shared: Shared,
+        clock: Arc<Clock>,
+        (config, epoch_interval): (Config, Duration),
+    ) -> Self {
+        let inner = Arc::new(Inner::new(directory, gateway, level, router, shared, clock, config));
+        let building = tokio::spawn(indexes::keep_building(inner.clone()));
+        let making = tokio::spawn(epochs::keep_making(inner.clone(), epoch_interval));
+        let discarding = tokio::spawn(dropped::keep_discarding(inner.clone(), !epoch_interval.is_zero()));
+        let sampling = tokio::spawn(statistics::keep_sampling(inner.clone()));
+        let tasks = [building, making, discarding, sampling].map(AbortOnDropHandle::new).into();
+        Self::with_tasks(inner, tasks)
+    }
+}

@@ -1,0 +1,132 @@
+//! Reads for a background sample: from this instance's own replicas where possible, otherwise from the leaders.
+//!
+//! The reads share no snapshot and are never validated, so they cannot conflict with a transaction. While slots move,
+//! rows that two replica sets hold are counted twice.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _};
+use quorate_sql::catalog::{Distribution, SLOTS, Table};
+use quorate_sql::error::Error;
+use quorate_sql::sampling::{Probe, Source};
+use quorate_sql::storage::{RangeRows, StoredRow};
+use quorate_txn::clock::Timestamp;
+use quorate_txn::coordinator::{Options, ScanRange};
+use quorate_txn::protocol::{ReadAnswer, ReadOp, ReadResult, SetId};
+use quorate_txn::traits::Sets as _;
+
+use crate::database::state::Inner;
+
+/// Hash partitioning makes a few replica sets a fair sample of all.
+const SETS_MAX: usize = 8;
+/// The bytes of one probe's response.
+const PROBE_BYTES: u32 = 1 << 20;
+/// Concurrent requests to leaders, and the time limit for all requests of a round.
+const REQUESTS_MAX: usize = 8;
+const ROUND_TIMEOUT: Duration = Duration::from_secs(5);
+/// Local reads let other tasks run after so many probes.
+const PROBES_PER_YIELD: usize = 32;
+
+pub(super) struct ReplicaSource<'a> {
+    database: &'a Inner,
+    /// The sets to read, each with whether this instance has an up-to-date replica.
+    sets: Vec<(SetId, bool)>,
+    weight: f64,
+    /// False while a replica set does not answer: sessions would queue behind a request to it.
+    asks_leaders: bool,
+}
+
+impl<'a> ReplicaSource<'a> {
+    /// A local replica is used only if it has applied its set's entry in `last_writes`.
+    pub(super) fn new(database: &'a Inner, table: &Table, last_writes: Option<&HashMap<SetId, Timestamp>>) -> Self {
+        let is_local = |set: SetId| {
+            let written = last_writes.and_then(|writes| writes.get(&set)).copied().unwrap_or(Timestamp::ZERO);
+            database.router.local(set).is_some_and(|replica| replica.newest_snapshot().0 >= written)
+        };
+        let known = database.known();
+        let is_duplicate = table.distribution == Distribution::Duplicate;
+        let owning = known.sets.iter().filter(|(_, slots)| is_duplicate || !slots.is_empty());
+        let mut sets: Vec<_> = owning.map(|(set, slots)| (*set, is_local(*set), slots.len())).collect();
+        sets.sort_by_key(|(_, is_local, _)| !is_local);
+        sets.truncate(if is_duplicate { 1 } else { SETS_MAX });
+        let slots: usize = sets.iter().map(|(_, _, slots)| slots).sum();
+        let weight = if is_duplicate { 1.0 } else { f64::from(SLOTS) / slots.max(1) as f64 };
+        let asks_leaders = last_writes.is_some() || !database.works_at_level_2();
+        ReplicaSource {
+            database,
+            sets: sets.into_iter().map(|(set, is_local, _)| (set, is_local)).collect(),
+            weight,
+            asks_leaders,
+        }
+    }
+
+    /// `None` if the leader has to be asked: there is no usable replica here, or a prepared write is in the way.
+    fn read_locally(&self, probe: &Probe, rows_max: u32) -> Option<RangeRows> {
+        let (set, is_local) = self.sets[probe.partition];
+        let replica = self.database.router.local(set).filter(|_| is_local)?;
+        let (start, end, reverse) = (probe.range.start.clone(), probe.range.end.clone(), probe.reverse);
+        let scan = ReadOp::Scan { start, end, reverse, rows_max, bytes_max: PROBE_BYTES, program: None };
+        // Reading as at a global snapshot means that no version is uncertain.
+        let ReadAnswer::Rows(mut results) = replica.read(replica.newest_snapshot().0, true, &[scan])? else {
+            return None;
+        };
+        let ReadResult::Page { rows, resume } = results.pop()? else { return None };
+        Some(range_rows(rows, resume.is_none()))
+    }
+
+    async fn read_at_leader(&self, probe: &Probe, rows_max: u32) -> Result<RangeRows, Error> {
+        let range = ScanRange {
+            start: probe.range.start.clone(),
+            end: probe.range.end.clone(),
+            reverse: probe.reverse,
+            rows_max,
+            bytes_max: PROBE_BYTES,
+            program: None,
+            condition: None,
+        };
+        let mut reader = self.database.coordinator.begin(Options::default());
+        let page = reader.scan(self.sets[probe.partition].0, &range).await;
+        reader.rollback();
+        let page = page.map_err(|error| self.database.error(error))?;
+        Ok(range_rows(page.rows, page.resume.is_none()))
+    }
+}
+
+fn range_rows(rows: Vec<(Bytes, Bytes)>, complete: bool) -> RangeRows {
+    RangeRows { rows: rows.into_iter().map(|(key, value)| StoredRow { key, value }).collect(), complete }
+}
+
+#[async_trait]
+impl Source for ReplicaSource<'_> {
+    fn weights(&self) -> Vec<f64> {
+        vec![self.weight; self.sets.len()]
+    }
+
+    async fn read(&mut self, probes: &[Probe], rows_max: u32) -> Result<Vec<RangeRows>, Error> {
+        let source = &*self;
+        let mut local = Vec::with_capacity(probes.len());
+        for batch in probes.chunks(PROBES_PER_YIELD) {
+            // The reads may wait for the disk.
+            tokio::task::block_in_place(|| {
+                local.extend(batch.iter().map(|probe| source.read_locally(probe, rows_max)))
+            });
+            tokio::task::yield_now().await;
+        }
+        let mut reads = Vec::with_capacity(probes.len());
+        for (probe, rows) in probes.iter().zip(local) {
+            reads.push(async move {
+                match rows {
+                    Some(rows) => Ok(rows),
+                    None if !source.asks_leaders => Err(Error::retry("a replica set does not answer")),
+                    None => Box::pin(source.read_at_leader(probe, rows_max)).await,
+                }
+            });
+        }
+        let results = futures::stream::iter(reads).buffered(REQUESTS_MAX).try_collect();
+        let timed_out = |_| Error::retry("a replica set did not answer in time");
+        tokio::time::timeout(ROUND_TIMEOUT, results).await.map_err(timed_out)?
+    }
+}

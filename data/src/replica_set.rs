@@ -1,0 +1,12 @@
+//! Replica sets: routing requests to their leaders, and the lifecycle, membership and leadership of this instance's
+//! elements.
+
+pub(crate) mod context;
+mod duties;
+pub(crate) mod elements;
+mod followers;
+mod handover;
+mod membership;
+mod revival;
+pub(crate) mod router;
+mod run_to_completion;

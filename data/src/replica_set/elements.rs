@@ -1,0 +1,364 @@
+//! The elements of this instance: brings each to what management ordered, one small step at a time, and says how far it is.
+//!
+//! Orders are levels. One task an element compares the newest order with what is, takes the next step, and waits for news; a step that failed is repeated
+//! only when the order's attempt rises or the process starts anew. The same task does the element's regular duties.
+
+mod life;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::{Mutex, RwLock};
+use quorate_files::bytes_of;
+use quorate_management::durability::Recollection;
+use quorate_management::inquiry::{Holding, Remains};
+use quorate_management::orders::{ElementOrder, Goal};
+use quorate_management::topology::moves::Outcome;
+use quorate_management::{ElementNumber, ElementReport, Status};
+use quorate_proto::admin::ElementDetails;
+use quorate_raft::GroupId;
+use quorate_txn::protocol::SetId;
+use quorate_txn::traits::Sets;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::context::Surroundings;
+use super::revival;
+use crate::store::disk::Disk;
+use crate::store::element::{self, Element};
+
+/// Gives an element the way to its database's other sets.
+pub type SetsOf = Box<dyn Fn(u32) -> Arc<dyn Sets> + Send + Sync>;
+
+/// The elements of one instance.
+pub struct Elements {
+    surroundings: Surroundings,
+    sets: std::sync::OnceLock<SetsOf>,
+    entries: Mutex<BTreeMap<ElementNumber, Arc<Entry>>>,
+    serving: RwLock<BTreeMap<(u32, SetId), Arc<Element>>>,
+    /// When management last had no newer orders than those taken here.
+    confirmed: Mutex<Option<Instant>>,
+    changed: watch::Sender<u64>,
+    stop: CancellationToken,
+    tasks: TaskTracker,
+}
+
+struct Entry {
+    order: Mutex<ElementOrder>,
+    state: Mutex<State>,
+    news: Notify,
+    /// The newest orders do not know it: its era is over, or its instance deleted. Changed and acted on under the lock of the entries.
+    forgotten: AtomicBool,
+    /// What it has to report of a move in its set.
+    moved: Mutex<Option<Outcome>>,
+    /// The copies that it cannot bring up to date, if it is a witness.
+    outrun: Mutex<Vec<ElementNumber>>,
+}
+
+#[derive(Clone)]
+struct State {
+    status: Status,
+    message: String,
+    /// The attempt at which the last step failed.
+    failed_at: Option<u32>,
+    element: Option<Arc<Element>>,
+    /// When its group was started.
+    started: Option<Instant>,
+    /// Whether this process made its files, and so there was nothing to catch up with, unless a copy came.
+    made: bool,
+    /// What it had when it last began to wait for seed.
+    waiting: Option<Arc<(Recollection, Remains)>>,
+}
+
+impl State {
+    /// What it has, if it waits for seed.
+    fn has(&self) -> Option<&(Recollection, Remains)> {
+        self.waiting.as_deref().filter(|_| self.status == Status::WaitingForSeed)
+    }
+
+    fn loading_for(&self) -> Duration {
+        self.started.map_or(Duration::ZERO, |started| started.elapsed())
+    }
+}
+
+impl Elements {
+    /// No element runs before orders come.
+    pub fn new(surroundings: Surroundings) -> Arc<Self> {
+        Arc::new(Self {
+            surroundings,
+            sets: std::sync::OnceLock::new(),
+            entries: Mutex::default(),
+            serving: RwLock::default(),
+            confirmed: Mutex::default(),
+            changed: watch::channel(0).0,
+            stop: CancellationToken::new(),
+            tasks: TaskTracker::new(),
+        })
+    }
+
+    /// Says how elements reach the sets of their database; once, before orders.
+    pub fn connect(&self, sets: SetsOf) {
+        let first = self.sets.set(sets).is_ok();
+        assert!(first, "elements are connected once");
+    }
+
+    /// The element of a set that runs here, unless it is a witness.
+    pub fn serving(&self, database: u32, set: SetId) -> Option<Arc<Element>> {
+        self.serving.read().get(&(database, set)).cloned()
+    }
+
+    /// The file system that they are in.
+    pub fn disk(&self) -> &Arc<Disk> {
+        &self.surroundings.disk
+    }
+
+    /// Rises whenever a status changes.
+    pub fn watch(&self) -> watch::Receiver<u64> {
+        self.changed.subscribe()
+    }
+
+    /// Has the logs of these elements relaxed, and all others synced when it returns. Blocks if that is a change.
+    fn relax(&self, orders: &[ElementOrder]) {
+        let relaxed = orders.iter().filter(|order| order.is_relaxed && !self.stop.is_cancelled());
+        let groups = relaxed.map(|order| GroupId { database: order.database, set: order.set }).collect();
+        if let Err(error) = self.surroundings.raft.log().relax(groups) {
+            quorate_raft::fatal(&format!("change the durability of the log: {error}"));
+        }
+    }
+
+    /// Compares with new orders; steps follow in the background, but for a change of the durability. Does nothing once the elements are being shut down.
+    pub fn take_orders(self: &Arc<Self>, orders: &[ElementOrder]) {
+        self.relax(orders);
+        let mut entries = self.entries.lock();
+        if self.stop.is_cancelled() {
+            return;
+        }
+        for order in orders {
+            // A new era may not know that an element was destroyed: it is told that the files are lost.
+            let goes_on =
+                |entry: &&Arc<Entry>| order.goal == Goal::Destroyed || entry.state.lock().status != Status::Destroyed;
+            if let Some(entry) = entries.get(&order.element).filter(goes_on) {
+                entry.forgotten.store(false, Ordering::Relaxed);
+                *entry.order.lock() = order.clone();
+                entry.news.notify_one();
+                continue;
+            }
+            let made = element::is_made(&self.surroundings.directory.element(order.element));
+            let status = if made || order.created { Status::Unloaded } else { Status::Uncreated };
+            let state = State {
+                status,
+                message: String::new(),
+                failed_at: None,
+                element: None,
+                started: None,
+                made: false,
+                waiting: None,
+            };
+            let entry = Arc::new(Entry {
+                order: Mutex::new(order.clone()),
+                state: Mutex::new(state),
+                news: Notify::new(),
+                forgotten: AtomicBool::new(false),
+                moved: Mutex::default(),
+                outrun: Mutex::default(),
+            });
+            entries.insert(order.element, entry.clone());
+            self.tasks.spawn(quorate_raft::vital("the work of an element panicked", life::work(self.clone(), entry)));
+        }
+        // An element that management does not know any more was destroyed long ago.
+        let known: BTreeSet<_> = orders.iter().map(|order| order.element).collect();
+        entries.retain(|number, entry| known.contains(number) || entry.state.lock().status != Status::Destroyed);
+        for (_, entry) in entries.iter().filter(|(number, _)| !known.contains(number)) {
+            let mut order = entry.order.lock();
+            if order.goal != Goal::Destroyed {
+                order.goal = Goal::Unloaded;
+                entry.forgotten.store(true, Ordering::Relaxed);
+                entry.news.notify_one();
+            }
+        }
+    }
+
+    /// Lets go of an unloaded element if management has forgotten it. Nobody has decided to destroy it, so its files stay.
+    fn let_go(&self, entry: &Entry, order: &ElementOrder) -> bool {
+        let mut entries = self.entries.lock();
+        let forgotten = entry.forgotten.load(Ordering::Relaxed);
+        if forgotten {
+            entries.remove(&order.element);
+            let files = self.surroundings.directory.element(order.element);
+            tracing::warn!(database = order.database_name, files = %files.display(), "the grid does not know this \
+                 element; keeping its files");
+        }
+        forgotten
+    }
+
+    /// What every element is at this moment.
+    pub fn reports(&self) -> Vec<ElementReport> {
+        let entries = self.entries.lock();
+        entries
+            .iter()
+            .map(|(element, entry)| {
+                let state = entry.state.lock();
+                let (message, failed_at) = (state.message.clone(), state.failed_at);
+                let recollection = state.has().map(|(recollection, _)| recollection.clone());
+                ElementReport { element: *element, status: state.status, message, failed_at, recollection }
+            })
+            .collect()
+    }
+
+    /// Notes that the orders taken so far hold all that management had decided at this time.
+    pub fn confirm_orders(&self, at: Instant) {
+        *self.confirmed.lock() = Some(at);
+    }
+
+    /// What has become of moves that the orders still speak of.
+    pub fn moved(&self) -> Vec<Outcome> {
+        let awaited = |entry: &Arc<Entry>| {
+            let id = entry.order.lock().moving()?.id;
+            entry.moved.lock().filter(|outcome| outcome.id == id)
+        };
+        self.entries.lock().values().filter_map(awaited).collect()
+    }
+
+    /// Copies that lack entries which their witnesses here have not kept.
+    pub fn outrun(&self) -> Vec<ElementNumber> {
+        self.entries.lock().values().flat_map(|entry| entry.outrun.lock().clone()).collect()
+    }
+
+    /// What this instance's elements of a database are doing. Asks the file system for sizes.
+    pub fn details(&self, database: u32) -> Vec<ElementDetails> {
+        let known: Vec<(ElementNumber, State)> = {
+            let entries = self.entries.lock();
+            let of_database = entries.iter().filter(|(_, entry)| entry.order.lock().database == database);
+            of_database.map(|(number, entry)| (*number, entry.state.lock().clone())).collect()
+        };
+        known.into_iter().map(|(number, state)| self.details_of(number, &state)).collect()
+    }
+
+    fn details_of(&self, number: ElementNumber, state: &State) -> ElementDetails {
+        let mut details = ElementDetails {
+            number,
+            reported: state.status.word().to_owned(),
+            message: state.message.clone(),
+            bytes: bytes_of(&self.surroundings.directory.element(number)),
+            ..ElementDetails::default()
+        };
+        let Some((element, group)) = state.element.as_ref().and_then(|element| Some((element, element.group()?)))
+        else {
+            return details;
+        };
+        let replica = element.replica().status();
+        let role = match (group.term(), group.is_voter()) {
+            (_, true) if group.is_witness() => "witness",
+            (Some(_), _) => "leader",
+            (None, true) => "follower",
+            (None, false) => "learner",
+        };
+        role.clone_into(&mut details.role);
+        details.term = group.current_term();
+        details.applied = replica.applied;
+        details.last = group.last_index();
+        details.prepared = u32::try_from(replica.prepared).unwrap_or(u32::MAX);
+        details.prepared_ms = u64::try_from(replica.prepared_for.as_millis()).unwrap_or(u64::MAX);
+        details.staged = u32::try_from(replica.staged).unwrap_or(u32::MAX);
+        details
+    }
+
+    /// The sets that elements of this instance lead: database, set, element.
+    pub fn leading(&self) -> Vec<(u32, SetId, ElementNumber)> {
+        let serving = self.serving.read();
+        serving
+            .iter()
+            .filter_map(|((database, set), element)| {
+                let group = element.group()?;
+                group.term().map(|_| (*database, *set, group.element()))
+            })
+            .collect()
+    }
+
+    /// What transactions hold in the sets of a database that elements of this instance lead.
+    pub fn holdings(&self, database: u32) -> Vec<Holding> {
+        let serving: Vec<(SetId, Arc<Element>)> = {
+            let serving = self.serving.read();
+            let of_database = serving.iter().filter(|((of, _), _)| *of == database);
+            of_database.map(|((_, set), element)| (*set, element.clone())).collect()
+        };
+        let told = serving.into_iter().filter_map(|(set, element)| Some((set, element.replica().holdings()?)));
+        told.flat_map(|(set, holdings)| {
+            holdings.into_iter().map(move |(txn, holding)| Holding {
+                replica_set: set,
+                transaction: txn.0,
+                gateway: txn.gateway().instance(),
+                holds: holding.holds,
+                prepared_ms: holding.prepared.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
+                waits_for: holding.waits_for.iter().map(|txn| txn.0).collect(),
+            })
+        })
+        .collect()
+    }
+
+    /// What this instance's copies of a database have that run or wait for seed, those of the `lost` sets with the ends of their logs. Reads files.
+    pub fn remains(&self, database: u32, lost: &[SetId]) -> Result<Vec<Remains>, String> {
+        let serving = self.serving.read().clone();
+        let copies = serving.iter().filter(|((of, _), _)| *of == database);
+        let told = copies.map(|((_, set), element)| revival::remains(&self.surroundings, element, lost.contains(set)));
+        let entries = Vec::from_iter(self.entries.lock().values().cloned());
+        let waiting = entries.iter().filter(|entry| entry.order.lock().database == database);
+        let waiting = waiting.filter_map(|entry| entry.state.lock().has().map(|(_, remains)| Ok(remains.clone())));
+        told.chain(waiting).collect::<anyhow::Result<_>>().map_err(|error| format!("{error:#}"))
+    }
+
+    /// Whether an element has been evicted and is out of memory.
+    fn has_evicted(&self, element: ElementNumber) -> bool {
+        self.entries.lock().get(&element).is_some_and(|entry| entry.state.lock().status == Status::Evicted)
+    }
+
+    /// Stops all elements and closes their stores. No other ones are opened afterwards.
+    pub async fn shut_down(&self) {
+        {
+            // Orders may be taken at this moment: their work is waited for, or never begins.
+            let _entries = self.entries.lock();
+            self.stop.cancel();
+        }
+        self.tasks.close();
+        self.tasks.wait().await;
+        // The machine may be switched off next.
+        tokio::task::block_in_place(|| self.relax(&[]));
+    }
+
+    /// Whether something is known here of another element of the same set: one that this one replaces, or is replaced by.
+    fn another(&self, order: &ElementOrder, is: impl Fn(ElementNumber, Status) -> bool) -> bool {
+        self.entries.lock().values().any(|entry| {
+            let (element, database, set) = {
+                let other = entry.order.lock();
+                (other.element, other.database, other.set)
+            };
+            let same_set = (database, set) == (order.database, order.set);
+            same_set && element != order.element && is(element, entry.state.lock().status)
+        })
+    }
+
+    fn set_status(&self, entry: &Entry, status: Status, message: impl Into<String>) {
+        let order = entry.order.lock().clone();
+        let message = message.into();
+        {
+            let mut state = entry.state.lock();
+            if state.status == status && state.message == message {
+                return;
+            }
+            state.status = status;
+            state.message.clone_from(&message);
+            state.failed_at = status.is_failed().then_some(order.attempt);
+        }
+        let (database, element, set) = (&order.database_name, order.element, order.set);
+        if status.is_failed() {
+            tracing::error!(database, set, element, status = status.word(), message, "element");
+        } else {
+            tracing::info!(database, set, element, status = status.word(), message, "element");
+        }
+        self.changed.send_modify(|version| *version += 1);
+    }
+}

@@ -1,0 +1,218 @@
+//! What a leader does about the members of its replica set: replaces one whose files were lost, and moves one to another instance.
+//!
+//! Management gives a lost element's place to a new one on the same instance. That instance destroys what is left of the old element, its log
+//! included, before it makes the new one; the set's leader lets the new one in as a learner and, once it has caught up, gives it the other's vote.
+//! A move is the same on another instance, and ends with an [`Outcome`] for management, which destroys nothing before.
+//! Each part looks at what is, so any of them may be interrupted and repeated.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use quorate_management::ElementNumber;
+use quorate_management::orders::{ElementOrder, MemberPlace};
+use quorate_management::topology::moves::{Outcome, Steering};
+use quorate_raft::{Group, Member};
+use tokio_util::task::AbortOnDropHandle;
+
+/// Between two looks at a change that is under way.
+const STEP: Duration = Duration::from_millis(50);
+
+/// Between two attempts to prepare for a move; each flushes the store.
+const PREPARE_AGAIN: Duration = Duration::from_secs(1);
+
+/// One change of a membership.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Replacement {
+    remove: ElementNumber,
+    add: MemberPlace,
+}
+
+/// What brings the members nearer to those that are wanted, one at a time.
+fn next(wanted: &[MemberPlace], members: &BTreeMap<ElementNumber, Member>) -> Option<Replacement> {
+    let is_wanted = |element: &ElementNumber| wanted.iter().any(|place| place.element == *element);
+    members.iter().filter(|(element, _)| !is_wanted(element)).find_map(|(remove, member)| {
+        let add = wanted.iter().find(|place| place.instance == member.instance)?;
+        Some(Replacement { remove: *remove, add: *add })
+    })
+}
+
+/// The voters that a move brings about. A successor that has no vote yet leaves its place to the lost element, so that no move waits for it: its
+/// host may be gone for good, and only another move could cure that.
+fn without_successors(
+    wanted: &[MemberPlace],
+    voters: &BTreeMap<ElementNumber, Member>,
+) -> BTreeMap<ElementNumber, Member> {
+    let holder = |place: &MemberPlace| {
+        let there = voters.iter().find(|(_, voter)| voter.instance == place.instance);
+        there.filter(|_| !voters.contains_key(&place.element)).map_or(place.element, |(lost, _)| *lost)
+    };
+    wanted.iter().map(|place| (holder(place), Member { instance: place.instance })).collect()
+}
+
+/// The leader's work on the membership of its set.
+#[derive(Default)]
+pub(crate) struct Membership {
+    change: Option<(Replacement, AbortOnDropHandle<()>)>,
+    /// The work towards any other members, and the order that it follows.
+    approach: Option<(ElementOrder, AbortOnDropHandle<Option<Outcome>>)>,
+    /// The work of [`Membership::prepare`].
+    preparing: Option<AbortOnDropHandle<()>>,
+    /// What became of the last move that ended under this leader.
+    pub(crate) outcome: Option<Outcome>,
+}
+
+impl Membership {
+    /// Sees to it that a move is made by a copy within its bandwidth. On every member: a new leader goes on filling the newcomer before it is asked.
+    pub(crate) fn prepare(&mut self, group: &Group, order: &ElementOrder, runtime: &tokio::runtime::Handle) {
+        let Some(Steering { moving: Some(ref moving), bandwidth, .. }) = order.steering else { return };
+        let copies = moving.to.iter().map(|to| to.element).filter(|new| !order.witnesses().contains(new));
+        group.limit_copies(copies.collect(), bandwidth);
+        if group.is_voter()
+            && !group.fills_by_copy()
+            && self.preparing.as_ref().is_none_or(AbortOnDropHandle::is_finished)
+        {
+            let group = group.clone();
+            self.preparing = Some(AbortOnDropHandle::new(runtime.spawn(async move {
+                if let Err(error) = group.fill_by_copy().await {
+                    tracing::warn!(group = %group.id(), %error, "cannot prepare for a move yet");
+                }
+                tokio::time::sleep(PREPARE_AGAIN).await;
+            })));
+        }
+    }
+
+    /// Begins a change if one is due and none is under way. Catching up takes as long as it takes, so it runs beside the caller. `confirmed`:
+    /// the term in which this element leads, if management has confirmed the order since that began.
+    pub(crate) fn look(
+        &mut self,
+        group: &Group,
+        order: &ElementOrder,
+        confirmed: Option<u64>,
+        runtime: &tokio::runtime::Handle,
+    ) {
+        let (wanted, outcome) = order.aim(|element| group.counts_on(element));
+        if let Some((replacement, change)) = &self.change
+            && !change.is_finished()
+        {
+            if order.members.contains(&replacement.add) && outcome.is_none() {
+                return;
+            }
+            // A move goes first, or the new element was lost as well and would be waited for without end.
+            self.stop();
+        }
+        if order.steering.is_some() && confirmed.is_none() {
+            return;
+        }
+        if order.moving().is_some() && !group.fills_by_copy() {
+            return;
+        }
+        let Some(replacement) = next(&wanted, &group.members()).filter(|_| outcome.is_none()) else {
+            if let (Some(term), Some(_)) = (confirmed, &order.steering) {
+                self.steer(group, order, term, &wanted, runtime);
+            }
+            return;
+        };
+        self.approach = None;
+        let Replacement { remove, add } = replacement;
+        let group = group.clone();
+        let change = runtime.spawn(async move {
+            tracing::info!(group = %group.id(), remove, add = add.element, instance = add.instance, "replacing a member");
+            match group.replace_member(remove, add.element, Member { instance: add.instance }).await {
+                Ok(()) => tracing::info!(group = %group.id(), removed = remove, added = add.element, "member replaced"),
+                Err(error) => tracing::warn!(group = %group.id(), %error, "cannot replace a member yet"),
+            }
+        });
+        self.change = Some((replacement, AbortOnDropHandle::new(change)));
+    }
+
+    fn steer(
+        &mut self,
+        group: &Group,
+        order: &ElementOrder,
+        term: u64,
+        wanted: &[MemberPlace],
+        runtime: &tokio::runtime::Handle,
+    ) {
+        if let Some((_, ended)) = self.approach.take_if(|(_, work)| work.is_finished()) {
+            self.outcome = ended.now_or_never().and_then(Result::ok).flatten();
+        }
+        self.approach.take_if(|(followed, _)| followed != order);
+        let unreported =
+            order.moving().is_some_and(|moving| self.outcome.is_none_or(|outcome| outcome.id != moving.id));
+        let reached =
+            group.members().len() == wanted.len() && wanted.iter().all(|place| group.counts_on(place.element));
+        if self.approach.is_none() && (unreported || !reached) {
+            let work = runtime.spawn(approach(group.clone(), order.clone(), term));
+            self.approach = Some((order.clone(), AbortOnDropHandle::new(work)));
+        }
+    }
+
+    /// Another element leads; what was begun ends by itself.
+    pub(crate) fn stop(&mut self) {
+        (self.change, self.approach) = (None, None);
+    }
+}
+
+/// Brings the group to the members of an order, for as long as this element leads in `term`.
+async fn approach(group: Group, order: ElementOrder, term: u64) -> Option<Outcome> {
+    let brings_no_copy =
+        order.moving().is_some_and(|moving| moving.to.iter().all(|to| order.witnesses().contains(&to.element)));
+    while group.term() == Some(term) {
+        let (wanted, outcome) = order.aim(|element| group.counts_on(element));
+        let mut voters = group.members();
+        // Only members have predecessors: nothing stands in for what the move brings.
+        voters.retain(|element, at| {
+            group.counts_on(*element) && order.members.iter().any(|member| member.instance == at.instance)
+        });
+        match group.approach(&without_successors(&wanted, &voters), brings_no_copy).await {
+            // A leader that was deposed unawares knows an old membership.
+            Ok(true) if outcome.is_none() || group.prove(term).await => return outcome,
+            Ok(_) => {}
+            Err(error) => tracing::debug!(group = %group.id(), %error, "cannot change the members yet"),
+        }
+        tokio::time::sleep(STEP).await;
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn members(of: &[(ElementNumber, u32)]) -> BTreeMap<ElementNumber, Member> {
+        of.iter().map(|(element, instance)| (*element, Member { instance: *instance })).collect()
+    }
+
+    const WANTED: [MemberPlace; 3] = [
+        MemberPlace { element: 4, instance: 1 },
+        MemberPlace { element: 10, instance: 2 },
+        MemberPlace { element: 6, instance: 3 },
+    ];
+
+    #[test]
+    fn the_new_element_of_an_instance_takes_the_old_ones_place() {
+        let expected = Some(Replacement { remove: 5, add: WANTED[1] });
+        assert_eq!(next(&WANTED, &members(&[(4, 1), (5, 2), (6, 3)])), expected);
+        assert_eq!(next(&WANTED, &members(&[(4, 1), (5, 2), (6, 3), (10, 2)])), expected, "it is a learner already");
+        let learner = members(&[(4, 1), (6, 3), (8, 2), (10, 2)]);
+        assert_eq!(
+            next(&WANTED, &learner),
+            Some(Replacement { remove: 8, add: WANTED[1] }),
+            "it was lost while it caught up"
+        );
+    }
+
+    #[test]
+    fn a_move_does_not_wait_for_a_successor() {
+        assert_eq!(
+            without_successors(&WANTED, &members(&[(4, 1), (5, 2), (3, 7)])),
+            members(&[(4, 1), (5, 2), (6, 3)])
+        );
+    }
+
+    #[test]
+    fn nothing_is_done_once_all_are_as_wanted() {
+        assert_eq!(next(&WANTED, &members(&[(4, 1), (6, 3), (10, 2)])), None);
+    }
+}

@@ -1,0 +1,124 @@
+//! What is left of a replica set in one of its copies, and the founding of its next generation from that, perhaps as it was at an epoch.
+//!
+//! All of the copy's log counts, although nobody can tell any more what of its end was committed: what was acknowledged may be there. The copy's own
+//! files are only read, and the new element exists once its `CURRENT` is written, so founding can be cut off anywhere.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use quorate_management::durability::{self, Recollection};
+use quorate_management::inquiry::{Remains, StoredTable};
+use quorate_management::orders::ElementOrder;
+use quorate_management::{ElementNumber, Millis};
+use quorate_raft::log::GroupLog;
+use quorate_raft::{Committed, GroupId, Unapplied, first_state};
+use quorate_sql::catalog::Description;
+use quorate_txn::AppliedEntry;
+use quorate_txn::clock::Timestamp;
+use quorate_txn::distribution::Map;
+use quorate_txn::element::ReplicaSet;
+use quorate_txn::protocol::{Epoch, SetId};
+
+use super::context::Surroundings;
+use crate::store::catalog::{MAP, table_key, table_range};
+use crate::store::element::Element;
+
+/// Hands the entries of a log that a store lacks to `take`, a piece at a time.
+fn for_unapplied(
+    log: GroupLog,
+    replica: &ReplicaSet,
+    mut take: impl FnMut(&[AppliedEntry]) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let mut unapplied = Unapplied::behind(log, replica.raft_state())?;
+    loop {
+        let entry = |Committed { index, term, commands }| AppliedEntry { index, term, commands };
+        let piece: Vec<AppliedEntry> = unapplied.next_piece()?.into_iter().map(entry).collect();
+        if piece.is_empty() {
+            return Ok(());
+        }
+        take(&piece)?;
+    }
+}
+
+/// What a running copy has; with the end of its log if its set `is_lost`. Reads files.
+pub(crate) fn remains(surroundings: &Surroundings, element: &Element, is_lost: bool) -> anyhow::Result<Remains> {
+    let group = element.group().ok_or_else(|| anyhow::anyhow!("it is being unloaded"))?;
+    remains_of(surroundings.raft.log().group(group.id())?, (group.element(), &element.replica()), is_lost)
+}
+
+fn remains_of(
+    log: GroupLog,
+    (element, replica): (ElementNumber, &ReplicaSet),
+    is_lost: bool,
+) -> anyhow::Result<Remains> {
+    let (start, end) = table_range();
+    let (last, mut has) = (log.last_id().unwrap_or_default(), replica.remains(start..end)?);
+    if is_lost {
+        for_unapplied(log, replica, |piece| {
+            piece.iter().for_each(|entry| has.add(entry));
+            Ok(())
+        })?;
+    }
+    let millis = |at: Timestamp| Millis::try_from(at.ms()).unwrap_or(Millis::MAX);
+    let map = has.rows.remove(&table_key(MAP)).map(|row| Map::decode(&row)).transpose()?;
+    let mut tables = BTreeMap::new();
+    for row in has.rows.values() {
+        if let Description::Table(table) = Description::decode(row)? {
+            let (name, version, storage_id) = (table.display_name(), table.version, table.storage_id);
+            tables.insert(table.id, StoredTable { name, version, storage_id });
+        }
+    }
+    Ok(Remains {
+        tables,
+        map: map.map(|map| (map.routing, map.slots().map(|(_, owner)| owner).collect())),
+        element,
+        last,
+        until_ms: millis(has.until),
+        undecided_ms: has.undecided().map(millis),
+        forgotten_ms: millis(has.released),
+    })
+}
+
+/// What a copy that is not loaded can go back to, and what is left if it is revived as it is. Reads files.
+pub(crate) fn recollection(
+    surroundings: &Surroundings,
+    order: &ElementOrder,
+    element: &Element,
+    is_forgetful: bool,
+) -> anyhow::Result<(Recollection, Remains)> {
+    let log = surroundings.raft.log().group(GroupId { database: order.database, set: order.set })?;
+    let (last, replica) = (log.last_id().unwrap_or_default(), element.replica());
+    let (mut marked, remains) = (replica.marked(), remains_of(log.clone(), (order.element, &replica), true)?);
+    for_unapplied(log, &replica, |piece| {
+        piece.iter().for_each(|entry| marked.add(entry));
+        Ok(())
+    })?;
+    let told = |Epoch { number, at, time_ms, sets }| {
+        let time_ms = Millis::try_from(time_ms).unwrap_or(Millis::MAX);
+        durability::Epoch { number, at: at.0, time_ms, sets }
+    };
+    Ok((Recollection { is_forgetful, last, epochs: marked.epochs().into_iter().map(told).collect() }, remains))
+}
+
+/// Makes the files of the ordered element from those of `seed`, a copy of set `of` that is not loaded.
+pub(crate) fn found(
+    surroundings: &Surroundings,
+    order: &ElementOrder,
+    (seed, of): (ElementNumber, SetId),
+) -> anyhow::Result<()> {
+    let open = |directory: &Path| {
+        let Surroundings { clock, memory, patience, .. } = surroundings;
+        Element::open(directory, of, clock.clone(), memory.clone(), *patience, true, false)
+    };
+    let old = open(&surroundings.directory.element(seed))?;
+    let log = surroundings.raft.log().group(GroupId { database: order.database, set: of })?;
+    old.beget(&surroundings.directory.element(order.element), |replica| {
+        // Nobody reads this state: a founding that is cut off begins anew.
+        let before = replica.raft_state().unwrap_or_default();
+        for_unapplied(log, replica, |piece| Ok(replica.apply(piece, before.clone()).map(drop)?))?;
+        order.back_to.map_or(Ok(()), |epoch| replica.go_back(Timestamp(epoch)))?;
+        replica
+            .apply(&[], first_state(replica.applied(), order.element, surroundings.raft.peers().identity().instance))?;
+        Ok(())
+    })
+}

@@ -1,0 +1,5 @@
+//! The implementations of the SQL engine's database traits.
+
+pub(crate) mod builtin;
+pub(crate) mod database;
+mod history;

@@ -1,0 +1,128 @@
+//! The built-in databases `postgres`, `template0` and `template1`, which PostgreSQL's tools expect on every server.
+//!
+//! They are empty and read-only, so they need no replica sets and work at every feature level. A database that an
+//! operator has created under one of these names takes precedence.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures::future::BoxFuture;
+use quorate_management::FeatureLevel;
+use quorate_sql::catalog::{Catalog, Roles, RolesChange};
+use quorate_sql::databases::DatabaseInfo;
+use quorate_sql::error::Error;
+use quorate_sql::memory::MemoryDatabase;
+use quorate_sql::storage::databases::Databases;
+use quorate_sql::storage::{self, Database};
+use tokio::sync::watch;
+
+use crate::database::state::Shared;
+
+/// Far above the numbers of real databases, which begin at 1 and so collide with PostgreSQL's OIDs for these.
+const FIRST_OID: u32 = 2_000_000_001;
+
+/// All built-in databases.
+pub fn list() -> impl Iterator<Item = DatabaseInfo> {
+    ["postgres", "template0", "template1"].into_iter().zip(FIRST_OID..).map(|(name, oid)| DatabaseInfo {
+        is_template: name != "postgres",
+        allows_connections: name != "template0",
+        is_builtin: true,
+        ..DatabaseInfo::new(oid, name)
+    })
+}
+
+/// A built-in database for one session.
+pub struct BuiltinDatabase {
+    empty: MemoryDatabase,
+    shared: Shared,
+    level: watch::Receiver<FeatureLevel>,
+}
+
+impl BuiltinDatabase {
+    /// `level` follows the grid's feature level.
+    pub fn new(shared: Shared, level: watch::Receiver<FeatureLevel>) -> Self {
+        Self { empty: MemoryDatabase::new(), shared, level }
+    }
+}
+
+fn unsupported(feature: &str) -> Error {
+    Error::unsupported(format_args!("{feature} in a built-in database"), "Connect to another database.")
+}
+
+#[async_trait]
+impl Database for BuiltinDatabase {
+    fn begin(&self, options: &storage::TransactionOptions) -> Result<Box<dyn storage::Transaction>, Error> {
+        self.empty.begin(options)
+    }
+
+    fn cached_catalog(&self) -> Arc<Catalog> {
+        self.empty.cached_catalog()
+    }
+
+    fn all(&self) -> Vec<(u32, String)> {
+        self.shared.all.read().clone()
+    }
+
+    fn databases(&self) -> Option<Arc<dyn Databases>> {
+        self.shared.databases.get().cloned()
+    }
+
+    async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error> {
+        self.empty.txid_status(txid).await
+    }
+
+    async fn create_epoch(&self) -> Result<u64, Error> {
+        Err(unsupported("an epoch"))
+    }
+
+    fn durability(&self) -> storage::Durability {
+        storage::Durability::ReadOnly
+    }
+
+    async fn epochs(&self) -> Result<Vec<storage::Epoch>, Error> {
+        Ok(Vec::new())
+    }
+
+    async fn past(&self, moment: storage::Moment) -> Result<Arc<dyn storage::Past>, Error> {
+        Err(moment.is_not_kept())
+    }
+
+    fn gateways(&self) -> &dyn storage::Gateways {
+        self.empty.gateways()
+    }
+
+    /// Sessions share nothing here, so advisory locks and notifications would not work.
+    fn require(&self, feature: &str) -> Result<(), Error> {
+        Err(unsupported(feature))
+    }
+
+    fn feature_level(&self) -> u32 {
+        *self.level.borrow()
+    }
+
+    /// PostgreSQL's default. Databases that its tools create from here inherit it.
+    fn first_settings(&self) -> Vec<(String, String)> {
+        vec![("default_transaction_isolation".to_owned(), "read committed".to_owned())]
+    }
+
+    fn roles(&self) -> Arc<Roles> {
+        self.shared.roles.get()
+    }
+
+    async fn change_roles(&self, change: RolesChange) -> Result<(), Error> {
+        self.shared.roles.change(change).await
+    }
+
+    fn sequence_blocks(&self) -> &storage::SequenceBlocks {
+        self.empty.sequence_blocks()
+    }
+
+    fn block_on(&self, work: BoxFuture<'_, ()>) {
+        if let Ok(_thread) = THREADS.try_acquire() {
+            tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(work));
+        }
+    }
+}
+
+/// Threads that statements in built-in databases may hold while they wait; well below what the runtime can replace.
+static THREADS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(128);

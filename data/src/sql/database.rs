@@ -1,0 +1,198 @@
+//! The database as the SQL engine sees it: [`storage::Database`] on top of the shared state.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use quorate_gateway::TokioTimer;
+use quorate_management::FeatureLevel;
+use quorate_management::durability::Attempt;
+use quorate_management::model::Isolation;
+use quorate_management::orders::DatabaseDirectory;
+use quorate_proto::admin as pb;
+use quorate_sql::catalog::{Catalog, Roles, RolesChange};
+use quorate_sql::databases::Ctype;
+use quorate_sql::error::Error;
+use quorate_sql::exec::relational::NoEngine;
+use quorate_sql::session::{Environment, Session};
+use quorate_sql::storage;
+use quorate_txn::coordinator::Options;
+use quorate_txn::protocol::TxnId;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::database::state::{Access, Inner, LEVEL_2};
+use crate::replica_set::router::Router;
+use crate::transaction::SessionTransaction;
+
+/// The database; sessions share it.
+pub struct Database {
+    pub(crate) inner: Arc<Inner>,
+    access: Access,
+    /// Make epochs, go on with builds of indexes that stand still, and remove what was dropped.
+    tasks: Vec<AbortOnDropHandle<()>>,
+}
+
+/// A session for work that the instance does without a client.
+pub(crate) fn own_session(database: &Arc<Inner>, access: Access) -> Result<Session, Error> {
+    let environment = Environment {
+        timer: Arc::new(TokioTimer),
+        process_id: 0,
+        startup_parameters: Vec::new(),
+        work_memory: 0,
+        engine: Arc::new(NoEngine),
+    };
+    Session::new(
+        Arc::new(Database { inner: database.clone(), access, tasks: Vec::new() }),
+        "quorate".to_owned(),
+        database.name.clone(),
+        environment,
+    )
+}
+
+impl Database {
+    /// The handle for clients' sessions. Dropping it aborts the background `tasks`.
+    pub(crate) fn with_tasks(inner: Arc<Inner>, tasks: Vec<AbortOnDropHandle<()>>) -> Self {
+        Self { inner, access: Access::Open, tasks }
+    }
+
+    /// Its number in the grid.
+    pub fn number(&self) -> u32 {
+        self.inner.number
+    }
+
+    /// Takes over where members live now, and the grid's feature level.
+    pub fn set_directory(&self, directory: &DatabaseDirectory, level: FeatureLevel) {
+        self.inner.set_directory(directory, level);
+    }
+
+    /// The way to its sets.
+    pub fn router(&self) -> &Arc<Router> {
+        &self.inner.router
+    }
+
+    /// Ends background work once sessions have ended.
+    pub async fn shut_down(&self) {
+        self.tasks.iter().for_each(AbortOnDropHandle::abort);
+        self.inner.coordinator.shutdown(Duration::from_secs(2)).await;
+    }
+
+    /// Answers a session of any gateway.
+    pub async fn answer_session(&self, question: &[u8]) -> Option<Bytes> {
+        self.inner.answer(question).await
+    }
+
+    /// Takes over which instances the grid has.
+    pub fn set_gateways(&self, instances: Vec<u32>) {
+        *self.inner.gateways.write() = instances;
+    }
+
+    /// What came of the last epoch that was tried here, unless the durability was 1.
+    pub fn last_attempt(&self) -> Option<Attempt> {
+        self.inner.durability.last_attempt()
+    }
+
+    /// For `dbStatus -epochs`.
+    pub async fn epoch_status(&self) -> Result<pb::DbEpochsReply, Error> {
+        self.inner.epoch_status().await
+    }
+}
+
+#[async_trait]
+impl storage::Database for Database {
+    fn begin(&self, options: &storage::TransactionOptions) -> Result<Box<dyn storage::Transaction>, Error> {
+        // The youngest of all works in the background, and gives way rather than queue.
+        let queues = self.inner.feature_level() >= LEVEL_2 && options.age_of != Some(u64::MAX);
+        let txn = self.inner.coordinator.begin(Options {
+            queues,
+            age_of: options.age_of,
+            id: options.id.clone(),
+            ..Options::default()
+        });
+        Ok(Box::new(SessionTransaction::new(self.inner.clone(), self.access, txn, options.age_of.is_some(), queues)))
+    }
+
+    fn cached_catalog(&self) -> Arc<Catalog> {
+        self.inner.known().catalog.clone()
+    }
+
+    fn gateways(&self) -> &dyn storage::Gateways {
+        &*self.inner
+    }
+
+    fn require(&self, feature: &str) -> Result<(), Error> {
+        self.inner.require_level_2(feature)
+    }
+
+    fn feature_level(&self) -> u32 {
+        self.inner.feature_level()
+    }
+
+    fn write_count(&self) -> u64 {
+        self.inner.router.transactions_ended()
+    }
+
+    fn first_settings(&self) -> Vec<(String, String)> {
+        let setting = |level: Isolation| ("default_transaction_isolation".to_owned(), level.words().to_owned());
+        self.inner.isolation.map(setting).into_iter().collect()
+    }
+
+    fn roles(&self) -> Arc<Roles> {
+        self.inner.roles.get()
+    }
+
+    async fn change_roles(&self, change: RolesChange) -> Result<(), Error> {
+        self.inner.roles.change(change).await
+    }
+
+    fn sequence_blocks(&self) -> &storage::SequenceBlocks {
+        &self.inner.blocks
+    }
+
+    fn block_on(&self, work: BoxFuture<'_, ()>) {
+        if let Ok(_thread) = self.inner.threads.try_acquire() {
+            tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(work));
+        }
+    }
+
+    fn all(&self) -> Vec<(u32, String)> {
+        self.inner.all.read().clone()
+    }
+
+    fn databases(&self) -> Option<Arc<dyn storage::databases::Databases>> {
+        self.inner.databases.get().cloned()
+    }
+
+    fn ctype(&self) -> Ctype {
+        self.inner.ctype
+    }
+
+    async fn create_epoch(&self) -> Result<u64, Error> {
+        Ok(self.inner.create_epoch().await?.number)
+    }
+
+    fn durability(&self) -> storage::Durability {
+        match self.inner.durability.of_commits() {
+            storage::Durability::ReadOnly if self.access == Access::Mending => storage::Durability::Relaxed,
+            others => others,
+        }
+    }
+
+    async fn await_epoch(&self) -> Result<(), Error> {
+        self.inner.await_epoch().await
+    }
+
+    async fn epochs(&self) -> Result<Vec<storage::Epoch>, Error> {
+        self.inner.epochs().await
+    }
+
+    async fn past(&self, moment: storage::Moment) -> Result<Arc<dyn storage::Past>, Error> {
+        self.inner.past(moment).await
+    }
+
+    async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error> {
+        let Ok(number) = u64::try_from(txid) else { return Ok(None) };
+        self.inner.outcome_of(TxnId(number)).await
+    }
+}

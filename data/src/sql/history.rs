@@ -1,0 +1,69 @@
+//! Historical snapshots for `AS OF SYSTEM TIME`, and the epoch status for operators.
+
+use std::sync::Arc;
+
+use quorate_proto::admin as pb;
+use quorate_sql::catalog::Catalog;
+use quorate_sql::error::Error;
+use quorate_sql::storage::{self, Moment, Past};
+use quorate_txn::coordinator;
+use quorate_txn::protocol::{Epoch, Selection, SetId, Standing};
+
+use crate::database::epochs::time_of;
+use crate::database::state::Inner;
+use crate::store::catalog::Known;
+use crate::transaction::SessionTransaction;
+
+impl Inner {
+    pub(crate) async fn past(self: &Arc<Self>, moment: Moment) -> Result<Arc<dyn Past>, Error> {
+        self.require_level_2("AS OF SYSTEM TIME")?;
+        let selection = match moment {
+            Moment::Epoch(number) => Selection::Number(number),
+            Moment::Time(time) => Selection::Until(u64::try_from(time.saturating_sub(time_of(0)) / 1000).unwrap_or(0)),
+        };
+        let epoch = self.find_epochs(selection).await?.pop().ok_or_else(|| moment.is_not_kept())?;
+        let (_reader, known) = (self.coordinator.begin_at(&epoch), self.known_at(&epoch).await?);
+        Ok(Arc::new(AtEpoch { database: self.clone(), epoch, known, _reader }))
+    }
+
+    /// For `dbStatus -epochs`.
+    pub(crate) async fn epoch_status(&self) -> Result<pb::DbEpochsReply, Error> {
+        let (epochs, standings) = self.list_epochs().await?;
+        let shown = |epoch: &Epoch| pb::Epoch { number: epoch.number, time_ms: epoch.time_ms.try_into().unwrap_or(0) };
+        let of_set = |(set, standing): (SetId, Option<Standing>)| pb::SetEpochs {
+            number: self.router.number_of(set).unwrap_or(0),
+            message: if standing.is_some() { "" } else { "it does not answer" }.to_owned(),
+            marked: standing.as_ref().map_or(0, |standing| standing.marked),
+            complete: standing.and_then(|standing| standing.complete).map_or(0, |epoch| epoch.number),
+        };
+        let mut replica_sets: Vec<_> = standings.into_iter().map(of_set).collect();
+        replica_sets.sort_by_key(|set| set.number);
+        let (oldest, newest) = (epochs.first().map(shown), epochs.last().map(shown));
+        Ok(pb::DbEpochsReply { database: self.name.clone(), oldest, newest, replica_sets })
+    }
+}
+
+/// A database as it was.
+struct AtEpoch {
+    database: Arc<Inner>,
+    epoch: Epoch,
+    known: Arc<Known>,
+    /// Keeps the garbage threshold from passing the epoch.
+    _reader: coordinator::Transaction,
+}
+
+impl std::fmt::Debug for AtEpoch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.epoch.fmt(f)
+    }
+}
+
+impl Past for AtEpoch {
+    fn catalog(&self) -> Arc<Catalog> {
+        self.known.catalog.clone()
+    }
+
+    fn begin(&self) -> Box<dyn storage::Transaction> {
+        Box::new(SessionTransaction::at_epoch(self.database.clone(), &self.epoch, self.known.clone()))
+    }
+}

@@ -1,0 +1,12 @@
+//! One element's store as a Raft state machine, its system rows, and its use of the disk.
+
+pub(crate) mod activity;
+pub(crate) mod affinity;
+pub(crate) mod catalog;
+pub(crate) mod compaction;
+pub(crate) mod disk;
+pub(crate) mod element;
+mod offload;
+mod pushdown;
+pub(crate) mod retention;
+pub(crate) mod witness;

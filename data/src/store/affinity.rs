@@ -1,0 +1,90 @@
+//! Where the load of a replica set comes from. Beside their leader, locks and commits need no message, and the entries of several sets share
+//! their messages and flushes: so a set that one instance keeps busy is best led there.
+//!
+//! It takes several seconds alike to change the verdict, and less to keep it than to get it, so that leaders do not wander. A wrong one costs speed only.
+
+use std::collections::BTreeMap;
+
+use quorate_raft::InstanceId;
+
+/// With fewer requests a second there is little to save, and nothing is concluded.
+const BUSY: u64 = 200;
+/// Per cent of the requests that make an instance the source, and that keep it so.
+const SHARE_TO_GAIN: u64 = 90;
+const SHARE_TO_KEEP: u64 = 60;
+/// So many busy seconds have to agree, with none between them that does not.
+const AGREEING: u32 = 5;
+/// After so many others in a row all is forgotten.
+const QUIET_MAX: u32 = 60;
+
+/// Requests by the instance whose gateway has sent them.
+pub(crate) type Requests = BTreeMap<InstanceId, u64>;
+
+/// What one leader has seen in its term.
+#[derive(Default)]
+pub(crate) struct Affinity {
+    source: Option<InstanceId>,
+    /// What the last busy seconds have said, and how many they are.
+    trend: (Option<InstanceId>, u32),
+    quiet: u32,
+}
+
+impl Affinity {
+    /// The instance that nearly all load comes from.
+    pub(crate) fn source(&self) -> Option<InstanceId> {
+        self.source
+    }
+
+    /// Takes in the requests of about a second to a leader on the instance `own`.
+    pub(crate) fn observe(&mut self, own: InstanceId, requests: &Requests) {
+        let all: u64 = requests.values().sum();
+        if all < BUSY {
+            self.quiet += 1;
+            if self.quiet >= QUIET_MAX {
+                *self = Self::default();
+            }
+            return;
+        }
+        let share = |instance| if self.source == Some(instance) { SHARE_TO_KEEP } else { SHARE_TO_GAIN };
+        let says = requests.iter().find(|(from, count)| **count * 100 >= all * share(**from)).map(|(from, _)| *from);
+        let agreeing = if self.trend.0 == says { self.trend.1.saturating_add(1) } else { 1 };
+        (self.trend, self.quiet) = ((says, agreeing), 0);
+        // To stay costs nothing, and a leader that has just come for the load knows nothing of what its predecessor saw.
+        if agreeing >= AGREEING || says == Some(own) {
+            self.source = says;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The source for a leader on instance 1, after stretches of seconds with so many requests from the instances 1 to 3.
+    fn source_after(stretches: &[(u32, [u64; 3])]) -> Option<InstanceId> {
+        let mut affinity = Affinity::default();
+        for (seconds, counts) in stretches {
+            (0..*seconds).for_each(|_| affinity.observe(1, &(1..).zip(*counts).collect()));
+        }
+        affinity.source()
+    }
+
+    #[test]
+    fn only_a_lasting_load_from_one_instance_draws_the_leader() {
+        assert_eq!(source_after(&[(5, [20, 950, 30])]), Some(2));
+        assert_eq!(source_after(&[(3, [0, 900, 0]), (10, [0; 3]), (2, [0, 900, 0])]), Some(2));
+        assert_eq!(source_after(&[(4, [0, 900, 0])]), None, "too short");
+        assert_eq!(source_after(&[(50, [0, 150, 0])]), None, "too light");
+        assert_eq!(source_after(&[(50, [100, 800, 100])]), None, "too mixed");
+        assert_eq!(source_after(&[(4, [0, 900, 0]), (4, [0, 0, 900])].repeat(9)), None, "too restless");
+    }
+
+    #[test]
+    fn a_leader_stays_with_its_load_until_that_is_spread_or_long_gone() {
+        let then = |seconds, counts| source_after(&[(1, [900, 0, 0]), (seconds, counts)]);
+        assert_eq!(then(50, [700, 200, 100]), Some(1));
+        assert_eq!((then(4, [300; 3]), then(5, [300; 3])), (Some(1), None));
+        assert_eq!((then(59, [0; 3]), then(60, [0; 3])), (Some(1), None));
+        assert_eq!(then(5, [0, 0, 900]), Some(3));
+    }
+}

@@ -1,0 +1,562 @@
+//! One element of this instance: its store and transactions (`quorate_txn`) joined with its Raft group (`quorate_raft`).
+//!
+//! An element's directory holds its store in a numbered folder, and `CURRENT`, which names the folder. A copy received from the leader becomes the
+//! next folder; until `CURRENT` is replaced the old one is whole, so a crash leaves one or the other.
+//!
+//! Damage that is found while the store is in use ends the process, as nothing that was read from it can be trusted. `DAMAGED`, which says what was found, is
+//! left in the directory, so that the next start gives the element's place to a new one instead of finding the same again. Files that
+//! vanish under a write or a flush say nothing against what was read: then only the element is given up.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use parking_lot::RwLock;
+use quorate_files::{about, may_exist, replace_file};
+use quorate_raft::{Committed, Group, MachineFailed, StateMachine};
+use quorate_txn::clock::{Clock, Timestamp};
+use quorate_txn::element::{Fatal, Options, ReplicaSet};
+use quorate_txn::failpoint;
+use quorate_txn::protocol::{LogIndex, ReadAnswer, ReadOp, Request, Response, SetId, Term, Voucher};
+use quorate_txn::store::{StoreError, StoreLocation, StoreMemory};
+use quorate_txn::traits::{LocalReads, Proposal, ReplicaLog, Sets};
+use tokio::sync::watch;
+
+use super::activity::Activity;
+use super::offload::Strain;
+use super::pushdown::SqlPrograms;
+
+const CURRENT: &str = "CURRENT";
+const DAMAGED: &str = "DAMAGED";
+
+/// How long requests may hold a store that is being closed, and how often that is looked at.
+const RELEASE_MAX: Duration = Duration::from_secs(10);
+const RELEASE_LOOK: Duration = Duration::from_millis(5);
+
+/// Why an element's store cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// The files that should be there are gone or damaged; only a copy from the other elements helps.
+    #[error("{0}")]
+    Lost(String),
+    /// Anything else; trying again may help.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// How long transactions wait for each other.
+#[derive(Clone, Copy, Debug)]
+pub struct Patience {
+    /// When the younger of two waiting transactions gives up.
+    pub deadlock_timeout: Duration,
+    /// How long a prepared transaction waits for its outcome before the other participants are asked.
+    pub in_doubt: Duration,
+    /// How much of the past is kept.
+    pub history: quorate_txn::Retention,
+}
+
+/// An element's store and its way into the log.
+pub struct Element {
+    directory: PathBuf,
+    set: SetId,
+    clock: Arc<Clock>,
+    memory: StoreMemory,
+    patience: Patience,
+    /// Its store holds nothing but the position in the log, and serves nobody.
+    witness: bool,
+    replica: RwLock<Arc<ReplicaSet>>,
+    /// The running group, which holds this element as its machine: taken out when the element is unloaded, or neither would ever be dropped.
+    group: RwLock<Option<Group>>,
+    me: Weak<Element>,
+    sets: OnceLock<Weak<dyn Sets>>,
+    applied: watch::Sender<LogIndex>,
+    /// Whether it has been asked for anything that may need its timers.
+    pub(crate) activity: Activity,
+    strain: Strain,
+    /// The store takes no more writes, since files of it are gone.
+    is_given_up: AtomicBool,
+}
+
+impl Element {
+    /// Opens the store. `existed`: it was made before, so that missing files are lost files.
+    pub fn open(
+        directory: &Path,
+        set: SetId,
+        clock: Arc<Clock>,
+        memory: StoreMemory,
+        patience: Patience,
+        existed: bool,
+        witness: bool,
+    ) -> Result<Arc<Self>, OpenError> {
+        match std::fs::read_to_string(directory.join(DAMAGED)) {
+            Ok(found) => return Err(OpenError::Lost(found.trim().to_owned())),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            Err(error) => return Err(unreadable(&directory.join(DAMAGED), error)),
+        }
+        let generation = match std::fs::read_to_string(directory.join(CURRENT)) {
+            Ok(text) => text.trim().parse::<u64>().map_err(|_| {
+                OpenError::Lost(format!("{}: does not name a store", directory.join(CURRENT).display()))
+            })?,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound && !existed => {
+                let describe = |e: &dyn std::fmt::Display| OpenError::Failed(format!("{}: {e}", directory.display()));
+                std::fs::create_dir_all(directory).map_err(|e| describe(&e))?;
+                // What a creation that was cut off left behind was never used.
+                drop(std::fs::remove_dir_all(directory.join("1")));
+                let replica = open_replica(&directory.join("1"), set, &clock, &memory, patience, true)?;
+                replica.flush().map_err(|e| describe(&e))?;
+                failpoint::hit("element.while_creating");
+                replace_file(&directory.join(CURRENT), b"1\n").map_err(|e| describe(&format!("{e:#}")))?;
+                return Ok(Self::with(directory, set, clock, memory, patience, witness, replica));
+            }
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                return Err(OpenError::Lost(format!("{} is missing", directory.join(CURRENT).display())));
+            }
+            Err(error) => return Err(unreadable(&directory.join(CURRENT), error)),
+        };
+        let replica = open_replica(&directory.join(generation.to_string()), set, &clock, &memory, patience, false)?;
+        remove_others(directory, generation);
+        Ok(Self::with(directory, set, clock, memory, patience, witness, replica))
+    }
+
+    fn with(
+        directory: &Path,
+        set: SetId,
+        clock: Arc<Clock>,
+        memory: StoreMemory,
+        patience: Patience,
+        witness: bool,
+        replica: Arc<ReplicaSet>,
+    ) -> Arc<Self> {
+        let applied = watch::channel(replica.applied()).0;
+        Arc::new_cyclic(|me| Self {
+            directory: directory.to_owned(),
+            set,
+            clock,
+            memory,
+            patience,
+            witness,
+            replica: RwLock::new(replica),
+            group: RwLock::new(None),
+            me: me.clone(),
+            sets: OnceLock::new(),
+            applied,
+            activity: Activity::default(),
+            strain: Strain::default(),
+            is_given_up: AtomicBool::new(false),
+        })
+    }
+
+    /// Joins the element with its running group and with the other sets; to be called once.
+    pub fn attach(self: &Arc<Self>, group: Group, sets: &Arc<dyn Sets>) {
+        let first = self.group.write().replace(group).is_none() && self.sets.set(Arc::downgrade(sets)).is_ok();
+        assert!(first, "an element is attached once");
+        self.join(&self.replica());
+    }
+
+    fn join(&self, replica: &Arc<ReplicaSet>) {
+        // With a way into the log, the empty store of a witness that leads would propose upkeep.
+        if !self.witness
+            && let Some(sets) = self.sets.get().and_then(Weak::upgrade)
+        {
+            replica.attach(Arc::new(Log { element: self.me.clone() }), sets);
+        }
+    }
+
+    /// The element's transactions. After a copy was installed it is another one.
+    pub fn replica(&self) -> Arc<ReplicaSet> {
+        self.replica.read().clone()
+    }
+
+    /// Answers a message to the leader. It holds the store, and not the element, which may be closed meanwhile.
+    pub(crate) fn serve(&self, request: Request) -> impl Future<Output = Response> + use<> {
+        self.activity.note(&request.operation);
+        self.activity.count(&request.sender);
+        let (behind, replica) = (self.group.read().as_ref().and_then(Group::apply_what_is_told), self.replica());
+        async move {
+            if let Some(behind) = behind {
+                behind.await;
+            }
+            replica.serve(request).await
+        }
+    }
+
+    /// Whether its store may have to wait for the disk, so that consensus should not.
+    pub(crate) fn is_strained(&self) -> bool {
+        self.strain.lasts_at(std::time::Instant::now())
+    }
+
+    /// The running group.
+    pub fn group(&self) -> Option<Group> {
+        self.group.read().clone()
+    }
+
+    /// What is missing of the store's files, if somebody removed them while it is open. RocksDB notices only when it needs another file.
+    pub fn missing_files(&self) -> Option<PathBuf> {
+        // Whatever else keeps a file from being read, it is not gone.
+        let gone = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
+        let current = self.directory.join(CURRENT);
+        let generation = || std::fs::read_to_string(&current);
+        let named = match generation() {
+            Ok(named) => named,
+            // Replaced by renaming, so that it is there at any moment.
+            Err(error) => return gone(&error).then_some(current),
+        };
+        let store = self.directory.join(named.trim());
+        let missing = std::fs::metadata(&store).is_err_and(|error| gone(&error));
+        // An older store goes when a copy takes its place.
+        (missing && generation().is_ok_and(|again| again == named)).then_some(store)
+    }
+
+    /// Stops the group and closes the store; the element serves nothing any more.
+    pub async fn close(self: Arc<Self>) -> Result<(), MachineFailed> {
+        let group = self.group.write().take();
+        if let Some(group) = group {
+            group.shut_down().await;
+        }
+        let (store, in_use) = (Arc::downgrade(&self.replica()), self.replica().in_use());
+        let closed = tokio::task::spawn_blocking(move || self.replica().close()).await;
+        closed.map_err(|e| MachineFailed(e.to_string()))?.map_err(|e| MachineFailed(e.to_string()))?;
+        // Requests under way still hold the store, which cannot be opened again before they have ended.
+        let released = async {
+            while store.strong_count() > 0 || in_use() {
+                tokio::time::sleep(RELEASE_LOOK).await;
+            }
+        };
+        let released = tokio::time::timeout(RELEASE_MAX, released).await;
+        released.map_err(|_| MachineFailed(format!("the store is still in use after {RELEASE_MAX:?}")))
+    }
+
+    /// Makes another element in `directory`, whose store is a copy of this one's with what `change` does to it. Files are linked where that can be done.
+    pub fn beget(
+        &self,
+        directory: &Path,
+        change: impl FnOnce(&ReplicaSet) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let store = directory.join("1");
+        std::fs::create_dir_all(directory).map_err(about("make", directory))?;
+        // What an attempt that was cut off has left was never used.
+        for left in [&store, &store.with_extension("tmp")] {
+            drop(std::fs::remove_dir_all(left));
+        }
+        self.replica().checkpoint(&store)?;
+        let replica = open_replica(&store, self.set, &self.clock, &self.memory, self.patience, false)?;
+        change(&replica)?;
+        replica.close()?;
+        drop(replica);
+        failpoint::hit("element.while_creating");
+        replace_file(&directory.join(CURRENT), b"1\n")
+    }
+
+    /// What the group is told, which ends the process or this element.
+    fn failed(&self, fatal: &Fatal) -> MachineFailed {
+        note_damage(&self.directory, fatal);
+        if matches!(fatal, Fatal::Store(StoreError::Damaged { cause, .. }) if cause.contains("No such file")) {
+            self.is_given_up.store(true, Ordering::Release);
+        }
+        MachineFailed(fatal.to_string())
+    }
+
+    fn open_generation(&self, generation: u64) -> Result<Arc<ReplicaSet>, OpenError> {
+        let path = self.directory.join(generation.to_string());
+        open_replica(&path, self.set, &self.clock, &self.memory, self.patience, false)
+    }
+}
+
+fn open_replica(
+    path: &Path,
+    set: SetId,
+    clock: &Arc<Clock>,
+    memory: &StoreMemory,
+    patience: Patience,
+    create: bool,
+) -> Result<Arc<ReplicaSet>, OpenError> {
+    match std::fs::read_dir(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound && create => {}
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            return Err(OpenError::Lost(format!("{} is missing", path.display())));
+        }
+        Err(error) => return Err(unreadable(path, error)),
+        Ok(_) => {}
+    }
+    let options = Options {
+        deadlock_timeout: patience.deadlock_timeout,
+        doubt_patience: patience.in_doubt,
+        retention: patience.history,
+        programs: Arc::new(SqlPrograms),
+        on_fatal: {
+            let directory = path.parent().map(Path::to_owned);
+            Arc::new(move |fatal| {
+                if let Some(directory) = &directory {
+                    note_damage(directory, fatal);
+                }
+                quorate_raft::fatal(&fatal.to_string());
+            })
+        },
+        ..Options::default()
+    };
+    let location = StoreLocation::Directory { path: path.to_owned(), memory: memory.clone(), create };
+    ReplicaSet::open(set, &location, clock.clone(), options).map_err(|error| {
+        if !create && is_lost(&error) {
+            OpenError::Lost(error.to_string())
+        } else {
+            OpenError::Failed(error.to_string())
+        }
+    })
+}
+
+/// What is there and cannot be read is not lost.
+fn unreadable(path: &Path, error: std::io::Error) -> OpenError {
+    OpenError::Failed(format!("{:#}", about("read", path)(error)))
+}
+
+/// Whether the files are gone or are not what was written, so that only a copy from the other elements helps. Whatever else keeps a store from
+/// opening, such as permissions, a full disk or another process, must not cost it its files.
+fn is_lost(error: &StoreError) -> bool {
+    match error {
+        StoreError::Missing(_) | StoreError::Foreign { .. } | StoreError::Record { .. } => true,
+        // RocksDB's own words for what it read and for what it did not find. It also calls corruption whatever error of the system keeps it from
+        // opening a table; of those only the disk's own says anything about the file.
+        StoreError::Damaged { cause, .. } => {
+            let was_kept_out = cause.contains("IO error") && !cause.contains("Input/output error");
+            cause.contains("No such file") || (cause.contains("Corruption") && !was_kept_out)
+        }
+        StoreError::Version { .. } | StoreError::Unsupported(_) => false,
+    }
+}
+
+/// Leaves a note of damage in the element's directory, for the next start.
+fn note_damage(directory: &Path, fatal: &Fatal) {
+    let Fatal::Store(error) = fatal else { return };
+    if !is_lost(error) {
+        return;
+    }
+    // If this fails too, the next start finds the damage where this one did.
+    if let Err(error) = replace_file(&directory.join(DAMAGED), format!("{error}\n").as_bytes()) {
+        tracing::warn!(error = format!("{error:#}"), "cannot write the marker file for the damage");
+    }
+}
+
+/// Whether an element was made in this directory: all of it, for what a creation that was cut off has left counts as nothing. One that cannot be
+/// looked at was, which opening it says; a file in its place is in the way of making it.
+pub fn is_made(directory: &Path) -> bool {
+    !directory.is_file() && may_exist(&directory.join(CURRENT))
+}
+
+/// Removes stores that `CURRENT` does not name.
+fn remove_others(directory: &Path, generation: u64) {
+    let Ok(entries) = std::fs::read_dir(directory) else { return };
+    for entry in entries.flatten() {
+        let number = entry.file_name().to_str().and_then(|name| name.parse::<u64>().ok());
+        if number.is_some_and(|number| number != generation)
+            && let Err(error) = std::fs::remove_dir_all(entry.path())
+        {
+            tracing::warn!(path = %entry.path().display(), %error, "cannot remove an old store");
+        }
+    }
+}
+
+impl StateMachine for Element {
+    fn raft_state(&self) -> Result<Option<Bytes>, MachineFailed> {
+        Ok(self.replica().raft_state())
+    }
+
+    fn apply(&self, entries: &[Committed], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, MachineFailed> {
+        let entries: Vec<_> = entries
+            .iter()
+            .map(|entry| quorate_txn::element::AppliedEntry {
+                index: entry.index,
+                term: entry.term,
+                commands: entry.commands.clone(),
+            })
+            .collect();
+        let replica = self.replica();
+        let apply = || replica.apply(&entries, raft_state).map_err(|fatal| self.failed(&fatal));
+        // A short command may install many rows of a large transaction: heartbeats must not wait behind it.
+        // Nor must they wait for a copy that is being made.
+        let status = replica.status();
+        let long = status.staged + status.backlog > 0 || replica.is_held_up();
+        let bytes = entries.iter().flat_map(|entry| &entry.commands).map(Bytes::len).sum();
+        let replies = self.strain.run(bytes, long, apply)?;
+        if let Some(last) = entries.last() {
+            self.applied.send_replace(last.index);
+        }
+        Ok(replies)
+    }
+
+    fn flush(&self) -> Result<Option<Bytes>, MachineFailed> {
+        self.replica().flush().map_err(|error| self.failed(&Fatal::Store(error)))
+    }
+
+    fn checkpoint(&self, directory: &Path) -> Result<Bytes, MachineFailed> {
+        let state = self.replica().checkpoint(directory).map_err(|error| match error {
+            // The copy's own place is at fault, not the store.
+            StoreError::Damaged { ref path, .. } if path.starts_with(directory) => MachineFailed(error.to_string()),
+            error => match self.failed(&Fatal::Store(error)) {
+                failed if self.is_given_up() => failed,
+                MachineFailed(why) => quorate_raft::fatal(&why),
+            },
+        })?;
+        state.ok_or_else(|| MachineFailed("nothing was applied yet".into()))
+    }
+
+    fn install(&self, directory: &Path) -> Result<(), MachineFailed> {
+        let failed = |e: &dyn std::fmt::Display| MachineFailed(format!("{}: {e}", self.directory.display()));
+        let current = std::fs::read_to_string(self.directory.join(CURRENT)).map_err(|e| failed(&e))?;
+        let generation = current.trim().parse::<u64>().map_err(|e| failed(&e))? + 1;
+        let path = self.directory.join(generation.to_string());
+        std::fs::rename(directory, &path).map_err(|e| failed(&e))?;
+        let replica = self.open_generation(generation).map_err(|e| failed(&e))?;
+        replace_file(&self.directory.join(CURRENT), format!("{generation}\n").as_bytes())
+            .map_err(|e| failed(&format!("{e:#}")))?;
+        self.join(&replica);
+        let old = std::mem::replace(&mut *self.replica.write(), replica.clone());
+        // Ends those who wait at it; what it could not flush is removed with it.
+        let _ = old.close();
+        drop(old);
+        remove_others(&self.directory, generation);
+        self.applied.send_replace(replica.applied());
+        Ok(())
+    }
+
+    fn became_leader(&self, term: u64) {
+        if !self.witness {
+            self.replica().became_leader(term);
+        }
+    }
+
+    fn is_witness(&self) -> bool {
+        self.witness
+    }
+
+    fn is_given_up(&self) -> bool {
+        self.is_given_up.load(Ordering::Acquire)
+    }
+
+    fn may_lag(&self) -> bool {
+        true
+    }
+
+    fn lost_leadership(&self) {
+        self.replica().lost_leadership();
+    }
+}
+
+/// The log as transactions see it.
+struct Log {
+    element: Weak<Element>,
+}
+
+impl Log {
+    fn group(&self) -> Option<Group> {
+        self.element.upgrade()?.group()
+    }
+}
+
+#[async_trait]
+impl ReplicaLog for Log {
+    fn term(&self) -> Option<Term> {
+        self.group()?.term()
+    }
+
+    fn propose(&self, command: Bytes) -> Proposal {
+        let Some((group, term)) = self.group().and_then(|group| group.term().map(|term| (group, term))) else {
+            return Proposal::lost();
+        };
+        let (reply, replied) = tokio::sync::oneshot::channel();
+        group.propose_to(term, command, reply);
+        Proposal::from(replied)
+    }
+
+    async fn prove(&self, term: Term) -> bool {
+        match self.group() {
+            Some(group) => group.prove(term).await,
+            None => false,
+        }
+    }
+
+    fn is_proved_by(&self, term: Term, voucher: Voucher) -> bool {
+        self.group().is_some_and(|group| {
+            (voucher.leader, voucher.term) == (group.element(), term) && group.is_proved_by(term, voucher.voter)
+        })
+    }
+}
+
+#[async_trait]
+impl LocalReads for Element {
+    fn applied(&self) -> LogIndex {
+        self.replica().applied()
+    }
+
+    fn newest_snapshot(&self) -> (Timestamp, LogIndex) {
+        self.replica.read().newest_snapshot()
+    }
+
+    fn is_current(&self) -> bool {
+        self.group.read().as_ref().is_some_and(Group::is_current)
+    }
+
+    async fn reached(&self, index: LogIndex, limit: Duration) -> bool {
+        if self.applied() >= index {
+            return true;
+        }
+        let mut applied = self.applied.subscribe();
+        let reached = applied.wait_for(|applied| *applied >= index);
+        matches!(tokio::time::timeout(limit, reached).await, Ok(Ok(_)))
+    }
+
+    fn read(&self, at: Timestamp, cut: bool, reads: &[ReadOp]) -> Option<ReadAnswer> {
+        LocalReads::read(self.replica().as_ref(), at, cut, reads)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_txn::clock::SystemTimeSource;
+
+    use super::*;
+
+    fn open(directory: &Path, existed: bool) -> Result<Arc<Element>, OpenError> {
+        let clock = Arc::new(Clock::new(Arc::new(SystemTimeSource::new())));
+        let (second, history) = (Duration::from_secs(1), quorate_txn::Options::default().retention);
+        let patience = Patience { deadlock_timeout: second, in_doubt: second, history };
+        Element::open(directory, 1, clock, StoreMemory::new(4 << 20, 4 << 20), patience, existed, false)
+    }
+
+    #[tokio::test]
+    async fn an_element_that_cannot_be_read_is_not_lost() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let directory = folder.path().join("7");
+        open(&directory, false).expect("made").close().await.expect("closed");
+        let aside = folder.path().join("aside");
+        let files = std::fs::read_dir(directory.join("1")).expect("a store");
+        let mut names = files.map(|file| format!("1/{}", file.expect("a file").file_name().display()));
+        let table = names.find(|name| name.ends_with(".sst")).expect("it was flushed");
+        // Root may read everything; a link to itself nobody can follow.
+        for name in [DAMAGED, CURRENT, "1", "1/CURRENT", &table] {
+            let path = directory.join(name);
+            let was_there = std::fs::rename(&path, &aside).is_ok();
+            std::os::unix::fs::symlink(&path, &path).expect("linked");
+            assert!(is_made(&directory));
+            for existed in [true, false] {
+                match open(&directory, existed) {
+                    Err(OpenError::Failed(why)) => assert!(why.contains("Too many levels"), "{name}: {why}"),
+                    Err(OpenError::Lost(why)) => panic!("{name} is given up: {why}"),
+                    Ok(_) => panic!("{name} is not looked at"),
+                }
+            }
+            std::fs::remove_file(&path).expect("removed");
+            if was_there {
+                std::fs::rename(&aside, &path).expect("back");
+            }
+        }
+        open(&directory, true).expect("nothing was changed").close().await.expect("closed");
+        std::fs::remove_file(directory.join(CURRENT)).expect("removed");
+        assert!(matches!(open(&directory, true), Err(OpenError::Lost(_))), "what is missing is");
+        std::fs::write(&aside, "in the way").expect("written");
+        assert!(!is_made(&aside));
+        assert!(matches!(open(&aside, false), Err(OpenError::Failed(_))), "and stays");
+    }
+}
