@@ -1,6 +1,6 @@
-//! The configurations of a whole grid, judged together: `quorate check` before anything is started, `configCheck` while it runs.
+//! Validates the configurations of a whole grid together: `quorate check` before a start, `configCheck` while it runs.
 //!
-//! Nothing is changed, and every finding is told: that one key is wrong hides none of the others.
+//! Changes nothing, and reports every finding: one invalid key hides no other.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,21 +10,21 @@ use futures::future::join_all;
 
 use super::{Address, Config, ConfigArgs, PeerTls};
 
-/// How long the name service may take.
+/// The DNS timeout.
 const LOOK_UP_MAX: Duration = Duration::from_secs(2);
 
 /// The configuration of one instance, as far as it could be read.
 pub struct Checked {
-    /// For people: its file, or its name.
+    /// The file or instance name, for messages.
     pub label: String,
     /// `None` if there is none to read.
     pub config: Option<Config>,
-    /// Keys with what is wrong.
+    /// Invalid keys and their errors.
     pub wrong: Vec<(String, String)>,
 }
 
 impl Checked {
-    /// Judged by itself.
+    /// Validates one configuration on its own.
     #[must_use]
     pub fn new(label: String, keys: Result<toml::Table, String>) -> Checked {
         match keys.map(|keys| Config::read(&keys)) {
@@ -33,7 +33,7 @@ impl Checked {
         }
     }
 
-    /// The addresses that others are told, by key, unless they are wrong already.
+    /// The advertised addresses by key, except those that are already invalid.
     fn advertised(&self) -> Vec<(&'static str, &Address)> {
         let Some(config) = &self.config else { return Vec::new() };
         let own = [
@@ -49,7 +49,7 @@ impl Checked {
     }
 }
 
-/// Adds what is wrong only beside the others, and names that cannot be resolved on this machine.
+/// Adds conflicts between the configurations, and names that do not resolve on this machine.
 pub async fn together(all: &mut [Checked]) {
     let mut found = Vec::from_iter(all.iter().map(|own| beside_others(own, all)));
     for (own, found) in all.iter().zip(&mut found) {

@@ -10,7 +10,7 @@ pub struct Key {
     pub name: &'static str,
     /// Name as a flag, without its dashes.
     pub flag: &'static str,
-    /// What kind of value it takes, for people.
+    /// The kind of value, as shown in the help.
     pub value: &'static str,
     /// Its default, as it could be written; `None` when it is required, optional, or follows from other keys.
     pub default: Option<&'static str>,

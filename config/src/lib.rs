@@ -1,8 +1,8 @@
-//! The configuration of an instance: one TOML file, and flags of the same names that win over it.
+//! The configuration of an instance: one TOML file, and flags of the same names that override it.
 //!
-//! [`KEYS`] is the one list of keys: parsing, `--help`, the reference and the search for misspelt names come from it. A
-//! configuration is judged as a whole: everything that is wrong with it is said at once, by key. Nothing is opened, resolved or created
-//! here.
+//! [`KEYS`] is the only list of keys: parsing, `--help`, the reference and spelling suggestions derive from it. A
+//! configuration is validated as a whole, and all errors are reported at once, by key. Loading reads only the file; it
+//! resolves no names and creates nothing.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ use value::Value;
 /// Smallest [`Config::memory_limit`], in bytes: less does not hold the caches of an idle instance.
 pub const MEMORY_LIMIT_MIN: u64 = 128 << 20;
 
-/// Keys whose rules also use another key: if that one cannot be read, nothing is said about them.
+/// Keys whose rules depend on another key. If that one is unreadable, their errors are suppressed.
 const DEPENDS: &[(&str, &str)] = &[
     ("sql_listen", "certificates"),
     ("peer_listen", "certificates"),
@@ -50,7 +50,7 @@ const DEPENDS: &[(&str, &str)] = &[
     ("replica_set_timeout", "election_max"),
 ];
 
-/// What an instance does.
+/// A role of an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     /// Holds elements and executes SQL.
@@ -70,20 +70,20 @@ pub enum ConsoleLogin {
     Remote,
 }
 
-/// How far an instance has come on the way to TLS with the others. Neighbouring steps work together.
+/// The stages of enabling TLS between instances. Adjacent stages interoperate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PeerTls {
-    /// There is none.
+    /// No TLS.
     Off,
-    /// It takes calls with and without, and calls without.
+    /// Accepts connections with and without TLS, and connects without.
     Accept,
-    /// It takes both, and calls with it.
+    /// Accepts both, and connects with TLS.
     Prefer,
     /// Instances and operators need a certificate.
     Require,
 }
 
-/// Everything that one instance is told by its operator.
+/// The complete configuration of one instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// Name of the grid that it must belong to; `None` takes the grid that its management peers are in.
@@ -94,7 +94,7 @@ pub struct Config {
     pub host: String,
     /// Placement class, from 1; `None` lets the grid choose.
     pub data_space_group: Option<u32>,
-    /// What it does; not empty, sorted.
+    /// Its roles: sorted, and never empty.
     pub roles: Vec<Role>,
     /// Data directory.
     pub data: PathBuf,
@@ -116,7 +116,7 @@ pub struct Config {
     pub peer_tls: PeerTls,
     /// Other machines may connect without TLS.
     pub without_tls: bool,
-    /// They need not prove who they are, as long as nothing else demands it.
+    /// Remote clients need no password, unless something else requires one.
     pub without_passwords: bool,
     /// Which requests from this machine need a password for the console; `None` leaves it to the grid.
     pub console_login: Option<ConsoleLogin>,
@@ -132,9 +132,9 @@ pub struct Config {
     pub memory_limit: u64,
     /// The most bytes of writes that one transaction buffers.
     pub transaction_memory: u64,
-    /// Sessions at a time.
+    /// The maximum number of concurrent sessions.
     pub max_connections: usize,
-    /// Whether elements answer reads by themselves on the strength of a lease: faster, but it trusts the rates of clocks.
+    /// Whether elements serve reads locally under a lease. This is faster, but depends on clock rates.
     pub read_lease: bool,
     /// Whether a leader here hands over to an instance that nearly all its requests come from.
     pub leaders_follow_load: bool,
@@ -146,19 +146,21 @@ pub struct Config {
     pub in_doubt_patience: Duration,
     /// How long transactions may take to end when the instance drains.
     pub drain_timeout: Duration,
-    /// Between two signs of life of a leader.
+    /// The Raft heartbeat interval.
     pub heartbeat: Duration,
-    /// A follower that has heard nothing for `election_max` calls an election after a further random time of at least this.
+    /// A follower that has heard nothing for `election_max` calls an election after a further random time of at least
+    /// this.
     pub election_min: Duration,
-    /// And of at most this.
+    /// The upper bound of that random time.
     pub election_max: Duration,
     /// Bytes of log that are kept for a member that is behind; beyond it, the member gets a full copy.
     pub log_retention: u64,
     /// How long log is kept for a member that is behind.
     pub log_retention_time: Duration,
-    /// How long commits in several replica sets are remembered after all sets have had them; the active manager's value counts.
+    /// How long commits in several replica sets are remembered after all sets have had them; the active manager's value
+    /// counts.
     pub outcome_retention: Duration,
-    /// Between two epochs of a database whose first replica set is led here; zero: none are made by themselves.
+    /// The epoch interval of databases whose first replica set is led here. Zero disables periodic epochs.
     pub epoch_interval: Duration,
     /// How far back the replica sets that are led here can be read.
     pub history_retention: Duration,
@@ -168,9 +170,9 @@ pub struct Config {
     pub disk_reserve: Option<u64>,
     /// Bytes that all queries together may put on disk.
     pub spill_limit: u64,
-    /// A statement that takes so long is logged; zero: none is.
+    /// The duration from which a statement is logged. Zero disables this.
     pub slow_statement: Duration,
-    /// For its supervisor.
+    /// The settings for its supervisor.
     pub supervision: Supervision,
     /// The file and the flags that all this came from.
     pub origin: ConfigArgs,
@@ -182,17 +184,17 @@ pub enum ConfigError {
     /// The file cannot be read.
     #[error("cannot read configuration {}{}", path.display(), remedy(source))]
     Unreadable {
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
     /// The file is not TOML.
     #[error("configuration {} is not valid TOML", path.display())]
     NotToml {
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// Where and why.
+        /// The position and cause.
         source: Box<toml::de::Error>,
     },
     /// Some keys are wrong.
@@ -205,7 +207,7 @@ pub enum ConfigError {
 pub struct Wrong {
     /// The file, if there is one.
     pub file: Option<PathBuf>,
-    /// Key and what is wrong with it, in the order of [`KEYS`]; unknown keys first.
+    /// Each key with its error, in the order of [`KEYS`]; unknown keys first.
     pub keys: Vec<(String, String)>,
 }
 
@@ -231,7 +233,7 @@ impl Config {
         Ok(Self { origin: args.clone(), ..Self::from_table(&Self::keys(args)?, args.config.as_deref())? })
     }
 
-    /// What the file says now, and the flags.
+    /// The file's current keys, overridden by the flags.
     ///
     /// # Errors
     /// When the file cannot be read.
@@ -260,7 +262,7 @@ impl Config {
         }
     }
 
-    /// The same as far as it can be read, with the keys that are wrong: what it says of those means nothing.
+    /// Reads as much as possible, and returns the invalid keys too. Their fields hold placeholders.
     pub fn read(given: &toml::Table) -> (Self, Vec<(String, String)>) {
         let mut wrong: Vec<(String, String)> = given
             .keys()
@@ -282,11 +284,11 @@ impl Config {
                 wrong.push((key.name.to_owned(), what));
             }
         }
-        // Judged together only where each key by itself could be read.
+        // Rules across keys apply only if each key was readable.
         let unread: Vec<String> = wrong.iter().map(|(name, _)| name.clone()).collect();
         let mut together = Vec::new();
         let config = draft.complete(&mut together);
-        config.judge(&mut together);
+        config.validate(&mut together);
         let hides = |unread: &str, name: &str| unread == name || DEPENDS.contains(&(name, unread));
         together.retain(|(name, _)| !unread.iter().any(|unread| hides(unread, name)));
         wrong.extend(together.into_iter().map(|(name, what)| (name.to_owned(), what)));
@@ -302,7 +304,7 @@ impl Config {
     }
 
     /// Rules that concern several keys, or the size of one.
-    fn judge(&self, wrong: &mut Vec<(&'static str, String)>) {
+    fn validate(&self, wrong: &mut Vec<(&'static str, String)>) {
         let mut rule = |key, holds: bool, what: String| {
             if !holds {
                 wrong.push((key, what));
@@ -315,7 +317,7 @@ impl Config {
             ("peer_listen", &self.peer_listen, for_operators),
         ];
         let supervisor = self.supervision.listen.as_ref();
-        self.supervision.judge(&mut rule);
+        self.supervision.validate(&mut rule);
         rule(
             "http_listen",
             supervisor.is_none() || self.http_listen.is_some(),
@@ -443,7 +445,7 @@ impl Config {
     }
 }
 
-/// A configuration on its way: what has no default may be missing.
+/// A partially read configuration, in which keys without a default may be missing.
 #[derive(Debug, Default)]
 pub struct Draft {
     grid: Option<String>,
@@ -493,7 +495,7 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// Puts in what follows from other keys, and notes what is missing.
+    /// Fills in derived values, and records missing keys.
     fn complete(self, wrong: &mut Vec<(&'static str, String)>) -> Config {
         let mut missing = |key: &'static str, what: &str| wrong.push((key, format!("missing: {what}")));
         let host = match (self.host, self.single_host) {
@@ -575,7 +577,7 @@ fn unknown(name: &str) -> String {
     }
 }
 
-/// Letters to insert, remove or change to make one word of the other, whatever their case and dashes.
+/// The edit distance of two words, ignoring case and dashes.
 fn distance(left: &str, right: &str) -> usize {
     let letters = |text: &str| text.to_lowercase().replace('-', "_").chars().collect::<Vec<char>>();
     let (left, right) = (letters(left), letters(right));

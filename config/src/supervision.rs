@@ -7,25 +7,25 @@ use super::Address;
 /// How `quorate supervise` treats an instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Supervision {
-    /// Where its supervisor takes operators; without it, it has none.
+    /// The supervisor's listen address for operators. `None` if the instance is unsupervised.
     pub listen: Option<Address>,
-    /// Where they reach that, if not at `listen`.
+    /// The advertised address, if it differs from `listen`.
     pub address: Option<Address>,
-    /// Between two probes.
+    /// The interval between probes.
     pub probe_interval: Duration,
     /// An instance that does not answer one within this has failed.
     pub probe_timeout: Duration,
-    /// So many restarts there may be within `restart_window`; the next failure is an alarm.
+    /// The restart limit within `restart_window`. The next failure raises an alarm.
     pub restart_count: u32,
     /// See `restart_count`.
     pub restart_window: Duration,
     /// How long a start may take until the instance answers as a member of its grid.
     pub start_timeout: Duration,
-    /// How long a stop may take in all.
+    /// The total time limit of a stop.
     pub stop_timeout: Duration,
-    /// After this share of it, in per cent, the process is killed.
+    /// The percentage of `stop_timeout` after which the process is killed.
     pub soft_stop_pct: u32,
-    /// For `sh -c`.
+    /// The command that `sh -c` runs on an alarm.
     pub alarm_command: Option<String>,
 }
 
@@ -36,13 +36,13 @@ impl Supervision {
         self.listen.as_ref().map(|listen| self.address.as_ref().unwrap_or(listen))
     }
 
-    /// How long an instance has to end by itself.
+    /// The time limit of a graceful stop.
     #[must_use]
     pub fn soft_stop(&self) -> Duration {
         self.stop_timeout * self.soft_stop_pct.min(100) / 100
     }
 
-    pub(super) fn judge(&self, rule: &mut impl FnMut(&'static str, bool, String)) {
+    pub(super) fn validate(&self, rule: &mut impl FnMut(&'static str, bool, String)) {
         let intervals = Duration::from_millis(100)..=Duration::from_secs(60);
         rule("probe_interval", intervals.contains(&self.probe_interval), "must be from 100ms to 60s".to_owned());
         rule("probe_timeout", self.probe_timeout > self.probe_interval, "must be more than probe_interval".to_owned());

@@ -1,4 +1,4 @@
-//! What a configuration may say, and what is said about one that is wrong.
+//! Tests of valid configurations, and of the errors for invalid ones.
 
 use std::io::Write as _;
 

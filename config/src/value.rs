@@ -1,4 +1,5 @@
-//! Values of configuration keys. A flag gives text where the file may give a number, a boolean or a list; both are read alike.
+//! Values of configuration keys. A flag gives text where the file may give a number, a boolean or a list; both are read
+//! alike.
 
 use std::fmt;
 use std::net::IpAddr;

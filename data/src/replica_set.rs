@@ -2,10 +2,10 @@
 //! elements.
 
 pub(crate) mod context;
-mod duties;
 pub(crate) mod elements;
 mod followers;
-mod handover;
+mod leadership;
+mod maintenance;
 mod membership;
 mod revival;
 pub(crate) mod router;

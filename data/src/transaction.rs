@@ -1,10 +1,11 @@
-//! A SQL session's transaction over the replica sets: catalog rows here, their changes in `ddl`, placement in `routing`, `keys`, pages in `scan`, the weaker levels in `isolation`.
+//! A SQL session's transaction over the replica sets. This file validates catalog rows; `ddl` changes them, `routing`
+//! and `keys` place reads and writes, `scan` reads pages, and `isolation` implements the weaker isolation levels.
 //!
-//! A statement is planned with a cached catalog. In one replica set that takes part in the transaction, the catalog row of each table that it uses is
-//! read at the transaction's snapshot and compared with the one planned with; being read, it is validated on commit like any other
-//! row. One set is enough, since DDL writes the row in all of them with one timestamp: at the snapshot either every copy shows it or none, and until
-//! the outcome is known the row that was read keeps DDL from preparing. So a statement never mixes schemas, and DDL that races with it
-//! is a conflict, never damage.
+//! A statement is planned with a cached catalog. The catalog row of each table that it uses is read at the
+//! transaction's snapshot in one participating set, compared with the cached row, and validated at commit like any
+//! other read. One set suffices, because DDL writes the row in all sets with one timestamp: at the snapshot either
+//! every copy shows the change or none does, and until the outcome is known the read keeps DDL from preparing. A
+//! statement therefore never mixes schemas, and concurrent DDL causes a conflict, never corruption.
 
 mod ddl;
 mod isolation;
@@ -30,28 +31,28 @@ use quorate_txn::coordinator::{self, LockLimit, RetryCause, TxnError};
 use quorate_txn::protocol::{Epoch, SetId};
 
 use crate::database::errors::{moved, session_error};
-use crate::database::state::{Access, Inner};
-use crate::store::catalog::{Known, MAP, VersionRow, table_key, transaction_key};
+use crate::database::state::{Access, DatabaseState};
+use crate::store::catalog::{CatalogSnapshot, MAP, VersionRow, table_key, transaction_key};
 use ddl::DdlState;
-use isolation::{Weak, changed_catalog};
+use isolation::{WeakIsolation, changed_catalog};
 use keys::Shortcut;
 use routing::Partial;
 
-/// How long a transaction that may hold locks waits for a table: whoever holds that may be waiting for those.
-const HELD_TABLE_PATIENCE: Duration = Duration::from_secs(1);
+/// How long a transaction that may hold locks waits for a table. The DDL that blocks it may be waiting for those locks.
+const BLOCKED_TABLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The transaction.
+/// The transaction of a session.
 pub struct SessionTransaction {
-    database: Arc<Inner>,
+    database: Arc<DatabaseState>,
     access: Access,
     txn: coordinator::Transaction,
-    known: Arc<Known>,
-    /// A row is compared that changes with the map, or will be.
+    known: Arc<CatalogSnapshot>,
+    /// A row that changes with the map has been compared, or is pending.
     compares_map: bool,
     /// The running statement uses a table.
     statement_has_table: bool,
     partial: Partial,
-    /// Of all that its own DDL has made while some set had rows to be passed over.
+    /// The key ranges that its own DDL created while some set held rows that scans must skip.
     own_extents: Extents,
     /// The catalog with this transaction's own DDL.
     altered: Option<Arc<Catalog>>,
@@ -60,34 +61,34 @@ pub struct SessionTransaction {
     ddl: DdlState,
     /// Tables whose catalog rows were compared.
     compared: BTreeSet<u32>,
-    /// Tables whose catalog rows are still to be compared: with the next read, or before the end. They stay here until they are, since a
-    /// statement that is cancelled meanwhile may not be the last.
+    /// Tables whose catalog rows must be compared with the next read, or before the commit. They remain here until
+    /// then, since the transaction may continue after a cancelled statement.
     pending: BTreeSet<u32>,
-    /// Other rows that are compared with those, and the values that they should have.
+    /// Other rows to compare along with the pending ones, and their expected values.
     expected: Vec<(Bytes, Option<Bytes>)>,
-    /// Tables whose writers it holds.
+    /// Tables whose writers it blocks.
     holding: BTreeSet<u32>,
     /// The set that the transaction read first.
     read_from: Option<SetId>,
-    /// A set that it has waited for in vain, and gone on without.
+    /// A set that did not respond, and that the transaction continued without.
     found_down: Option<SetId>,
     /// Sets that the transaction locked or wrote in; the last is where rows without a key go.
     wrote_to: Vec<SetId>,
     recorded: bool,
-    /// Which of its first reads takes a cut through all sets as the snapshot.
+    /// Which kind of first read takes a global read snapshot.
     cut: CutAt,
-    /// It repeats one that lost.
+    /// This transaction is the retry of one that had a conflict.
     repeats: bool,
     /// See [`coordinator::Options::queues`].
     queues: bool,
-    /// The running statement is all of it, and its first attempt.
+    /// The running statement is the whole transaction, and is not a retry.
     is_first_attempt: bool,
-    /// How its first read by key may do without the leader.
+    /// How its first read by key may bypass the leader.
     shortcut: Option<Shortcut>,
     /// A statement has begun.
     has_level: bool,
-    /// Unless it is serializable.
-    weak: Option<Box<Weak>>,
+    /// `None` at SERIALIZABLE.
+    weak: Option<Box<WeakIsolation>>,
     age: u64,
 }
 
@@ -98,20 +99,20 @@ struct Savepoint {
     altered: Option<(Arc<Catalog>, Arc<Catalog>)>,
 }
 
-/// Which first read of a transaction takes a cut.
+/// Which kind of first read takes a global read snapshot (a cut).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CutAt {
-    /// None: it may write, or has its snapshot.
+    /// None: the transaction may write, or already has its snapshot.
     None,
-    /// A scan of several sets. Reads by key are validated: that is cheaper for all, and hardly ever fails.
+    /// A scan of several sets. Reads by key are validated instead, which is cheaper and rarely fails.
     Scan,
-    /// Any.
+    /// Any read.
     Any,
 }
 
 impl SessionTransaction {
     pub(crate) fn new(
-        database: Arc<Inner>,
+        database: Arc<DatabaseState>,
         access: Access,
         mut txn: coordinator::Transaction,
         repeats: bool,
@@ -150,8 +151,8 @@ impl SessionTransaction {
         }
     }
 
-    /// One that reads at an epoch, whose catalog is `known`.
-    pub(crate) fn at_epoch(database: Arc<Inner>, epoch: &Epoch, known: Arc<Known>) -> Self {
+    /// A transaction that reads at an epoch, whose catalog is `known`.
+    pub(crate) fn at_epoch(database: Arc<DatabaseState>, epoch: &Epoch, known: Arc<CatalogSnapshot>) -> Self {
         let txn = database.coordinator.begin_at(epoch);
         Self { known, ..Self::new(database, Access::Open, txn, false, false) }
     }
@@ -162,17 +163,17 @@ impl SessionTransaction {
             && self.pending.is_empty()
             && !self.ddl.has_begun
             && self.txn.snapshot().is_none()
-            && self.weak.as_ref().is_none_or(|weak| !weak.sight.view.has_begun())
+            && self.weak.as_ref().is_none_or(|weak| !weak.read_view.view.has_begun())
     }
 
-    /// The catalog with what the transaction has changed in it.
+    /// The catalog including the transaction's own changes.
     fn own_catalog(&self) -> Arc<Catalog> {
         self.altered.as_ref().unwrap_or(&self.known.catalog).clone()
     }
 
     fn fail(&self) -> impl Fn(TxnError) -> Error {
         |error| {
-            // Clients of serializable transactions know one reason to try again.
+            // Serializable transactions report every reason to retry with one SQLSTATE.
             let is_deadlock =
                 matches!(error, TxnError::Retry { cause: RetryCause::Deadlock, .. }) && self.weak.is_some();
             let mut error = session_error(error, &self.own_catalog(), &self.database.router);
@@ -183,7 +184,7 @@ impl SessionTransaction {
         }
     }
 
-    /// To be called before a read: takes a cut through all sets as the snapshot, if this read is one that does.
+    /// Called before a read: takes a global read snapshot if this kind of read needs one.
     async fn take_cut(&mut self, scan: bool) -> Result<(), Error> {
         let wanted = match self.cut {
             CutAt::None => return Ok(()),
@@ -192,7 +193,7 @@ impl SessionTransaction {
         };
         self.cut = CutAt::None;
         if wanted && self.known.map.members.len() > 1 && self.wrote_to.is_empty() {
-            // Where there is none the transaction reads as any other.
+            // If none can be taken, the reads are validated as usual.
             Box::pin(self.txn.take_cut(&self.known.map.participants())).await.map_err(self.fail())?;
         }
         Ok(())
@@ -207,7 +208,7 @@ impl SessionTransaction {
             .collect()
     }
 
-    /// Compares the rows of [`Self::pending_keys`] with those planned with.
+    /// Compares the rows of [`Self::pending_keys`] with those that the plan used.
     async fn compare(&mut self, set: SetId, rows: Vec<Option<Bytes>>) -> Result<(), Error> {
         for (&table, row) in self.pending.iter().zip(&rows) {
             if row.as_ref() != self.known.rows.get(&table) {
@@ -222,7 +223,8 @@ impl SessionTransaction {
         Ok(())
     }
 
-    /// The error for a table whose row in `set` is another than was planned with. The catalog is read again, so that a repetition does not meet it.
+    /// The error for a table whose row in `set` differs from the one that the plan used. Reloads the catalog, so that a
+    /// retry succeeds.
     async fn outdated(&self, set: SetId, table: u32) -> Error {
         let name = self.known.catalog.relation_name(table).unwrap_or_default();
         match self.database.refresh_catalog(set).await {
@@ -241,7 +243,7 @@ impl SessionTransaction {
     /// Reads keys of a set together with the catalog rows that are still to be compared.
     async fn get_in(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
         self.read_from.get_or_insert(set);
-        // What the transaction has written needs no message that they could go with.
+        // Keys in the write buffer need no request that the catalog rows could join.
         if self.pending.is_empty() || keys.iter().all(|key| self.txn.writes(set, key)) {
             return self.get_relied_on(set, keys).await.map_err(self.fail());
         }
@@ -261,7 +263,8 @@ impl SessionTransaction {
         }
     }
 
-    /// Locks rows of the catalog in every set, which holds back the commits of all who use them. Whether any was not locked yet and known to others.
+    /// Locks catalog rows in every set, which blocks the commits of all their users. Returns whether any committed row
+    /// was newly locked.
     async fn lock_descriptions(&mut self, mut ids: Vec<u32>) -> Result<bool, Error> {
         ids.retain(|id| self.known.rows.contains_key(id) && !self.holding.contains(id));
         let keys: Vec<Bytes> = ids.iter().copied().map(table_key).collect();
@@ -272,7 +275,7 @@ impl SessionTransaction {
         Ok(!keys.is_empty())
     }
 
-    /// The set is locked or written in.
+    /// Records that the transaction locks or writes in a set.
     fn writes_in(&mut self, set: SetId) {
         if self.wrote_to.last() != Some(&set) {
             self.wrote_to.retain(|known| *known != set);
@@ -285,7 +288,7 @@ impl SessionTransaction {
             return Ok(());
         }
         self.take_cut(false).await?;
-        // At a set that takes part anyway, if possible one that this instance leads: it need not wait for a follower to catch up.
+        // Uses a participating set, preferably one led here, which need not wait for a follower to catch up.
         let led = self.wrote_to.iter().copied().find(|set| self.database.router.leads(*set));
         let set = led.unwrap_or_else(|| self.reading_set());
         if self.weak.as_ref().is_some_and(|weak| weak.has_adopted) {
@@ -295,7 +298,8 @@ impl SessionTransaction {
         self.compare(set, rows).await
     }
 
-    /// Reads rows of the catalog at `set`, or at the one that is given back. Where none takes part any will do, so one that is down is no reason to fail.
+    /// Reads catalog rows at `set`, and returns the set that responded. While no set participates, any other can
+    /// replace one that is down.
     async fn get_anywhere(&mut self, mut set: SetId, keys: &[Bytes]) -> Result<(SetId, Vec<Option<Bytes>>), Error> {
         let mut others = self.instead_of(set);
         let rows = loop {
@@ -308,7 +312,7 @@ impl SessionTransaction {
         Ok((set, rows))
     }
 
-    /// Leaves the record by which `txid_status` knows the transaction.
+    /// Writes the record that `txid_status` reads.
     async fn record(&mut self) -> Result<(), Error> {
         let (key, slot) = transaction_key(self.txn.id());
         self.put_in_slot(slot, key, Some(Bytes::from_static(&[1])), false).await.map(drop)
@@ -321,7 +325,7 @@ impl Transaction for SessionTransaction {
         self.begin_view(options);
         self.statement_has_table = false;
         if options.alone && options.repeated {
-            self.database.optimism.note_loss();
+            self.database.optimism.note_conflict();
         }
         (self.is_first_attempt, self.shortcut) = (options.alone && !options.repeated, None);
         let otherwise = if self.weak.is_some() { LockLimit::Unbounded } else { LockLimit::Usual };
@@ -342,16 +346,17 @@ impl Transaction for SessionTransaction {
 
     fn swap_view(&mut self, view: &mut dyn Any) {
         let weak = self.weak.as_mut().expect("only such transactions detach views");
-        std::mem::swap(&mut weak.sight, view.downcast_mut().expect("it was detached here"));
+        std::mem::swap(&mut weak.read_view, view.downcast_mut().expect("it was detached here"));
     }
 
     fn only_reads(&mut self, extent: ReadExtent) {
         if let Some(weak) = &mut self.weak {
             if extent == ReadExtent::Statement && !self.repeats && weak.isolation == Isolation::RepeatableRead {
-                weak.sight.cut = CutAt::Scan;
+                weak.read_view.cut = CutAt::Scan;
             }
         } else if self.txn.snapshot().is_none() {
-            // A READ ONLY block is to see one snapshot however long it takes; a statement that lost once shall not lose again.
+            // A READ ONLY block must see one snapshot however long it runs, and a retried statement must not conflict
+            // again.
             let any = extent == ReadExtent::Block || self.repeats;
             self.cut = if any { CutAt::Any } else { CutAt::Scan };
             self.shortcut = (self.is_first_attempt && !any).then_some(Shortcut::Lease);
@@ -374,7 +379,7 @@ impl Transaction for SessionTransaction {
         if self.partial.left_out.is_empty() {
             return Vec::new();
         }
-        // Slots of a set that was evicted have no number to be known by.
+        // The slots of an evicted set have no set number.
         let numbers = self.partial.left_out.drain(..).map(|set| self.database.router.number_of(set).unwrap_or(0));
         numbers.collect::<BTreeSet<_>>().into_iter().filter(|number| self.partial.told.insert(*number)).collect()
     }
@@ -409,7 +414,7 @@ impl Transaction for SessionTransaction {
             return Ok(true);
         }
         match &self.weak {
-            Some(weak) if weak.isolation == Isolation::RepeatableRead && weak.sight.view.has_begun() => {
+            Some(weak) if weak.isolation == Isolation::RepeatableRead && weak.read_view.view.has_begun() => {
                 return Ok(true);
             }
             Some(_) => return self.renew_catalog().await,
@@ -417,14 +422,14 @@ impl Transaction for SessionTransaction {
         }
         self.take_cut(false).await?;
         let before = self.known.version;
-        // Not after a cut, which holds only for the map that it was taken by (rule 17).
+        // Not after a global read snapshot, which is valid only for its map (rule 17, global read snapshots).
         let (is_untouched, reading) = (self.is_untouched(), self.reading_set());
         let (set, _) = self.get_anywhere(reading, &[VersionRow::key()]).await?;
         let known = self.database.read_catalog(&mut self.txn, set).await?;
         if known.version == before {
             return Ok(true);
         }
-        // A set that has left has the catalog as it was then.
+        // A set that has left still has the catalog from that time.
         if known.map.routing != self.known.map.routing && !(is_untouched && known.map.complete().any(|is| is == set)) {
             return Err(moved());
         }
@@ -450,7 +455,7 @@ impl Transaction for SessionTransaction {
         self.partial.told.clear();
         self.statement_has_table = true;
         if let Some(weak) = &mut self.weak {
-            return weak.sight.uses(table.id);
+            return weak.read_view.uses(table.id);
         }
         self.compares_map |= self.altered.is_none();
         self.uses(table.id);
@@ -463,7 +468,7 @@ impl Transaction for SessionTransaction {
     fn uses_catalog_row(&mut self, id: u32) {
         match &mut self.weak {
             // A view's rows stand for the map as well, so one of them must be a table's.
-            Some(weak) if self.statement_has_table => weak.sight.uses(id),
+            Some(weak) if self.statement_has_table => weak.read_view.uses(id),
             _ => self.uses(id),
         }
     }
@@ -506,13 +511,13 @@ impl Transaction for SessionTransaction {
         if self.is_untouched() {
             return waiting.await.map(|()| true);
         }
-        tokio::time::timeout(HELD_TABLE_PATIENCE, waiting).await.unwrap_or(Ok(())).map(|()| false)
+        tokio::time::timeout(BLOCKED_TABLE_TIMEOUT, waiting).await.unwrap_or(Ok(())).map(|()| false)
     }
 
     async fn confirm_tables(&mut self) -> Result<(), Error> {
         // So that a duplicate among its rows is this statement's error.
         self.txn.await_staging().await.map_err(self.fail())?;
-        // Who writes saves a message for each statement by comparing once, at the end.
+        // A writing transaction compares once, at the end, which saves a message per statement.
         if self.wrote_to.is_empty() { self.compare_pending().await } else { Ok(()) }
     }
 
@@ -582,7 +587,7 @@ impl Transaction for SessionTransaction {
         let mut id = [0; 16];
         id[..2].copy_from_slice(&slot.to_be_bytes());
         id[2..6].copy_from_slice(&self.database.gateway.0.to_be_bytes());
-        // Gateways of the grid that a backup comes from had the same numbers.
+        // The gateways of the grid that a backup came from had the same numbers.
         id[6..8].copy_from_slice(&self.database.lineage.to_be_bytes());
         id[8..].copy_from_slice(&number.to_be_bytes());
         id
@@ -618,14 +623,14 @@ impl Transaction for SessionTransaction {
     async fn rollback_to(&mut self, savepoint: u64) -> Result<(), Error> {
         self.txn.roll_back_to(savepoint).map_err(self.fail())?;
         self.savepoints.truncate(self.savepoints.partition_point(|made| made.number <= savepoint));
-        // What the catalog's rows were compared with stays: they were read, and are validated.
+        // Compared catalog rows stay compared: they were read, and are validated at commit.
         self.altered = match self.savepoints.last().and_then(|made| made.altered.clone()) {
             Some((base, altered)) if !Arc::ptr_eq(&base, &self.known.catalog) => {
                 Some(Arc::new(altered.rebased(&base, &self.known.catalog).ok_or_else(changed_catalog)?))
             }
             saved => saved.map(|(_, altered)| altered),
         };
-        // The id was given out, and can be asked for.
+        // The client has the id, and may ask for its status.
         if self.recorded { self.record().await } else { Ok(()) }
     }
 
@@ -652,7 +657,8 @@ impl Transaction for SessionTransaction {
         }
         let (catalog, mut this) = (self.own_catalog(), *self);
         let fail = |error| session_error(error, &catalog, &this.database.router);
-        // Only a transaction that left a record can be asked for later; of others a participant that never heard of them would say "aborted".
+        // Only a transaction with a record can be looked up. For others, a participant that never saw them would report
+        // "aborted".
         let recorded = if this.recorded { Some(this.txn.id().0) } else { None };
         let committed = this.txn.commit().await.inspect_err(|error| this.database.held.note(error));
         if let Ok(Some(at)) = committed {
@@ -665,7 +671,7 @@ impl Transaction for SessionTransaction {
             (error, _) => error,
         })?;
         if this.altered.is_some() {
-            // The next statement of this gateway sees its own DDL without having to stumble over it. Failing to is no failure of the commit.
+            // The gateway's next statement then sees this DDL without a retry. A failure here does not fail the commit.
             let set = this.known.sets[0].0;
             if let Err(error) = Box::pin(this.database.refresh_catalog(set)).await {
                 tracing::debug!(database = this.database.name, %error, "cannot refresh the catalog yet; will retry");

@@ -1,7 +1,7 @@
-//! What the server's files have in common: they are for its own user alone, and what fails about them is said with the remedy.
+//! Helpers for the server's files: private permissions, atomic replacement, and errors that name a remedy.
 //!
-//! Only an error that says so ([`io::ErrorKind::NotFound`]) makes a file absent. Whatever else keeps it from being read, such as its owner, must cost
-//! nobody the data in it: nothing is made anew or given up for that.
+//! A file counts as absent only on [`io::ErrorKind::NotFound`]. Other errors, such as a wrong owner, must not lose its
+//! data: they never cause it to be recreated or abandoned.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::stat::{Mode, umask};
 
-/// Permissions that others than the owner have.
+/// The permission bits of group and others.
 const OTHERS: u32 = 0o077;
 
-/// What helps against an error of a file, if that is known; to be put behind its name.
+/// The remedy for a file error, if one is known, to be appended to the file's name.
 pub fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
@@ -24,7 +24,7 @@ pub fn remedy(error: &io::Error) -> &'static str {
     }
 }
 
-/// Adds to an error of a file what was to be done with which one, and the remedy.
+/// Adds the operation, the path and the remedy to a file error.
 pub fn about(what: &str, path: &Path) -> impl FnOnce(io::Error) -> anyhow::Error {
     let text = format!("{what} {}", path.display());
     move |error| {
@@ -33,25 +33,25 @@ pub fn about(what: &str, path: &Path) -> impl FnOnce(io::Error) -> anyhow::Error
     }
 }
 
-/// Whether something is there, or may be: whatever keeps that from being told is no absence.
+/// Whether a path exists or may exist. An error does not count as absence.
 pub fn may_exist(path: &Path) -> bool {
     !matches!(path.try_exists(), Ok(false))
 }
 
-/// Directories that were made, the innermost last.
+/// Newly created directories, the innermost last.
 #[derive(Debug, Default)]
-pub struct Made(Vec<PathBuf>);
+pub struct CreatedDirectories(Vec<PathBuf>);
 
-impl Made {
-    /// Makes a directory and those above it that are missing, for the own user alone. If that fails, none stays.
-    pub fn directory(path: &Path) -> anyhow::Result<Made> {
-        let mut made = Made::default();
+impl CreatedDirectories {
+    /// Creates a private directory and its missing parents. On failure, removes those that it created.
+    pub fn directory(path: &Path) -> anyhow::Result<CreatedDirectories> {
+        let mut made = CreatedDirectories::default();
         let missing: Vec<&Path> =
             path.ancestors().take_while(|above| matches!(above.try_exists(), Ok(false))).collect();
         for directory in missing.into_iter().rev().filter(|directory| !directory.as_os_str().is_empty()) {
             match std::fs::DirBuilder::new().mode(0o700).create(directory) {
                 Ok(()) => made.0.push(directory.to_owned()),
-                // Somebody else's.
+                // Another process created it.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(error) => {
                     made.remove();
@@ -62,14 +62,14 @@ impl Made {
         Ok(made)
     }
 
-    /// Removes them again, as far as nothing is in them.
+    /// Removes the directories that are still empty.
     pub fn remove(&self) {
         // The first that is not empty keeps those above it.
         let _ = self.0.iter().rev().try_for_each(std::fs::remove_dir);
     }
 }
 
-/// Takes from others what they may do with a directory, and so with all that is in it.
+/// Removes the permissions of group and others from a directory, which also protects its contents.
 pub fn close_to_others(path: &Path) {
     let close = || {
         let mode = std::fs::metadata(path)?.permissions().mode();
@@ -84,7 +84,7 @@ pub fn close_to_others(path: &Path) {
     }
 }
 
-/// Has all files that this process makes from now on belong to its user alone, RocksDB's included.
+/// Sets the umask so that all new files of this process are private, including RocksDB's.
 pub fn keep_new_files_private() {
     umask(Mode::S_IRWXG | Mode::S_IRWXO);
 }
@@ -102,7 +102,7 @@ pub fn replace_file(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     replace().map_err(about("write", path))
 }
 
-/// Bytes of the files of a directory and those below; what cannot be read counts nothing.
+/// The total size of the files under a directory. Unreadable entries count as zero.
 pub fn bytes_of(directory: &Path) -> u64 {
     let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
     let size = |entry: std::fs::DirEntry| match entry.metadata() {
@@ -125,15 +125,15 @@ mod tests {
     fn made_directories_are_private_and_go_again_unless_they_are_used() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let (above, inner) = (folder.path().join("a"), folder.path().join("a/b/c"));
-        let made = Made::directory(&inner).expect("made");
+        let made = CreatedDirectories::directory(&inner).expect("made");
         assert_eq!([mode(&above), mode(&inner)], [0o700, 0o700]);
-        Made::directory(&inner).expect("it is there").remove();
+        CreatedDirectories::directory(&inner).expect("it is there").remove();
         assert!(inner.is_dir(), "it was there before");
         std::fs::write(above.join("note"), "").expect("written");
         made.remove();
         assert_eq!((above.is_dir(), above.join("b").exists()), (true, false));
         // The last part is too long for a name.
-        Made::directory(&folder.path().join("x/y").join("z".repeat(300))).expect_err("no such name");
+        CreatedDirectories::directory(&folder.path().join("x/y").join("z".repeat(300))).expect_err("no such name");
         assert!(!folder.path().join("x").exists());
     }
 

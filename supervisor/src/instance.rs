@@ -1,7 +1,8 @@
-//! One instance in a supervisor's care: looks at it, does what the judge says, and takes the commands of operators in between.
+//! One supervised instance: observes it, carries out the policy's decisions, and handles operators' commands in
+//! between.
 //!
-//! Its configuration file is read for each look, so most keys count at once. What a stop on purpose, and a disk that was there, leave to remember is on
-//! disk before anything relies on it; the restarts are forgotten with the supervisor.
+//! The configuration file is reread for each observation, so most keys take effect at once. A deliberate stop, and the
+//! fact that the directory held data, are saved before anything depends on them. The restart count is not saved.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -21,21 +22,22 @@ use tokio::task::{JoinSet, block_in_place};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::policy::{Action, Judge, Probe, Sight, State, Verdict};
+use super::policy::{Action, Decision, Observation, Probe, RestartPolicy, State};
 use super::probe;
 use crate::presence::now_ms;
 use crate::presence::{self, Phase, Probed, Process, Stopped};
 
-/// Changes of its state that are kept.
+/// The number of state changes that are kept.
 const CHANGES_KEPT: usize = 10;
-/// Between two looks whether a process has ended that is no child, and between two probes of one that starts.
-const LOOK: Duration = Duration::from_millis(50);
-/// An instance that got SIGTERM so shortly before its supervisor was not stopped on purpose: the machine is shutting down.
+/// The polling interval for the exit of an adopted process, and for probing one that is starting.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// An instance that got SIGTERM so shortly before its supervisor was not stopped on purpose: the machine is shutting
+/// down.
 const TOGETHER_MS: i64 = 2000;
 const ALARM_COMMAND_MAX: Duration = Duration::from_secs(60);
 
-/// What an operator wants.
-pub(super) enum Wish {
+/// An operator's command.
+pub(super) enum OperatorCommand {
     Start {
         force: bool,
     },
@@ -43,46 +45,47 @@ pub(super) enum Wish {
         by: String,
         force: bool,
     },
-    /// It is ended, and started as ever.
+    /// Stops the process; the policy then starts it as usual.
     Restart {
         force: bool,
     },
 }
 
-/// A wish, and where to say which process it has ended, if any, once the status shows its first effect.
-type Order = (Wish, oneshot::Sender<anyhow::Result<Option<u32>>>);
+/// A command and the channel for its result: the id of the process that it stopped, if any. The result is sent once the
+/// status reflects the command.
+type PendingCommand = (OperatorCommand, oneshot::Sender<anyhow::Result<Option<u32>>>);
 
-/// `peer_tls` and `certificates`, as of the last configuration that was right.
-type Guard = (PeerTls, Option<PathBuf>);
+/// `peer_tls` and `certificates` from the last valid configuration.
+type TlsSettings = (PeerTls, Option<PathBuf>);
 
-/// How others reach a ward.
+/// The handle through which the service reaches a supervised instance.
 #[derive(Clone)]
 pub(super) struct Handle {
-    /// As it was at first.
+    /// The configuration when the supervisor started.
     pub config: Config,
     pub status: watch::Receiver<(State, Supervised)>,
-    pub orders: mpsc::Sender<Order>,
-    pub guard: watch::Receiver<Guard>,
+    pub commands: mpsc::Sender<PendingCommand>,
+    pub tls: watch::Receiver<TlsSettings>,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-struct Remembered {
-    /// Its directory was that of an instance.
+struct SavedState {
+    /// The data directory has held an instance.
     had_data: bool,
-    /// By an operator through this supervisor, with the process that was meant.
+    /// A stop by an operator through this supervisor, and the process that it applied to.
     stopped: Option<(Stopped, Option<Process>)>,
 }
 
 struct Running {
     pid: u32,
-    /// `None` while that cannot be told.
+    /// `None` if the process could not be identified.
     process: Option<Process>,
     /// `None` if it was adopted.
     child: Option<Child>,
 }
 
 impl Running {
-    /// Waits for its end, and says how that was.
+    /// Waits for the process to exit, and describes how it did.
     async fn ended(&mut self) -> String {
         if let Some(child) = &mut self.child {
             return child
@@ -91,66 +94,66 @@ impl Running {
                 .map_or_else(|error| error.to_string(), |status| format!("its process has ended with {status}"));
         }
         while self.process.as_ref().is_some_and(Process::runs) {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         "its process has ended".to_owned()
     }
 
     fn signal(&self, signal: Signal) {
-        // The id of a child stays its own until it is waited for.
+        // A child's id cannot be reused before it is reaped.
         if self.child.is_some() || self.process.as_ref().is_some_and(Process::runs) {
             let _gone_already = kill(Pid::from_raw(self.pid.cast_signed()), signal);
         }
     }
 }
 
-/// See the module's text.
-pub(super) struct Ward {
+/// A supervised instance.
+pub(super) struct SupervisedInstance {
     program: PathBuf,
     file: PathBuf,
     config: Config,
-    /// Where the process that runs is probed.
+    /// The address at which the running process is probed.
     probed_at: SocketAddr,
-    remembered: (PathBuf, Remembered),
+    saved: (PathBuf, SavedState),
     running: Option<Running>,
-    /// How its process has ended since the last look.
+    /// How the process ended, if it did since the last observation.
     ended: Option<String>,
-    judge: Judge,
+    policy: RestartPolicy,
     status: watch::Sender<(State, Supervised)>,
-    orders: mpsc::Receiver<Order>,
-    guard: watch::Sender<Guard>,
+    commands: mpsc::Receiver<PendingCommand>,
+    tls: watch::Sender<TlsSettings>,
     alarms: JoinSet<()>,
 }
 
-impl Ward {
+impl SupervisedInstance {
     pub(super) async fn new(
         program: PathBuf,
         file: PathBuf,
         config: Config,
         state: &Path,
-    ) -> anyhow::Result<(Ward, Handle)> {
+    ) -> anyhow::Result<(SupervisedInstance, Handle)> {
         let http = config.http_listen.as_ref().context("a supervised instance has a port for probes")?;
         let probed_at = probe::resolve(http).await.with_context(|| format!("resolve {http} (http_listen)"))?;
         let path = state.join(format!("{}.json", config.instance));
-        let remembered = presence::read(&path).map_err(about("read", &path))?.unwrap_or_default();
-        let ((status, watched), (ordering, orders)) =
+        let saved = presence::read(&path).map_err(about("read", &path))?.unwrap_or_default();
+        let ((status, watched), (sender, commands)) =
             (watch::channel((State::Unknown, Supervised::default())), mpsc::channel(16));
-        let guard = watch::Sender::new((config.peer_tls, config.certificates.clone()));
-        let handle = Handle { config: config.clone(), status: watched, orders: ordering, guard: guard.subscribe() };
-        let (remembered, judge, alarms) = ((path, remembered), Judge::default(), JoinSet::new());
+        let tls = watch::Sender::new((config.peer_tls, config.certificates.clone()));
+        let handle = Handle { config: config.clone(), status: watched, commands: sender, tls: tls.subscribe() };
+        let (saved, policy, alarms) = ((path, saved), RestartPolicy::default(), JoinSet::new());
         Ok((
-            Ward {
+            SupervisedInstance {
                 program,
                 file,
                 config,
                 probed_at,
-                remembered,
+                saved,
                 running: None,
                 ended: None,
-                judge,
+                policy,
                 status,
-                orders,
-                guard,
+                commands,
+                tls,
                 alarms,
             },
             handle,
@@ -162,23 +165,23 @@ impl Ward {
         let mut answer = None;
         while !stop.is_cancelled() {
             let began = Instant::now();
-            let state = self.look().await;
+            let state = self.evaluate().await;
             if let Some((answer, outcome)) = answer.take() {
                 // The operator may have hung up.
                 drop(oneshot::Sender::send(answer, outcome));
             }
-            let is_passing = state == State::Running(Phase::Starting);
+            let is_starting = state == State::Running(Phase::Starting);
             let pause = if self.ended.is_some() {
                 Duration::ZERO
-            } else if is_passing {
-                LOOK
+            } else if is_starting {
+                POLL_INTERVAL
             } else {
                 self.config.supervision.probe_interval
             };
             tokio::select! {
                 () = tokio::time::sleep_until(began + pause) => {}
                 Some(how) = ended(&mut self.running) => (self.running, self.ended) = (None, Some(how)),
-                Some((wish, to)) = self.orders.recv() => answer = Some((to, self.fulfil(wish).await)),
+                Some((command, to)) = self.commands.recv() => answer = Some((to, self.execute(command).await)),
                 () = stop.cancelled() => {}
             }
         }
@@ -195,31 +198,31 @@ impl Ward {
         self.alarms.join_all().await;
     }
 
-    async fn look(&mut self) -> State {
-        let verdict = match self.see().await {
-            Ok(sight) => self.judge.look(sight, &self.config.supervision, Instant::now()),
-            Err(error) => Verdict {
+    async fn evaluate(&mut self) -> State {
+        let decision = match self.observe().await {
+            Ok(observation) => self.policy.evaluate(observation, &self.config.supervision, Instant::now()),
+            Err(error) => Decision {
                 state: State::Unknown,
                 reason: format!("the supervisor cannot check it: {error:#}"),
                 action: Action::Nothing,
             },
         };
-        if verdict.action == Action::Start
+        if decision.action == Action::Start
             && let Err(error) = self.start()
         {
             self.show(State::Unknown, format!("the supervisor cannot start it: {error:#}"));
             return State::Unknown;
         }
-        self.show(verdict.state, verdict.reason.clone());
-        match verdict.action {
+        self.show(decision.state, decision.reason.clone());
+        match decision.action {
             Action::End => drop(self.end(false).await),
-            Action::Alarm => self.alarm(&verdict.reason),
+            Action::Alarm => self.alarm(&decision.reason),
             Action::Start | Action::Nothing => {}
         }
-        verdict.state
+        decision.state
     }
 
-    async fn see(&mut self) -> anyhow::Result<Sight> {
+    async fn observe(&mut self) -> anyhow::Result<Observation> {
         let mut probe = None;
         if let Some(pid) = self.running.as_ref().map(|running| running.pid) {
             self.status.send_modify(|(_, status)| status.probes += 1);
@@ -229,7 +232,7 @@ impl Ward {
                 probed = probe::probe(self.probed_at, pid, self.config.supervision.probe_timeout) => probe = Some(probed),
             }
         }
-        // After the probe: who is stopped on purpose says so before it stops to answer.
+        // Read after the probe: an instance records a deliberate stop before it stops responding.
         let (holder, recorded) = block_in_place(|| presence::of(&self.config.data))?;
         let wrong = self.read_configuration().await;
         if self.running.is_none()
@@ -243,25 +246,26 @@ impl Ward {
             probe = Some(probe::probe(self.probed_at, process.pid, self.config.supervision.probe_timeout).await);
             self.running = Some(Running { pid: process.pid, process: Some(process), child: None });
         }
-        let mut now = self.remembered.1.clone();
+        let mut now = self.saved.1.clone();
         now.had_data |= matches!(probe, Some(Probe::Answered(..)));
-        // Somebody has started it by hand since.
+        // A different process means that the instance was started manually since.
         now.stopped.take_if(|(_, meant)| self.running.as_ref().is_some_and(|running| running.process != *meant));
-        self.remember(now)?;
-        let stopped = self.remembered.1.stopped.clone().map(|(stopped, _)| stopped).or(recorded);
-        let is_well = matches!(probe, Some(Probe::Answered(Probed { fault: None, .. }, _)));
-        let lacking = || block_in_place(|| probe::lacking(&self.config, self.remembered.1.had_data, probe.is_some()));
-        let lacking = if is_well || stopped.is_some() { None } else { wrong.or_else(lacking) };
+        self.save(now)?;
+        let stopped = self.saved.1.stopped.clone().map(|(stopped, _)| stopped).or(recorded);
+        let is_healthy = matches!(probe, Some(Probe::Answered(Probed { fault: None, .. }, _)));
+        let unmet_precondition =
+            || block_in_place(|| probe::unmet_precondition(&self.config, self.saved.1.had_data, probe.is_some()));
+        let unmet_precondition = if is_healthy || stopped.is_some() { None } else { wrong.or_else(unmet_precondition) };
         let stopped = stopped.map(|Stopped { by, at_ms }| {
             format!(
                 "by {by} at {}",
                 chrono::DateTime::from_timestamp_millis(at_ms).unwrap_or_default().format("%F %T UTC")
             )
         });
-        Ok(Sight { probe, ended: self.ended.take(), stopped, lacking })
+        Ok(Observation { probe, ended: self.ended.take(), stopped, unmet_precondition })
     }
 
-    /// Takes from the file what may change now. Says why the instance could not be started with it.
+    /// Applies the keys that may change now. Returns why the instance could not start with this file, if so.
     async fn read_configuration(&mut self) -> Option<String> {
         let (old, runs) = (&self.config, self.running.is_some());
         let read =
@@ -291,17 +295,17 @@ impl Ward {
                     None => new.http_listen.clone_from(&old.http_listen),
                 }
             }
-            self.guard.send_replace((new.peer_tls, new.certificates.clone()));
+            self.tls.send_replace((new.peer_tls, new.certificates.clone()));
             self.config = new;
         }
         self.status.send_modify(|(_, status)| status.refused = refused.into_iter().collect());
         wrong
     }
 
-    fn remember(&mut self, now: Remembered) -> anyhow::Result<()> {
-        if now != self.remembered.1 {
-            block_in_place(|| presence::write(&self.remembered.0, &now))?;
-            self.remembered.1 = now;
+    fn save(&mut self, now: SavedState) -> anyhow::Result<()> {
+        if now != self.saved.1 {
+            block_in_place(|| presence::write(&self.saved.0, &now))?;
+            self.saved.1 = now;
         }
         Ok(())
     }
@@ -310,7 +314,7 @@ impl Ward {
         self.status.send_modify(|(known, status)| {
             status.process_id = self.running.as_ref().map_or(0, |running| running.pid);
             (status.restarts, status.restart_count) =
-                (self.judge.restarts() as u32, self.config.supervision.restart_count);
+                (self.policy.restarts() as u32, self.config.supervision.restart_count);
             // A start keeps its reason.
             let is_same = |last: &Change| {
                 last.reason == reason || (reason.is_empty() && state == State::Running(Phase::Starting))
@@ -332,7 +336,7 @@ impl Ward {
 
     fn start(&mut self) -> anyhow::Result<()> {
         let mut command = Command::new(&self.program);
-        // In a group of its own, which a terminal's Ctrl-C does not reach.
+        // A separate process group keeps a terminal's Ctrl-C from reaching it.
         command
             .arg("start")
             .arg("--config")
@@ -346,7 +350,7 @@ impl Ward {
         Ok(())
     }
 
-    /// Has the process drain and end without recording a stop, and kills it if that takes too long. Gives its id.
+    /// Drains and stops the process without recording a deliberate stop, and kills it after a timeout. Returns its id.
     async fn end(&mut self, at_once: bool) -> Option<u32> {
         let (running, rules) = (self.running.as_mut()?, &self.config.supervision);
         let (pid, soft) = (running.pid, rules.soft_stop());
@@ -362,16 +366,16 @@ impl Ward {
             running.signal(Signal::SIGKILL);
             how = tokio::time::timeout((rules.stop_timeout - soft).max(Duration::from_secs(1)), running.ended()).await;
         }
-        // One that hangs in the kernel is still there, and is looked at again.
+        // A process that hangs in the kernel still exists, and is observed again.
         (self.running, self.ended) = (None, Some(how.ok()?));
         Some(pid)
     }
 
-    async fn fulfil(&mut self, wish: Wish) -> anyhow::Result<Option<u32>> {
-        if matches!(wish, Wish::Restart { force: false }) && self.running.is_some() {
+    async fn execute(&mut self, command: OperatorCommand) -> anyhow::Result<Option<u32>> {
+        if matches!(command, OperatorCommand::Restart { force: false }) && self.running.is_some() {
             let wrong = self.read_configuration().await;
-            if let Some(why) =
-                wrong.or_else(|| block_in_place(|| probe::lacking(&self.config, self.remembered.1.had_data, true)))
+            if let Some(why) = wrong
+                .or_else(|| block_in_place(|| probe::unmet_precondition(&self.config, self.saved.1.had_data, true)))
             {
                 anyhow::bail!(
                     "Instance {} is left running, since it could not be started again: {why}",
@@ -379,38 +383,38 @@ impl Ward {
                 );
             }
         }
-        let mut now = self.remembered.1.clone();
-        let ends_at_once = match wish {
-            Wish::Stop { by, force } => {
+        let mut now = self.saved.1.clone();
+        let ends_at_once = match command {
+            OperatorCommand::Stop { by, force } => {
                 now.stopped.get_or_insert((
                     Stopped { by, at_ms: now_ms() },
                     self.running.as_ref().and_then(|it| it.process.clone()),
                 ));
                 Some(force)
             }
-            Wish::Start { force } | Wish::Restart { force } => {
+            OperatorCommand::Start { force } | OperatorCommand::Restart { force } => {
                 let is_stopping = self.status.borrow().0 == State::Running(Phase::Stopping);
-                let is_restart = matches!(wish, Wish::Restart { .. });
+                let is_restart = matches!(command, OperatorCommand::Restart { .. });
                 (now.stopped, now.had_data) = (None, now.had_data && (is_restart || !force));
                 (is_restart || is_stopping).then_some(force && is_restart)
             }
         };
-        self.remember(now)?;
+        self.save(now)?;
         let mut ended = None;
         if let Some(at_once) = ends_at_once.filter(|_| self.running.is_some()) {
             self.show(State::Running(Phase::Stopping), "on request".to_owned());
             ended = Some(self.end(at_once).await.context("its process has not ended, although it was killed")?);
         }
         if self.running.is_none() {
-            (self.judge, self.ended) = (Judge::default(), None);
+            (self.policy, self.ended) = (RestartPolicy::default(), None);
         }
-        if self.remembered.1.stopped.is_none() {
+        if self.saved.1.stopped.is_none() {
             block_in_place(|| presence::resume(&self.config.data))?;
         }
         Ok(ended)
     }
 
-    /// Says in the log, and by `alarm_command`, that an operator is needed.
+    /// Reports in the log, and through `alarm_command`, that an operator is needed.
     pub(super) fn alarm(&mut self, why: &str) {
         let instance = format!("{}.{}", self.config.host, self.config.instance);
         tracing::error!(instance, why, "alarm");

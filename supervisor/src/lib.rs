@@ -1,9 +1,12 @@
-//! `quorate supervise`: runs the instances of a host, probes them, and starts again what has failed.
+//! `quorate supervise`: runs the instances of a host, probes them, and restarts those that fail.
 //!
-//! [`judge`] decides, from what it is shown and nothing else; [`sight`] looks at one instance, and [`ward`] acts for it; [`service`] takes operators.
+//! [`policy`] decides from observations alone, [`probe`] observes an instance, [`instance`] acts on its process, and
+//! [`service`] serves operators. Instances use [`presence`], [`systemd`] and [`operator`] too. The modules are declared
+//! in layers, the lowest first.
 //!
-//! Instances do not depend on their supervisor. When it is killed they go on, and the next one adopts them; when it is asked to end it stops them, and the
-//! next one starts them. It moves no leader: that is done by consensus, whether or not anything is restarted.
+//! Instances do not depend on their supervisor. If it is killed they keep running, and the next one adopts them. If it
+//! is asked to stop it stops them, and the next one starts them. It moves no leaders: Raft does that, with or without a
+//! restart.
 
 pub mod operator;
 pub mod presence;
@@ -23,13 +26,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 use futures::future::{LocalBoxFuture, join_all};
 use quorate_config::{Config, ConfigArgs};
-use quorate_files::{Made, about};
+use quorate_files::{CreatedDirectories, about};
 use quorate_management::Millis;
 use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use instance::Ward;
+use instance::SupervisedInstance;
 use presence::now_ms;
 use probe::load;
 
@@ -47,17 +50,17 @@ pub struct SuperviseArgs {
     pub state: PathBuf,
 }
 
-/// What a supervisor leaves to the next.
+/// The supervisor's own crash history, kept across its restarts.
 #[derive(Default, Serialize, Deserialize)]
-struct Lives {
-    /// It has not ended in order.
+struct CrashHistory {
+    /// Set while a supervisor runs, so it remains set after a crash.
     is_running: bool,
-    /// When each of the last ones found that so.
+    /// When each recent crash was detected.
     crashes: Vec<Millis>,
 }
 
-impl Lives {
-    /// Whether there were too many crashes.
+impl CrashHistory {
+    /// Records a start. Returns whether there were too many crashes.
     fn begin(&mut self, now: Millis) -> bool {
         self.crashes.retain(|at| (now - at).abs() < CRASHES_MAX.1);
         self.crashes.extend(std::mem::replace(&mut self.is_running, true).then_some(now));
@@ -68,12 +71,13 @@ impl Lives {
 /// Supervises until SIGTERM or SIGINT; all its instances have ended then.
 ///
 /// # Errors
-/// That no configuration is right, that they do not go together, or that another supervisor runs. Nothing is started then.
+/// Fails before starting anything if no configuration is valid, if they conflict, or if another supervisor is running.
 pub fn run(args: SuperviseArgs) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(supervise(args))
 }
 
-/// What a file that is wrong says of its instance, if that is enough to supervise it by the rules of `good`. It is not started before it is mended.
+/// The readable part of an invalid configuration, if it suffices to supervise the instance with the settings of `good`.
+/// The instance is not started until the file is fixed.
 fn salvage(file: &Path, good: &Config) -> Option<Config> {
     let (config, wrong) =
         Config::read(&Config::keys(&ConfigArgs { config: Some(file.to_owned()), flags: Vec::new() }).ok()?);
@@ -91,7 +95,7 @@ async fn supervise(args: SuperviseArgs) -> anyhow::Result<()> {
         Some(good) => good,
         None => load(args.files.first().context("no configuration file was given")?)?,
     };
-    // One wrong file must not leave the other instances of the host alone.
+    // One invalid file must not leave the host's other instances unsupervised.
     let (mut configs, mut alarms) = (Vec::<(Config, PathBuf)>::new(), Vec::new());
     for file in args.files {
         let config = match load(&file).or_else(|error| salvage(&file, &first).ok_or(error)) {
@@ -117,22 +121,22 @@ async fn supervise(args: SuperviseArgs) -> anyhow::Result<()> {
     })?;
     let _lock = lock(&args.state)?;
     let (path, program) = (args.state.join("lives"), std::env::current_exe().context("cannot locate this program")?);
-    let mut lives: Lives = presence::read(&path).map_err(about("read", &path))?.unwrap_or_default();
-    let is_ailing = lives.begin(now_ms());
-    presence::write(&path, &lives)?;
+    let mut history: CrashHistory = presence::read(&path).map_err(about("read", &path))?.unwrap_or_default();
+    let is_crash_looping = history.begin(now_ms());
+    presence::write(&path, &history)?;
 
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    let (mut wards, mut handles, stop) = (Vec::new(), Vec::new(), CancellationToken::new());
+    let (mut instances, mut handles, stop) = (Vec::new(), Vec::new(), CancellationToken::new());
     for (config, file) in configs {
-        let (ward, handle) = Ward::new(program.clone(), file, config, &args.state).await?;
-        wards.push(ward);
+        let (supervised, handle) = SupervisedInstance::new(program.clone(), file, config, &args.state).await?;
+        instances.push(supervised);
         handles.push(handle);
     }
-    if is_ailing {
-        alarms.push(format!("its supervisor has crashed {} times within two minutes", lives.crashes.len()));
+    if is_crash_looping {
+        alarms.push(format!("its supervisor has crashed {} times within two minutes", history.crashes.len()));
     }
-    wards.iter_mut().take(1).for_each(|ward| alarms.iter().for_each(|why| ward.alarm(why)));
-    tracing::info!(address, instances = wards.len(), "supervising");
+    instances.iter_mut().take(1).for_each(|supervised| alarms.iter().for_each(|why| supervised.alarm(why)));
+    tracing::info!(address, instances = instances.len(), "supervising");
     systemd::notify("READY=1");
     let ended = async {
         tokio::select! {
@@ -144,15 +148,15 @@ async fn supervise(args: SuperviseArgs) -> anyhow::Result<()> {
         std::future::pending().await
     };
     tokio::select! {
-        _ = join_all(wards.into_iter().map(|ward| ward.run(stop.clone()))) => {}
+        _ = join_all(instances.into_iter().map(|supervised| supervised.run(stop.clone()))) => {}
         served = service::serve(listener, handles) => return served.context("serve operators"),
         () = ended => {}
     }
-    presence::write(&path, &Lives::default())
+    presence::write(&path, &CrashHistory::default())
 }
 
 fn lock(state: &Path) -> anyhow::Result<File> {
-    Made::directory(state)?;
+    CreatedDirectories::directory(state)?;
     let path = state.join("LOCK");
     let file = File::options().create(true).truncate(false).write(true).open(&path).map_err(about("open", &path))?;
     if let Err(error) = file.try_lock() {
@@ -167,8 +171,8 @@ mod tests {
 
     #[test]
     fn s11_the_fifth_crash_of_a_supervisor_within_two_minutes_is_an_alarm() {
-        let mut lives = Lives::default();
-        let alarms = [0, 1, 2, 3, 4, 5, 126].map(|second| lives.begin(second * 1000));
+        let mut history = CrashHistory::default();
+        let alarms = [0, 1, 2, 3, 4, 5, 126].map(|second| history.begin(second * 1000));
         assert_eq!(alarms, [false, false, false, false, false, true, false]);
     }
 }

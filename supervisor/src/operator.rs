@@ -11,17 +11,17 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::transport::server::Connected;
 
-/// What a client of TLS sends first.
+/// The first byte that a TLS client sends.
 pub const TLS_HANDSHAKE: u8 = 22;
 
-/// An operator's connection is looked after so often, and closed when it does not answer for so long.
-pub const ALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(5));
+/// The keepalive interval and timeout of an operator's connection.
+pub const KEEPALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(5));
 
-/// How long an operator who is refused may take to hear it.
-const REFUSED_WITHIN: Duration = Duration::from_secs(1);
+/// The time limit for delivering a refusal.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Tells an operator's tool in HTTP/2 why it is not served: an empty SETTINGS frame, which comes first on any connection, and a GOAWAY frame that names
-/// no request as taken, the reason ENHANCE_YOUR_CALM, and a text.
+/// Refuses a connection in HTTP/2: sends the mandatory empty SETTINGS frame, then a GOAWAY frame with no processed
+/// stream, the code ENHANCE_YOUR_CALM, and `text`.
 pub async fn refuse_operator(mut stream: Stream, text: &str) -> io::Result<()> {
     let mut frames = vec![0, 0, 0, 4, 0, 0, 0, 0, 0];
     frames.extend_from_slice(&(text.len() as u32 + 8).to_be_bytes()[1..]);
@@ -30,13 +30,13 @@ pub async fn refuse_operator(mut stream: Stream, text: &str) -> io::Result<()> {
     let told = async {
         stream.write_all(&frames).await?;
         stream.shutdown().await?;
-        // What it sends must be read, or the operating system takes back what it was told.
+        // Closing with unread input would reset the connection and discard the refusal.
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
     };
-    tokio::time::timeout(REFUSED_WITHIN, told).await?
+    tokio::time::timeout(REFUSAL_TIMEOUT, told).await?
 }
 
-/// An operator's connection, which takes one of the places for them.
+/// An operator's connection, which counts against the connection limit.
 pub struct Operator {
     /// The socket.
     pub stream: Stream,

@@ -1,7 +1,7 @@
-//! What an instance and its supervisor know of each other: the answer to a probe, and two files in the data directory.
+//! The protocol between an instance and its supervisor: the probe response, and two files in the data directory.
 //!
-//! `process` names the process that holds the directory, so that a supervisor adopts one that it has not started. `stopped` is there from the moment at
-//! which somebody stops the instance on purpose until its next start; a crash leaves none. An instance without a supervisor writes neither.
+//! `process` identifies the process that holds the directory, so that a supervisor can adopt it. `stopped` exists from
+//! a deliberate stop until the next start; a crash leaves none. An unsupervised instance writes neither.
 
 use std::path::Path;
 
@@ -12,33 +12,33 @@ use serde::{Deserialize, Serialize};
 
 const PROCESS: &str = "process";
 const STOPPED: &str = "stopped";
-/// All that this may leave in a data directory.
+/// All files that this module may leave in a data directory.
 pub const FILES: [&str; 4] = [PROCESS, "process.new", STOPPED, "stopped.new"];
 
-/// How far an instance is, in its own words.
+/// The lifecycle phase that an instance reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Phase {
-    /// It opens its log.
+    /// Opening its log.
     Starting,
-    /// It belongs to no grid yet.
+    /// Not yet a member of a grid.
     Waiting,
     /// An element has to catch up, or knows no leader.
     Loading,
-    /// It is ready, and has no open database.
+    /// Ready, without an open database.
     Loaded,
-    /// It is ready, and takes sessions.
+    /// Ready and accepting sessions.
     Opened,
-    /// It drains.
+    /// Draining.
     Stopping,
 }
 
-/// The answer at `/state`.
+/// The response at `/state`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probed {
-    /// Its process.
+    /// The process id.
     pub pid: u32,
-    /// How far it is.
+    /// The lifecycle phase.
     pub state: Phase,
     /// Why it is not ready.
     pub reason: Option<String>,
@@ -46,18 +46,18 @@ pub struct Probed {
     pub fault: Option<String>,
 }
 
-/// One process, among all that its machine ever runs.
+/// Identifies a process uniquely, even across id reuse and reboots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Process {
-    /// As the system names it.
+    /// The process id.
     pub pid: u32,
-    /// In ticks since the machine's start, and which start that was.
+    /// The start time in ticks since boot. `boot` is the boot id.
     began: u64,
     boot: Option<String>,
 }
 
 impl Process {
-    /// The one that has this id now, unless it has ended.
+    /// The live process with this id, if any.
     ///
     /// # Errors
     /// If that cannot be told.
@@ -71,9 +71,10 @@ impl Process {
             }
             stat => stat?,
         };
-        // Behind its name, which may hold anything: the state, as the 18th field the number of threads, as the 20th its beginning.
+        // After the name, which may contain anything: the state, the thread count (18th field) and the start time
+        // (20th).
         let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
-        // While any thread is left, so are its locks and ports.
+        // Locks and ports are held until the last thread has exited.
         let is_over =
             matches!(fields[..], ["Z" | "X", ..]) && fields.get(17).is_none_or(|threads| ["0", "1"].contains(threads));
         let began = fields.get(19).and_then(|ticks| ticks.parse().ok()).filter(|_| !is_over);
@@ -81,22 +82,22 @@ impl Process {
         Ok(began.map(|began| Process { pid, began, boot: Some(boot.trim().to_owned()) }))
     }
 
-    /// Whether it still runs; so it does as long as that cannot be told.
+    /// Whether the process is still running. Errors count as running.
     pub fn runs(&self) -> bool {
         Process::find(self.pid).map_or(true, |now| now.as_ref() == Some(self))
     }
 }
 
-/// A stop on purpose.
+/// A deliberate stop.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stopped {
-    /// Who or what.
+    /// The operator or signal that caused it.
     pub by: String,
-    /// When.
+    /// Its time.
     pub at_ms: Millis,
 }
 
-/// A file of JSON; `None` if it is not there, or not understood.
+/// Reads a JSON file; `None` if it is missing, inaccessible or malformed.
 ///
 /// # Errors
 /// If it cannot be read.
@@ -114,7 +115,7 @@ pub fn read<T: DeserializeOwned>(path: &Path) -> std::io::Result<Option<T>> {
     }
 }
 
-/// Replaces a file by JSON, durably.
+/// Durably replaces a file with JSON.
 ///
 /// # Errors
 /// If it cannot be written.
@@ -130,18 +131,18 @@ pub fn of(data: &Path) -> std::io::Result<(Option<Process>, Option<Stopped>)> {
     Ok((read(&data.join(PROCESS))?.filter(Process::runs), read(&data.join(STOPPED))?))
 }
 
-/// This process holds the directory.
+/// Records that this process holds the directory.
 pub fn announce(data: &Path) -> anyhow::Result<()> {
     resume(data)?;
     write(&data.join(PROCESS), &Process::find(std::process::id())?)
 }
 
-/// The instance is to stay stopped.
+/// Records a deliberate stop.
 pub fn record_stop(data: &Path, by: &str) -> anyhow::Result<()> {
     write(&data.join(STOPPED), &Stopped { by: by.to_owned(), at_ms: now_ms() })
 }
 
-/// It is to run again.
+/// Clears the record of a deliberate stop.
 ///
 /// # Errors
 /// If that cannot be noted.

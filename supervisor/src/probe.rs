@@ -1,4 +1,5 @@
-//! How a supervisor looks at an instance: the probe, and what the instance needs to be started. Neither asks the name service.
+//! Observes an instance: its HTTP probe, its configuration and the preconditions for a start. Probes and precondition
+//! checks use no DNS.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -16,12 +17,12 @@ use tokio::time::Instant;
 use super::policy::Probe;
 use crate::presence::Probed;
 
-const ANSWER_BYTES_MAX: u64 = 64 << 10;
+const RESPONSE_BYTES_MAX: u64 = 64 << 10;
 
-/// With less than this an instance ends again before it has got any room back.
-const ROOM_MIN: u64 = 8 << 20;
+/// With less free space, an instance would exit again before it could reclaim any.
+const FREE_BYTES_MIN: u64 = 8 << 20;
 
-/// Where an instance that listens at this address is probed.
+/// The address at which to probe an instance that listens on `address`.
 pub(super) async fn resolve(address: &Address) -> std::io::Result<SocketAddr> {
     let mut found = tokio::net::lookup_host(address.to_string()).await?.next().ok_or(ErrorKind::NotFound)?;
     if found.ip().is_unspecified() {
@@ -30,13 +31,13 @@ pub(super) async fn resolve(address: &Address) -> std::io::Result<SocketAddr> {
     Ok(found)
 }
 
-/// Asks the process `pid` how it is.
+/// Requests the state of the process `pid`.
 pub(super) async fn probe(address: SocketAddr, pid: u32, limit: Duration) -> Probe {
     let (began, mut answer) = (Instant::now(), Vec::new());
     let exchange = async {
         let mut stream = TcpStream::connect(address).await?;
         stream.write_all(b"GET /state HTTP/1.0\r\n\r\n").await?;
-        stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await
+        stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut answer).await
     };
     let own_faults = [Errno::EMFILE, Errno::ENFILE, Errno::ENOMEM, Errno::ENOBUFS, Errno::EADDRNOTAVAIL];
     let ended = tokio::time::timeout(limit, exchange).await;
@@ -52,7 +53,7 @@ pub(super) async fn probe(address: SocketAddr, pid: u32, limit: Duration) -> Pro
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
             Probe::Silent(format!("it does not listen at {address}"))
         }
-        // Whoever crowds its port can have a probe cut off, and must not have it restarted.
+        // A flood of connections can cut off a probe, and must not cause a restart.
         Ok(Err(_) | Ok(0)) => Probe::Impossible(format!("a probe was cut off at {address}")),
         Ok(Ok(_)) => {
             let body = answer.split(|byte| *byte == b'\n').rfind(|line| !line.is_empty()).unwrap_or_default();
@@ -64,8 +65,8 @@ pub(super) async fn probe(address: SocketAddr, pid: u32, limit: Duration) -> Pro
     }
 }
 
-/// What keeps an instance from being started. Its ports count only unless it `runs`. Asks the file system.
-pub(super) fn lacking(config: &Config, had_data: bool, runs: bool) -> Option<String> {
+/// The first unmet precondition for a start. Ports are checked unless the instance `runs`. Accesses the file system.
+pub(super) fn unmet_precondition(config: &Config, had_data: bool, runs: bool) -> Option<String> {
     let data = config.data.display();
     let owner = match std::fs::metadata(&config.data) {
         Ok(metadata) => metadata.uid(),
@@ -91,7 +92,7 @@ pub(super) fn lacking(config: &Config, had_data: bool, runs: bool) -> Option<Str
     if let Err(error) = nix::unistd::access(&config.data, AccessFlags::R_OK | AccessFlags::W_OK) {
         return Some(format!("its data directory {data} cannot be written: {}", error.desc()));
     }
-    if fs2::available_space(&config.data).is_ok_and(|free| free < ROOM_MIN) {
+    if fs2::available_space(&config.data).is_ok_and(|free| free < FREE_BYTES_MIN) {
         return Some(format!("the file system of {data} is full"));
     }
     if let Some(Err(error)) = config.certificates.as_deref().map(quorate_tls::Credentials::open) {
@@ -123,11 +124,11 @@ mod tests {
     #[test]
     fn s06_a_data_directory_of_another_user_is_named_with_its_owner() {
         let folder = tempfile::tempdir().unwrap();
-        // Only root can give a directory away, and for everybody else the root directory is another's.
+        // Only root can change a directory's owner. For any other user, `/` has a different owner.
         let given = std::os::unix::fs::chown(&folder, Some(65_533), None);
         let (data, owner) = if given.is_ok() { (folder.path(), 65_533) } else { ("/".as_ref(), 0) };
         let config = Config { data: data.to_owned(), ..Config::read(&toml::Table::new()).0 };
-        let why = lacking(&config, false, true).unwrap();
+        let why = unmet_precondition(&config, false, true).unwrap();
         assert!(why.starts_with(&format!("its data directory {} belongs to user {owner},", data.display())), "{why}");
     }
 }

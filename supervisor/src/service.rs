@@ -1,4 +1,5 @@
-//! A supervisor's port for operators. It lets in whom the ports of its instances would, but knows no passwords, since those need a running instance.
+//! The supervisor's port for operators. It admits the same callers as its instances' ports, except for password logins,
+//! which need a running instance.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,33 +22,35 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
-use super::instance::{Handle, Wish};
+use super::instance::{Handle, OperatorCommand};
 use super::policy::State;
-use crate::operator::{ALIVE, Operator};
+use crate::operator::{KEEPALIVE, Operator};
 use crate::operator::{TLS_HANDSHAKE, refuse_operator};
 use crate::presence::{self, Phase};
 
-/// Operators at a time, and as many connections that have not shown who they are.
+/// The limit on operator connections, and separately on connections that have not authenticated yet.
 const CALLERS_MAX: usize = 64;
-const SPEAK_WITHIN: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Who is let in.
-struct Door {
-    wards: Vec<Handle>,
-    /// The last certificates that could be opened, and where.
+/// Authenticates operators.
+struct Authenticator {
+    instances: Vec<Handle>,
+    /// The last credentials that could be loaded, and their directory.
     credentials: parking_lot::Mutex<Option<(PathBuf, Arc<Credentials>)>>,
 }
 
-/// The grid as its instances have last heard of it.
-fn newest_model(wards: &[Handle]) -> Option<Box<Model>> {
-    let model_of = |ward: &Handle| presence::read::<Orders>(&ward.config.data.join("orders")).ok()??.model;
-    tokio::task::block_in_place(|| wards.iter().filter_map(model_of).max_by_key(|model| (model.era, model.sequence)))
+/// The newest management model that any of the instances has saved.
+fn newest_model(instances: &[Handle]) -> Option<Box<Model>> {
+    let model_of = |supervised: &Handle| presence::read::<Orders>(&supervised.config.data.join("orders")).ok()??.model;
+    tokio::task::block_in_place(|| {
+        instances.iter().filter_map(model_of).max_by_key(|model| (model.era, model.sequence))
+    })
 }
 
-impl Door {
-    /// By the strictest of the configurations as they are now.
+impl Authenticator {
+    /// The strictest TLS mode among the current configurations, and the credentials.
     fn rules(&self) -> (PeerTls, Option<Arc<Credentials>>) {
-        let mut all: Vec<_> = self.wards.iter().map(|ward| ward.guard.borrow().clone()).collect();
+        let mut all: Vec<_> = self.instances.iter().map(|supervised| supervised.tls.borrow().clone()).collect();
         all.sort_by_key(|(peer_tls, _)| std::cmp::Reverse(*peer_tls));
         let mut known = self.credentials.lock();
         let mut directories = all.iter().filter_map(|(_, directory)| directory.as_ref());
@@ -79,8 +82,8 @@ impl Door {
         else {
             return Ok(None);
         };
-        // Those from before stay while the disk is missing.
-        newest_model(&self.wards).into_iter().for_each(|model| own.refuse(model.refused_keys()));
+        // Earlier revocations stay in force while the disk is missing.
+        newest_model(&self.instances).into_iter().for_each(|model| own.refuse(model.refused_keys()));
         let clearance = match subject.kind.filter(|_| !own.refuses(&subject.key)) {
             Some(Kind::Operator | Kind::Instance) => Clearance::Operator,
             Some(Kind::Viewer) => Clearance::Viewer,
@@ -98,8 +101,9 @@ impl Door {
 }
 
 /// Serves until it is dropped.
-pub(super) async fn serve(listener: TcpListener, wards: Vec<Handle>) -> anyhow::Result<()> {
-    let door = Arc::new(Door { wards: wards.clone(), credentials: parking_lot::Mutex::default() });
+pub(super) async fn serve(listener: TcpListener, instances: Vec<Handle>) -> anyhow::Result<()> {
+    let authenticator =
+        Arc::new(Authenticator { instances: instances.clone(), credentials: parking_lot::Mutex::default() });
     let ((operators, admitted), places) = (mpsc::channel(16), Arc::new(Semaphore::new(CALLERS_MAX)));
     let accept = async {
         let (mut openings, mut silent) = (JoinSet::new(), quorate_gateway::Openings::default());
@@ -111,10 +115,10 @@ pub(super) async fn serve(listener: TcpListener, wards: Vec<Handle>) -> anyhow::
             };
             while openings.try_join_next().is_some() {}
             let sent_away = silent.enter(from.ip(), |count| count >= CALLERS_MAX);
-            let (door, operators, places) = (door.clone(), operators.clone(), places.clone());
+            let (authenticator, operators, places) = (authenticator.clone(), operators.clone(), places.clone());
             openings.spawn(async move {
                 let admitted = tokio::select! {
-                    admitted = tokio::time::timeout(SPEAK_WITHIN, door.admit(socket, from)) => admitted,
+                    admitted = tokio::time::timeout(HANDSHAKE_TIMEOUT, authenticator.admit(socket, from)) => admitted,
                     _ = sent_away => return,
                 };
                 if let (Ok(Ok(Some((stream, caller)))), Ok(place)) = (admitted, places.try_acquire_owned()) {
@@ -124,9 +128,9 @@ pub(super) async fn serve(listener: TcpListener, wards: Vec<Handle>) -> anyhow::
         }
     };
     let serving = tonic::transport::Server::builder()
-        .http2_keepalive_interval(Some(ALIVE.0))
-        .http2_keepalive_timeout(Some(ALIVE.1))
-        .add_service(SupervisorServer::new(Service(wards)))
+        .http2_keepalive_interval(Some(KEEPALIVE.0))
+        .http2_keepalive_timeout(Some(KEEPALIVE.1))
+        .add_service(SupervisorServer::new(Service(instances)))
         .serve_with_incoming(ReceiverStream::new(admitted).map(io::Result::Ok));
     tokio::select! {
         served = serving => Ok(served?),
@@ -136,8 +140,8 @@ pub(super) async fn serve(listener: TcpListener, wards: Vec<Handle>) -> anyhow::
 
 struct Service(Vec<Handle>);
 
-fn name_of(ward: &Handle) -> String {
-    format!("{}.{}", ward.config.host, ward.config.instance)
+fn name_of(supervised: &Handle) -> String {
+    format!("{}.{}", supervised.config.host, supervised.config.instance)
 }
 
 fn refusal(code: Code, text: String) -> Status {
@@ -160,9 +164,9 @@ impl Supervisor for Service {
                 add(instance.full_name(), instance.spec.data, manages, instance.supervisor.clone());
             }
         }
-        for ward @ Handle { config, .. } in &self.0 {
+        for supervised @ Handle { config, .. } in &self.0 {
             add(
-                name_of(ward),
+                name_of(supervised),
                 config.has(Role::Data),
                 config.has(Role::Management),
                 config.supervision.reached_at().map(ToString::to_string),
@@ -174,15 +178,15 @@ impl Supervisor for Service {
     async fn exec(&self, request: Request<pb::ExecRequest>) -> Result<Response<pb::ExecReply>, Status> {
         let caller = request.extensions().get::<Caller>().cloned().ok_or_else(|| Status::unauthenticated("nobody"))?;
         let pb::ExecRequest { instance, action, force } = request.into_inner();
-        let ward = self.0.iter().find(|ward| name_of(ward) == instance);
-        let ward = ward.ok_or_else(|| {
+        let supervised = self.0.iter().find(|supervised| name_of(supervised) == instance);
+        let supervised = supervised.ok_or_else(|| {
             refusal(Code::NotFound, format!("its supervisor was not given the configuration of {instance}"))
         })?;
-        let wish = match action.as_str() {
+        let command = match action.as_str() {
             "status" => None,
-            "start" => Some(Wish::Start { force }),
-            "stop" => Some(Wish::Stop { by: caller.name.clone(), force }),
-            "restart" => Some(Wish::Restart { force }),
+            "start" => Some(OperatorCommand::Start { force }),
+            "stop" => Some(OperatorCommand::Stop { by: caller.name.clone(), force }),
+            "restart" => Some(OperatorCommand::Restart { force }),
             _ => {
                 return Err(refusal(
                     Code::InvalidArgument,
@@ -190,9 +194,9 @@ impl Supervisor for Service {
                 ));
             }
         };
-        let outcome = match wish {
+        let outcome = match command {
             None => Ok(String::new()),
-            Some(wish) => {
+            Some(command) => {
                 let is_allowed = caller.clearance >= Clearance::Operator;
                 tracing::info!(caller = caller.name, instance, action, force, is_allowed, "an operator's command");
                 if !is_allowed {
@@ -201,11 +205,11 @@ impl Supervisor for Service {
                         format!("This command is not permitted for {}", caller.name),
                     ));
                 }
-                carry_out(ward.clone(), wish).await
+                carry_out(supervised.clone(), command).await
             }
         };
         let (code, message) = outcome.map_or_else(|why| (1, format!("{why:#}")), |message| (0, message));
-        Ok(Response::new(pb::ExecReply { code, message, status: Some(ward.status.borrow().1.clone()) }))
+        Ok(Response::new(pb::ExecReply { code, message, status: Some(supervised.status.borrow().1.clone()) }))
     }
 }
 
@@ -213,19 +217,19 @@ fn is_ready(state: State) -> bool {
     matches!(state, State::Running(Phase::Loaded | Phase::Opened))
 }
 
-/// Has a wish fulfilled, and waits for what comes of it. The ward goes on with it if the operator hangs up.
-async fn carry_out(mut ward: Handle, wish: Wish) -> anyhow::Result<String> {
+/// Submits a command and waits for its result. The command continues if the operator disconnects.
+async fn carry_out(mut supervised: Handle, command: OperatorCommand) -> anyhow::Result<String> {
     let (stops, ((before, _), (answer, answered))) =
-        (matches!(wish, Wish::Stop { .. }), (ward.status.borrow().clone(), oneshot::channel()));
+        (matches!(command, OperatorCommand::Stop { .. }), (supervised.status.borrow().clone(), oneshot::channel()));
     // A restart is done when the next instance can be restarted.
-    let has_to_be_ready = matches!(wish, Wish::Restart { .. }) && is_ready(before);
-    if matches!(wish, Wish::Restart { .. }) && before == State::Stopped {
-        return Ok(format!("Instance {} was stopped on purpose, and stays stopped.", ward.config.instance));
+    let has_to_be_ready = matches!(command, OperatorCommand::Restart { .. }) && is_ready(before);
+    if matches!(command, OperatorCommand::Restart { .. }) && before == State::Stopped {
+        return Ok(format!("Instance {} was stopped on purpose, and stays stopped.", supervised.config.instance));
     }
     let gone = || anyhow::anyhow!("its supervisor is shutting down");
-    ward.orders.send((wish, answer)).await.map_err(|_| gone())?;
+    supervised.commands.send((command, answer)).await.map_err(|_| gone())?;
     let ended = answered.await.map_err(|_| gone())??;
-    let (name, address) = (&ward.config.instance, ward.config.peer_listen.to_string());
+    let (name, address) = (&supervised.config.instance, supervised.config.peer_listen.to_string());
     let said = |pid: u32, what: &str| {
         format!("Instance {name} (PID: {pid}, port: {}) {what}", address.rsplit(':').next().unwrap_or_default())
     };
@@ -237,9 +241,9 @@ async fn carry_out(mut ward: Handle, wish: Wish) -> anyhow::Result<String> {
         State::Running(Phase::Loading) => !has_to_be_ready,
         _ => true,
     };
-    let limit = ward.config.supervision.start_timeout;
-    drop(tokio::time::timeout(limit, ward.status.wait_for(is_settled)).await);
-    let now = ward.status.borrow().clone();
+    let limit = supervised.config.supervision.start_timeout;
+    drop(tokio::time::timeout(limit, supervised.status.wait_for(is_settled)).await);
+    let now = supervised.status.borrow().clone();
     match &now {
         (State::Running(phase), status) if *phase != Phase::Stopping && is_settled(&now) => {
             Ok(said(status.process_id, "startup OK."))

@@ -1,4 +1,4 @@
-//! Tells systemd how far the instance is, if that has started it with `Type=notify`.
+//! Reports the process's state to systemd, if it was started with `Type=notify`.
 
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;

@@ -1,4 +1,5 @@
-//! A gateway's part of durability 0: it tells management whether epochs can be made, and lets commits wait for the one that has them.
+//! A gateway's state for durability 0: whether epochs can be created, which management is told, and how far epochs
+//! cover its commits.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -9,16 +10,16 @@ use quorate_sql::storage;
 use quorate_txn::clock::Timestamp;
 use tokio::sync::Notify;
 
-/// See the module's text.
+/// The durability state of one database.
 #[derive(Default)]
 pub(crate) struct Durability {
     order: RwLock<DurabilityOrder>,
-    /// There is another order.
+    /// Signals a change of the desired durability.
     pub(crate) news: Notify,
     attempt: Mutex<Option<Attempt>>,
     /// The timestamp of the newest commit.
     pub(super) committed: AtomicU64,
-    /// That of the newest epoch that was seen to be complete; held by who looks.
+    /// The timestamp of the newest epoch known to be complete. Locked by the task that polls.
     pub(super) complete: tokio::sync::Mutex<Timestamp>,
 }
 
@@ -49,7 +50,7 @@ impl Durability {
             && *self.attempt.lock() != Some(Attempt { since, is_made: true })
     }
 
-    /// Of an attempt that began under `order`.
+    /// Records the outcome of an attempt that began under `order`.
     pub(crate) fn note_attempt(&self, order: DurabilityOrder, is_made: bool) {
         *self.attempt.lock() = (order.phase != Phase::Synced).then_some(Attempt { since: order.since, is_made });
     }

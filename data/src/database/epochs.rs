@@ -1,7 +1,8 @@
-//! The epochs of a database as this instance makes and reads them.
+//! Creates and lists the epochs of a database.
 //!
-//! An epoch goes through the sets that are read by the map at its cut. It can be read as long as all of those keep it, so not after one has left or was
-//! lost. The instance that leads the first set makes the periodic ones; any makes those that its sessions ask for.
+//! An epoch spans the sets that are readable in the map at its global read snapshot. It can be read while all of them
+//! retain it, so not after one has left or was lost. The leader of the first set creates the periodic epochs; any
+//! instance creates those that its sessions request.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,25 +19,25 @@ use quorate_txn::protocol::{Epoch, Selection, SetId, Standing};
 use quorate_txn::traits::Sets as _;
 
 use super::errors::recovering;
-use super::state::Inner;
-use crate::store::catalog::{Known, MAP, table_key};
+use super::state::DatabaseState;
+use crate::store::catalog::{CatalogSnapshot, MAP, table_key};
 
-/// How often an epoch is tried while the sets answer, and how long it waits in between at most.
+/// The number of attempts at an epoch while the sets respond, and the longest pause between two.
 const ATTEMPTS: (u32, Duration) = (50, Duration::from_millis(20));
-/// Between two periodic epochs at durability 0, if none is set.
+/// The default epoch interval at durability 0.
 const RELAXED_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two attempts at one that a change of the durability waits for, or the end of the read-only mode.
+/// The retry interval for an epoch that a durability change, or the end of read-only mode, is waiting for.
 const AWAITED: Duration = Duration::from_millis(250);
-/// The most that are listed, the newest.
+/// The maximum number of epochs listed; the newest are chosen.
 const LISTED_MAX: u32 = 100_000;
-/// A list does not wait longer for a set to say which epochs it has let go of.
-const LOOK_MAX: Duration = Duration::from_secs(1);
+/// How long a listing waits for a set to report which epochs it retains.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often a set is asked for its newest epoch while commits wait.
+/// How often a set is polled for its newest epoch while commits wait.
 const AWAIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Never ends. Without an `interval` none are made at durability 1.
-pub(crate) async fn keep_making(database: Arc<Inner>, interval: Duration) {
+/// Creates periodic epochs. Never returns. With a zero `interval`, none are created at durability 1.
+pub(crate) async fn keep_creating(database: Arc<DatabaseState>, interval: Duration) {
     let durability = &database.durability;
     let period = if interval.is_zero() { RELAXED_INTERVAL } else { interval };
     loop {
@@ -49,7 +50,7 @@ pub(crate) async fn keep_making(database: Arc<Inner>, interval: Duration) {
         if !database.works_at_level_2() || !(is_periodic || is_awaited) {
             continue;
         }
-        // Somebody has to find that it fails, also if no first set is left.
+        // The failure must be detected even if the first set has no leader.
         let is_failing = order.has_lost_set && matches!(order.phase, Phase::Changing | Phase::Relaxed);
         if (is_failing || database.router.leads(database.starting_point().await.sets[0].0))
             && let Err(error) = database.make_epoch(!is_awaited).await
@@ -64,14 +65,14 @@ pub(crate) fn time_of(time_ms: u64) -> i64 {
     timestamp_from_system(UNIX_EPOCH + Duration::from_millis(time_ms))
 }
 
-impl Inner {
+impl DatabaseState {
     /// See [`storage::Database::await_epoch`].
     pub(crate) async fn await_epoch(&self) -> Result<(), Error> {
         let durability = &self.durability;
         let (committed, losses) = (durability.committed.load(Ordering::Relaxed), self.router.successions().len());
         loop {
             let mut complete = durability.complete.lock().await;
-            // An epoch of other sets may lack the commit, however late it is.
+            // An epoch over different sets may lack the commit, whatever its timestamp.
             if self.router.successions().len() != losses || durability.of_commits() == storage::Durability::ReadOnly {
                 return Err(Error::new(SqlState::SYSTEM_ERROR, "a replica set is down"));
             }
@@ -79,30 +80,30 @@ impl Inner {
                 return Ok(());
             }
             tokio::time::sleep(AWAIT_POLL_INTERVAL).await;
-            // Whatever one set knows to be complete, all have marked.
+            // An epoch that one set knows to be complete has been marked by all.
             let standings = self.coordinator.standings(&[self.known().sets[0].0]).await;
             let newest = standings.map_err(|error| self.error(error))?.pop().and_then(|standing| standing.complete);
             *complete = newest.map_or(*complete, |epoch| epoch.at);
         }
     }
 
-    /// An epoch with all that was committed before the call.
+    /// An epoch that includes every commit before the call.
     pub(crate) async fn create_epoch(&self) -> Result<Epoch, Error> {
         self.require_level_2("an epoch")?;
-        let asked = self.maker.begun.load(Ordering::SeqCst);
-        let mut last = self.maker.last.lock().await;
+        let asked = self.epoch_requests.begun.load(Ordering::SeqCst);
+        let mut last = self.epoch_requests.last.lock().await;
         if let Some((_, made)) = last.as_ref().filter(|(number, _)| *number > asked) {
             return made.clone();
         }
-        let number = self.maker.begun.fetch_add(1, Ordering::SeqCst) + 1;
+        let number = self.epoch_requests.begun.fetch_add(1, Ordering::SeqCst) + 1;
         last.insert((number, self.make_epoch(false).await)).1.clone()
     }
 
-    /// A new epoch; with `unless_unchanged` the newest, if the database is still as it was then.
+    /// Creates an epoch. With `unless_unchanged`, returns the newest one instead if nothing was written since.
     pub(crate) async fn make_epoch(&self, unless_unchanged: bool) -> Result<Epoch, Error> {
         let order = self.durability.order();
         let mut made = self.cut_and_mark(unless_unchanged).await;
-        // A set has left the map meanwhile. Sessions repeat only transactions, and this is none.
+        // A set has left the map meanwhile. Sessions retry only transactions, so the retry happens here.
         if made.as_ref().is_err_and(Error::is_retryable) && self.refresh_anywhere().await.is_ok() {
             made = self.cut_and_mark(unless_unchanged).await;
         }
@@ -114,9 +115,9 @@ impl Inner {
         let fail = |error| self.error(error);
         for _ in 0..ATTEMPTS.0 {
             let known = self.whole_map().await?;
-            // A set that is being filled stands still for the cut, but has nothing that the epoch needs.
+            // A set that is being filled is frozen for the snapshot, but holds nothing that the epoch needs.
             let (sets, participants) = (known.map.complete().collect::<Vec<_>>(), known.map.participants());
-            // Also so that nobody is frozen while a set is down.
+            // This also avoids freezing any set while another is down.
             let standings = self.coordinator.standings(&participants).await.map_err(fail)?;
             let standings: Vec<Standing> = participants
                 .iter()
@@ -130,14 +131,14 @@ impl Inner {
             {
                 return Ok(newest.clone());
             }
-            if self.maker.had_no_cut.load(Ordering::Relaxed) {
-                // A leader without a majority answers too, unless it has to prove that it leads.
+            if self.epoch_requests.had_no_cut.load(Ordering::Relaxed) {
+                // A leader without a quorum responds too, unless the request needs a quorum check.
                 let proven = participants.iter().map(|set| self.coordinator.find_epochs(*set, Selection::Newest(1)));
                 try_join_all(proven).await.map_err(fail)?;
             }
             let mut reader = self.coordinator.begin(Options::default());
             let is_cut = reader.take_cut(&participants).await;
-            self.maker.had_no_cut.store(is_cut != Ok(true), Ordering::Relaxed);
+            self.epoch_requests.had_no_cut.store(is_cut != Ok(true), Ordering::Relaxed);
             if is_cut.map_err(fail)? {
                 if reader.get(sets[0], &[table_key(MAP)]).await.map_err(fail)?[0].as_ref() != known.rows.get(&MAP) {
                     self.refresh_catalog(sets[0]).await?;
@@ -154,15 +155,15 @@ impl Inner {
             .with_hint("Try again. `quorate-admin dbStatus` shows whether a replica set has a problem."))
     }
 
-    /// What a loss has torn is no state to go back to.
-    async fn whole_map(&self) -> Result<Arc<Known>, Error> {
+    /// The catalog, unless slots are closed after a loss: such a state must not become an epoch.
+    async fn whole_map(&self) -> Result<Arc<CatalogSnapshot>, Error> {
         if !self.starting_point().await.map.closed.is_empty() {
             self.refresh_anywhere().await?;
         }
         Some(self.known()).filter(|known| known.map.closed.is_empty()).ok_or_else(recovering)
     }
 
-    /// The newest first. The set that has been there longest is asked, since it has taken part in the most.
+    /// Finds epochs, newest first. The oldest set is asked first, since it has taken part in the most.
     pub(crate) async fn find_epochs(&self, selection: Selection) -> Result<Vec<Epoch>, Error> {
         if !self.works_at_level_2() {
             return Ok(Vec::new());
@@ -181,12 +182,12 @@ impl Inner {
         Ok(found)
     }
 
-    /// The epochs that can be read, the oldest first, and how the sets stand that have answered.
+    /// The readable epochs, oldest first, and the status of each set that responded.
     pub(crate) async fn list_epochs(&self) -> Result<(Vec<Epoch>, Vec<(SetId, Option<Standing>)>), Error> {
         let mut epochs = self.find_epochs(Selection::Newest(LISTED_MAX)).await?;
         let known = self.known();
         let standings = join_all(known.sets_from(0).filter(|_| self.works_at_level_2()).map(async |set| {
-            let answer = tokio::time::timeout(LOOK_MAX, self.coordinator.standings(&[set])).await;
+            let answer = tokio::time::timeout(LOOKUP_TIMEOUT, self.coordinator.standings(&[set])).await;
             (set, answer.ok().and_then(Result::ok).and_then(|mut standings| standings.pop()))
         }));
         let standings = standings.await;
@@ -205,7 +206,7 @@ impl Inner {
     }
 
     /// The catalog as it was at an epoch.
-    pub(crate) async fn known_at(&self, epoch: &Epoch) -> Result<Arc<Known>, Error> {
+    pub(crate) async fn known_at(&self, epoch: &Epoch) -> Result<Arc<CatalogSnapshot>, Error> {
         let mut known = Err(self.error(TxnError::EpochGone));
         for set in epoch.sets.iter().filter(|_| !self.router.any_ended(&epoch.sets)) {
             known = self.read_catalog(&mut self.coordinator.begin_at(epoch), *set).await;

@@ -1,4 +1,4 @@
-//! What a failed transaction is to a SQL session: the one place where SQLSTATEs of the transaction layer are decided.
+//! Translates errors of the transaction layer for SQL sessions. Their SQLSTATEs are chosen only here.
 
 use quorate_sql::catalog::Catalog;
 use quorate_sql::error::{Error, SqlState};
@@ -8,7 +8,7 @@ use quorate_txn::protocol::SetId;
 use crate::replica_set::router::Router;
 use crate::store::catalog::table_of_key;
 
-/// Translates; `catalog` names tables for people, and `router` sets.
+/// Translates an error. `catalog` supplies table names, and `router` replica set numbers.
 pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Error {
     match error {
         TxnError::Retry { cause, key, with } => {
@@ -72,13 +72,13 @@ pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Err
 }
 
 /// NOWAIT has met a key that another transaction holds.
-pub fn not_free(key: &[u8], catalog: &Catalog) -> Error {
+pub fn lock_not_available(key: &[u8], catalog: &Catalog) -> Error {
     let table = catalog.table_of_key(key).map_or("", |table| &table.name);
     Error::new(SqlState::LOCK_NOT_AVAILABLE, format!("could not obtain lock on row in relation \"{table}\""))
 }
 
-/// 53100 if a set has no room for more rows.
-pub fn require_room(set: SetId, router: &Router) -> Result<(), Error> {
+/// Fails with 53100 if a set has no disk space for more rows.
+pub fn require_disk_space(set: SetId, router: &Router) -> Result<(), Error> {
     let Some(whose) = router.short_of_room(set) else { return Ok(()) };
     Err(Error::new(SqlState::DISK_FULL, format!("could not write a row: the disk of {whose} is nearly full"))
         .with_detail(
@@ -91,21 +91,21 @@ pub fn require_room(set: SetId, router: &Router) -> Result<(), Error> {
         ))
 }
 
-/// The transaction went by a map that holds no longer.
+/// The error for a transaction that used an outdated distribution map.
 pub fn moved() -> Error {
     Error::retry("the distribution map was changed by a concurrent transaction")
         .with_detail("TT005: rows have moved, or are moving, to other replica sets.")
         .with_hint("The transaction might succeed if retried.")
 }
 
-/// What is needed lies in slots whose replica set was evicted or founded anew.
+/// The error for access to slots whose replica set was evicted or revived.
 pub fn recovering() -> Error {
     Error::new(SqlState::SYSTEM_ERROR, "rows of a lost replica set are being recovered")
         .with_detail("TT-03723: their slots are unavailable until the indexes match their tables again.")
         .with_hint("Roll back, and retry in a moment; `quorate-admin dbStatus` shows when the recovery is complete.")
 }
 
-/// `table "t" (id)=(7)` where the key can be read, else as much as is known of it.
+/// Describes a key as `table "t" (id)=(7)`, or less precisely if it cannot be decoded.
 fn describe(key: &[u8], catalog: &Catalog) -> String {
     if let Some(table) = catalog.table_of_key(key) {
         let shown = |key| format!("table \"{}\" {key}", table.display_name());

@@ -1,7 +1,7 @@
-//! Tables whose writers are held by DDL, as far as this gateway has found out by a refused commit.
+//! Tables whose writers are blocked by DDL, as this gateway has learned from rejected commits.
 //!
-//! DDL locks a table's catalog row, and leaders refuse commits that have read a locked one. Here their sessions wait for the lock to go, rather
-//! than fail again and again. Nothing that is promised rests on this.
+//! DDL locks a table's catalog row, and leaders reject commits that have read a locked row. Sessions here wait for the
+//! lock instead of failing repeatedly. Correctness does not depend on this.
 
 use std::collections::BTreeSet;
 
@@ -10,12 +10,12 @@ use quorate_txn::coordinator::TxnError;
 
 use crate::store::catalog::{MAP, table_of_key};
 
-/// Their ids.
+/// The ids of the blocked tables.
 #[derive(Default)]
-pub(crate) struct HeldTables(RwLock<BTreeSet<u32>>);
+pub(crate) struct BlockedTables(RwLock<BTreeSet<u32>>);
 
-impl HeldTables {
-    /// Learns from how a commit failed.
+impl BlockedTables {
+    /// Records the table that a failed commit conflicted on.
     pub(crate) fn note(&self, error: &TxnError) {
         if let TxnError::Retry { key: Some(key), .. } = error
             && let Some(table) = table_of_key(key).filter(|table| *table != MAP)
@@ -32,7 +32,7 @@ impl HeldTables {
         self.0.read().contains(&table)
     }
 
-    /// Forgets those that are not there any more.
+    /// Keeps only the tables for which `is_there` holds.
     pub(crate) fn retain(&self, is_there: impl FnMut(&u32) -> bool) {
         self.0.write().retain(is_there);
     }

@@ -1,25 +1,26 @@
-//! Whether statements of a gateway change a row without locking it first. That saves a message if nobody else wants the row and this instance's copy of it
-//! is the newest; else the attempt is wasted. So after any statement has lost a race, the next ones lock.
+//! Decides whether a gateway's statements update a row without locking it first. That saves a message if the row is
+//! uncontended and the local replica is current; otherwise the attempt is wasted. After any serialization conflict, the
+//! next statements therefore lock.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// However much sessions contend, about one attempt in so many is wasted at most.
-const WARY_FOR: u32 = 64;
+/// The number of statements that lock after a conflict. At most about one attempt in this many is wasted.
+const LOCK_AFTER_CONFLICT: u32 = 64;
 
-/// Of one database.
+/// The state for one database.
 #[derive(Default)]
 pub(crate) struct Optimism {
-    /// How many statements are still to lock.
-    wary: AtomicU32,
+    /// How many more statements must lock.
+    must_lock: AtomicU32,
 }
 
 impl Optimism {
-    /// To be asked once by each statement that could do without its lock.
+    /// Called once by each statement that could skip its lock.
     pub(crate) fn allows(&self) -> bool {
-        self.wary.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |wary| wary.checked_sub(1)).is_err()
+        self.must_lock.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |must_lock| must_lock.checked_sub(1)).is_err()
     }
 
-    pub(crate) fn note_loss(&self) {
-        self.wary.store(WARY_FOR, Ordering::Relaxed);
+    pub(crate) fn note_conflict(&self) {
+        self.must_lock.store(LOCK_AFTER_CONFLICT, Ordering::Relaxed);
     }
 }

@@ -1,7 +1,7 @@
-//! `txid_status`: what became of a transaction that has asked for its id, by the record that it writes with its rows.
+//! `txid_status`: finds a transaction's outcome from the record that it writes with its rows when it asks for its id.
 //!
-//! No record means aborted, unless its slot has lost rows since. Ids tell no time, so after each loss a gateway process writes down once from which id on
-//! it has known of it; of earlier ones in such a slot nothing can be said.
+//! A missing record means aborted, unless its slot has lost rows since. Ids carry no time, so after each loss a gateway
+//! process records the first id that it issues afterwards. For earlier ids in such a slot the outcome is unknown.
 
 use std::sync::atomic::Ordering;
 
@@ -12,17 +12,18 @@ use quorate_txn::distribution::Slot;
 use quorate_txn::protocol::{Outcome, SetId, TxnId, TxnStatus};
 
 use super::errors::recovering;
-use super::state::Inner;
-use crate::store::catalog::{Known, MAP, since_losses_key, table_key, transaction_key};
+use super::state::DatabaseState;
+use crate::store::catalog::{CatalogSnapshot, MAP, since_losses_key, table_key, transaction_key};
 
-impl Inner {
+impl DatabaseState {
     /// `committed`, `aborted`, `in progress`, or `None` if its record may have been lost.
     pub(crate) async fn outcome_of(&self, txn: TxnId) -> Result<Option<&'static str>, Error> {
         let (set, record) = self.find(transaction_key(txn)).await?;
         if record.is_some() {
             return Ok(Some("committed"));
         }
-        // A transaction of a living process may still write its record; one of a process that has ended is refused for good by asking.
+        // A transaction of a live process may still write its record. For a dead process, the inquiry aborts it
+        // permanently.
         let own = txn.gateway().instance() == self.gateway.instance();
         let ended = (own && txn.gateway().incarnation() < self.gateway.incarnation())
             || self.router.has_departed(txn.gateway().instance());
@@ -30,7 +31,7 @@ impl Inner {
         Ok(match status {
             TxnStatus::Ended(Outcome::Committed(_)) => Some("committed"),
             TxnStatus::Prepared(_) => Some("in progress"),
-            // It may have committed, and been forgotten, between the two questions.
+            // It may have committed, and been forgotten, between the two requests.
             _ if self.find(transaction_key(txn)).await?.1.is_some() => Some("committed"),
             TxnStatus::Absent => Some("in progress"),
             TxnStatus::Ended(Outcome::Aborted) | TxnStatus::Forgotten => {
@@ -48,8 +49,8 @@ impl Inner {
         Ok(first.is_none_or(|first| txn.0.to_be_bytes()[..] < first[..]))
     }
 
-    /// To be called before an id is given out. If it fails, less is known later, and nothing wrong.
-    pub(crate) async fn note_losses(&self, known: &Known) -> Result<(), TxnError> {
+    /// Called before an id is returned to a client. After a failure more outcomes are unknown, but none is wrong.
+    pub(crate) async fn note_losses(&self, known: &CatalogSnapshot) -> Result<(), TxnError> {
         let map = &known.map;
         let (key, slot) = since_losses_key(self.gateway, map.losses);
         if self.losses_noted.load(Ordering::Relaxed) >= map.losses || map.closed.contains(&slot) {
@@ -69,7 +70,7 @@ impl Inner {
         Ok(())
     }
 
-    /// The set that owns a slot, and what it has under a key of it.
+    /// The set that owns a slot, and its value for a key in that slot.
     async fn find(&self, (key, slot): (Bytes, Slot)) -> Result<(SetId, Option<Bytes>), Error> {
         let mut known = self.starting_point().await;
         loop {

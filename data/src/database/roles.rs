@@ -1,4 +1,4 @@
-//! The grid's roles as this instance's sessions see them, and the way by which they change them.
+//! The grid's roles as this instance's sessions see and change them.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,28 +9,28 @@ use quorate_sql::error::Error;
 use quorate_sql::parse::Verifier;
 use tokio::sync::watch;
 
-/// Has management make a change, and waits a moment for all instances to hear of it.
+/// Proposes a change to management, and briefly waits for all instances to learn of it.
 pub type Propose = Box<dyn Fn(recorded::Change) -> BoxFuture<'static, Result<(), Error>> + Send + Sync>;
 
-/// Those of the newest orders.
+/// The roles of the newest desired state.
 #[derive(Default)]
-pub struct KnownRoles {
+pub struct RoleCache {
     newest: watch::Sender<Arc<Roles>>,
     propose: OnceLock<Propose>,
 }
 
-impl KnownRoles {
-    /// Says how changes are made; once.
+impl RoleCache {
+    /// Sets how changes are proposed. Must be called only once.
     pub fn connect(&self, propose: Propose) {
         assert!(self.propose.set(propose).is_ok(), "an instance enters its grid once");
     }
 
-    /// As they are now.
+    /// The current roles.
     pub fn get(&self) -> Arc<Roles> {
         self.newest.borrow().clone()
     }
 
-    /// Takes over those of newer orders.
+    /// Adopts the roles of a newer desired state.
     pub fn take(&self, roles: &recorded::Roles) {
         if roles.version == self.get().version {
             return;
@@ -51,9 +51,9 @@ impl KnownRoles {
         self.newest.send_replace(Arc::new(Roles { version: roles.version, all, seed }));
     }
 
-    /// Completes once they are of this version at least.
+    /// Completes once the roles have at least this version.
     pub async fn reach(&self, version: u64) {
-        // The sender is here.
+        // Cannot fail, since `self` owns the sender.
         drop(self.newest.subscribe().wait_for(|roles| roles.version >= version).await);
     }
 

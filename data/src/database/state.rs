@@ -1,4 +1,4 @@
-//! One database as this instance's SQL sessions see it.
+//! The state of one database at this gateway, including its catalog cache.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -22,20 +22,21 @@ use tokio::sync::Semaphore;
 
 use super::durability::Durability;
 use super::errors::session_error;
-use super::held_tables::HeldTables;
+use super::held_tables::BlockedTables;
 use super::optimism::Optimism;
-use super::roles::KnownRoles;
+use super::roles::RoleCache;
 use crate::replica_set::router::Router;
-use crate::store::catalog::{ChangeRow, Known, VersionRow, table_key, table_range};
+use crate::store::catalog::{CatalogSnapshot, ChangeRow, VersionRow, table_key, table_range};
 
 /// Most table rows fetched at once when the catalog is read.
 const TABLES_PAGE: u32 = 1000;
-/// Threads that statements of one database may hold while they wait. Well below what the runtime can replace: with all held, nobody would be woken.
+/// The number of threads that one database's statements may block. Well below the runtime's limit: if all threads
+/// blocked, none could wake the others.
 const THREADS_HELD_MAX: usize = 128;
 /// The feature level of indexes, constraints, sequences, epochs, and the weaker isolation levels.
 pub(crate) const LEVEL_2: FeatureLevel = 2;
 
-pub(crate) struct Inner {
+pub(crate) struct DatabaseState {
     pub(crate) name: String,
     pub(crate) number: u32,
     /// See [`DatabaseDirectory::lineage`].
@@ -45,40 +46,40 @@ pub(crate) struct Inner {
     pub(crate) gateway: GatewayId,
     pub(crate) coordinator: Coordinator,
     pub(crate) router: Arc<Router>,
-    /// The map as long as none is stored.
+    /// The distribution map until one is stored.
     pub(crate) first_map: Map,
-    /// The sets that management knows, and the version of the last goal that it has seen reached.
+    /// The sets that management lists, and the version of the last distribution goal that it has seen reached.
     recorded: RwLock<(Vec<SetId>, u64)>,
-    known: RwLock<Arc<Known>>,
+    known: RwLock<Arc<CatalogSnapshot>>,
     row_ids: AtomicU64,
-    /// How many losses this process has written down that it knows of.
+    /// The number of losses that this process has recorded.
     pub(crate) losses_noted: AtomicU32,
     level: AtomicU32,
     loaded: AtomicBool,
-    pub(crate) held: HeldTables,
+    pub(crate) held: BlockedTables,
     pub(crate) ids: ReservedIds,
     pub(crate) optimism: Optimism,
-    pub(crate) maker: Maker,
+    pub(crate) epoch_requests: EpochRequests,
     pub(crate) durability: Durability,
     pub(crate) board: Board,
-    pub(crate) roles: Arc<KnownRoles>,
+    pub(crate) roles: Arc<RoleCache>,
     pub(crate) databases: SharedDatabases,
     pub(crate) ctype: Ctype,
     /// The instances of the grid.
     pub(crate) gateways: RwLock<Vec<u32>>,
-    /// The level that its sessions begin with, if it was created with one.
+    /// The default isolation level, if the database was created with one.
     pub(crate) isolation: Option<Isolation>,
     pub(crate) blocks: storage::SequenceBlocks,
     pub(crate) threads: Semaphore,
 }
 
-/// What the databases of an instance have in common.
+/// State that all databases of an instance share.
 #[derive(Clone, Default)]
-pub struct Shared {
-    /// Numbers and names of all, by name.
+pub struct SharedState {
+    /// The numbers and names of all databases, sorted by name.
     pub all: Arc<RwLock<Vec<(u32, String)>>>,
     /// The grid's roles.
-    pub roles: Arc<KnownRoles>,
+    pub roles: Arc<RoleCache>,
     /// The grid's databases, for statements about them. Set before any database exists here.
     pub databases: SharedDatabases,
 }
@@ -88,10 +89,10 @@ type SharedDatabases = Arc<std::sync::OnceLock<Arc<dyn storage::databases::Datab
 /// Which slots the transactions of a session may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// Those that are not closed.
+    /// Only slots that are not closed.
     Open,
-    /// All: it mends what a loss has torn.
-    Mending,
+    /// All slots, for the repair after a loss.
+    Repair,
 }
 
 fn level_too_low(feature: &str, needed: FeatureLevel, level: FeatureLevel) -> Error {
@@ -105,14 +106,14 @@ fn sets_of(directory: &DatabaseDirectory) -> Vec<SetId> {
     directory.sets.iter().map(|set| set.id).collect()
 }
 
-impl Inner {
-    /// A database that this gateway process uses for the first time; `gateway` is unique to the process.
+impl DatabaseState {
+    /// The state of a database that this process uses for the first time. `gateway` is unique to the process.
     pub(crate) fn new(
         directory: &DatabaseDirectory,
         gateway: GatewayId,
         level: FeatureLevel,
         router: Arc<Router>,
-        Shared { all, roles, databases }: Shared,
+        SharedState { all, roles, databases }: SharedState,
         clock: Arc<Clock>,
         config: Config,
     ) -> Self {
@@ -121,8 +122,9 @@ impl Inner {
         coordinator.watch(&sets_of(directory));
         let first = directory.first_sets.map(|sets| DistributionMap::first(&(1..=sets).collect::<Vec<_>>()));
         let first_map = Map::first(first.unwrap_or_else(|| directory.map.clone()).slots);
-        let known = Known::new(VersionRow::FIRST, [], &first_map).expect("an empty catalog has nothing to decode");
-        let inner = Inner {
+        let known =
+            CatalogSnapshot::new(VersionRow::FIRST, [], &first_map).expect("an empty catalog has nothing to decode");
+        let inner = DatabaseState {
             name: directory.name.clone(),
             number: directory.number,
             lineage: directory.lineage,
@@ -140,10 +142,10 @@ impl Inner {
             losses_noted: AtomicU32::new(0),
             level: AtomicU32::new(level),
             loaded: AtomicBool::new(directory.loaded),
-            held: HeldTables::default(),
+            held: BlockedTables::default(),
             ids: ReservedIds::default(),
             optimism: Optimism::default(),
-            maker: Maker::default(),
+            epoch_requests: EpochRequests::default(),
             durability: Durability::default(),
             board: Board::default(),
             gateways: RwLock::default(),
@@ -175,7 +177,7 @@ impl Inner {
         self.loaded.load(Ordering::Relaxed) && self.level.load(Ordering::Relaxed) >= LEVEL_2
     }
 
-    /// A row of the catalog, unless an instance of the grid may be unable to read it (0A000).
+    /// Encodes a descriptor. Fails with 0A000 if an instance of the grid may be unable to read it.
     pub(crate) fn encode(&self, description: &Description) -> Result<bytes::Bytes, Error> {
         description.feature_of_level_2().map_or(Ok(()), |feature| self.require_level_2(feature))?;
         let level = self.feature_level();
@@ -191,34 +193,34 @@ impl Inner {
         if level >= LEVEL_2 { Ok(()) } else { Err(level_too_low(feature, LEVEL_2, level)) }
     }
 
-    pub(crate) fn known(&self) -> Arc<Known> {
+    pub(crate) fn known(&self) -> Arc<CatalogSnapshot> {
         self.known.read().clone()
     }
 
-    /// What a failure of the transaction layer is to a session.
+    /// Translates an error of the transaction layer for a session.
     pub(crate) fn error(&self, error: TxnError) -> Error {
         session_error(error, &self.known().catalog, &self.router)
     }
 
-    /// Whether management knows of a newer map. The sets that the old one names may be gone, so that no comparison would tell.
-    pub(crate) fn is_outdated(&self, known: &Known) -> bool {
+    /// Whether management has a newer map. Validation cannot always detect that, since the old map's sets may be gone.
+    pub(crate) fn is_outdated(&self, known: &CatalogSnapshot) -> bool {
         let (sets, goal) = &*self.recorded.read();
         known.map.goal < *goal || known.map.members.keys().any(|set| !sets.contains(set))
     }
 
     /// The catalog to begin a transaction with.
-    pub(crate) async fn starting_point(&self) -> Arc<Known> {
+    pub(crate) async fn starting_point(&self) -> Arc<CatalogSnapshot> {
         let (known, announced) = (self.known(), self.board.announced_catalog());
         if announced <= known.version.version && !self.is_outdated(&known) {
             return known;
         }
-        // If it stays outdated, the statement fails or not by the sets that it needs.
+        // If the refresh fails, the statement may still succeed, depending on the sets that it needs.
         drop(Box::pin(self.refresh_anywhere()).await);
         self.board.forget_announced(announced);
         self.known()
     }
 
-    /// Reads the catalog afresh in the first set that answers with one that is not outdated.
+    /// Reloads the catalog from the first set that responds with a current one.
     pub(crate) async fn refresh_anywhere(&self) -> Result<(), Error> {
         let (known, recorded) = (self.known(), self.recorded.read().0.clone());
         let mut sets: Vec<SetId> =
@@ -236,9 +238,9 @@ impl Inner {
         result
     }
 
-    /// Waits at `set` until nobody holds a table, and reads what has become of the catalog.
+    /// Waits at `set` until no DDL locks the table, then reloads the catalog.
     pub(crate) async fn await_table(&self, table: u32, set: SetId) -> Result<(), Error> {
-        // A shared lock waits for the holder, and holds no writer itself.
+        // A shared lock waits for the holder, and blocks no writer.
         let mut waiter = self.coordinator.begin(Options { shared_locks: true, ..Options::default() });
         let waited = waiter.get(set, &[table_key(table)]).await;
         waiter.rollback();
@@ -257,8 +259,8 @@ impl Inner {
         self.row_ids.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Reads the catalog at a set and remembers it if it is newer than what is known.
-    pub(crate) async fn read_catalog(&self, txn: &mut Transaction, set: SetId) -> Result<Arc<Known>, Error> {
+    /// Reads the catalog from a set, and caches it if it is newer than the cached one.
+    pub(crate) async fn read_catalog(&self, txn: &mut Transaction, set: SetId) -> Result<Arc<CatalogSnapshot>, Error> {
         let before = self.known();
         let version = self.read_version(txn, set).await?;
         if version == before.version {
@@ -287,9 +289,9 @@ impl Inner {
         &self,
         txn: &mut Transaction,
         set: SetId,
-        older: &Known,
+        older: &CatalogSnapshot,
         version: VersionRow,
-    ) -> Result<Option<Known>, Error> {
+    ) -> Result<Option<CatalogSnapshot>, Error> {
         let missed = version.version.saturating_sub(older.version.version);
         if !(1..=ChangeRow::KEPT).contains(&missed) || self.feature_level() < DESCRIPTOR_LEVEL {
             return Ok(None);
@@ -313,7 +315,7 @@ impl Inner {
         txn: &mut Transaction,
         set: SetId,
         version: VersionRow,
-    ) -> Result<Known, Error> {
+    ) -> Result<CatalogSnapshot, Error> {
         let (mut start, end) = table_range();
         let mut rows = Vec::new();
         loop {
@@ -333,11 +335,11 @@ impl Inner {
                 None => break,
             }
         }
-        Known::new(version, rows, &self.first_map)
+        CatalogSnapshot::new(version, rows, &self.first_map)
     }
 
-    /// Reads the catalog afresh, in a transaction of its own, after a statement met another one than it was planned with.
-    pub(crate) async fn refresh_catalog(&self, set: SetId) -> Result<Arc<Known>, Error> {
+    /// Reloads the catalog in a separate transaction, after a statement found its plan outdated.
+    pub(crate) async fn refresh_catalog(&self, set: SetId) -> Result<Arc<CatalogSnapshot>, Error> {
         let mut txn = self.coordinator.begin(Options::default());
         let known = self.read_catalog(&mut txn, set).await?;
         txn.commit().await.map_err(|error| self.error(error))?;
@@ -345,13 +347,13 @@ impl Inner {
     }
 }
 
-/// Lets all who wait for an epoch share the next one.
+/// Lets concurrent requests for an epoch share the next one.
 #[derive(Default)]
-pub(crate) struct Maker {
+pub(crate) struct EpochRequests {
     pub(super) begun: AtomicU64,
-    /// The last attempt has frozen the sets in vain.
+    /// The last attempt froze the sets but obtained no global read snapshot.
     pub(super) had_no_cut: AtomicBool,
-    /// Which of those has ended last, and how.
+    /// The number and result of the last finished attempt.
     pub(super) last: tokio::sync::Mutex<Option<(u64, Result<Epoch, Error>)>>,
 }
 

@@ -15,15 +15,15 @@ use quorate_sql::storage::repeated;
 use quorate_txn::coordinator::Options;
 use quorate_txn::protocol::SetId;
 
-use super::state::Inner;
-use crate::store::catalog::{Known, VersionRow, id_counter_key};
+use super::state::DatabaseState;
+use crate::store::catalog::{CatalogSnapshot, VersionRow, id_counter_key};
 
 /// Small, because a restart wastes the rest of a block.
 const BLOCK: u32 = 32;
 
-impl Inner {
+impl DatabaseState {
     /// An id that no other transaction with the routing of `known` gets.
-    pub(crate) async fn allocate_id(&self, known: &Known) -> Result<u32, Error> {
+    pub(crate) async fn allocate_id(&self, known: &CatalogSnapshot) -> Result<u32, Error> {
         let mut reserved = self.ids.0.lock().await;
         if reserved.0.is_empty() || reserved.1 != known.map.routing {
             let first = repeated(|| self.reserve_ids(known.sets[0].0)).await?;

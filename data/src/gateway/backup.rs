@@ -1,10 +1,10 @@
-//! A database as what is backed up, and as what is restored.
+//! A database as the source of a backup and as the destination of a restore.
 //!
-//! A backup has the rows that a set owns at the epoch, those of all sets once, and the catalog without the map. Records of transactions stay behind: their
-//! ids mean nothing in another grid.
+//! A backup contains the rows that each set owns at the epoch, one copy of duplicated rows, and the catalog without the
+//! distribution map. Transaction records are omitted: their ids mean nothing in another grid.
 //!
-//! A restore writes by transactions of one set each. With every one it moves a row that says up to which record the set has them; a restore that has been
-//! overtaken finds that row ahead, and writes nothing.
+//! A restore writes in single-set transactions. Each also advances the set's progress row, so a superseded restore
+//! finds the row ahead of it and writes nothing.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,26 +22,27 @@ use quorate_txn::clock::Timestamp;
 use quorate_txn::coordinator::{Options, Transaction, TxnError};
 use quorate_txn::protocol::{Change, Epoch, Selection, SetId};
 
-use crate::database::errors::require_room;
-use crate::database::state::Inner;
+use crate::database::errors::require_disk_space;
+use crate::database::state::DatabaseState;
 use crate::sql::database::Database;
-use crate::store::catalog::{Known, MAP, VersionRow, range_of, restored_key, table_key};
+use crate::store::catalog::{CatalogSnapshot, MAP, VersionRow, range_of, restored_key, table_key};
 
-/// How long an epoch is held for a backup that nobody goes on with, or for the next incremental one.
+/// How long an epoch is pinned for an interrupted backup, or for the next incremental one.
 const HOLD: Duration = Duration::from_secs(3 * 24 * 3600);
-/// Sets that are read at once.
+/// The number of sets that are read concurrently.
 const SETS_AT_ONCE: usize = 4;
-/// Keys and values of one transaction of a restore, in bytes; each row counts for [`ROW_BYTES`] more, lest short ones hold apply up.
+/// The size of one restore transaction, in bytes. Each row counts [`ROW_BYTES`] extra, so that many short rows do not
+/// stall the apply loop.
 const BATCH_BYTES: usize = 1 << 20;
 const ROW_BYTES: usize = 64;
-/// The position of a set whose restore is over.
+/// The position of a set whose restore is complete.
 const RESTORED: u64 = u64::MAX;
 
 fn failed(error: quorate_sql::error::Error) -> Error {
     if error.code == SqlState::SNAPSHOT_TOO_OLD { Error::EpochGone } else { Error::Database(error.message.clone()) }
 }
 
-impl Inner {
+impl DatabaseState {
     fn backup_error(&self, error: TxnError) -> Error {
         failed(self.error(error))
     }
@@ -51,20 +52,20 @@ fn stored(Epoch { number, at, time_ms, sets }: Epoch) -> backup::Epoch {
     backup::Epoch { number, at: at.0, time_ms, sets }
 }
 
-/// A database, for the backups to one location.
-pub struct BackedUp<'a> {
-    /// Which.
+/// A database as the source of backups to one location.
+pub struct BackupSource<'a> {
+    /// The database.
     pub database: &'a Database,
-    /// How backups know it.
+    /// Its identity in backups.
     pub origin: Origin,
-    /// Under which epochs are held for this location.
+    /// The id under which epochs are pinned for this location.
     pub hold: u64,
-    /// The backups follow each other without end.
+    /// Whether the backup is continuous.
     pub is_continuous: bool,
 }
 
 #[async_trait]
-impl Source for BackedUp<'_> {
+impl Source for BackupSource<'_> {
     fn origin(&self) -> Origin {
         self.origin.clone()
     }
@@ -75,7 +76,7 @@ impl Source for BackedUp<'_> {
 
     async fn epoch_after(&self, last: &backup::Epoch) -> Result<Option<backup::Epoch>, Error> {
         let inner = &self.database.inner;
-        // Each one holds writers up for a moment, so one that is there anyway is taken.
+        // Creating an epoch briefly blocks writers, so an existing one is preferred.
         let newest = match inner.find_epochs(Selection::Newest(1)).await.map_err(failed)?.pop() {
             Some(newest) if newest.number > last.number => newest,
             _ => inner.make_epoch(true).await.map_err(failed)?,
@@ -103,13 +104,13 @@ impl Source for BackedUp<'_> {
 }
 
 struct AtEpoch<'a> {
-    inner: &'a Inner,
+    inner: &'a DatabaseState,
     epoch: Epoch,
-    known: Arc<Known>,
+    known: Arc<CatalogSnapshot>,
 }
 
 impl AtEpoch<'_> {
-    /// The first key from `key` on that a set may give to the backup.
+    /// The first key at or after `key` that a set may contribute to the backup.
     fn next_start(&self, set: SetId, key: Bytes) -> Option<Bytes> {
         let id = key.first_chunk().map_or(0, |id| u32::from_be_bytes(*id));
         let mut extents = self.known.extents().0.range(id..);
@@ -117,7 +118,7 @@ impl AtEpoch<'_> {
         Some(key.max(range_of(*next).0))
     }
 
-    /// A piece of one set, and where it goes on.
+    /// One page of a set, and the key at which to resume.
     async fn page_of(
         &self,
         set: SetId,
@@ -153,7 +154,7 @@ impl View for AtEpoch<'_> {
     fn catalog(&self) -> Vec<Record> {
         let described =
             self.known.rows.iter().filter(|(id, _)| **id != MAP).map(|(id, row)| (table_key(*id), row.clone()));
-        // Its versions begin anew; storage ids go on.
+        // The catalog version restarts; storage ids continue.
         let version = VersionRow { version: 1, ..self.known.version };
         let rows: BTreeMap<_, _> = described.chain([(VersionRow::key(), version.encode())]).collect();
         rows.into_iter().map(|(key, value)| Record { slot: None, key, value: Some(value) }).collect()
@@ -163,7 +164,7 @@ impl View for AtEpoch<'_> {
         self.known.extents().0.keys().map(|id| range_of(*id)).map(|(start, end)| start..end).collect()
     }
 
-    /// The cursor lists the sets that are left, each with where it goes on.
+    /// The cursor lists the remaining sets, each with its resume key.
     async fn page(
         &self,
         since: Option<&backup::Epoch>,
@@ -174,7 +175,7 @@ impl View for AtEpoch<'_> {
         }
         let mut left: Vec<(SetId, Bytes)> = match cursor {
             [] => self.epoch.sets.iter().map(|set| (*set, Bytes::new())).collect(),
-            // Written by another program: the backup begins anew.
+            // Another version wrote the cursor, so the backup restarts.
             cursor => postcard::from_bytes(cursor).map_err(|_| Error::EpochGone)?,
         };
         let (now, since) =
@@ -190,15 +191,15 @@ impl View for AtEpoch<'_> {
     }
 }
 
-/// A database that was made for one backup, and has the map that it was made with.
-pub struct Restored<'a> {
-    inner: &'a Inner,
-    /// Of the backup's database.
+/// A database that was created for one restore and still has its initial distribution map.
+pub struct RestoreDestination<'a> {
+    inner: &'a DatabaseState,
+    /// The routing version of the backed-up database.
     layout: u64,
 }
 
-impl<'a> Restored<'a> {
-    /// What is written to it gets timestamps above all in the backup.
+impl<'a> RestoreDestination<'a> {
+    /// Restored rows get timestamps above all timestamps in the backup.
     pub fn new(database: &'a Database, backup: &Manifest) -> Self {
         Self::at(database, &backup.epoch, backup.layout)
     }
@@ -206,7 +207,7 @@ impl<'a> Restored<'a> {
     /// The same for rows that are read from another database at `epoch`.
     pub(crate) fn at(database: &'a Database, epoch: &backup::Epoch, layout: u64) -> Self {
         database.inner.coordinator.come_after(Timestamp(epoch.at));
-        Restored { inner: &database.inner, layout }
+        RestoreDestination { inner: &database.inner, layout }
     }
 
     async fn position_of(set: SetId, txn: &mut Transaction) -> Result<u64, TxnError> {
@@ -214,7 +215,7 @@ impl<'a> Restored<'a> {
         Ok(row.and_then(|row| row.first_chunk().copied()).map_or(0, u64::from_be_bytes))
     }
 
-    /// Writes rows to some sets, unless those have come to `end` before.
+    /// Writes rows to `sets`, unless their progress has already reached `end`.
     async fn advance(&self, sets: &[SetId], records: &[&Record], end: u64) -> Result<(), TxnError> {
         let mut txn = self.inner.coordinator.begin(Options::default());
         for set in sets {
@@ -246,7 +247,7 @@ impl<'a> Restored<'a> {
 }
 
 #[async_trait]
-impl Destination for Restored<'_> {
+impl Destination for RestoreDestination<'_> {
     async fn position(&self) -> Result<u64, Error> {
         let of_set = async |set| Self::position_of(set, &mut self.inner.coordinator.begin(Options::default())).await;
         let positions = try_join_all(self.inner.first_map.complete().map(of_set)).await;
@@ -268,13 +269,17 @@ impl Destination for Restored<'_> {
         if records.iter().any(|(_, record)| record.slot.is_some_and(|slot| usize::from(slot) >= slots)) {
             return Err(Error::Damaged("the slot of a row".to_owned()));
         }
-        self.inner.first_map.complete().try_for_each(|set| require_room(set, &self.inner.router)).map_err(failed)?;
+        self.inner
+            .first_map
+            .complete()
+            .try_for_each(|set| require_disk_space(set, &self.inner.router))
+            .map_err(failed)?;
         let written = try_join_all(self.inner.first_map.complete().map(|set| self.write_to(set, &records, end))).await;
         written.map(drop).map_err(|error| self.inner.backup_error(error))
     }
 
     async fn finish(&self, mut catalog: Vec<Record>) -> Result<(), Error> {
-        // Builds of indexes that were under way have cursors into the old sets: by another routing they begin anew.
+        // Unfinished index backfills have cursors into the old sets. A new routing version restarts them.
         let mut map = self.inner.first_map.clone();
         map.routing = self.layout + 1;
         catalog.push(Record { slot: None, key: table_key(MAP), value: Some(map.encode()) });

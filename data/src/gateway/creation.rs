@@ -18,7 +18,7 @@ use quorate_sql::storage::system_rows::{self, SystemRow};
 use quorate_sql::storage::{self, Database as _, TransactionOptions};
 use tokio::time::Instant;
 
-use super::backup::{BackedUp, Restored};
+use super::backup::{BackupSource, RestoreDestination};
 use crate::sql::database::Database;
 
 /// How long one step is retried: long enough for a replica set to elect a leader, or an instance to restart.
@@ -56,9 +56,9 @@ fn without_settings(mut record: Record) -> Result<Record, BackupError> {
 }
 
 impl Database {
-    fn as_template(&self, request: RequestId) -> BackedUp<'_> {
+    fn as_template(&self, request: RequestId) -> BackupSource<'_> {
         let origin = Origin { identity: String::new(), lineage: self.inner.lineage };
-        BackedUp { database: self, origin, hold: request, is_continuous: false }
+        BackupSource { database: self, origin, hold: request, is_continuous: false }
     }
 
     /// Copies `template` into this empty database. May be called only once, and must be followed by
@@ -71,7 +71,7 @@ impl Database {
             return Err(BackupError::EpochGone);
         }
         let view = retry(is_unavailable, || source.view(&epoch)).await?;
-        let destination = Restored::at(self, &epoch, view.layout());
+        let destination = RestoreDestination::at(self, &epoch, view.layout());
         let (mut cursor, mut end) = (Some(Vec::new()), 0);
         while let Some(from) = cursor {
             let (page, next) = retry(is_unavailable, || view.page(None, &from)).await?;

@@ -1,4 +1,5 @@
-//! What is done with a database when its replica sets change: SQL's rows as the mover sees them, and what operators ask before and after a loss.
+//! Changes to a database's replica sets: the SQL schema as the slot mover sees it, and operators' queries before and
+//! after a loss.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,13 +21,13 @@ use tokio::time::Instant;
 use crate::database::state::Access;
 use crate::sql::database::{Database, own_session};
 use crate::store::catalog::{
-    Known, MAP, TRANSACTIONS, VersionRow, range_of, slot_of_transaction, table_key, table_of_key, table_range,
+    CatalogSnapshot, MAP, TRANSACTIONS, VersionRow, range_of, slot_of_transaction, table_key, table_of_key, table_range,
 };
 
-/// More changes of one table, and more storage ids, than a lost set can have been ahead of those that are left.
+/// Exceeds the number of table versions and storage ids by which a lost set can have been ahead of the others.
 const LEAP: u32 = 1 << 16;
 
-/// How long the rows of all tables are counted for an estimate.
+/// The time limit for estimating the row counts of all tables.
 const CENSUS_MAX: Duration = Duration::from_secs(5);
 
 fn failed(error: Error) -> TxnError {
@@ -74,7 +75,8 @@ impl Schema for Database {
     }
 
     fn extents(&self, catalog: &CatalogRows) -> Result<Vec<Extent>, TxnError> {
-        let known = Known::new(version_of(catalog)?, catalog.clone(), &self.inner.first_map).map_err(failed)?;
+        let known =
+            CatalogSnapshot::new(version_of(catalog)?, catalog.clone(), &self.inner.first_map).map_err(failed)?;
         let of_sql = known.extents().0.clone().into_iter().map(|(id, extent)| {
             let is_spread = !extent.is_duplicate();
             let slot_of: SlotOf = Box::new(move |key, value| match extent.placement(key, value).map_err(failed)? {
@@ -90,7 +92,7 @@ impl Schema for Database {
 
     async fn mend(&self, lost: &BTreeSet<Slot>) -> Result<Vec<String>, TxnError> {
         self.inner.refresh_anywhere().await.map_err(failed)?;
-        let mut session = own_session(&self.inner, Access::Mending).map_err(failed)?;
+        let mut session = own_session(&self.inner, Access::Repair).map_err(failed)?;
         let notes = session.mend_after_loss(&|slot| lost.contains(&slot)).await.map_err(failed)?;
         notes.iter().for_each(
             |note| tracing::warn!(database = self.inner.name, note = ?note, "recovery after the loss of a replica set"),
@@ -106,17 +108,17 @@ impl Database {
         mover.reach(goal).await.map_err(|error| self.inner.error(error).message.clone())
     }
 
-    /// Lets `sets`, which are all there are, forget the commits that every one of them has known for `retention`.
+    /// Lets `sets`, which must be all sets, forget the commits that each of them has known for `retention`.
     pub async fn release_outcomes(&self, sets: &[SetId], retention: Duration) -> Result<(), TxnError> {
         self.inner.coordinator.release_outcomes(sets, retention).await
     }
 
-    /// The child rows without parents, which are deleted on request.
+    /// Finds child rows without parents, and optionally deletes them.
     pub async fn orphans(&self, delete: bool) -> Result<Vec<OrphanReport>, Error> {
         own_session(&self.inner, Access::Open)?.orphans(delete).await
     }
 
-    /// The set of each slot, by the map that one set has.
+    /// The owner of each slot, according to the map stored in `set`.
     pub async fn owners(&self, set: SetId) -> Result<Vec<SetId>, Error> {
         Ok(self.inner.refresh_catalog(set).await?.map.slots().map(|(_, owner)| owner).collect())
     }
@@ -145,7 +147,7 @@ impl Database {
         Ok(counted)
     }
 
-    /// The rows of a table that are found until then, and whether there are more.
+    /// Counts a table's rows until the deadline. Also returns whether the count is incomplete.
     async fn count(&self, map: &Map, set: SetId, table: &Table, until: Instant) -> Result<(u64, bool), TxnError> {
         let ((start, end), mut rows) = (range_of(table.storage_id), 0);
         let is_stray = |key: &Bytes| {

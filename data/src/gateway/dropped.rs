@@ -1,10 +1,11 @@
-//! Removes the rows and entries of what was dropped, truncated or rewritten, in the replica sets that this instance leads (rule 23).
+//! Removes the rows and entries of what was dropped, truncated or rewritten, in the replica sets that this instance
+//! leads (rule 23).
 //!
 //! A storage id is *dead* if a store has committed rows under it, and a catalog that is read afterwards has nothing
 //! under it. Rows are committed with or after the catalog that names their id, and ids are never reused, so it stays
 //! dead. The order matters: ids are not committed in the order of their allocation.
 //!
-//! The dead ids are not stored. A new leader finds the same ids, and takes the last change of the catalog for the moment at which they died.
+//! Dead ids are not stored. A new leader finds the same ids, and assumes that they died at the last catalog change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,33 +18,33 @@ use quorate_txn::coordinator::Options;
 use quorate_txn::protocol::SetId;
 use quorate_txn::{ReplicaSet, StoreError};
 
-use crate::database::state::Inner;
-use crate::store::catalog::{FIRST_STORAGE_ID, Known, VersionRow, range_of, release_key};
+use crate::database::state::DatabaseState;
+use crate::store::catalog::{CatalogSnapshot, FIRST_STORAGE_ID, VersionRow, range_of, release_key};
 
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Commits from before feature level 3 and recoveries write no release row, so other changes are looked at this often.
+/// Commits from before feature level 3 and recoveries write no release row, so other changes trigger a scan this often.
 const RESCAN_AFTER: Duration = Duration::from_secs(300);
 
 /// The most storage ids in one command.
 const AT_ONCE: usize = 256;
 
-/// What is known of one set.
+/// The cleanup state of one set.
 #[derive(Default)]
 struct Dropped {
-    /// When the catalog was committed by which its store was last gone through.
+    /// The commit timestamp of the catalog that the last scan used.
     looked_at: Timestamp,
-    /// When that was done, and when the release row had been committed.
+    /// The time of the last scan, and the release row's commit timestamp then.
     last_scan: Option<(Instant, Option<Timestamp>)>,
-    /// The dead ids that it has rows of, each with a moment at which it was dead.
+    /// The dead ids that still have rows, each with a timestamp at which it was dead.
     dead: BTreeMap<u32, Timestamp>,
 }
 
-/// Never ends. Unless it `makes_epochs`, rows stay until others have made two.
-pub(crate) async fn keep_discarding(database: Arc<Inner>, makes_epochs: bool) {
+/// Never returns. Unless `makes_epochs` is set, rows remain until two epochs have been created otherwise.
+pub(crate) async fn keep_discarding(database: Arc<DatabaseState>, makes_epochs: bool) {
     let mut sets: BTreeMap<SetId, Dropped> = BTreeMap::new();
     loop {
-        quorate_raft::beat(LOOK_EVERY).await;
+        quorate_raft::beat(POLL_INTERVAL).await;
         let known = database.known();
         sets.retain(|set, _| is_whole(&known, *set));
         for set in known.sets_from(0).filter(|set| is_whole(&known, *set) && database.works_at_level_2()) {
@@ -54,13 +55,13 @@ pub(crate) async fn keep_discarding(database: Arc<Inner>, makes_epochs: bool) {
     }
 }
 
-/// This instance's element, if it leads. Nobody may hold it while they wait for others: that would keep it from being unloaded.
-fn leader(database: &Inner, set: SetId) -> Option<Arc<ReplicaSet>> {
+/// This instance's replica, if it leads. Must not be held across remote calls, which would delay unloading.
+fn leader(database: &DatabaseState, set: SetId) -> Option<Arc<ReplicaSet>> {
     database.router.led(set).map(|element| element.replica())
 }
 
-/// Whether a set has the whole catalog: one that is being filled or mended gets it piece by piece.
-fn is_whole(known: &Known, set: SetId) -> bool {
+/// Whether a set has the complete catalog. One that is being filled or repaired receives it in parts.
+fn is_whole(known: &CatalogSnapshot, set: SetId) -> bool {
     known.map.complete().any(|complete| complete == set) && known.map.closed.is_empty()
 }
 
@@ -77,12 +78,12 @@ fn stored_ids(replica: &ReplicaSet) -> Result<Vec<u32>, StoreError> {
 }
 
 /// Whether an id that had rows before the catalog was read is dead.
-fn is_dead(known: &Known, id: u32) -> bool {
+fn is_dead(known: &CatalogSnapshot, id: u32) -> bool {
     id < known.version.next_storage_id && !known.extents().0.contains_key(&id)
 }
 
 impl Dropped {
-    async fn tend(&mut self, database: &Inner, set: SetId, makes_epochs: bool) -> Result<(), Error> {
+    async fn tend(&mut self, database: &DatabaseState, set: SetId, makes_epochs: bool) -> Result<(), Error> {
         self.find(database, set).await?;
         let Some(replica) = leader(database, set) else { return Ok(()) };
         let standing = replica.standing();
@@ -94,7 +95,7 @@ impl Dropped {
             tracing::info!(database = database.name, set, storage_ids = ?due, "dropped rows were removed");
             self.dead.retain(|id, _| !due.contains(id));
         }
-        // The last two epochs are always kept, so in a database that rests the one before the last change would be for ever.
+        // The last two epochs are always retained, so an idle database would keep the dropped rows forever.
         let written = database.router.has_full_disk(set).then_some(standing.written);
         let passed = self.dead.values().copied().chain(written).filter(|since| *since <= standing.garbage).max();
         let lacks_epochs = passed.is_some_and(|passed| replica.lacks_epochs(passed));
@@ -105,8 +106,8 @@ impl Dropped {
         Ok(())
     }
 
-    /// Goes through the store, if a change of the catalog may have left rows behind.
-    async fn find(&mut self, database: &Inner, set: SetId) -> Result<(), Error> {
+    /// Scans the store for dead ids, if a catalog change may have left rows behind.
+    async fn find(&mut self, database: &DatabaseState, set: SetId) -> Result<(), Error> {
         let failed = |error: StoreError| Error::internal(error.to_string());
         let newest = |key: &[u8]| leader(database, set).map_or(Ok(None), |replica| replica.newest(key)).map_err(failed);
         let Some((changed, _)) = newest(&VersionRow::key())?.filter(|(changed, _)| *changed != self.looked_at) else {
@@ -122,7 +123,7 @@ impl Dropped {
         let mut known = database.refresh_catalog(set).await?;
         dead.retain(|id| is_dead(&known, *id));
         if dead.iter().any(|id| !self.dead.contains_key(id)) {
-            // From the set itself, and not what is cached: rows are destroyed on its word.
+            // Bypasses the cache, because rows are destroyed based on this catalog.
             let mut reader = database.coordinator.begin(Options::default());
             let version = database.read_version(&mut reader, set).await?;
             known = Arc::new(database.read_tables(&mut reader, set, version).await?);

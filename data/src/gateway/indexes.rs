@@ -1,4 +1,4 @@
-//! What an instance does about indexes without a client: it goes on with builds whose sessions have gone, and compares indexes with their tables.
+//! Index work without a client: resumes backfills whose sessions have ended, and verifies indexes against their tables.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::SetId;
 
 use super::outdated::OutdatedObjects;
-use crate::database::state::{Access, Inner};
+use crate::database::state::{Access, DatabaseState};
 use crate::sql::database::{Database, own_session};
 
-/// A build that has not moved between two looks is gone on with. If its session was only held up, it is left to that again.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// How long the sets may take to say that no look is needed.
+/// A build that made no progress between two checks is resumed. If its session was only slow, that takes over again.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the sets may take to report their last writes.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 const VERIFY_ATTEMPTS: usize = 3;
 
@@ -25,7 +25,7 @@ impl Database {
     }
 }
 
-async fn verify(database: &Arc<Inner>) -> Result<Vec<IndexReport>, Error> {
+async fn verify(database: &Arc<DatabaseState>) -> Result<Vec<IndexReport>, Error> {
     // After rows have moved, the first attempt may only find out that this gateway's map is outdated.
     for _ in 1..VERIFY_ATTEMPTS {
         match own_session(database, Access::Open)?.verify_indexes().await {
@@ -36,16 +36,16 @@ async fn verify(database: &Arc<Inner>) -> Result<Vec<IndexReport>, Error> {
     own_session(database, Access::Open)?.verify_indexes().await
 }
 
-/// Never ends.
-pub(crate) async fn keep_building(database: Arc<Inner>) {
+/// Resumes stalled index builds. Never returns.
+pub(crate) async fn keep_building(database: Arc<DatabaseState>) {
     let (mut seen, mut looked_after, mut outdated) = (Vec::new(), None, OutdatedObjects::default());
     loop {
-        // Instances look at different times, so that mostly one goes on and the others see it move.
-        tokio::time::sleep(LOOK_EVERY.mul_f64(1.0 + rand::random::<f64>() / 2.0)).await;
+        // With jitter, usually one instance resumes a build and the others see its progress.
+        tokio::time::sleep(POLL_INTERVAL.mul_f64(1.0 + rand::random::<f64>() / 2.0)).await;
         if !database.works_at_level_2() {
             continue;
         }
-        // A leader that is read keeps its horizon ahead through the log, so a database that is looked at would never rest.
+        // Reads make a leader advance its horizon through the log, so polling would keep an idle database busy.
         let written = last_writes(&database).await;
         if written.is_some() && written == looked_after && seen.is_empty() && !outdated.is_due(&database) {
             continue;
@@ -60,15 +60,19 @@ pub(crate) async fn keep_building(database: Arc<Inner>) {
     }
 }
 
-/// When each set was last written; `None` unless all say so soon.
-async fn last_writes(database: &Inner) -> Option<Vec<(SetId, Timestamp)>> {
+/// When each set was last written; `None` unless all respond in time.
+async fn last_writes(database: &DatabaseState) -> Option<Vec<(SetId, Timestamp)>> {
     let sets: Vec<SetId> = database.starting_point().await.sets_from(0).collect();
     let standings = tokio::time::timeout(ANSWER_MAX, database.coordinator.standings(&sets)).await.ok()?.ok()?;
     Some(sets.into_iter().zip(standings.iter().map(|standing| standing.written)).collect())
 }
 
-async fn look(database: &Arc<Inner>, seen: &mut Vec<Build>, outdated: &mut OutdatedObjects) -> Result<(), Error> {
-    // Statistics and quiet changes of the map are compared by no transaction, so this is how a gateway comes by them.
+async fn look(
+    database: &Arc<DatabaseState>,
+    seen: &mut Vec<Build>,
+    outdated: &mut OutdatedObjects,
+) -> Result<(), Error> {
+    // No transaction validates statistics or unannounced map changes, so a gateway learns of them here.
     database.refresh_anywhere().await?;
     let mut session = own_session(database, Access::Open)?;
     let before = std::mem::replace(seen, session.index_builds().await?);

@@ -12,7 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{dropped, indexes, statistics};
 use crate::database::epochs;
-use crate::database::state::{Inner, Shared};
+use crate::database::state::{DatabaseState, SharedState};
 use crate::replica_set::router::Router;
 use crate::sql::database::Database;
 
@@ -23,13 +23,13 @@ impl Database {
         gateway: GatewayId,
         level: FeatureLevel,
         router: Arc<Router>,
-        shared: Shared,
+        shared: SharedState,
         clock: Arc<Clock>,
         (config, epoch_interval): (Config, Duration),
     ) -> Self {
-        let inner = Arc::new(Inner::new(directory, gateway, level, router, shared, clock, config));
+        let inner = Arc::new(DatabaseState::new(directory, gateway, level, router, shared, clock, config));
         let building = tokio::spawn(indexes::keep_building(inner.clone()));
-        let making = tokio::spawn(epochs::keep_making(inner.clone(), epoch_interval));
+        let making = tokio::spawn(epochs::keep_creating(inner.clone(), epoch_interval));
         let discarding = tokio::spawn(dropped::keep_discarding(inner.clone(), !epoch_interval.is_zero()));
         let sampling = tokio::spawn(statistics::keep_sampling(inner.clone()));
         let tasks = [building, making, discarding, sampling].map(AbortOnDropHandle::new).into();

@@ -9,7 +9,7 @@ use quorate_sql::corrections::Semantics;
 use quorate_sql::error::Error;
 use quorate_sql::session::Session;
 
-use crate::database::state::Inner;
+use crate::database::state::DatabaseState;
 
 /// The progress of one instance with one database.
 #[derive(Default)]
@@ -20,19 +20,19 @@ pub(crate) struct OutdatedObjects {
     reported: Vec<OutdatedObject>,
 }
 
-fn state_of(database: &Inner) -> (Semantics, u64) {
+fn state_of(database: &DatabaseState) -> (Semantics, u64) {
     (Semantics::of_level(database.feature_level()), database.known().catalog.version())
 }
 
 impl OutdatedObjects {
     /// Whether the upgrade is finalized, and it or the catalog is newer than the last review.
-    pub(crate) fn is_due(&self, database: &Inner) -> bool {
+    pub(crate) fn is_due(&self, database: &DatabaseState) -> bool {
         let state = state_of(database);
         state.0 == Semantics::CURRENT && self.reviewed != Some(state)
     }
 
     /// Rebuilds and reports, if that is due. Errors: those of transactions, after which it is still due.
-    pub(crate) async fn review(&mut self, database: &Inner, session: &mut Session) -> Result<(), Error> {
+    pub(crate) async fn review(&mut self, database: &DatabaseState, session: &mut Session) -> Result<(), Error> {
         if !self.is_due(database) {
             return Ok(());
         }

@@ -17,7 +17,7 @@ use quorate_sql::table_statistics::{Origin, Stored};
 use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::SetId;
 
-use crate::database::state::Inner;
+use crate::database::state::DatabaseState;
 use source::ReplicaSource;
 
 const TICK: Duration = Duration::from_millis(500);
@@ -35,8 +35,8 @@ pub fn totals() -> (u64, Duration) {
     (SAMPLES.load(Ordering::Relaxed), Duration::from_micros(SAMPLING_MICROS.load(Ordering::Relaxed)))
 }
 
-/// Never ends.
-pub(crate) async fn keep_sampling(database: Arc<Inner>) {
+/// Samples tables as they become due. Never returns.
+pub(crate) async fn keep_sampling(database: Arc<DatabaseState>) {
     let (cache, mut schedule) = (&database.board.estimates, Schedule::default());
     cache.set_automatic();
     loop {
@@ -55,7 +55,7 @@ pub(crate) async fn keep_sampling(database: Arc<Inner>) {
     }
 }
 
-async fn sample_due(database: &Inner, schedule: &mut Schedule, due: &[(u32, SampleKind)]) {
+async fn sample_due(database: &DatabaseState, schedule: &mut Schedule, due: &[(u32, SampleKind)]) {
     let last_writes = last_writes(database).await;
     let write_mark =
         last_writes.as_ref().map(|writes| writes.values().fold(0, |mark: u64, written| mark.wrapping_add(written.0)));
@@ -95,7 +95,7 @@ async fn sample_due(database: &Inner, schedule: &mut Schedule, due: &[(u32, Samp
 }
 
 /// When each replica set was last written, through any gateway; `None` unless all of them report it soon.
-async fn last_writes(database: &Inner) -> Option<HashMap<SetId, Timestamp>> {
+async fn last_writes(database: &DatabaseState) -> Option<HashMap<SetId, Timestamp>> {
     if !database.works_at_level_2() {
         return None;
     }

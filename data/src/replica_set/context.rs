@@ -10,7 +10,7 @@ use quorate_txn::clock::Clock;
 use quorate_txn::store::StoreMemory;
 
 use crate::store::disk::Disk;
-use crate::store::element::Patience;
+use crate::store::element::TransactionSettings;
 
 /// The locations of elements' files. The implementor holds the data directory's lock for as long as it lives.
 pub trait ElementPaths: Send + Sync {
@@ -21,22 +21,22 @@ pub trait ElementPaths: Send + Sync {
     fn scratch(&self, number: ElementNumber) -> PathBuf;
 }
 
-/// What elements need of their instance.
-pub struct Surroundings {
-    /// Where stores live.
+/// The resources and settings that elements need from their instance.
+pub struct ElementContext {
+    /// The locations of the stores.
     pub directory: Arc<dyn ElementPaths>,
-    /// How much room they have.
+    /// The file system that holds them.
     pub disk: Arc<Disk>,
-    /// Groups run here.
+    /// Runs the Raft groups.
     pub raft: RaftHost,
-    /// The runtime of consensus, on which groups are started.
+    /// The runtime on which Raft groups are started.
     pub raft_runtime: tokio::runtime::Handle,
     /// The instance's clock.
     pub clock: Arc<Clock>,
     /// Memory that all stores share.
     pub memory: StoreMemory,
-    /// How long transactions wait for each other.
-    pub patience: Patience,
+    /// Transaction timeouts and history retention.
+    pub transaction_settings: TransactionSettings,
     /// Bytes of log kept for members that are behind.
     pub log_retention: u64,
     /// How long log is kept for members that are behind.

@@ -1,9 +1,10 @@
-//! The elements of this instance: brings each to what management ordered, one small step at a time, and says how far it is.
+//! The elements of this instance: reconciles each with its desired state, step by step, and reports its status.
 //!
-//! Orders are levels. One task an element compares the newest order with what is, takes the next step, and waits for news; a step that failed is repeated
-//! only when the order's attempt rises or the process starts anew. The same task does the element's regular duties.
+//! Reconciliation is level-triggered. One task per element compares the desired state with the actual one, takes the
+//! next step and waits for a change. A failed step is retried only when the order's attempt number rises or the process
+//! restarts. The same task runs the element's periodic maintenance.
 
-mod life;
+mod lifecycle;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,21 +27,21 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::context::Surroundings;
+use super::context::ElementContext;
 use super::revival;
 use crate::store::disk::Disk;
 use crate::store::element::{self, Element};
 
-/// Gives an element the way to its database's other sets.
+/// Returns the router to the replica sets of a database.
 pub type SetsOf = Box<dyn Fn(u32) -> Arc<dyn Sets> + Send + Sync>;
 
 /// The elements of one instance.
 pub struct Elements {
-    surroundings: Surroundings,
+    context: ElementContext,
     sets: std::sync::OnceLock<SetsOf>,
     entries: Mutex<BTreeMap<ElementNumber, Arc<Entry>>>,
     serving: RwLock<BTreeMap<(u32, SetId), Arc<Element>>>,
-    /// When management last had no newer orders than those taken here.
+    /// When management last confirmed that the desired state here is current.
     confirmed: Mutex<Option<Instant>>,
     changed: watch::Sender<u64>,
     stop: CancellationToken,
@@ -51,9 +52,10 @@ struct Entry {
     order: Mutex<ElementOrder>,
     state: Mutex<State>,
     news: Notify,
-    /// The newest orders do not know it: its era is over, or its instance deleted. Changed and acted on under the lock of the entries.
+    /// The desired state no longer lists the element: its management generation has ended, or its instance was deleted.
+    /// Written and acted on only under the lock of the entries.
     forgotten: AtomicBool,
-    /// What it has to report of a move in its set.
+    /// The outcome of a move in its set, to be reported.
     moved: Mutex<Option<Outcome>>,
     /// The copies that it cannot bring up to date, if it is a witness.
     outrun: Mutex<Vec<ElementNumber>>,
@@ -68,14 +70,14 @@ struct State {
     element: Option<Arc<Element>>,
     /// When its group was started.
     started: Option<Instant>,
-    /// Whether this process made its files, and so there was nothing to catch up with, unless a copy came.
+    /// This process created its files, so it had nothing to catch up with unless it received a snapshot.
     made: bool,
-    /// What it had when it last began to wait for seed.
+    /// Its contents when it last began to wait for seed.
     waiting: Option<Arc<(Recollection, Remains)>>,
 }
 
 impl State {
-    /// What it has, if it waits for seed.
+    /// Its contents, if it is waiting for seed.
     fn has(&self) -> Option<&(Recollection, Remains)> {
         self.waiting.as_deref().filter(|_| self.status == Status::WaitingForSeed)
     }
@@ -86,10 +88,10 @@ impl State {
 }
 
 impl Elements {
-    /// No element runs before orders come.
-    pub fn new(surroundings: Surroundings) -> Arc<Self> {
+    /// No element runs until the first desired state arrives.
+    pub fn new(context: ElementContext) -> Arc<Self> {
         Arc::new(Self {
-            surroundings,
+            context,
             sets: std::sync::OnceLock::new(),
             entries: Mutex::default(),
             serving: RwLock::default(),
@@ -100,7 +102,7 @@ impl Elements {
         })
     }
 
-    /// Says how elements reach the sets of their database; once, before orders.
+    /// Sets how elements reach the other sets of their database. Must be called once, before [`Self::take_orders`].
     pub fn connect(&self, sets: SetsOf) {
         let first = self.sets.set(sets).is_ok();
         assert!(first, "elements are connected once");
@@ -111,26 +113,27 @@ impl Elements {
         self.serving.read().get(&(database, set)).cloned()
     }
 
-    /// The file system that they are in.
+    /// The file system that holds the elements.
     pub fn disk(&self) -> &Arc<Disk> {
-        &self.surroundings.disk
+        &self.context.disk
     }
 
-    /// Rises whenever a status changes.
+    /// A counter that rises whenever a status changes.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
 
-    /// Has the logs of these elements relaxed, and all others synced when it returns. Blocks if that is a change.
+    /// Disables fsync for the logs of relaxed elements, and makes all other logs durable. Blocks if that is a change.
     fn relax(&self, orders: &[ElementOrder]) {
         let relaxed = orders.iter().filter(|order| order.is_relaxed && !self.stop.is_cancelled());
         let groups = relaxed.map(|order| GroupId { database: order.database, set: order.set }).collect();
-        if let Err(error) = self.surroundings.raft.log().relax(groups) {
+        if let Err(error) = self.context.raft.log().relax(groups) {
             quorate_raft::fatal(&format!("change the durability of the log: {error}"));
         }
     }
 
-    /// Compares with new orders; steps follow in the background, but for a change of the durability. Does nothing once the elements are being shut down.
+    /// Adopts a new desired state. Durability changes at once; all other steps run in the background. Starts nothing
+    /// after shutdown has begun.
     pub fn take_orders(self: &Arc<Self>, orders: &[ElementOrder]) {
         self.relax(orders);
         let mut entries = self.entries.lock();
@@ -138,7 +141,8 @@ impl Elements {
             return;
         }
         for order in orders {
-            // A new era may not know that an element was destroyed: it is told that the files are lost.
+            // A new management generation may not know that an element was destroyed. It is told that the files are
+            // lost.
             let goes_on =
                 |entry: &&Arc<Entry>| order.goal == Goal::Destroyed || entry.state.lock().status != Status::Destroyed;
             if let Some(entry) = entries.get(&order.element).filter(goes_on) {
@@ -147,7 +151,7 @@ impl Elements {
                 entry.news.notify_one();
                 continue;
             }
-            let made = element::is_made(&self.surroundings.directory.element(order.element));
+            let made = element::is_made(&self.context.directory.element(order.element));
             let status = if made || order.created { Status::Unloaded } else { Status::Uncreated };
             let state = State {
                 status,
@@ -167,7 +171,8 @@ impl Elements {
                 outrun: Mutex::default(),
             });
             entries.insert(order.element, entry.clone());
-            self.tasks.spawn(quorate_raft::vital("the work of an element panicked", life::work(self.clone(), entry)));
+            self.tasks
+                .spawn(quorate_raft::vital("the work of an element panicked", lifecycle::work(self.clone(), entry)));
         }
         // An element that management does not know any more was destroyed long ago.
         let known: BTreeSet<_> = orders.iter().map(|order| order.element).collect();
@@ -182,20 +187,21 @@ impl Elements {
         }
     }
 
-    /// Lets go of an unloaded element if management has forgotten it. Nobody has decided to destroy it, so its files stay.
-    fn let_go(&self, entry: &Entry, order: &ElementOrder) -> bool {
+    /// Removes an unloaded element that management no longer lists. Its files stay, since nobody ordered their
+    /// deletion.
+    fn release_forgotten(&self, entry: &Entry, order: &ElementOrder) -> bool {
         let mut entries = self.entries.lock();
         let forgotten = entry.forgotten.load(Ordering::Relaxed);
         if forgotten {
             entries.remove(&order.element);
-            let files = self.surroundings.directory.element(order.element);
+            let files = self.context.directory.element(order.element);
             tracing::warn!(database = order.database_name, files = %files.display(), "the grid does not know this \
                  element; keeping its files");
         }
         forgotten
     }
 
-    /// What every element is at this moment.
+    /// The current status of every element.
     pub fn reports(&self) -> Vec<ElementReport> {
         let entries = self.entries.lock();
         entries
@@ -209,12 +215,12 @@ impl Elements {
             .collect()
     }
 
-    /// Notes that the orders taken so far hold all that management had decided at this time.
+    /// Records that the desired state here included all of management's decisions at this time.
     pub fn confirm_orders(&self, at: Instant) {
         *self.confirmed.lock() = Some(at);
     }
 
-    /// What has become of moves that the orders still speak of.
+    /// The outcomes of the moves that the desired state still lists.
     pub fn moved(&self) -> Vec<Outcome> {
         let awaited = |entry: &Arc<Entry>| {
             let id = entry.order.lock().moving()?.id;
@@ -228,7 +234,7 @@ impl Elements {
         self.entries.lock().values().flat_map(|entry| entry.outrun.lock().clone()).collect()
     }
 
-    /// What this instance's elements of a database are doing. Asks the file system for sizes.
+    /// Details of this instance's elements of a database. Reads sizes from the file system.
     pub fn details(&self, database: u32) -> Vec<ElementDetails> {
         let known: Vec<(ElementNumber, State)> = {
             let entries = self.entries.lock();
@@ -243,7 +249,7 @@ impl Elements {
             number,
             reported: state.status.word().to_owned(),
             message: state.message.clone(),
-            bytes: bytes_of(&self.surroundings.directory.element(number)),
+            bytes: bytes_of(&self.context.directory.element(number)),
             ..ElementDetails::default()
         };
         let Some((element, group)) = state.element.as_ref().and_then(|element| Some((element, element.group()?)))
@@ -279,7 +285,7 @@ impl Elements {
             .collect()
     }
 
-    /// What transactions hold in the sets of a database that elements of this instance lead.
+    /// The locks and prepared writes in the sets of a database that this instance leads.
     pub fn holdings(&self, database: u32) -> Vec<Holding> {
         let serving: Vec<(SetId, Arc<Element>)> = {
             let serving = self.serving.read();
@@ -300,11 +306,12 @@ impl Elements {
         .collect()
     }
 
-    /// What this instance's copies of a database have that run or wait for seed, those of the `lost` sets with the ends of their logs. Reads files.
+    /// The contents of this instance's replicas of a database that are running or waiting for seed. For the `lost`
+    /// sets, unapplied log entries are included. Reads files.
     pub fn remains(&self, database: u32, lost: &[SetId]) -> Result<Vec<Remains>, String> {
         let serving = self.serving.read().clone();
         let copies = serving.iter().filter(|((of, _), _)| *of == database);
-        let told = copies.map(|((_, set), element)| revival::remains(&self.surroundings, element, lost.contains(set)));
+        let told = copies.map(|((_, set), element)| revival::remains(&self.context, element, lost.contains(set)));
         let entries = Vec::from_iter(self.entries.lock().values().cloned());
         let waiting = entries.iter().filter(|entry| entry.order.lock().database == database);
         let waiting = waiting.filter_map(|entry| entry.state.lock().has().map(|(_, remains)| Ok(remains.clone())));
@@ -319,7 +326,7 @@ impl Elements {
     /// Stops all elements and closes their stores. No other ones are opened afterwards.
     pub async fn shut_down(&self) {
         {
-            // Orders may be taken at this moment: their work is waited for, or never begins.
+            // Excludes a concurrent `take_orders`: its tasks are either awaited below or never started.
             let _entries = self.entries.lock();
             self.stop.cancel();
         }
@@ -329,7 +336,7 @@ impl Elements {
         tokio::task::block_in_place(|| self.relax(&[]));
     }
 
-    /// Whether something is known here of another element of the same set: one that this one replaces, or is replaced by.
+    /// Whether another local element of the same set, a predecessor or successor, satisfies `is`.
     fn another(&self, order: &ElementOrder, is: impl Fn(ElementNumber, Status) -> bool) -> bool {
         self.entries.lock().values().any(|entry| {
             let (element, database, set) = {

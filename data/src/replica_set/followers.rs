@@ -1,11 +1,13 @@
-//! What a leader's answer means for the follower beside the gateway that asked.
+//! Decides how promptly a leader updates the follower on the requesting gateway's instance.
 //!
-//! A follower that nobody needs applies in batches, for much less. Statements that begin there without a lock (rule 27) do not need it hurried as long
-//! as they win. A wrong guess costs a message or a repetition, and no promise.
+//! A follower that nobody reads applies entries in batches, which is much cheaper. Optimistic statements (rule 27,
+//! local snapshots) need no faster updates while they succeed. A wrong guess costs a message or a retry, never
+//! correctness.
 
 use quorate_txn::protocol::{Failure, LogIndex, Operation, Reply, UNSETTLED};
 
-/// Whether a validation moves the snapshot of a reader. Others leave the position that is needed as it is, or are those of writers, who do not wait for their element.
+/// Whether a validation advances a reader's snapshot. Other validations need no newer log position, or come from
+/// writers, which do not wait for their local element.
 pub(crate) fn moves_reader(operation: &Operation) -> bool {
     match operation {
         Operation::Validate { txn, raise_to, .. } => txn.is_none() && raise_to.is_some(),
@@ -14,27 +16,27 @@ pub(crate) fn moves_reader(operation: &Operation) -> bool {
     }
 }
 
-/// What the follower is to hear.
+/// The update that the follower needs.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Need {
-    /// No more than an unused one.
+pub(crate) enum FollowerUpdate {
+    /// No more than an unused follower gets.
     Nothing,
-    /// Of every commit, for a while: the asker's next statement may begin there, and loses if it is behind.
-    News,
-    /// That too, and at once that this entry is committed: the asker goes on to read there.
-    Entry(LogIndex),
+    /// Every commit, for a while: the gateway's next statement may start there, and conflicts if the follower lags.
+    EveryCommit,
+    /// Every commit, and this commit index immediately: the gateway continues reading there.
+    CommitIndex(LogIndex),
 }
 
-impl Need {
+impl FollowerUpdate {
     pub(crate) fn after(answer: &Result<Reply, Failure>, moves_reader: bool) -> Self {
         let index = match answer {
             Ok(Reply::Snapshot { index, .. } | Reply::Read { index, .. } | Reply::Locked { index, .. }) => *index,
             Ok(Reply::LockedRows { system_index, .. }) => *system_index,
             Ok(Reply::Valid { index } | Reply::Rechecked { index, .. }) if moves_reader => *index,
             Ok(Reply::Committed(_)) => return Self::Nothing,
-            _ => return Self::News,
+            _ => return Self::EveryCommit,
         };
-        if index == UNSETTLED { Self::News } else { Self::Entry(index) }
+        if index == UNSETTLED { Self::EveryCommit } else { Self::CommitIndex(index) }
     }
 }
 
@@ -49,15 +51,15 @@ mod tests {
     #[test]
     fn a_reader_that_moves_its_snapshot_is_not_left_waiting_for_its_follower() {
         let (snapshot, raise_to) = (Timestamp::ZERO, Some(Timestamp::ZERO.next()));
-        for (txn, need) in [(None, Need::Entry(7)), (Some(TxnId(1)), Need::News)] {
+        for (txn, need) in [(None, FollowerUpdate::CommitIndex(7)), (Some(TxnId(1)), FollowerUpdate::EveryCommit)] {
             let validate = Operation::Validate { txn, snapshot, spans: Vec::new(), raise_to, proof: false };
-            assert_eq!(Need::after(&Ok(Reply::Valid { index: 7 }), moves_reader(&validate)), need);
+            assert_eq!(FollowerUpdate::after(&Ok(Reply::Valid { index: 7 }), moves_reader(&validate)), need);
 
             let patience = Patience { txn, age: 0, holds_locks: false, limit_ms: 1 };
             let search = Search { start: "a".into(), end: "b".into(), condition: Bytes::new() };
             let recheck = Operation::Recheck(Box::new(Recheck { patience, snapshot, search, raise_to, proof: false }));
             let answer = Reply::Rechecked { index: 7, has_changes: false, resume: None };
-            assert_eq!(Need::after(&Ok(answer), moves_reader(&recheck)), need);
+            assert_eq!(FollowerUpdate::after(&Ok(answer), moves_reader(&recheck)), need);
         }
     }
 
@@ -68,6 +70,9 @@ mod tests {
             Ok(Reply::LockedRows { snapshot: Timestamp::ZERO, index: 7, rows: Vec::new(), system_index: 2 }),
             Ok(Reply::Committed(Timestamp::ZERO)),
         ];
-        assert_eq!(answers.map(|answer| Need::after(&answer, false)), [Need::News, Need::Entry(2), Need::Nothing]);
+        assert_eq!(
+            answers.map(|answer| FollowerUpdate::after(&answer, false)),
+            [FollowerUpdate::EveryCommit, FollowerUpdate::CommitIndex(2), FollowerUpdate::Nothing]
+        );
     }
 }

@@ -1,9 +1,9 @@
-//! What a leader does about the members of its replica set: replaces one whose files were lost, and moves one to another instance.
+//! A leader's membership changes: replacing a member whose files were lost, and moving one to another instance.
 //!
-//! Management gives a lost element's place to a new one on the same instance. That instance destroys what is left of the old element, its log
-//! included, before it makes the new one; the set's leader lets the new one in as a learner and, once it has caught up, gives it the other's vote.
-//! A move is the same on another instance, and ends with an [`Outcome`] for management, which destroys nothing before.
-//! Each part looks at what is, so any of them may be interrupted and repeated.
+//! Management replaces a lost element with a new one on the same instance. That instance destroys the remains of the
+//! old element, including its log, before creating the new one. The leader adds the new element as a learner and, once
+//! it has caught up, gives it the old one's vote. A move does the same on another instance, and ends with an
+//! [`Outcome`], before which management destroys nothing. Every step is idempotent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use quorate_management::topology::moves::{Outcome, Steering};
 use quorate_raft::{Group, Member};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Between two looks at a change that is under way.
+/// The polling interval for a change in progress.
 const STEP: Duration = Duration::from_millis(50);
 
-/// Between two attempts to prepare for a move; each flushes the store.
+/// The retry interval for preparing a move. Each attempt flushes the store.
 const PREPARE_AGAIN: Duration = Duration::from_secs(1);
 
 /// One change of a membership.
@@ -28,7 +28,7 @@ struct Replacement {
     add: MemberPlace,
 }
 
-/// What brings the members nearer to those that are wanted, one at a time.
+/// The next replacement that brings the members closer to the desired ones.
 fn next(wanted: &[MemberPlace], members: &BTreeMap<ElementNumber, Member>) -> Option<Replacement> {
     let is_wanted = |element: &ElementNumber| wanted.iter().any(|place| place.element == *element);
     members.iter().filter(|(element, _)| !is_wanted(element)).find_map(|(remove, member)| {
@@ -37,8 +37,8 @@ fn next(wanted: &[MemberPlace], members: &BTreeMap<ElementNumber, Member>) -> Op
     })
 }
 
-/// The voters that a move brings about. A successor that has no vote yet leaves its place to the lost element, so that no move waits for it: its
-/// host may be gone for good, and only another move could cure that.
+/// The voters after a move. A lost element keeps its place while its successor has no vote, so that no move waits for
+/// the successor: its host may be gone permanently, which only another move could fix.
 fn without_successors(
     wanted: &[MemberPlace],
     voters: &BTreeMap<ElementNumber, Member>,
@@ -54,16 +54,17 @@ fn without_successors(
 #[derive(Default)]
 pub(crate) struct Membership {
     change: Option<(Replacement, AbortOnDropHandle<()>)>,
-    /// The work towards any other members, and the order that it follows.
+    /// The task for any other membership change, and the order that it follows.
     approach: Option<(ElementOrder, AbortOnDropHandle<Option<Outcome>>)>,
     /// The work of [`Membership::prepare`].
     preparing: Option<AbortOnDropHandle<()>>,
-    /// What became of the last move that ended under this leader.
+    /// The outcome of the last move that ended under this leader.
     pub(crate) outcome: Option<Outcome>,
 }
 
 impl Membership {
-    /// Sees to it that a move is made by a copy within its bandwidth. On every member: a new leader goes on filling the newcomer before it is asked.
+    /// Ensures that a move uses a snapshot and respects its bandwidth limit. Runs on every member, because a new leader
+    /// continues to replicate to the new element on its own.
     pub(crate) fn prepare(&mut self, group: &Group, order: &ElementOrder, runtime: &tokio::runtime::Handle) {
         let Some(Steering { moving: Some(ref moving), bandwidth, .. }) = order.steering else { return };
         let copies = moving.to.iter().map(|to| to.element).filter(|new| !order.witnesses().contains(new));
@@ -82,8 +83,8 @@ impl Membership {
         }
     }
 
-    /// Begins a change if one is due and none is under way. Catching up takes as long as it takes, so it runs beside the caller. `confirmed`:
-    /// the term in which this element leads, if management has confirmed the order since that began.
+    /// Starts a change if one is due and none is in progress. Catching up has no time limit, so it runs as a task.
+    /// `confirmed` is this element's term as leader, if management has confirmed the order during that term.
     pub(crate) fn look(
         &mut self,
         group: &Group,
@@ -98,7 +99,7 @@ impl Membership {
             if order.members.contains(&replacement.add) && outcome.is_none() {
                 return;
             }
-            // A move goes first, or the new element was lost as well and would be waited for without end.
+            // A move takes precedence, or the new element was lost too and would never catch up.
             self.stop();
         }
         if order.steering.is_some() && confirmed.is_none() {
@@ -148,7 +149,7 @@ impl Membership {
         }
     }
 
-    /// Another element leads; what was begun ends by itself.
+    /// Cancels the tasks, for example because another element leads.
     pub(crate) fn stop(&mut self) {
         (self.change, self.approach) = (None, None);
     }
@@ -161,12 +162,12 @@ async fn approach(group: Group, order: ElementOrder, term: u64) -> Option<Outcom
     while group.term() == Some(term) {
         let (wanted, outcome) = order.aim(|element| group.counts_on(element));
         let mut voters = group.members();
-        // Only members have predecessors: nothing stands in for what the move brings.
+        // Only existing members have predecessors; the element that the move adds has none.
         voters.retain(|element, at| {
             group.counts_on(*element) && order.members.iter().any(|member| member.instance == at.instance)
         });
         match group.approach(&without_successors(&wanted, &voters), brings_no_copy).await {
-            // A leader that was deposed unawares knows an old membership.
+            // A deposed leader that has not noticed yet may know an outdated membership.
             Ok(true) if outcome.is_none() || group.prove(term).await => return outcome,
             Ok(_) => {}
             Err(error) => tracing::debug!(group = %group.id(), %error, "cannot change the members yet"),

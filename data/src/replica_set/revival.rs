@@ -1,7 +1,9 @@
-//! What is left of a replica set in one of its copies, and the founding of its next generation from that, perhaps as it was at an epoch.
+//! Revival: inspects a surviving replica of a lost set, and bootstraps the set's next generation from it, optionally
+//! rolled back to an epoch.
 //!
-//! All of the copy's log counts, although nobody can tell any more what of its end was committed: what was acknowledged may be there. The copy's own
-//! files are only read, and the new element exists once its `CURRENT` is written, so founding can be cut off anywhere.
+//! The replica's whole log counts, although its tail may be uncommitted, because it may hold acknowledged commits. The
+//! replica's files are only read, and the new element exists once its `CURRENT` is written, so a crash at any point is
+//! safe.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,11 +21,11 @@ use quorate_txn::distribution::Map;
 use quorate_txn::element::ReplicaSet;
 use quorate_txn::protocol::{Epoch, SetId};
 
-use super::context::Surroundings;
+use super::context::ElementContext;
 use crate::store::catalog::{MAP, table_key, table_range};
 use crate::store::element::Element;
 
-/// Hands the entries of a log that a store lacks to `take`, a piece at a time.
+/// Passes the log entries that a store has not applied to `take`, in batches.
 fn for_unapplied(
     log: GroupLog,
     replica: &ReplicaSet,
@@ -40,10 +42,10 @@ fn for_unapplied(
     }
 }
 
-/// What a running copy has; with the end of its log if its set `is_lost`. Reads files.
-pub(crate) fn remains(surroundings: &Surroundings, element: &Element, is_lost: bool) -> anyhow::Result<Remains> {
+/// The contents of a running replica, including its unapplied log if its set `is_lost`. Reads files.
+pub(crate) fn remains(context: &ElementContext, element: &Element, is_lost: bool) -> anyhow::Result<Remains> {
     let group = element.group().ok_or_else(|| anyhow::anyhow!("it is being unloaded"))?;
-    remains_of(surroundings.raft.log().group(group.id())?, (group.element(), &element.replica()), is_lost)
+    remains_of(context.raft.log().group(group.id())?, (group.element(), &element.replica()), is_lost)
 }
 
 fn remains_of(
@@ -79,14 +81,14 @@ fn remains_of(
     })
 }
 
-/// What a copy that is not loaded can go back to, and what is left if it is revived as it is. Reads files.
+/// The epochs that an unloaded replica can roll back to, and its contents if it is revived as it is. Reads files.
 pub(crate) fn recollection(
-    surroundings: &Surroundings,
+    context: &ElementContext,
     order: &ElementOrder,
     element: &Element,
     is_forgetful: bool,
 ) -> anyhow::Result<(Recollection, Remains)> {
-    let log = surroundings.raft.log().group(GroupId { database: order.database, set: order.set })?;
+    let log = context.raft.log().group(GroupId { database: order.database, set: order.set })?;
     let (last, replica) = (log.last_id().unwrap_or_default(), element.replica());
     let (mut marked, remains) = (replica.marked(), remains_of(log.clone(), (order.element, &replica), true)?);
     for_unapplied(log, &replica, |piece| {
@@ -100,25 +102,24 @@ pub(crate) fn recollection(
     Ok((Recollection { is_forgetful, last, epochs: marked.epochs().into_iter().map(told).collect() }, remains))
 }
 
-/// Makes the files of the ordered element from those of `seed`, a copy of set `of` that is not loaded.
-pub(crate) fn found(
-    surroundings: &Surroundings,
+/// Creates the ordered element's files from those of `seed`, an unloaded replica of the set `of`.
+pub(crate) fn bootstrap(
+    context: &ElementContext,
     order: &ElementOrder,
     (seed, of): (ElementNumber, SetId),
 ) -> anyhow::Result<()> {
     let open = |directory: &Path| {
-        let Surroundings { clock, memory, patience, .. } = surroundings;
-        Element::open(directory, of, clock.clone(), memory.clone(), *patience, true, false)
+        let ElementContext { clock, memory, transaction_settings, .. } = context;
+        Element::open(directory, of, clock.clone(), memory.clone(), *transaction_settings, true, false)
     };
-    let old = open(&surroundings.directory.element(seed))?;
-    let log = surroundings.raft.log().group(GroupId { database: order.database, set: of })?;
-    old.beget(&surroundings.directory.element(order.element), |replica| {
-        // Nobody reads this state: a founding that is cut off begins anew.
+    let old = open(&context.directory.element(seed))?;
+    let log = context.raft.log().group(GroupId { database: order.database, set: of })?;
+    old.fork(&context.directory.element(order.element), |replica| {
+        // This state is never read: an interrupted bootstrap starts over.
         let before = replica.raft_state().unwrap_or_default();
         for_unapplied(log, replica, |piece| Ok(replica.apply(piece, before.clone()).map(drop)?))?;
         order.back_to.map_or(Ok(()), |epoch| replica.go_back(Timestamp(epoch)))?;
-        replica
-            .apply(&[], first_state(replica.applied(), order.element, surroundings.raft.peers().identity().instance))?;
+        replica.apply(&[], first_state(replica.applied(), order.element, context.raft.peers().identity().instance))?;
         Ok(())
     })
 }

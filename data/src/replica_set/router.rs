@@ -1,7 +1,8 @@
-//! The way from a gateway to the leaders of one database's replica sets, and the service that receives what others send.
+//! Routes requests from a gateway to the leaders of one database's replica sets, and receives those of other instances.
 //!
-//! Any member of a set may be asked, if need be by way of a third instance: it answers with the leader it knows. What changes something is sent to one element only and is not
-//! repeated once it may have arrived; looking for the leader goes on as long as nothing has.
+//! Any member of a set may be asked, if necessary through a third instance, and responds with the leader that it knows.
+//! A request that changes state goes to one element only, and is not retried once it may have arrived. Until then, the
+//! search for the leader continues.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,33 +26,33 @@ use quorate_txn::traits::{CallError, LocalReads, Sets};
 use tokio::time::Instant;
 
 use super::elements::Elements;
-use super::followers::{self, Need};
-use super::run_to_completion::ToItsEnd;
+use super::followers::{self, FollowerUpdate};
+use super::run_to_completion::RunToCompletion;
 use crate::store::activity::is_regular;
-use crate::store::disk::{Disk, Room};
+use crate::store::disk::{Disk, SpaceLevel};
 use crate::store::element::Element;
 
-/// Requests to leaders.
+/// The peer service for requests to leaders.
 pub const SERVICE: u8 = FIRST_FREE_SERVICE;
 
-/// Between two rounds of looking for a leader.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+/// The pause between two rounds of searching for a leader.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// How long one call looks for a leader. Its caller goes on by calling again, and knows that nothing was sent.
-const LOOK_MAX: Duration = Duration::from_secs(1);
+/// How long one call searches for a leader. The caller then knows that nothing was sent, and may call again.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A set of whose members a majority cannot even be connected to is given up after this long.
-const HOPELESS_AFTER: Duration = Duration::from_millis(700);
-/// A longer request is not [brief](is_brief), in bytes.
+/// A set counts as unavailable if a majority of its members is unreachable after this long.
+const UNAVAILABLE_AFTER: Duration = Duration::from_millis(700);
+/// The maximum size of a [brief](is_brief) request, in bytes.
 const BRIEF: usize = 2048;
-/// Nor is one with more keys, or one whose answer may have more rows: each can be a MiB.
+/// The maximum number of keys in a brief request, and of rows in its response. Each row can be a MiB.
 const BRIEF_KEYS: usize = 16;
 const BRIEF_ROWS: usize = 2;
 
-/// What a panic says here: the state of the element may be half changed.
+/// The fatal error after a panic, which may have left the element's state inconsistent.
 const SERVING: &str = "the service of a replica set panicked";
 
-/// The sets of one database as this instance reaches them.
+/// Routes requests to the replica sets of one database.
 pub struct Router {
     database: u32,
     own: InstanceId,
@@ -61,18 +62,18 @@ pub struct Router {
     successions: RwLock<Vec<Succession>>,
     recovering: AtomicBool,
     disk: Arc<Disk>,
-    /// Management knows of a set that is short of room.
+    /// Management has reported a set with a nearly full disk.
     any_short: AtomicBool,
     /// Instances that were deleted from the grid.
     departed: RwLock<Vec<InstanceId>>,
 }
 
 struct Members {
-    /// By which operators know the set.
+    /// The set's number for operators.
     number: u32,
     instances: Vec<InstanceId>,
     preferred: Option<InstanceId>,
-    /// Who answered last as leader.
+    /// The instance that last responded as leader.
     leader: Option<InstanceId>,
     /// One of the instances whose disk is nearly full, by name.
     short_of_room: Option<String>,
@@ -98,7 +99,7 @@ impl Router {
         }
     }
 
-    /// Takes over which sets there are and where their members live.
+    /// Adopts the current sets and their members.
     pub fn set_directory(&self, directory: &DatabaseDirectory) {
         let ended = directory.successions.iter().map(|ended| Succession { set: ended.set, successor: ended.successor });
         self.recovering.store(directory.recovering, Ordering::Relaxed);
@@ -119,14 +120,14 @@ impl Router {
     pub fn has_full_disk(&self, set: SetId) -> bool {
         self.sets.read().get(&set).is_some_and(|members| {
             members.short_of_room.is_some()
-                || (self.disk.room() == Room::Short && members.instances.contains(&self.own))
+                || (self.disk.space_level() == SpaceLevel::Short && members.instances.contains(&self.own))
         })
     }
 
     /// The instance whose disk keeps a set from growing, for messages. This instance's own disk does so until
     /// management tolerates it, so that the disks do not all fill up while management is unavailable.
     pub fn short_of_room(&self, set: SetId) -> Option<String> {
-        let is_own_short = self.disk.room() == Room::Short;
+        let is_own_short = self.disk.space_level() == SpaceLevel::Short;
         if !is_own_short && !self.any_short.load(Ordering::Relaxed) {
             return None;
         }
@@ -138,7 +139,7 @@ impl Router {
         named.map(|name| format!("instance {name}")).or_else(|| is_own.then(|| "this instance".to_owned()))
     }
 
-    /// The number by which operators know a set, or the one that was founded in its place.
+    /// The number for operators of a set, or of the set that was revived in its place.
     pub fn number_of(&self, set: SetId) -> Option<u32> {
         self.sets.read().iter().find(|(known, _)| id_of(**known) == id_of(set)).map(|(_, members)| members.number)
     }
@@ -153,7 +154,7 @@ impl Router {
         any_ended(&self.successions.read(), sets)
     }
 
-    /// Takes over which instances were deleted from the grid.
+    /// Sets the instances that were deleted from the grid.
     pub fn set_departed(&self, departed: impl Iterator<Item = InstanceId>) {
         *self.departed.write() = departed.collect();
     }
@@ -163,7 +164,7 @@ impl Router {
         self.departed.read().contains(&instance)
     }
 
-    /// The way to other instances.
+    /// The connections to other instances.
     pub fn peers(&self) -> &Peers {
         &self.peers
     }
@@ -173,7 +174,7 @@ impl Router {
         self.led(set).is_some()
     }
 
-    /// That element, if it does.
+    /// This instance's element of the set, if it leads.
     pub fn led(&self, set: SetId) -> Option<Arc<Element>> {
         self.element(set).filter(|element| element.group().is_some_and(|group| group.term().is_some()))
     }
@@ -189,7 +190,7 @@ impl Router {
         self.elements.upgrade()?.serving(self.database, set)
     }
 
-    /// Whom to ask next: of those who were not asked yet the likeliest to lead.
+    /// The most likely leader among the instances not yet asked.
     fn candidate(&self, set: SetId, asked: &[InstanceId]) -> Option<InstanceId> {
         let sets = self.sets.read();
         let members = sets.get(&set)?;
@@ -218,20 +219,20 @@ impl Router {
             ) {
                 return Ok(serving.await);
             }
-            // Driven to its end even if whoever asked has gone: the messages of a transaction are executed only once.
+            // Runs to completion even if the caller is cancelled: a transaction's messages are executed only once.
             if is_brief(&request.operation) {
-                return Ok(ToItsEnd::new(serving).await);
+                return Ok(RunToCompletion::new(serving).await);
             }
             return tokio::spawn(serving).await.map_err(|_| Miss::Lost);
         }
         let message = encode(self.database, set, request);
         match Box::pin(self.peers.call_around(to, SERVICE, message)).await {
-            Ok(bytes) => decode_answer(&bytes).map_err(|error| {
+            Ok(bytes) => decode_response(&bytes).map_err(|error| {
                 tracing::error!(instance = to, set, %error, "unexpected response from an instance");
                 Miss::Lost
             }),
             Err(peers::CallError::NotSent { .. }) => Err(Miss::Unreachable),
-            // The service refuses before it looks at a request: nothing was done.
+            // The service rejects a request before decoding it, so nothing was executed.
             Err(peers::CallError::Refused { .. }) => Err(Miss::Elsewhere),
             Err(peers::CallError::Lost { .. }) => Err(Miss::Lost),
         }
@@ -271,13 +272,13 @@ impl Sets for Router {
                 }
             }
             let members = self.sets.read().get(&set).map_or(0, |members| members.instances.len());
-            if (unreachable * 2 >= members && begun.elapsed() >= HOPELESS_AFTER) || self.any_ended(&[set]) {
+            if (unreachable * 2 >= members && begun.elapsed() >= UNAVAILABLE_AFTER) || self.any_ended(&[set]) {
                 return Err(CallError::Unavailable(set));
             }
-            if begun.elapsed() >= LOOK_MAX {
+            if begun.elapsed() >= LOOKUP_TIMEOUT {
                 return Err(CallError::NotSent(set));
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 
@@ -308,8 +309,8 @@ fn encode(database: u32, set: SetId, request: &Request) -> Bytes {
     bytes.expect("a request has no unserialisable parts").into()
 }
 
-/// What is too large to be sent is an answer too: a refused message would say that nothing was done.
-fn encode_answer(mut response: Response) -> postcard::Result<Bytes> {
+/// An oversized response is replaced by an error response. Rejecting the message would claim that nothing was executed.
+fn encode_response(mut response: Response) -> postcard::Result<Bytes> {
     let mut bytes = postcard::to_stdvec(&response)?;
     for examined in examined_rows(&mut response) {
         bytes.put_u32(*examined);
@@ -322,7 +323,7 @@ fn encode_answer(mut response: Response) -> postcard::Result<Bytes> {
     postcard::to_stdvec(&Response { result, ..response }).map(Bytes::from)
 }
 
-fn decode_answer(bytes: &[u8]) -> postcard::Result<Response> {
+fn decode_response(bytes: &[u8]) -> postcard::Result<Response> {
     let (mut response, mut rest) = postcard::take_from_bytes(bytes)?;
     for examined in examined_rows(&mut response) {
         *examined = rest.try_get_u32().unwrap_or(0);
@@ -346,7 +347,7 @@ fn examined_rows(response: &mut Response) -> impl Iterator<Item = &mut u32> {
 pub struct Receiver {
     /// The elements.
     pub elements: Weak<Elements>,
-    /// Where requests run that may take long: not beside consensus.
+    /// The runtime for requests that may take long, which must stay off the Raft threads.
     pub runtime: tokio::runtime::Handle,
 }
 
@@ -361,12 +362,12 @@ impl Service for Receiver {
             let text = format!("replica set {set} of database {database} is not loaded here");
             return Box::pin(futures::future::ready(Err(text)));
         };
-        // A task is driven to its end even if the connection breaks.
+        // A task runs to completion even if the connection breaks.
         let answer = match (message.len() <= BRIEF).then(|| decode(&message)) {
             Some(Ok(request)) if matches!(request.operation, Operation::Heartbeat | Operation::Snapshot { .. }) => {
                 return Box::pin(serve(element, request));
             }
-            Some(Ok(request)) if is_brief(&request.operation) && !element.is_strained() => {
+            Some(Ok(request)) if is_brief(&request.operation) && !element.may_block() => {
                 tokio::spawn(serve(element, request))
             }
             Some(request) => self.runtime.spawn(async move { serve(element, request?).await }),
@@ -376,8 +377,8 @@ impl Service for Receiver {
     }
 }
 
-/// Whether a short request is served on the thread of consensus where it comes in, which has the log too. It looks up a few keys, as apply does
-/// there: that costs less than the ways to another thread and back. What reads more, or drops any number of locks, must not hold up heartbeats.
+/// Whether a short request is served on the Raft thread that received it. Looking up a few keys there, as apply does,
+/// is cheaper than switching threads twice. Requests that read more, or release many locks, must not delay heartbeats.
 fn is_brief(operation: &Operation) -> bool {
     let are_few = |reads: &[Span], writes: usize| {
         reads.len() + writes <= BRIEF_KEYS && reads.iter().all(|span| span.end.is_none())
@@ -411,13 +412,13 @@ async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String>
     if let Some(asker) = asker
         && let Some(group) = element.group()
     {
-        match Need::after(&response.result, moves_reader) {
-            Need::Nothing => {}
-            Need::News => group.keep_informed(asker),
-            Need::Entry(index) => group.tell_committed(asker, index),
+        match FollowerUpdate::after(&response.result, moves_reader) {
+            FollowerUpdate::Nothing => {}
+            FollowerUpdate::EveryCommit => group.keep_informed(asker),
+            FollowerUpdate::CommitIndex(index) => group.tell_committed(asker, index),
         }
     }
-    encode_answer(response).map_err(|e| e.to_string())
+    encode_response(response).map_err(|e| e.to_string())
 }
 
 #[cfg(test)]
@@ -459,10 +460,10 @@ mod tests {
             let result = Ok(Reply::Read { snapshot: Timestamp::ZERO, index: 1, results });
             Response { clock: Timestamp::ZERO, term: Some(1), result }
         };
-        let (new, old) = (encode_answer(response(700)).unwrap(), postcard::to_stdvec(&response(700)).unwrap());
-        assert_eq!(decode_answer(&new), Ok(response(700)));
+        let (new, old) = (encode_response(response(700)).unwrap(), postcard::to_stdvec(&response(700)).unwrap());
+        assert_eq!(decode_response(&new), Ok(response(700)));
         assert_eq!(postcard::from_bytes(&new), Ok(response(0)));
-        assert_eq!(decode_answer(&old), Ok(response(0)));
+        assert_eq!(decode_response(&old), Ok(response(0)));
     }
 
     #[test]

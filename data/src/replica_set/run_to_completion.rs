@@ -1,6 +1,8 @@
-//! Work that must not stop half way, done by the task that wants it: a task of its own would wake another thread, which costs more than a small request.
+//! Runs uncancellable work in the caller's task. Spawning a task would wake another thread, which costs more than a
+//! small request.
 //!
-//! Its owner has to poll it whenever it is woken, or drop it. It stops half way only with its runtime, as a task does.
+//! The owner must poll the future whenever it is woken, or drop it. Like a task, the work stops early only when the
+//! runtime shuts down.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -9,16 +11,16 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 
-/// A future that goes on as a task if it is dropped before its end.
-pub(crate) struct ToItsEnd<T: Send + 'static>(Option<BoxFuture<'static, T>>);
+/// A future that continues as a task if it is dropped before completion.
+pub(crate) struct RunToCompletion<T: Send + 'static>(Option<BoxFuture<'static, T>>);
 
-impl<T: Send> ToItsEnd<T> {
+impl<T: Send> RunToCompletion<T> {
     pub(crate) fn new(work: BoxFuture<'static, T>) -> Self {
         Self(Some(work))
     }
 }
 
-impl<T: Send> Future for ToItsEnd<T> {
+impl<T: Send> Future for RunToCompletion<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
@@ -28,7 +30,7 @@ impl<T: Send> Future for ToItsEnd<T> {
     }
 }
 
-impl<T: Send> Drop for ToItsEnd<T> {
+impl<T: Send> Drop for RunToCompletion<T> {
     fn drop(&mut self) {
         if let Some(work) = self.0.take()
             && let Ok(runtime) = Handle::try_current()
@@ -46,13 +48,13 @@ mod tests {
 
     #[tokio::test]
     async fn work_that_waits_for_nothing_is_done_at_once() {
-        assert_eq!(ToItsEnd::new(async { 7 }.boxed()).now_or_never(), Some(7));
+        assert_eq!(RunToCompletion::new(async { 7 }.boxed()).now_or_never(), Some(7));
     }
 
     #[tokio::test]
     async fn work_goes_on_when_its_owner_has_given_up() {
         let ((ask, asked), (answer, answered)) = (oneshot::channel(), oneshot::channel());
-        assert!(ToItsEnd::new(async { answer.send(asked.await) }.boxed()).now_or_never().is_none());
+        assert!(RunToCompletion::new(async { answer.send(asked.await) }.boxed()).now_or_never().is_none());
         assert_eq!(ask.send(7), Ok(()));
         assert_eq!(answered.await, Ok(Ok(7)));
     }

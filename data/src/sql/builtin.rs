@@ -16,7 +16,7 @@ use quorate_sql::storage::databases::Databases;
 use quorate_sql::storage::{self, Database};
 use tokio::sync::watch;
 
-use crate::database::state::Shared;
+use crate::database::state::SharedState;
 
 /// Far above the numbers of real databases, which begin at 1 and so collide with PostgreSQL's OIDs for these.
 const FIRST_OID: u32 = 2_000_000_001;
@@ -34,13 +34,13 @@ pub fn list() -> impl Iterator<Item = DatabaseInfo> {
 /// A built-in database for one session.
 pub struct BuiltinDatabase {
     empty: MemoryDatabase,
-    shared: Shared,
+    shared: SharedState,
     level: watch::Receiver<FeatureLevel>,
 }
 
 impl BuiltinDatabase {
     /// `level` follows the grid's feature level.
-    pub fn new(shared: Shared, level: watch::Receiver<FeatureLevel>) -> Self {
+    pub fn new(shared: SharedState, level: watch::Receiver<FeatureLevel>) -> Self {
         Self { empty: MemoryDatabase::new(), shared, level }
     }
 }

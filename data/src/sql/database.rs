@@ -22,20 +22,20 @@ use quorate_txn::coordinator::Options;
 use quorate_txn::protocol::TxnId;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::database::state::{Access, Inner, LEVEL_2};
+use crate::database::state::{Access, DatabaseState, LEVEL_2};
 use crate::replica_set::router::Router;
 use crate::transaction::SessionTransaction;
 
-/// The database; sessions share it.
+/// A handle to a database, shared by sessions.
 pub struct Database {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<DatabaseState>,
     access: Access,
-    /// Make epochs, go on with builds of indexes that stand still, and remove what was dropped.
+    /// Background tasks: epochs, stalled index builds, removal of dropped rows, and sampling.
     tasks: Vec<AbortOnDropHandle<()>>,
 }
 
 /// A session for work that the instance does without a client.
-pub(crate) fn own_session(database: &Arc<Inner>, access: Access) -> Result<Session, Error> {
+pub(crate) fn own_session(database: &Arc<DatabaseState>, access: Access) -> Result<Session, Error> {
     let environment = Environment {
         timer: Arc::new(TokioTimer),
         process_id: 0,
@@ -53,7 +53,7 @@ pub(crate) fn own_session(database: &Arc<Inner>, access: Access) -> Result<Sessi
 
 impl Database {
     /// The handle for clients' sessions. Dropping it aborts the background `tasks`.
-    pub(crate) fn with_tasks(inner: Arc<Inner>, tasks: Vec<AbortOnDropHandle<()>>) -> Self {
+    pub(crate) fn with_tasks(inner: Arc<DatabaseState>, tasks: Vec<AbortOnDropHandle<()>>) -> Self {
         Self { inner, access: Access::Open, tasks }
     }
 
@@ -62,12 +62,12 @@ impl Database {
         self.inner.number
     }
 
-    /// Takes over where members live now, and the grid's feature level.
+    /// Adopts the current members of the replica sets, and the grid's feature level.
     pub fn set_directory(&self, directory: &DatabaseDirectory, level: FeatureLevel) {
         self.inner.set_directory(directory, level);
     }
 
-    /// The way to its sets.
+    /// The router to its replica sets.
     pub fn router(&self) -> &Arc<Router> {
         &self.inner.router
     }
@@ -78,17 +78,17 @@ impl Database {
         self.inner.coordinator.shutdown(Duration::from_secs(2)).await;
     }
 
-    /// Answers a session of any gateway.
+    /// Responds to a request from a session of any gateway.
     pub async fn answer_session(&self, question: &[u8]) -> Option<Bytes> {
         self.inner.answer(question).await
     }
 
-    /// Takes over which instances the grid has.
+    /// Sets the list of the grid's instances.
     pub fn set_gateways(&self, instances: Vec<u32>) {
         *self.inner.gateways.write() = instances;
     }
 
-    /// What came of the last epoch that was tried here, unless the durability was 1.
+    /// The outcome of the last attempt to create an epoch here; `None` at durability 1.
     pub fn last_attempt(&self) -> Option<Attempt> {
         self.inner.durability.last_attempt()
     }
@@ -102,7 +102,7 @@ impl Database {
 #[async_trait]
 impl storage::Database for Database {
     fn begin(&self, options: &storage::TransactionOptions) -> Result<Box<dyn storage::Transaction>, Error> {
-        // The youngest of all works in the background, and gives way rather than queue.
+        // The lowest priority is for background work, which yields instead of queueing for locks.
         let queues = self.inner.feature_level() >= LEVEL_2 && options.age_of != Some(u64::MAX);
         let txn = self.inner.coordinator.begin(Options {
             queues,
@@ -174,7 +174,7 @@ impl storage::Database for Database {
 
     fn durability(&self) -> storage::Durability {
         match self.inner.durability.of_commits() {
-            storage::Durability::ReadOnly if self.access == Access::Mending => storage::Durability::Relaxed,
+            storage::Durability::ReadOnly if self.access == Access::Repair => storage::Durability::Relaxed,
             others => others,
         }
     }

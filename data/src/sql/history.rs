@@ -10,11 +10,11 @@ use quorate_txn::coordinator;
 use quorate_txn::protocol::{Epoch, Selection, SetId, Standing};
 
 use crate::database::epochs::time_of;
-use crate::database::state::Inner;
-use crate::store::catalog::Known;
+use crate::database::state::DatabaseState;
+use crate::store::catalog::CatalogSnapshot;
 use crate::transaction::SessionTransaction;
 
-impl Inner {
+impl DatabaseState {
     pub(crate) async fn past(self: &Arc<Self>, moment: Moment) -> Result<Arc<dyn Past>, Error> {
         self.require_level_2("AS OF SYSTEM TIME")?;
         let selection = match moment {
@@ -43,11 +43,11 @@ impl Inner {
     }
 }
 
-/// A database as it was.
+/// A database as of an epoch.
 struct AtEpoch {
-    database: Arc<Inner>,
+    database: Arc<DatabaseState>,
     epoch: Epoch,
-    known: Arc<Known>,
+    known: Arc<CatalogSnapshot>,
     /// Keeps the garbage threshold from passing the epoch.
     _reader: coordinator::Transaction,
 }

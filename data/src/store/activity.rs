@@ -1,6 +1,6 @@
-//! Whether an element is in use, so that one which is not need not look at its timers all the time; and by whom.
+//! Tracks whether an element is in use, so that an idle one can tick less often, and counts requests by gateway.
 //!
-//! A request is noted before it is served: whoever has found none and then waits is woken before anything can begin to wait for a timer.
+//! A request is recorded before it is served, so an idle element wakes up before the request can depend on a timer.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -10,10 +10,11 @@ use tokio::sync::Notify;
 
 use super::affinity::Requests;
 
-/// For so many looks a request counts: together longer than a cut lets writers wait, who ask nothing more meanwhile.
-const LOOKS: u8 = 4;
+/// The number of ticks for which a request keeps the element active. They outlast the time for which a global read
+/// snapshot blocks writers, which send no requests meanwhile.
+const ACTIVE_TICKS: u8 = 4;
 
-/// Signs of life, and the question whether an epoch is due, come all the time, and wait for nothing.
+/// Heartbeats and epoch polls arrive all the time and depend on no timer, so they do not count as activity.
 pub(crate) fn is_regular(operation: &Operation) -> bool {
     match operation {
         Operation::Epochs(operation) => **operation == EpochOperation::Look,
@@ -21,18 +22,18 @@ pub(crate) fn is_regular(operation: &Operation) -> bool {
     }
 }
 
-/// Requests note themselves in it, and one task looks.
+/// Recent activity: written by requests, polled by one task.
 #[derive(Default)]
 pub(crate) struct Activity {
-    looks_left: AtomicU8,
+    ticks_left: AtomicU8,
     news: Notify,
     requests: Mutex<Requests>,
 }
 
 impl Activity {
-    /// Takes note of a request.
+    /// Records a request.
     pub(crate) fn note(&self, operation: &Operation) {
-        if !is_regular(operation) && self.looks_left.swap(LOOKS, Ordering::AcqRel) == 0 {
+        if !is_regular(operation) && self.ticks_left.swap(ACTIVE_TICKS, Ordering::AcqRel) == 0 {
             self.news.notify_one();
         }
     }
@@ -44,19 +45,19 @@ impl Activity {
         }
     }
 
-    /// Those that were counted since the last call.
+    /// Returns and resets the request counts.
     pub(crate) fn take_requests(&self) -> Requests {
         std::mem::take(&mut self.requests.lock())
     }
 
-    /// Whether there was a request lately.
+    /// Whether there was a recent request. Each call uses up one tick.
     pub(crate) fn look(&self) -> bool {
-        self.looks_left.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| left.checked_sub(1)).is_ok()
+        self.ticks_left.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| left.checked_sub(1)).is_ok()
     }
 
-    /// Completes when a look would find one.
+    /// Completes when there is a recent request.
     pub(crate) async fn noted(&self) {
-        while self.looks_left.load(Ordering::Acquire) == 0 {
+        while self.ticks_left.load(Ordering::Acquire) == 0 {
             self.news.notified().await;
         }
     }
@@ -74,7 +75,7 @@ mod tests {
     async fn a_resting_element_is_woken_by_a_new_request_alone() {
         let (activity, request) = (Activity::default(), Operation::Freeze { first: true });
         activity.note(&request);
-        assert!((0..LOOKS).all(|_| activity.look()) && !activity.look());
+        assert!((0..ACTIVE_TICKS).all(|_| activity.look()) && !activity.look());
         let mut noted = pin!(activity.noted());
         activity.note(&Operation::Heartbeat);
         assert!(poll!(&mut noted).is_pending());

@@ -1,30 +1,31 @@
-//! Where the load of a replica set comes from. Beside their leader, locks and commits need no message, and the entries of several sets share
-//! their messages and flushes: so a set that one instance keeps busy is best led there.
+//! Detects the instance that sends most of a replica set's load. A leader on that instance needs no messages for locks
+//! and commits, and shares Raft messages and fsyncs with the other sets that it leads.
 //!
-//! It takes several seconds alike to change the verdict, and less to keep it than to get it, so that leaders do not wander. A wrong one costs speed only.
+//! The result changes only after several consistent seconds, with hysteresis, so that leadership does not flap. A wrong
+//! result costs only speed.
 
 use std::collections::BTreeMap;
 
 use quorate_raft::InstanceId;
 
-/// With fewer requests a second there is little to save, and nothing is concluded.
+/// Requests per second below which a transfer saves too little, and no conclusion is drawn.
 const BUSY: u64 = 200;
-/// Per cent of the requests that make an instance the source, and that keep it so.
+/// The percentage of requests that an instance needs to become the source, and to remain it.
 const SHARE_TO_GAIN: u64 = 90;
 const SHARE_TO_KEEP: u64 = 60;
-/// So many busy seconds have to agree, with none between them that does not.
+/// The number of consecutive busy seconds that must agree.
 const AGREEING: u32 = 5;
-/// After so many others in a row all is forgotten.
+/// The number of consecutive quiet seconds after which the state is reset.
 const QUIET_MAX: u32 = 60;
 
-/// Requests by the instance whose gateway has sent them.
+/// Request counts by the instance of the sending gateway.
 pub(crate) type Requests = BTreeMap<InstanceId, u64>;
 
-/// What one leader has seen in its term.
+/// A leader's observations during one term.
 #[derive(Default)]
 pub(crate) struct Affinity {
     source: Option<InstanceId>,
-    /// What the last busy seconds have said, and how many they are.
+    /// The source indicated by the latest busy seconds, and their number.
     trend: (Option<InstanceId>, u32),
     quiet: u32,
 }
@@ -35,7 +36,7 @@ impl Affinity {
         self.source
     }
 
-    /// Takes in the requests of about a second to a leader on the instance `own`.
+    /// Records about one second of requests to a leader on the instance `own`.
     pub(crate) fn observe(&mut self, own: InstanceId, requests: &Requests) {
         let all: u64 = requests.values().sum();
         if all < BUSY {
@@ -49,7 +50,7 @@ impl Affinity {
         let says = requests.iter().find(|(from, count)| **count * 100 >= all * share(**from)).map(|(from, _)| *from);
         let agreeing = if self.trend.0 == says { self.trend.1.saturating_add(1) } else { 1 };
         (self.trend, self.quiet) = ((says, agreeing), 0);
-        // To stay costs nothing, and a leader that has just come for the load knows nothing of what its predecessor saw.
+        // Staying costs nothing, and a leader that has just followed the load lacks its predecessor's observations.
         if agreeing >= AGREEING || says == Some(own) {
             self.source = says;
         }
@@ -60,7 +61,7 @@ impl Affinity {
 mod tests {
     use super::*;
 
-    /// The source for a leader on instance 1, after stretches of seconds with so many requests from the instances 1 to 3.
+    /// The source for a leader on instance 1, after periods with the given request rates from instances 1 to 3.
     fn source_after(stretches: &[(u32, [u64; 3])]) -> Option<InstanceId> {
         let mut affinity = Affinity::default();
         for (seconds, counts) in stretches {

@@ -1,10 +1,18 @@
-//! How a database's catalog is stored: system rows that every replica set holds a copy of, in the same store and transactions as users' rows.
+//! The on-disk format of a database's catalog: system rows that every replica set holds a copy of, in the same store
+//! and transactions as users' rows.
 //!
-//! Storage ids below [`FIRST_STORAGE_ID`] are the system's. Id 1 holds one row: the catalog's version and the next free storage id; every DDL
-//! commit writes it, which orders them. Id 2 holds a row a table or sequence, by its id: what a statement relies on, and what its transaction validates in
-//! one of its sets. Among those, under [`MAP`], is the distribution map once it has changed. Id 3 holds records of transactions that asked for their own id, id 4 how far a restore has come.
-//! Id 5 holds the [`ChangeRow`]s, id 6 the [id counter](id_counter_key), id 7 the [release row](release_key).
-//! The keys of id 8 are only [locked](ddl_lock_key). Ids from 16 are the SQL engine's own.
+//! Storage ids below [`FIRST_STORAGE_ID`] are reserved:
+//!
+//! - 1: the catalog version and the next free storage id. Every DDL commit writes this row, which orders them.
+//! - 2: one descriptor for each table or sequence, by id. A transaction validates those that it uses in one of its
+//!   sets. The distribution map is stored among them, under [`MAP`], once it has changed.
+//! - 3: records of transactions that asked for their id.
+//! - 4: the progress of a restore.
+//! - 5: the [`ChangeRow`]s.
+//! - 6: the [id counter](id_counter_key).
+//! - 7: the [release row](release_key).
+//! - 8: keys that are only [locked](ddl_lock_key).
+//! - 16 and above: used by the SQL engine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -20,7 +28,7 @@ use rpds::HashTrieMapSync;
 /// First storage id of users' tables.
 pub const FIRST_STORAGE_ID: u32 = 1000;
 
-/// Stands for the distribution map where the id of a table would.
+/// The pseudo table id under which the distribution map is stored.
 pub const MAP: u32 = 0;
 
 const VERSION: u32 = 1;
@@ -137,7 +145,7 @@ pub fn range_of(id: u32) -> (Bytes, Bytes) {
     (Bytes::copy_from_slice(&id.to_be_bytes()), Bytes::copy_from_slice(&(id + 1).to_be_bytes()))
 }
 
-/// Key of the row that says how far a restore has come in its set.
+/// Key of the row that holds a set's restore progress.
 pub fn restored_key() -> Bytes {
     range_of(RESTORED).0
 }
@@ -151,36 +159,37 @@ pub fn transaction_key(txn: TxnId) -> (Bytes, Slot) {
     (key.freeze(), slot)
 }
 
-/// Key of the row that says from which id on a gateway process has known of so many losses, and the slot where it lives.
+/// The key and slot of the row that holds the first transaction id that a gateway process issued after learning of this
+/// number of losses.
 pub fn since_losses_key(gateway: GatewayId, losses: u32) -> (Bytes, Slot) {
     let key = [TRANSACTIONS, gateway.0, losses, 0].map(u32::to_be_bytes).concat();
     let slot = slot_of_transaction(&key);
     (key.into(), slot)
 }
 
-/// The slot of such a key.
+/// The slot of a key under [`TRANSACTIONS`].
 pub fn slot_of_transaction(key: &[u8]) -> Slot {
     quorate_sql::key::slot_of_bytes(key.get(4..).unwrap_or_default())
 }
 
-/// A catalog as it was read from its rows.
+/// A catalog snapshot, decoded from its rows.
 #[derive(Debug)]
-pub struct Known {
-    /// For the SQL engine.
+pub struct CatalogSnapshot {
+    /// The catalog for the SQL engine.
     pub catalog: Arc<Catalog>,
     /// The version row.
     pub version: VersionRow,
-    /// The rows as stored, by table id: what a replica set must still hold when a statement relies on it.
+    /// The stored rows by table id. A statement is valid only if a replica set still holds the rows that it used.
     pub rows: HashTrieMapSync<u32, Bytes>,
-    /// Where rows are. Every table's row changes with it, so whoever compares one of them has compared this.
+    /// The distribution map. Every table's row changes with it, so validating any of them validates the map.
     pub map: Map,
-    /// The sets that are read, ascending, each with its slots.
+    /// The readable sets in ascending order, each with its slots.
     pub sets: Vec<(SetId, Vec<Slot>)>,
     extents: OnceLock<Extents>,
 }
 
-impl Known {
-    /// Puts a catalog together from its keys and rows; `first` is the map unless they have one.
+impl CatalogSnapshot {
+    /// Builds a snapshot from stored rows. `first` is the map unless the rows contain one.
     pub fn new(
         version: VersionRow,
         rows: impl IntoIterator<Item = (Bytes, Bytes)>,
@@ -214,12 +223,12 @@ impl Known {
         Ok(Self { catalog: Arc::new(catalog), version, rows, map, sets, extents: OnceLock::new() })
     }
 
-    /// Those of its catalog.
+    /// The key ranges of its tables and indexes.
     pub fn extents(&self) -> &Extents {
         self.extents.get_or_init(|| Extents::of(&self.catalog))
     }
 
-    /// The sets that are read, beginning with one that depends on `turn`.
+    /// The readable sets, rotated by `turn`.
     pub fn sets_from(&self, turn: usize) -> impl Iterator<Item = SetId> {
         self.sets.iter().map(|(set, _)| *set).cycle().skip(turn % self.sets.len()).take(self.sets.len())
     }

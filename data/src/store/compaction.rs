@@ -1,5 +1,5 @@
-//! When an element compacts its store to give room back: after rows were discarded, and all of it while the disk is short of room. It also tells the disk
-//! what the element is still going to take.
+//! Decides when an element compacts its store to reclaim disk space: after rows were discarded, and fully while the
+//! disk is nearly full. Also reports the element's pending writes to [`Disk`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,35 +10,35 @@ use quorate_txn::clock::Timestamp;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::disk::{Disk, Room};
+use super::disk::{Disk, SpaceLevel};
 use super::element::Element;
 
-/// After a compaction it rests so long at least, and [`REST_FACTOR`] times as long as that took.
+/// The minimum pause after a compaction. The pause is also at least [`REST_FACTOR`] times its duration.
 const REST: Duration = Duration::from_secs(2);
 const REST_WITHOUT_ROOM: Duration = Duration::from_secs(15);
 const REST_FACTOR: u32 = 4;
 
-/// Of one element.
+/// The compaction state of one element.
 #[derive(Default)]
 pub(crate) struct Compaction {
-    /// Gives how long it took, and whether it had room for every step. It holds the store, whose closing ends it and waits for it.
+    /// Returns its duration, and whether every step had enough disk space. Closing the store cancels and awaits it.
     running: Option<JoinHandle<(Duration, bool)>>,
     rests_until: Option<Instant>,
-    debt: Option<Arc<AtomicU64>>,
-    /// The garbage threshold, the oldest readable moment and the length of the backlog with which everything was last compacted.
+    pending_writes: Option<Arc<AtomicU64>>,
+    /// The garbage threshold, oldest readable timestamp and backlog length at the last full compaction.
     kept: Option<([Timestamp; 2], usize)>,
 }
 
 impl Compaction {
-    /// The element does not run, and so takes no more room.
+    /// Withdraws the pending writes of an element that no longer runs.
     pub(crate) fn unloaded(&mut self) {
-        self.debt = None;
+        self.pending_writes = None;
     }
 
-    /// Begins one if it is due.
+    /// Starts a compaction if one is due.
     pub(crate) async fn look(&mut self, element: &Element, disk: &Arc<Disk>) {
         let replica = element.replica();
-        self.debt.get_or_insert_with(|| disk.debt()).store(replica.room_owed(), Ordering::Relaxed);
+        self.pending_writes.get_or_insert_with(|| disk.pending_writes()).store(replica.room_owed(), Ordering::Relaxed);
         if let Some(finished) = self.running.take_if(|running| running.is_finished())
             && let Ok((took, is_whole)) = finished.await
         {
@@ -49,8 +49,8 @@ impl Compaction {
         if self.running.is_some() || Some(Instant::now()) < self.rests_until {
             return;
         }
-        let kept = (disk.room() == Room::Short).then(|| replica.standing()).map(|kept| {
-            // Beyond the last write it makes no difference.
+        let kept = (disk.space_level() == SpaceLevel::Short).then(|| replica.standing()).map(|kept| {
+            // Thresholds beyond the last write make no difference.
             ([kept.garbage, kept.readable_from()].map(|from| from.min(kept.written)), replica.status().backlog)
         });
         let what = match &kept {
@@ -58,7 +58,7 @@ impl Compaction {
             _ if replica.has_discarded() => Reclaiming::Discarded,
             _ => return,
         };
-        let Some(turn) = disk.turn_to_compact() else { return };
+        let Some(turn) = disk.compaction_permit() else { return };
         self.kept = kept;
         let disk = disk.clone();
         self.running = Some(tokio::task::spawn_blocking(move || {

@@ -1,11 +1,13 @@
-//! One element of this instance: its store and transactions (`quorate_txn`) joined with its Raft group (`quorate_raft`).
+//! One element of this instance: its store and transactions (`quorate_txn`) joined with its Raft group
+//! (`quorate_raft`).
 //!
-//! An element's directory holds its store in a numbered folder, and `CURRENT`, which names the folder. A copy received from the leader becomes the
-//! next folder; until `CURRENT` is replaced the old one is whole, so a crash leaves one or the other.
+//! An element's directory holds its store in a numbered folder, and `CURRENT`, which names that folder. A snapshot from
+//! the leader becomes the next folder. The old one stays intact until `CURRENT` is replaced, so a crash leaves one or
+//! the other.
 //!
-//! Damage that is found while the store is in use ends the process, as nothing that was read from it can be trusted. `DAMAGED`, which says what was found, is
-//! left in the directory, so that the next start gives the element's place to a new one instead of finding the same again. Files that
-//! vanish under a write or a flush say nothing against what was read: then only the element is given up.
+//! Corruption found in an open store ends the process, since earlier reads cannot be trusted. The marker file `DAMAGED`
+//! records the cause, so that the element is replaced after the restart. Files that vanish during a write or a flush do
+//! not discredit earlier reads: then only the element is abandoned.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,68 +28,68 @@ use quorate_txn::traits::{LocalReads, Proposal, ReplicaLog, Sets};
 use tokio::sync::watch;
 
 use super::activity::Activity;
-use super::offload::Strain;
-use super::pushdown::SqlPrograms;
+use super::offload::Offload;
+use super::pushdown::PushdownPlans;
 
 const CURRENT: &str = "CURRENT";
 const DAMAGED: &str = "DAMAGED";
 
-/// How long requests may hold a store that is being closed, and how often that is looked at.
+/// How long requests may hold a store that is being closed, and the polling interval.
 const RELEASE_MAX: Duration = Duration::from_secs(10);
-const RELEASE_LOOK: Duration = Duration::from_millis(5);
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Why an element's store cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The files that should be there are gone or damaged; only a copy from the other elements helps.
+    /// The files are missing or corrupt. Only a snapshot from another element can restore them.
     #[error("{0}")]
     Lost(String),
-    /// Anything else; trying again may help.
+    /// Any other failure. A retry may succeed.
     #[error("{0}")]
     Failed(String),
 }
 
-/// How long transactions wait for each other.
+/// The transaction timeouts and history retention of an element.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience {
+pub struct TransactionSettings {
     /// When the younger of two waiting transactions gives up.
     pub deadlock_timeout: Duration,
     /// How long a prepared transaction waits for its outcome before the other participants are asked.
     pub in_doubt: Duration,
-    /// How much of the past is kept.
+    /// How much MVCC history is retained.
     pub history: quorate_txn::Retention,
 }
 
-/// An element's store and its way into the log.
+/// An element's store and its Raft group.
 pub struct Element {
     directory: PathBuf,
     set: SetId,
     clock: Arc<Clock>,
     memory: StoreMemory,
-    patience: Patience,
-    /// Its store holds nothing but the position in the log, and serves nobody.
+    transaction_settings: TransactionSettings,
+    /// A witness stores only its log position, and serves no requests.
     witness: bool,
     replica: RwLock<Arc<ReplicaSet>>,
-    /// The running group, which holds this element as its machine: taken out when the element is unloaded, or neither would ever be dropped.
+    /// The running group. It refers back to this element, so unloading must take it out to break the reference cycle.
     group: RwLock<Option<Group>>,
     me: Weak<Element>,
     sets: OnceLock<Weak<dyn Sets>>,
     applied: watch::Sender<LogIndex>,
-    /// Whether it has been asked for anything that may need its timers.
+    /// Recent requests that may depend on its timers.
     pub(crate) activity: Activity,
-    strain: Strain,
-    /// The store takes no more writes, since files of it are gone.
+    offload: Offload,
+    /// The store accepts no more writes, because some of its files are gone.
     is_given_up: AtomicBool,
 }
 
 impl Element {
-    /// Opens the store. `existed`: it was made before, so that missing files are lost files.
+    /// Opens the store. If it `existed` before, missing files count as lost.
     pub fn open(
         directory: &Path,
         set: SetId,
         clock: Arc<Clock>,
         memory: StoreMemory,
-        patience: Patience,
+        transaction_settings: TransactionSettings,
         existed: bool,
         witness: bool,
     ) -> Result<Arc<Self>, OpenError> {
@@ -103,22 +105,23 @@ impl Element {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && !existed => {
                 let describe = |e: &dyn std::fmt::Display| OpenError::Failed(format!("{}: {e}", directory.display()));
                 std::fs::create_dir_all(directory).map_err(|e| describe(&e))?;
-                // What a creation that was cut off left behind was never used.
+                // The remains of an interrupted creation were never used.
                 drop(std::fs::remove_dir_all(directory.join("1")));
-                let replica = open_replica(&directory.join("1"), set, &clock, &memory, patience, true)?;
+                let replica = open_replica(&directory.join("1"), set, &clock, &memory, transaction_settings, true)?;
                 replica.flush().map_err(|e| describe(&e))?;
                 failpoint::hit("element.while_creating");
                 replace_file(&directory.join(CURRENT), b"1\n").map_err(|e| describe(&format!("{e:#}")))?;
-                return Ok(Self::with(directory, set, clock, memory, patience, witness, replica));
+                return Ok(Self::with(directory, set, clock, memory, transaction_settings, witness, replica));
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 return Err(OpenError::Lost(format!("{} is missing", directory.join(CURRENT).display())));
             }
             Err(error) => return Err(unreadable(&directory.join(CURRENT), error)),
         };
-        let replica = open_replica(&directory.join(generation.to_string()), set, &clock, &memory, patience, false)?;
+        let replica =
+            open_replica(&directory.join(generation.to_string()), set, &clock, &memory, transaction_settings, false)?;
         remove_others(directory, generation);
-        Ok(Self::with(directory, set, clock, memory, patience, witness, replica))
+        Ok(Self::with(directory, set, clock, memory, transaction_settings, witness, replica))
     }
 
     fn with(
@@ -126,7 +129,7 @@ impl Element {
         set: SetId,
         clock: Arc<Clock>,
         memory: StoreMemory,
-        patience: Patience,
+        transaction_settings: TransactionSettings,
         witness: bool,
         replica: Arc<ReplicaSet>,
     ) -> Arc<Self> {
@@ -136,7 +139,7 @@ impl Element {
             set,
             clock,
             memory,
-            patience,
+            transaction_settings,
             witness,
             replica: RwLock::new(replica),
             group: RwLock::new(None),
@@ -144,12 +147,12 @@ impl Element {
             sets: OnceLock::new(),
             applied,
             activity: Activity::default(),
-            strain: Strain::default(),
+            offload: Offload::default(),
             is_given_up: AtomicBool::new(false),
         })
     }
 
-    /// Joins the element with its running group and with the other sets; to be called once.
+    /// Connects the element to its running group and to the other sets. Must be called only once.
     pub fn attach(self: &Arc<Self>, group: Group, sets: &Arc<dyn Sets>) {
         let first = self.group.write().replace(group).is_none() && self.sets.set(Arc::downgrade(sets)).is_ok();
         assert!(first, "an element is attached once");
@@ -157,7 +160,7 @@ impl Element {
     }
 
     fn join(&self, replica: &Arc<ReplicaSet>) {
-        // With a way into the log, the empty store of a witness that leads would propose upkeep.
+        // With access to the log, the empty store of a leading witness would propose maintenance commands.
         if !self.witness
             && let Some(sets) = self.sets.get().and_then(Weak::upgrade)
         {
@@ -165,12 +168,12 @@ impl Element {
         }
     }
 
-    /// The element's transactions. After a copy was installed it is another one.
+    /// The element's transactional store. Installing a snapshot replaces it.
     pub fn replica(&self) -> Arc<ReplicaSet> {
         self.replica.read().clone()
     }
 
-    /// Answers a message to the leader. It holds the store, and not the element, which may be closed meanwhile.
+    /// Serves a request to the leader. The future holds only the store, so the element may be closed meanwhile.
     pub(crate) fn serve(&self, request: Request) -> impl Future<Output = Response> + use<> {
         self.activity.note(&request.operation);
         self.activity.count(&request.sender);
@@ -183,9 +186,9 @@ impl Element {
         }
     }
 
-    /// Whether its store may have to wait for the disk, so that consensus should not.
-    pub(crate) fn is_strained(&self) -> bool {
-        self.strain.lasts_at(std::time::Instant::now())
+    /// Whether its store may block on the disk, so that its work must stay off the Raft threads.
+    pub(crate) fn may_block(&self) -> bool {
+        self.offload.is_active(std::time::Instant::now())
     }
 
     /// The running group.
@@ -193,20 +196,20 @@ impl Element {
         self.group.read().clone()
     }
 
-    /// What is missing of the store's files, if somebody removed them while it is open. RocksDB notices only when it needs another file.
+    /// The missing path, if the store's files were removed while it is open. RocksDB notices only when it opens a file.
     pub fn missing_files(&self) -> Option<PathBuf> {
-        // Whatever else keeps a file from being read, it is not gone.
+        // Other errors do not prove that a file is gone.
         let gone = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
         let current = self.directory.join(CURRENT);
         let generation = || std::fs::read_to_string(&current);
         let named = match generation() {
             Ok(named) => named,
-            // Replaced by renaming, so that it is there at any moment.
+            // The file is replaced by renaming, so it always exists.
             Err(error) => return gone(&error).then_some(current),
         };
         let store = self.directory.join(named.trim());
         let missing = std::fs::metadata(&store).is_err_and(|error| gone(&error));
-        // An older store goes when a copy takes its place.
+        // An old store is removed when a snapshot replaces it.
         (missing && generation().is_ok_and(|again| again == named)).then_some(store)
     }
 
@@ -219,30 +222,27 @@ impl Element {
         let (store, in_use) = (Arc::downgrade(&self.replica()), self.replica().in_use());
         let closed = tokio::task::spawn_blocking(move || self.replica().close()).await;
         closed.map_err(|e| MachineFailed(e.to_string()))?.map_err(|e| MachineFailed(e.to_string()))?;
-        // Requests under way still hold the store, which cannot be opened again before they have ended.
+        // Requests in progress still hold the store, which cannot be reopened until they end.
         let released = async {
             while store.strong_count() > 0 || in_use() {
-                tokio::time::sleep(RELEASE_LOOK).await;
+                tokio::time::sleep(RELEASE_POLL_INTERVAL).await;
             }
         };
         let released = tokio::time::timeout(RELEASE_MAX, released).await;
         released.map_err(|_| MachineFailed(format!("the store is still in use after {RELEASE_MAX:?}")))
     }
 
-    /// Makes another element in `directory`, whose store is a copy of this one's with what `change` does to it. Files are linked where that can be done.
-    pub fn beget(
-        &self,
-        directory: &Path,
-        change: impl FnOnce(&ReplicaSet) -> anyhow::Result<()>,
-    ) -> anyhow::Result<()> {
+    /// Creates an element in `directory` from a checkpoint of this store, modified by `change`. Files are hard-linked
+    /// where possible.
+    pub fn fork(&self, directory: &Path, change: impl FnOnce(&ReplicaSet) -> anyhow::Result<()>) -> anyhow::Result<()> {
         let store = directory.join("1");
         std::fs::create_dir_all(directory).map_err(about("make", directory))?;
-        // What an attempt that was cut off has left was never used.
+        // The remains of an interrupted attempt were never used.
         for left in [&store, &store.with_extension("tmp")] {
             drop(std::fs::remove_dir_all(left));
         }
         self.replica().checkpoint(&store)?;
-        let replica = open_replica(&store, self.set, &self.clock, &self.memory, self.patience, false)?;
+        let replica = open_replica(&store, self.set, &self.clock, &self.memory, self.transaction_settings, false)?;
         change(&replica)?;
         replica.close()?;
         drop(replica);
@@ -250,7 +250,7 @@ impl Element {
         replace_file(&directory.join(CURRENT), b"1\n")
     }
 
-    /// What the group is told, which ends the process or this element.
+    /// The error for the Raft group, which then ends the process or this element.
     fn failed(&self, fatal: &Fatal) -> MachineFailed {
         note_damage(&self.directory, fatal);
         if matches!(fatal, Fatal::Store(StoreError::Damaged { cause, .. }) if cause.contains("No such file")) {
@@ -261,7 +261,7 @@ impl Element {
 
     fn open_generation(&self, generation: u64) -> Result<Arc<ReplicaSet>, OpenError> {
         let path = self.directory.join(generation.to_string());
-        open_replica(&path, self.set, &self.clock, &self.memory, self.patience, false)
+        open_replica(&path, self.set, &self.clock, &self.memory, self.transaction_settings, false)
     }
 }
 
@@ -270,7 +270,7 @@ fn open_replica(
     set: SetId,
     clock: &Arc<Clock>,
     memory: &StoreMemory,
-    patience: Patience,
+    transaction_settings: TransactionSettings,
     create: bool,
 ) -> Result<Arc<ReplicaSet>, OpenError> {
     match std::fs::read_dir(path) {
@@ -282,10 +282,10 @@ fn open_replica(
         Ok(_) => {}
     }
     let options = Options {
-        deadlock_timeout: patience.deadlock_timeout,
-        doubt_patience: patience.in_doubt,
-        retention: patience.history,
-        programs: Arc::new(SqlPrograms),
+        deadlock_timeout: transaction_settings.deadlock_timeout,
+        doubt_patience: transaction_settings.in_doubt,
+        retention: transaction_settings.history,
+        programs: Arc::new(PushdownPlans),
         on_fatal: {
             let directory = path.parent().map(Path::to_owned);
             Arc::new(move |fatal| {
@@ -307,18 +307,18 @@ fn open_replica(
     })
 }
 
-/// What is there and cannot be read is not lost.
+/// Files that exist but cannot be read are not lost.
 fn unreadable(path: &Path, error: std::io::Error) -> OpenError {
     OpenError::Failed(format!("{:#}", about("read", path)(error)))
 }
 
-/// Whether the files are gone or are not what was written, so that only a copy from the other elements helps. Whatever else keeps a store from
-/// opening, such as permissions, a full disk or another process, must not cost it its files.
+/// Whether the files are missing or corrupt, so that only a snapshot from another element can restore them. Other
+/// failures, such as permissions, a full disk or another process, must not lead to their deletion.
 fn is_lost(error: &StoreError) -> bool {
     match error {
         StoreError::Missing(_) | StoreError::Foreign { .. } | StoreError::Record { .. } => true,
-        // RocksDB's own words for what it read and for what it did not find. It also calls corruption whatever error of the system keeps it from
-        // opening a table; of those only the disk's own says anything about the file.
+        // Matches RocksDB's messages. It also reports any system error while opening a table as corruption; of these,
+        // only EIO says anything about the file.
         StoreError::Damaged { cause, .. } => {
             let was_kept_out = cause.contains("IO error") && !cause.contains("Input/output error");
             cause.contains("No such file") || (cause.contains("Corruption") && !was_kept_out)
@@ -327,20 +327,20 @@ fn is_lost(error: &StoreError) -> bool {
     }
 }
 
-/// Leaves a note of damage in the element's directory, for the next start.
+/// Writes the `DAMAGED` marker for the next start.
 fn note_damage(directory: &Path, fatal: &Fatal) {
     let Fatal::Store(error) = fatal else { return };
     if !is_lost(error) {
         return;
     }
-    // If this fails too, the next start finds the damage where this one did.
+    // If this fails too, the next start runs into the same corruption.
     if let Err(error) = replace_file(&directory.join(DAMAGED), format!("{error}\n").as_bytes()) {
         tracing::warn!(error = format!("{error:#}"), "cannot write the marker file for the damage");
     }
 }
 
-/// Whether an element was made in this directory: all of it, for what a creation that was cut off has left counts as nothing. One that cannot be
-/// looked at was, which opening it says; a file in its place is in the way of making it.
+/// Whether an element was completely created in this directory. An unreadable directory counts as created, so that
+/// opening it reports the error. A regular file in its place does not.
 pub fn is_made(directory: &Path) -> bool {
     !directory.is_file() && may_exist(&directory.join(CURRENT))
 }
@@ -374,12 +374,12 @@ impl StateMachine for Element {
             .collect();
         let replica = self.replica();
         let apply = || replica.apply(&entries, raft_state).map_err(|fatal| self.failed(&fatal));
-        // A short command may install many rows of a large transaction: heartbeats must not wait behind it.
-        // Nor must they wait for a copy that is being made.
+        // A short command may install many rows of a large transaction, or wait for a checkpoint. Heartbeats must not
+        // queue behind it.
         let status = replica.status();
         let long = status.staged + status.backlog > 0 || replica.is_held_up();
         let bytes = entries.iter().flat_map(|entry| &entry.commands).map(Bytes::len).sum();
-        let replies = self.strain.run(bytes, long, apply)?;
+        let replies = self.offload.run(bytes, long, apply)?;
         if let Some(last) = entries.last() {
             self.applied.send_replace(last.index);
         }
@@ -392,7 +392,7 @@ impl StateMachine for Element {
 
     fn checkpoint(&self, directory: &Path) -> Result<Bytes, MachineFailed> {
         let state = self.replica().checkpoint(directory).map_err(|error| match error {
-            // The copy's own place is at fault, not the store.
+            // The checkpoint's directory is at fault, not the store.
             StoreError::Damaged { ref path, .. } if path.starts_with(directory) => MachineFailed(error.to_string()),
             error => match self.failed(&Fatal::Store(error)) {
                 failed if self.is_given_up() => failed,
@@ -413,7 +413,7 @@ impl StateMachine for Element {
             .map_err(|e| failed(&format!("{e:#}")))?;
         self.join(&replica);
         let old = std::mem::replace(&mut *self.replica.write(), replica.clone());
-        // Ends those who wait at it; what it could not flush is removed with it.
+        // Closing wakes the old store's waiters. Its unflushed data is obsolete.
         let _ = old.close();
         drop(old);
         remove_others(&self.directory, generation);
@@ -521,8 +521,8 @@ mod tests {
     fn open(directory: &Path, existed: bool) -> Result<Arc<Element>, OpenError> {
         let clock = Arc::new(Clock::new(Arc::new(SystemTimeSource::new())));
         let (second, history) = (Duration::from_secs(1), quorate_txn::Options::default().retention);
-        let patience = Patience { deadlock_timeout: second, in_doubt: second, history };
-        Element::open(directory, 1, clock, StoreMemory::new(4 << 20, 4 << 20), patience, existed, false)
+        let transaction_settings = TransactionSettings { deadlock_timeout: second, in_doubt: second, history };
+        Element::open(directory, 1, clock, StoreMemory::new(4 << 20, 4 << 20), transaction_settings, existed, false)
     }
 
     #[tokio::test]
@@ -534,7 +534,7 @@ mod tests {
         let files = std::fs::read_dir(directory.join("1")).expect("a store");
         let mut names = files.map(|file| format!("1/{}", file.expect("a file").file_name().display()));
         let table = names.find(|name| name.ends_with(".sst")).expect("it was flushed");
-        // Root may read everything; a link to itself nobody can follow.
+        // Root can read any file, but cannot follow a symlink loop.
         for name in [DAMAGED, CURRENT, "1", "1/CURRENT", &table] {
             let path = directory.join(name);
             let was_there = std::fs::rename(&path, &aside).is_ok();

@@ -1,6 +1,6 @@
-//! The programs of scans: made by the SQL engine at a gateway, run by an element beside its rows.
+//! Runs pushdown plans, which the SQL engine builds at a gateway, at the element that holds the rows.
 //!
-//! To the transaction layer they are bytes, and so are the errors that they report; both are the SQL engine's.
+//! The transaction layer treats the plans and their errors as opaque bytes.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -9,33 +9,34 @@ use quorate_sql::error::Error;
 use quorate_sql::program::{self, Runner};
 use quorate_txn::traits::{Programs, RowProgram};
 
-/// After so many rows other threads get the processor. Whatever their priorities, the system may leave one that was woken waiting until its next tick, for milliseconds.
-const ROWS_AT_A_STRETCH: usize = 512;
+/// A scan yields the CPU after this many rows. Otherwise the scheduler may delay a woken thread until its next tick,
+/// for milliseconds, regardless of priority.
+const ROWS_PER_YIELD: usize = 512;
 
-/// Runs the SQL engine's programs.
+/// Runs the SQL engine's pushdown plans.
 #[derive(Clone, Copy, Debug)]
-pub struct SqlPrograms;
+pub struct PushdownPlans;
 
-/// A program at work, without its runner once a panic has left it in a state that nobody knows. Programs come from any session, so a panic is an error of the
-/// statement (XX000), and nobody else's.
+/// A running plan. A panic removes the runner, whose state is then unknown. Any session can send a plan, so a panic
+/// fails only its statement (XX000).
 struct Running {
     runner: Option<Runner>,
     rows: usize,
 }
 
-fn wrong(error: Error) -> Bytes {
+fn encode_error(error: Error) -> Bytes {
     program::encode_error(&error).into()
 }
 
 fn panicked() -> Bytes {
-    wrong(Error::internal("a pushed-down scan panicked on a replica; see the log of that replica's instance"))
+    encode_error(Error::internal("a pushed-down scan panicked on a replica; see the log of that replica's instance"))
 }
 
-impl Programs for SqlPrograms {
+impl Programs for PushdownPlans {
     fn begin(&self, program: &[u8]) -> Result<Box<dyn RowProgram>, Bytes> {
         match Runner::new(program) {
             Ok(runner) => Ok(Box::new(Running { runner: Some(runner), rows: 0 })),
-            Err(error) => Err(wrong(error)),
+            Err(error) => Err(encode_error(error)),
         }
     }
 }
@@ -43,7 +44,7 @@ impl Programs for SqlPrograms {
 impl RowProgram for Running {
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Bytes> {
         self.rows += 1;
-        if self.rows.is_multiple_of(ROWS_AT_A_STRETCH) {
+        if self.rows.is_multiple_of(ROWS_PER_YIELD) {
             std::thread::yield_now();
         }
         let runner = self.runner.as_mut().ok_or_else(panicked)?;
@@ -52,7 +53,7 @@ impl RowProgram for Running {
                 self.runner = None;
                 Err(panicked())
             },
-            |full| full.map_err(wrong),
+            |full| full.map_err(encode_error),
         )
     }
 
@@ -66,6 +67,6 @@ impl RowProgram for Running {
     fn finish(self: Box<Self>) -> Result<Bytes, Bytes> {
         let runner = self.runner.ok_or_else(panicked)?;
         catch_unwind(AssertUnwindSafe(|| runner.finish()))
-            .map_or_else(|_| Err(panicked()), |output| output.map_err(wrong))
+            .map_or_else(|_| Err(panicked()), |output| output.map_err(encode_error))
     }
 }

@@ -1,7 +1,8 @@
-//! How much of an element's log is kept for members that are behind: what is within the retention, by time and by bytes of the instance's whole log.
+//! Computes how much of an element's log is retained for lagging members, by age and by bytes of the instance's log.
 //!
-//! Entries carry no time, so marks say how long the log was when. They are kept in a file, or an instance that is restarted often would never let go of
-//! anything. Nothing but room rests on them: without the file the retention begins anew, and after a jump of the clock a member may need a copy.
+//! Entries have no timestamps, so marks record the log's length over time. They are saved in a file; otherwise an
+//! instance that restarts often would never purge. Correctness does not depend on them: without the file retention
+//! starts over, and after a clock jump a member may need a snapshot.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// Name of the file in the element's directory.
 const FILE: &str = "RETENTION";
 
-/// Marks are this share of the retention apart at least, which bounds their number.
+/// Marks are at least this fraction of the retention apart, which bounds their number.
 const STEPS: u32 = 100;
 
 /// The log at one moment.
@@ -21,7 +22,7 @@ struct Mark {
     at: SystemTime,
     /// The element's last entry.
     index: u64,
-    /// What the instance has appended to all its logs since.
+    /// The bytes that the instance has appended to all its logs since.
     bytes_since: u64,
 }
 
@@ -30,23 +31,23 @@ struct Mark {
 pub(crate) struct Retention {
     /// Oldest first.
     marks: VecDeque<Mark>,
-    /// What this process had appended at the last look.
+    /// The bytes that this process had appended at the last call.
     appended: u64,
 }
 
 impl Retention {
-    /// Goes on with the marks in an element's directory, if there are any.
-    pub(crate) fn recall(directory: &Path) -> Self {
+    /// Loads the marks from an element's directory, if there are any.
+    pub(crate) fn load(directory: &Path) -> Self {
         let marks = std::fs::read(directory.join(FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         Self { marks: marks.unwrap_or_default(), appended: 0 }
     }
 
-    /// Writes them there, without waiting for the disk.
-    pub(crate) fn keep(&self, directory: &Path) -> std::io::Result<()> {
+    /// Saves the marks, without fsync.
+    pub(crate) fn save(&self, directory: &Path) -> std::io::Result<()> {
         std::fs::write(directory.join(FILE), serde_json::to_vec(&self.marks)?)
     }
 
-    /// How many entries before `index` are within `bytes` and `time`, now that this process has `appended` so much.
+    /// How many entries before `index` are within `bytes` and `time`, given the bytes that this process has `appended`.
     pub(crate) fn entries(
         &mut self,
         now: SystemTime,
@@ -83,10 +84,10 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             std::fs::write(folder.path().join(FILE), "[{ cut off").unwrap();
             let kept = [1, 2, 3, 4, 5].map(|start| {
-                let mut retention = Retention::recall(folder.path());
+                let mut retention = Retention::load(folder.path());
                 let now = SystemTime::UNIX_EPOCH + Duration::from_secs(start * seconds);
                 let kept = retention.entries(now, start * 10, bytes, (1000, Duration::from_secs(100)));
-                retention.keep(folder.path()).unwrap();
+                retention.save(folder.path()).unwrap();
                 kept
             });
             assert_eq!(kept, [u64::MAX, u64::MAX, u64::MAX, 30, 30]);

@@ -1,7 +1,8 @@
-//! What a witness knows of the copies of its set: up to where each has the log on its disk.
+//! A witness's record of how much of the log each replica of its set has on disk.
 //!
-//! The witness keeps all that one of them lacks, for any time, until `log_retention` bytes are used; a copy that is further behind is *outrun*. What is
-//! known is never more than what is true, so losing it keeps too much log or warns too early.
+//! The witness retains every entry that a replica lacks, without a time limit, up to `log_retention` bytes. A replica
+//! that lags further is *outrun*. The record never overstates, so losing it only retains too much log or warns too
+//! early.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,22 +12,22 @@ use parking_lot::Mutex;
 use quorate_management::ElementNumber;
 use quorate_raft::Group;
 
-/// Name of the file in the element's directory: a copy that is away cannot be asked after a restart.
+/// The file in the element's directory. A replica that is down cannot be asked again after a restart.
 const FILE: &str = "COPIES";
 
 /// The last entry that each copy holds. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Holdings(Arc<Mutex<BTreeMap<ElementNumber, Option<u64>>>>);
+pub(crate) struct ReplicaPositions(Arc<Mutex<BTreeMap<ElementNumber, Option<u64>>>>);
 
-impl Holdings {
-    /// Goes on with what is noted in an element's directory.
-    pub(crate) fn recall(directory: &Path) -> Self {
+impl ReplicaPositions {
+    /// Loads the record from an element's directory.
+    pub(crate) fn load(directory: &Path) -> Self {
         let noted = std::fs::read(directory.join(FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         Self(Arc::new(Mutex::new(noted.unwrap_or_default())))
     }
 
-    /// Notes it there, without waiting for the disk.
-    pub(crate) fn keep(&self, directory: &Path) -> std::io::Result<()> {
+    /// Saves the record, without fsync.
+    pub(crate) fn save(&self, directory: &Path) -> std::io::Result<()> {
         let bytes = serde_json::to_vec(&*self.0.lock())?;
         std::fs::write(directory.join(FILE), bytes)
     }
@@ -38,12 +39,12 @@ impl Holdings {
         *known = told.into_iter().map(|(copy, held)| (copy, held.max(known.get(&copy).copied().flatten()))).collect();
     }
 
-    /// Up to where no copy needs the log.
-    pub(crate) fn needless(&self) -> Option<u64> {
+    /// The index up to which no replica needs the log.
+    pub(crate) fn purgeable(&self) -> Option<u64> {
         *self.0.lock().values().min()?
     }
 
-    /// The copies that a log cannot bring up to date which is purged up to here.
+    /// The replicas that cannot catch up from a log that is purged up to `purged`.
     pub(crate) fn outrun(&self, purged: Option<u64>) -> Vec<ElementNumber> {
         self.0.lock().iter().filter(|(_, held)| **held < purged).map(|(copy, _)| *copy).collect()
     }

@@ -19,7 +19,9 @@ use quorate_txn::protocol::{LockMode, SetId};
 use super::SessionTransaction;
 use super::isolation::changed_catalog;
 use crate::database::errors::moved;
-use crate::store::catalog::{ChangeRow, Known, VersionRow, ddl_lock_key, id_counter_key, release_key, table_key};
+use crate::store::catalog::{
+    CatalogSnapshot, ChangeRow, VersionRow, ddl_lock_key, id_counter_key, release_key, table_key,
+};
 
 /// How often the catalog is read before a conflict with other commits is reported.
 const REFRESH_ATTEMPTS: usize = 10;
@@ -70,14 +72,14 @@ impl SessionTransaction {
     }
 
     /// Reads the committed catalog outside the transaction, so that the commit does not rely on all of it.
-    async fn newest_catalog(&mut self) -> Result<Arc<Known>, Error> {
+    async fn newest_catalog(&mut self) -> Result<Arc<CatalogSnapshot>, Error> {
         let mut failure = changed_catalog();
         for _ in 0..REFRESH_ATTEMPTS {
             let known = self.database.known();
             let mut sets = known.sets_from(self.database.gateway.instance() as usize);
             let Some(set) = sets.find(|set| self.found_down != Some(*set)) else { break };
             match self.database.refresh_catalog(set).await {
-                // A set that has left has the catalog as it was then.
+                // A set that has left still has the catalog from that time.
                 Ok(newest) if newest.map.complete().any(|complete| complete == set) => return Ok(newest),
                 Ok(_) => failure = moved(),
                 Err(error) if error.code == SqlState::SYSTEM_ERROR && self.found_down.is_none() => {
@@ -111,7 +113,7 @@ impl SessionTransaction {
     }
 
     /// Replaces the committed catalog under the transaction's changes. Returns false if they conflict with it.
-    pub(super) fn rebase_onto(&mut self, new: Arc<Known>) -> bool {
+    pub(super) fn rebase_onto(&mut self, new: Arc<CatalogSnapshot>) -> bool {
         if let Some(altered) = &self.altered {
             // Rows of new tables were placed by the old map, and no mover knew of them.
             let may_merge = self.ddl.merges && new.map.routing == self.known.map.routing;
@@ -139,11 +141,11 @@ impl SessionTransaction {
     pub(super) async fn alter(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
         let old = self.own_catalog();
         if self.altered.is_none() {
-            // While the rows of the catalog are still those that it was planned with.
+            // Compares now, while the catalog rows are still those that the plans used.
             self.compare_pending().await?;
             self.require_all_sets()?;
         }
-        // Also where they are written later: the statement must fail if the grid cannot store them.
+        // Even if the rows are written later, this statement must fail if the grid cannot store them.
         let rows = self.encode_changes(&old, &new)?;
         if self.ddl.merges {
             self.lock_changes(&old, &new).await?;
@@ -248,7 +250,7 @@ impl SessionTransaction {
     }
 
     /// Locks the version row in every set, which orders all DDL commits, and returns the catalog of that version.
-    async fn lock_version(&mut self) -> Result<Arc<Known>, Error> {
+    async fn lock_version(&mut self) -> Result<Arc<CatalogSnapshot>, Error> {
         let mut versions: Vec<(SetId, VersionRow)> = Vec::new();
         for set in self.known.map.participants() {
             let row = self.txn.lock_get(set, &[VersionRow::key()]).await.map_err(self.fail())?.pop().flatten();

@@ -1,7 +1,9 @@
-//! A transaction below serializable (rule 22): its client reads in a view, a new one for each statement at READ COMMITTED.
+//! Isolation below SERIALIZABLE (rule 22, read views): the client reads in a read view, which READ COMMITTED renews for
+//! each statement.
 //!
-//! Rule 14 holds twice. A view compares the rows of the tables that are read in it, so that no answer mixes schemas. The transaction itself compares
-//! those of the statements that have locked, checked or written; any other table may change under it, and later statements get the new one.
+//! Rule 14 (catalog validation) applies twice. A view compares the catalog rows of the tables read in it, so that no
+//! result mixes schemas. The transaction compares those of statements that have locked, checked or written. Any other
+//! table may change meanwhile, and later statements see its new definition.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,16 +16,16 @@ use quorate_txn::protocol::SetId;
 
 use super::{CutAt, SessionTransaction};
 use crate::database::errors::moved;
-use crate::store::catalog::{Known, table_key};
+use crate::store::catalog::{CatalogSnapshot, table_key};
 
-/// What a transaction keeps that is not serializable.
-pub(super) struct Weak {
+/// The state of a transaction below SERIALIZABLE.
+pub(super) struct WeakIsolation {
     pub(super) isolation: Isolation,
     /// The running statement is the whole transaction.
     alone: bool,
     /// See [`StatementOptions::locks_tables`].
     locks_tables: bool,
-    pub(super) sight: Sight,
+    pub(super) read_view: ReadView,
     /// Sets that the transaction's own snapshot has caught up with since the statement began, or last waited.
     pub(super) caught_up: Vec<SetId>,
     /// The last set in which the running statement has locked rows.
@@ -34,25 +36,25 @@ pub(super) struct Weak {
     before: (BTreeSet<u32>, bool),
 }
 
-/// A view, and the tables of the statements that read in it.
-pub(super) struct Sight {
+/// A read view, and the tables of the statements that read in it.
+pub(super) struct ReadView {
     pub(super) view: View,
     pub(super) cut: CutAt,
-    /// Not handed to the transaction yet.
+    /// Tables not yet passed to the transaction for validation.
     used: BTreeSet<u32>,
-    /// Still to be compared in the view.
+    /// Tables still to be compared in the view.
     unseen: BTreeSet<u32>,
-    /// Of the map that it went by when it was detached.
+    /// The map's routing version when the view was detached.
     routing: Option<u64>,
 }
 
-impl Sight {
-    fn new(txn: &mut coordinator::Transaction, cut: CutAt) -> Sight {
-        Sight::of(txn.view(), cut)
+impl ReadView {
+    fn new(txn: &mut coordinator::Transaction, cut: CutAt) -> ReadView {
+        ReadView::of(txn.view(), cut)
     }
 
-    fn of(view: View, cut: CutAt) -> Sight {
-        Sight { view, cut, used: BTreeSet::new(), unseen: BTreeSet::new(), routing: None }
+    fn of(view: View, cut: CutAt) -> ReadView {
+        ReadView { view, cut, used: BTreeSet::new(), unseen: BTreeSet::new(), routing: None }
     }
 
     pub(super) fn uses(&mut self, table: u32) {
@@ -62,19 +64,19 @@ impl Sight {
 }
 
 impl SessionTransaction {
-    /// Settles the level with the first statement, and gives each at READ COMMITTED its view.
+    /// Fixes the isolation level at the first statement, and gives each READ COMMITTED statement a new view.
     pub(super) fn begin_view(&mut self, options: StatementOptions) {
         let StatementOptions { isolation, alone, repeated, locks_tables, .. } = options;
         let is_first = !std::mem::replace(&mut self.has_level, true);
-        // A statement that lost once shall not lose again.
+        // A retried statement must not conflict again.
         let cut = if repeated || isolation == Isolation::RepeatableRead { CutAt::Any } else { CutAt::Scan };
         if is_first && isolation != Isolation::Serializable && self.queues && !self.txn.is_past() {
-            let (sight, before) = (Sight::new(&mut self.txn, cut), Default::default());
-            self.weak = Some(Box::new(Weak {
+            let (read_view, before) = (ReadView::new(&mut self.txn, cut), Default::default());
+            self.weak = Some(Box::new(WeakIsolation {
                 isolation,
                 alone,
                 locks_tables,
-                sight,
+                read_view,
                 caught_up: Vec::new(),
                 locked_in: None,
                 has_adopted: false,
@@ -86,13 +88,14 @@ impl SessionTransaction {
         weak.locked_in = None;
         (weak.alone, weak.locks_tables, weak.before) = (alone, locks_tables, (self.pending.clone(), self.compares_map));
         if weak.isolation == Isolation::ReadCommitted && !is_first {
-            weak.sight = Sight::new(&mut self.txn, cut);
+            weak.read_view = ReadView::new(&mut self.txn, cut);
             self.adopt(self.database.known());
         }
     }
 
-    /// Goes on with a newer catalog, unless that has changed what the transaction relies on; whether it has the newest now.
-    pub(super) fn adopt(&mut self, new: Arc<Known>) -> bool {
+    /// Adopts a newer catalog, unless it changes something that the transaction depends on. Returns whether the
+    /// transaction now has the newest one.
+    pub(super) fn adopt(&mut self, new: Arc<CatalogSnapshot>) -> bool {
         if new.version.version <= self.known.version.version {
             return true;
         }
@@ -112,39 +115,39 @@ impl SessionTransaction {
         true
     }
 
-    /// At REPEATABLE READ a block sees the moment of its first statement, whatever that reads.
+    /// At REPEATABLE READ, a block's first statement fixes its snapshot, whatever that statement reads.
     pub(super) async fn take_first_cut(&mut self) -> Result<(), Error> {
-        let is_due = |weak: &Weak| {
+        let is_due = |weak: &WeakIsolation| {
             weak.isolation == Isolation::RepeatableRead
                 && !weak.alone
                 && !weak.locks_tables
-                && weak.sight.cut == CutAt::Any
+                && weak.read_view.cut == CutAt::Any
         };
         if !self.weak.as_deref().is_some_and(is_due) {
             return Ok(());
         }
         let routing = self.known.map.routing;
         self.take_view_cut(false).await?;
-        // Later statements could not be planned anew.
+        // Later statements could not be replanned.
         self.database.refresh_anywhere().await?;
         let is_newest = self.adopt(self.database.known());
         if is_newest && self.known.map.routing == routing { Ok(()) } else { Err(moved()) }
     }
 
-    /// To be called before a read in the view: takes a cut through all sets as its moment, if this read is one that does.
+    /// Called before a read in the view: takes a global read snapshot if this kind of read needs one.
     pub(super) async fn take_view_cut(&mut self, scan: bool) -> Result<(), Error> {
         let (sets, routing) = (self.known.map.participants(), self.known.map.routing);
         let Some(weak) = &mut self.weak else { return Ok(()) };
-        if weak.sight.routing.is_some_and(|detached| detached != routing) {
+        if weak.read_view.routing.is_some_and(|detached| detached != routing) {
             return Err(moved());
         }
-        let is_wanted = weak.sight.cut == CutAt::Any || (weak.sight.cut == CutAt::Scan && scan);
-        if weak.sight.view.has_begun() || !is_wanted {
+        let is_wanted = weak.read_view.cut == CutAt::Any || (weak.read_view.cut == CutAt::Scan && scan);
+        if weak.read_view.view.has_begun() || !is_wanted {
             return Ok(());
         }
-        weak.sight.cut = CutAt::None;
-        // Where there is none the view is validated.
-        weak.sight.view.take_cut(&sets).await.map(drop).map_err(self.fail())
+        weak.read_view.cut = CutAt::None;
+        // If none can be taken, the view is validated instead.
+        weak.read_view.view.take_cut(&sets).await.map(drop).map_err(self.fail())
     }
 
     /// Reads keys of a set in the view, together with the catalog rows that are still to be compared there.
@@ -153,7 +156,7 @@ impl SessionTransaction {
         let tables = self.unseen_tables(set);
         let Some(weak) = &mut self.weak else { return Err(Error::internal("a serializable transaction has no view")) };
         let all: Vec<Bytes> = tables.iter().copied().map(table_key).chain(keys.iter().cloned()).collect();
-        let mut rows = self.txn.get_in(&mut weak.sight.view, set, &all).await.map_err(self.fail())?;
+        let mut rows = self.txn.get_in(&mut weak.read_view.view, set, &all).await.map_err(self.fail())?;
         let values = rows.split_off(tables.len());
         self.compare_in_view(set, &tables, &rows).await?;
         Ok(values)
@@ -161,7 +164,7 @@ impl SessionTransaction {
 
     /// The tables whose catalog rows the next read of `set` in the view must compare.
     pub(super) fn unseen_tables(&self, set: SetId) -> Vec<u32> {
-        let unseen = self.weak.iter().flat_map(|weak| &weak.sight.unseen).copied();
+        let unseen = self.weak.iter().flat_map(|weak| &weak.read_view.unseen).copied();
         unseen.filter(|table| !self.txn.writes(set, &table_key(*table))).collect()
     }
 
@@ -177,20 +180,21 @@ impl SessionTransaction {
         {
             return Err(Box::pin(self.outdated(set, *table)).await);
         }
-        self.weak.iter_mut().for_each(|weak| weak.sight.unseen.clear());
+        self.weak.iter_mut().for_each(|weak| weak.read_view.unseen.clear());
         Ok(())
     }
 
     /// The statement locks, checks or writes: the commit relies on its tables.
     pub(super) fn rely_on_tables(&mut self) {
         let Some(weak) = &mut self.weak else { return };
-        for table in std::mem::take(&mut weak.sight.used) {
+        for table in std::mem::take(&mut weak.read_view.used) {
             self.compares_map |= self.altered.is_none();
             self.uses(table);
         }
     }
 
-    /// Before a range is read that the commit relies on: it must not be older than the statement.
+    /// Advances the snapshot before a range read that the commit depends on, which must not be older than the
+    /// statement.
     pub(super) async fn catch_up(&mut self, sets: &[SetId]) -> Result<(), Error> {
         let Some(weak) = &self.weak else { return Ok(()) };
         let behind: Vec<SetId> = sets.iter().copied().filter(|set| !weak.caught_up.contains(set)).collect();
@@ -199,23 +203,23 @@ impl SessionTransaction {
         Ok(())
     }
 
-    /// Makes sure that the view has shown one moment, and that the statement was planned with the tables of that moment.
+    /// Checks that the view showed one point in time, and that the statement was planned with the tables as of then.
     pub(super) async fn validate_view(&mut self) -> Result<(), Error> {
         let Some(weak) = &mut self.weak else { return Ok(()) };
-        if !weak.sight.view.has_begun() {
-            // Those that earlier statements rely on cannot be replaced anyway.
-            weak.sight.unseen.retain(|table| !self.compared.contains(table) && !weak.before.0.contains(table));
+        if !weak.read_view.view.has_begun() {
+            // Tables that earlier statements depend on cannot be replaced anyway.
+            weak.read_view.unseen.retain(|table| !self.compared.contains(table) && !weak.before.0.contains(table));
             if weak.alone {
                 self.rely_on_tables();
-            } else if !weak.sight.unseen.is_empty() && !weak.locks_tables {
-                if weak.isolation == Isolation::ReadCommitted && weak.sight.unseen.is_subset(&self.pending) {
+            } else if !weak.read_view.unseen.is_empty() && !weak.locks_tables {
+                if weak.isolation == Isolation::ReadCommitted && weak.read_view.unseen.is_subset(&self.pending) {
                     return self.check_written_tables().await;
                 }
                 self.get_in_view(self.reading_set(), &[]).await?;
             }
         }
         let Some(weak) = &mut self.weak else { return Ok(()) };
-        weak.sight.view.validate().await.map_err(self.fail())
+        weak.read_view.view.validate().await.map_err(self.fail())
     }
 
     /// Compares the catalog rows of a statement that has only locked and written, so that an outdated plan retries the
@@ -226,12 +230,12 @@ impl SessionTransaction {
         let led = || self.wrote_to.iter().copied().find(|set| router.leads(*set));
         let set = weak.locked_in.or_else(led).unwrap_or(reading);
         let view = self.txn.system_view(weak.locked_in);
-        let unseen = weak.sight.unseen.clone();
-        let sight = std::mem::replace(&mut weak.sight, Sight { unseen, ..Sight::of(view, CutAt::None) });
+        let unseen = weak.read_view.unseen.clone();
+        let read_view = std::mem::replace(&mut weak.read_view, ReadView { unseen, ..ReadView::of(view, CutAt::None) });
         let checked = self.get_in_view(set, &[]).await;
         // A statement that goes on must not read table rows in the system view.
         if let Some(weak) = &mut self.weak {
-            weak.sight = sight;
+            weak.read_view = read_view;
         }
         checked.map(drop)
     }
@@ -240,12 +244,12 @@ impl SessionTransaction {
     /// fail on the lock holder's changes, and the retry would find rows that did not match when the statement began.
     pub(super) async fn validate_before_locking(&mut self) -> Result<(), Error> {
         match self.weak.as_mut().filter(|weak| weak.isolation == Isolation::ReadCommitted) {
-            Some(weak) => weak.sight.view.validate().await.map_err(self.fail()),
+            Some(weak) => weak.read_view.view.validate().await.map_err(self.fail()),
             None => Ok(()),
         }
     }
 
-    /// Forgets the tables of a statement that runs again, and makes sure that all before it still holds.
+    /// Resets the tables of a statement that is retried, and validates everything before it.
     pub(super) async fn restart(&mut self) -> Result<(), Error> {
         let Some(weak) = self.weak.as_mut().filter(|weak| weak.isolation == Isolation::ReadCommitted) else {
             return Ok(());
@@ -257,7 +261,8 @@ impl SessionTransaction {
         if self.adopt(self.database.known()) { Ok(()) } else { Err(changed_catalog()) }
     }
 
-    /// Whether the catalog is the newest, at READ COMMITTED; `false` if there is a newer one now. The commit does not rely on the answer.
+    /// Whether the catalog is the newest, at READ COMMITTED; `false` if there is a newer one now. The commit does not
+    /// rely on the answer.
     pub(super) async fn renew_catalog(&mut self) -> Result<bool, Error> {
         let before = self.known.version;
         self.database.refresh_anywhere().await?;
@@ -269,18 +274,18 @@ impl SessionTransaction {
         let Some(weak) = self.weak.as_mut().filter(|weak| weak.isolation == Isolation::ReadCommitted) else {
             return Ok(None);
         };
-        if weak.sight.cut == CutAt::Scan {
-            if weak.sight.view.has_begun() {
-                // It could lose after rows were given out.
+        if weak.read_view.cut == CutAt::Scan {
+            if weak.read_view.view.has_begun() {
+                // Validation could fail after rows were already sent.
                 return Err(Error::retry("a large result needs a snapshot of all replica sets"));
             }
-            weak.sight.cut = CutAt::Any;
+            weak.read_view.cut = CutAt::Any;
         }
         self.take_view_cut(false).await?;
         self.get_in_view(self.reading_set(), &[]).await?;
-        let (fresh, routing) = (Sight::new(&mut self.txn, CutAt::Scan), Some(self.known.map.routing));
-        let detached = self.weak.as_mut().map(|weak| std::mem::replace(&mut weak.sight, fresh));
-        Ok(detached.map(|sight| Box::new(Sight { routing, ..sight }) as DetachedView))
+        let (fresh, routing) = (ReadView::new(&mut self.txn, CutAt::Scan), Some(self.known.map.routing));
+        let detached = self.weak.as_mut().map(|weak| std::mem::replace(&mut weak.read_view, fresh));
+        Ok(detached.map(|read_view| Box::new(ReadView { routing, ..read_view }) as DetachedView))
     }
 }
 

@@ -9,12 +9,12 @@ use quorate_txn::coordinator::{Locked, Locking, SetReads, TxnError};
 use quorate_txn::protocol::{LockMode, SetId, is_system_key};
 
 use super::SessionTransaction;
-use crate::database::errors::not_free;
+use crate::database::errors::lock_not_available;
 
-/// How a statement that is a whole transaction may begin at this instance's own element (rule 27).
+/// How a single-statement transaction may start at this instance's own element (rule 27, local snapshots).
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Shortcut {
-    /// It only reads, and asks nobody if the element has a lease.
+    /// A read that needs no message if the element has a lease.
     Lease,
     /// It changes a row without locking it first, so that its commit is its only message.
     Optimism,
@@ -45,7 +45,7 @@ impl SessionTransaction {
             }
             _ => self.take_cut(false).await?,
         }
-        // The commonest read needs no lists.
+        // The most common read needs no grouping by set.
         if let [(Placement::Slot(slot), key)] = keys
             && !(in_view || self.partial.allowed || self.is_closed(*slot))
         {
@@ -79,7 +79,7 @@ impl SessionTransaction {
         Ok(values)
     }
 
-    /// Whether the transaction has begun at the own element of the set that has all the keys.
+    /// Tries to start the transaction at the local element of the set that owns all keys. Returns whether it did.
     fn take_shortcut(&mut self, shortcut: Shortcut, keys: &[(Placement, Bytes)], mode: ReadMode) -> bool {
         let mut owners = keys.iter().map(|(placement, _)| match placement {
             Placement::Slot(slot) if !self.known.map.closed.contains(slot) => Some(self.known.map.owner(*slot)),
@@ -97,11 +97,11 @@ impl SessionTransaction {
         }
     }
 
-    /// The places of the keys that each set is asked for.
+    /// Groups the positions of the keys by the set to ask.
     async fn by_set(&mut self, keys: &[(Placement, Bytes)], locks: bool) -> Result<Vec<(SetId, Vec<usize>)>, Error> {
         let mut by_set: Vec<(SetId, Vec<usize>)> = Vec::new();
         for (at, (placement, _)) in keys.iter().enumerate() {
-            // Whoever changes a duplicate row locks it in every set.
+            // Changing a duplicated row locks it in every set.
             let sets = if locks && *placement == Placement::Duplicate {
                 self.complete()
             } else {
@@ -117,7 +117,8 @@ impl SessionTransaction {
         Ok(by_set)
     }
 
-    /// `is_seen`: the client is to have seen the rows, so at REPEATABLE READ they must not be newer than its view.
+    /// Locks keys. `is_seen` means that the client sees the rows, so at REPEATABLE READ they must not be newer than its
+    /// view.
     async fn lock_keys(
         &mut self,
         keys: &[(Placement, Bytes)],
@@ -135,14 +136,14 @@ impl SessionTransaction {
             self.validate_before_locking().await?;
         }
         let mut by_set = self.by_set(keys, true).await?;
-        // In the same order as everybody else.
+        // A consistent lock order avoids deadlocks.
         by_set.sort_unstable_by_key(|(set, _)| *set);
         let (mut values, mut skipped) = (vec![None; keys.len()], HashSet::new());
         for (set, mut places) in by_set {
             places.retain(|at| !skipped.contains(at));
             let wanted: Vec<Bytes> = places.iter().map(|at| keys[*at].1.clone()).collect();
             let repeatable = self.weak.as_ref().filter(|weak| is_seen && weak.isolation == Isolation::RepeatableRead);
-            let locking = Locking { mode, skip, seen_in: repeatable.map(|weak| &weak.sight.view) };
+            let locking = Locking { mode, skip, seen_in: repeatable.map(|weak| &weak.read_view.view) };
             let found = self.txn.lock(set, &wanted, locking).await.map_err(self.fail())?;
             self.writes_in(set);
             if let Some(weak) = self.weak.as_mut().filter(|_| !wanted.is_empty()) {
@@ -152,7 +153,7 @@ impl SessionTransaction {
                 values[at] = match locked {
                     Locked::Value(value) => value,
                     Locked::Skipped if how.if_locked == IfLocked::Fail => {
-                        return Err(not_free(&keys[at].1, &self.own_catalog()));
+                        return Err(lock_not_available(&keys[at].1, &self.own_catalog()));
                     }
                     Locked::Skipped => {
                         skipped.insert(at);
@@ -162,14 +163,15 @@ impl SessionTransaction {
             }
         }
         self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
-        // The row may have moved, and who is told that there is none may never come to a commit.
+        // The row may have moved, and a client that is told it does not exist may never commit.
         if is_seen && values.contains(&None) {
             Box::pin(self.compare_pending()).await?;
         }
         Ok(values)
     }
 
-    /// Reads keys that the commit relies on. Below serializable they are the newest, however long ago the snapshot was taken.
+    /// Reads keys that the commit relies on. Below serializable they are the newest, however long ago the snapshot was
+    /// taken.
     pub(super) async fn get_relied_on(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, TxnError> {
         if self.weak.is_none() {
             return self.txn.get(set, keys).await;

@@ -1,6 +1,7 @@
-//! Which replica sets a transaction goes to, by the map that it has begun with (rule 16).
+//! Chooses a transaction's replica sets by the distribution map that it started with (rule 16, online resharding).
 //!
-//! The map is never taken on trust: every table's row changes with it, and a transaction that compares none of those compares the map's own.
+//! The map is always validated: every table's row changes with it, and a transaction that compares no table's row
+//! compares the map's own.
 
 mod batch;
 
@@ -18,25 +19,25 @@ use quorate_txn::distribution::Slot;
 use quorate_txn::protocol::{SetId, is_system_key};
 
 use super::SessionTransaction;
-use crate::database::errors::{moved, recovering, require_room};
+use crate::database::errors::{moved, recovering, require_disk_space};
 use crate::database::state::Access;
 use crate::store::catalog::MAP;
 
-/// How long only the nearest set is asked, where any will do.
+/// How long only the nearest set is asked, when any set would do.
 const HEAD_START: Duration = Duration::from_millis(100);
 
-/// What a transaction knows that may go on without some sets.
+/// The state of a transaction that may return partial results.
 #[derive(Default)]
 pub(super) struct Partial {
-    /// The running statement may.
+    /// The running statement may omit sets.
     pub(super) allowed: bool,
     /// Whether a set has answered when it was first needed. One that fails later fails the statement.
     answered: BTreeMap<SetId, bool>,
-    /// The sets whose rows were left out, and the client has not been told.
+    /// Omitted sets that have not been reported to the client.
     pub(super) left_out: Vec<SetId>,
     /// In-doubt transactions whose rows are left out.
     omissions: Omissions,
-    /// The numbers that it was told of in this statement.
+    /// The set numbers reported to the client in this statement.
     pub(super) told: BTreeSet<u32>,
 }
 
@@ -52,13 +53,13 @@ impl SessionTransaction {
         self.known.sets_from(0).collect()
     }
 
-    /// Where the catalog may be read if `set` is down: anywhere, as long as no set takes part.
+    /// The sets where the catalog may be read if `set` is down: any other, as long as no set participates yet.
     pub(super) fn instead_of(&self, set: SetId) -> Vec<SetId> {
         let is_free = self.wrote_to.is_empty() && self.read_from.is_none();
         self.known.sets_from(0).filter(|other| is_free && *other != set).collect()
     }
 
-    /// To be called before the map is gone by.
+    /// Called before the map is used.
     pub(super) async fn relies_on_map(&mut self) {
         self.rely_on_tables();
         if self.compares_map {
@@ -79,21 +80,21 @@ impl SessionTransaction {
         self.access == Access::Open && !self.known.map.closed.is_empty()
     }
 
-    /// The error for a closed slot; 40001 if it has been opened meanwhile, which no comparison has told.
+    /// The error for a closed slot, or 40001 if the slot has been reopened unnoticed.
     async fn closed(&self) -> Error {
         drop(self.database.refresh_anywhere().await);
         if self.database.known().map.routing == self.known.map.routing { recovering() } else { moved() }
     }
 
-    /// Writes to one set. What is needed to remove rows or to mend a loss is never refused for want of room.
+    /// Writes to one set. Deletions and repairs are never refused for lack of disk space.
     async fn put_in_set(&mut self, set: SetId, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
         if value.is_some() && self.access == Access::Open && !is_system_key(&key) {
-            require_room(set, &self.database.router)?;
+            require_disk_space(set, &self.database.router)?;
         }
         self.txn.put(set, key, value, insert).await.map_err(self.fail())
     }
 
-    /// Writes a row of a slot: to its owner, and to where it is moving.
+    /// Writes a row to the owner of its slot, and to the slot's target if it is moving.
     pub(super) async fn put_in_slot(
         &mut self,
         slot: Slot,
@@ -125,7 +126,7 @@ impl SessionTransaction {
         Ok(())
     }
 
-    /// The sets in which rows are read, ascending; without those that the statement goes on without.
+    /// The sets to read in ascending order, without those that a partial result omits.
     pub(super) async fn sets(&mut self, placement: Placement) -> Result<Vec<SetId>, Error> {
         let (sets, is_closed) = match placement {
             Placement::Slot(slot) => (vec![self.known.map.owner(slot)], self.is_closed(slot)),
@@ -150,7 +151,7 @@ impl SessionTransaction {
             return Vec::new();
         }
         if placement == Placement::Duplicate {
-            // They are all there, wherever they are read.
+            // Any set has all duplicated rows.
             return self.first_to_answer(sets[0]).await.map_or(sets, |set| vec![set]);
         }
         self.probe(&sets).await;
@@ -183,12 +184,12 @@ impl SessionTransaction {
         None
     }
 
-    /// Whether a set may have rows that a scan has to pass over.
+    /// Whether a set may hold rows that a scan must skip.
     pub(super) fn hides_rows(&self, set: SetId) -> bool {
         self.known.map.has_strays(set) || self.has_closed()
     }
 
-    /// Those of a set's rows that are read there.
+    /// Keeps only the rows that a set currently serves.
     pub(super) fn served_by(&self, set: SetId, rows: Vec<(Bytes, Bytes)>) -> Result<Vec<(Bytes, Bytes)>, Error> {
         let mut served = Vec::with_capacity(rows.len());
         for (key, value) in rows {

@@ -15,11 +15,11 @@ use super::SessionTransaction;
 /// Bounds of one page of a scan.
 const PAGE_ROWS: u32 = 4096;
 const PAGE_BYTES: u32 = 1 << 20;
-/// Bounds of what a program is run over for one page.
+/// Bounds of a pushdown plan's input for one page.
 const PROGRAM_ROWS: u32 = 65_536;
 const PROGRAM_BYTES: u32 = 16 << 20;
-/// The fewest rows of a page of which some are passed over.
-const SIFTED_ROWS: u32 = 64;
+/// The minimum number of rows in a page that is filtered by slot.
+const FILTERED_ROWS_MIN: u32 = 64;
 
 impl SessionTransaction {
     /// Reads a page of `[start, end)` in each of the sets, in parallel.
@@ -31,14 +31,14 @@ impl SessionTransaction {
     ) -> Result<Vec<coordinator::Page>, Error> {
         let wanted = scan.limit.and_then(|limit| u32::try_from(limit).ok()).unwrap_or(PAGE_ROWS);
         let reads = |&set: &SetId| {
-            let sifts = self.sifts(set, scan.placement);
+            let filters_slots = self.filters_slots(set, scan.placement);
             let range = ScanRange {
                 start: start.clone(),
                 end: end.clone(),
                 reverse: scan.reverse,
-                rows_max: wanted.clamp(if sifts { SIFTED_ROWS } else { 1 }, PAGE_ROWS),
+                rows_max: wanted.clamp(if filters_slots { FILTERED_ROWS_MIN } else { 1 }, PAGE_ROWS),
                 bytes_max: PAGE_BYTES,
-                program: scan.program.clone().filter(|_| !sifts).map(|code| ScanProgram {
+                program: scan.program.clone().filter(|_| !filters_slots).map(|code| ScanProgram {
                     code,
                     rows_max: PROGRAM_ROWS,
                     bytes_max: PROGRAM_BYTES,
@@ -52,7 +52,7 @@ impl SessionTransaction {
         let mut pages = Vec::with_capacity(sets.len());
         for (&set, mut results) in sets.iter().zip(results) {
             let mut page = results.pages.pop().ok_or_else(|| Error::internal("a scan returned no page"))?;
-            if self.sifts(set, scan.placement) {
+            if self.filters_slots(set, scan.placement) {
                 page.rows = self.served_by(set, page.rows)?;
             }
             pages.push(page);
@@ -61,7 +61,7 @@ impl SessionTransaction {
     }
 
     /// Whether a scan of the set may find rows that must be dropped, because their slots are moving or closed.
-    fn sifts(&self, set: SetId, placement: Placement) -> bool {
+    fn filters_slots(&self, set: SetId, placement: Placement) -> bool {
         placement != Placement::Duplicate && self.hides_rows(set)
     }
 
@@ -84,7 +84,7 @@ impl SessionTransaction {
             && cursor.try_get_u64() == Ok(routing)
             && let Ok(set) = cursor.try_get_u32()
         {
-            // Rows that every set has are gone on with in any.
+            // A scan of duplicated rows can continue in any set.
             let is_anywhere = scan.placement == Placement::Duplicate;
             at = if is_anywhere { 0 } else { sets.partition_point(|other| *other < set) };
             position = (!cursor.is_empty() && (is_anywhere || sets.get(at) == Some(&set))).then_some(cursor);
@@ -92,9 +92,10 @@ impl SessionTransaction {
         let Some(set) = sets.get(at).copied() else { return Ok(ScanPage::default()) };
         let page = self.scan_sets(&[set], bounds(scan, position), scan).await?.remove(0);
         let (page, output) = match page {
-            // Rows that were not gone through where they were read, in an order: the first wrong one ends those before it, as it does there.
+            // An ordered plan that was not pushed down runs here. As at the element, the page ends before the first
+            // failing row.
             page if scan.ordered && scan.program.is_some() && page.output.is_none() => {
-                let part = Part::new(page, scan)?;
+                let part = SetPage::new(page, scan)?;
                 if let Some(error) = part.wrong {
                     return Err(error);
                 }
@@ -113,8 +114,8 @@ impl SessionTransaction {
         Ok(ScanPage { rows: rows(page.rows), output, next })
     }
 
-    /// All sets at once, merged. Each gives a page; what lies beyond the first page to end is read again with the next. The cursor is the
-    /// position in key order.
+    /// Scans all sets in parallel and merges their pages. Rows beyond the end of the shortest page are read again for
+    /// the next one. The cursor is the position in key order.
     pub(super) async fn scan_merged(
         &mut self,
         sets: &[SetId],
@@ -125,7 +126,7 @@ impl SessionTransaction {
         let mut edge: Option<Bytes> = None;
         let mut failed: Option<(Bytes, Error)> = None;
         for page in self.scan_sets(sets, bounds(scan, from.map(|cursor| cursor.0)), scan).await? {
-            let mut part = Part::new(page, scan)?;
+            let mut part = SetPage::new(page, scan)?;
             merged.append(&mut part.rows);
             if let Some(resume) = part.resume {
                 let first = edge.as_ref().is_none_or(|edge| if scan.reverse { resume > *edge } else { resume < *edge });
@@ -141,7 +142,7 @@ impl SessionTransaction {
         }
         merged.sort_unstable_by(|a, b| if scan.reverse { b.0.cmp(&a.0) } else { a.0.cmp(&b.0) });
         let next = match failed {
-            // The rows before the one that is wrong come first; nobody may want more than those.
+            // The rows before the failing one are returned first, since the client may not need more.
             Some((behind, _)) if !merged.is_empty() => Some(ScanCursor(at_row(&behind, scan.reverse))),
             Some((_, error)) => return Err(error),
             None => edge.map(ScanCursor),
@@ -153,37 +154,37 @@ impl SessionTransaction {
     }
 }
 
-/// What one set gives to a merged page: stored rows, or with a program what it makes of them.
-struct Part {
+/// One set's contribution to a merged page: stored rows, or a pushdown plan's output.
+struct SetPage {
     rows: Vec<(Bytes, Bytes)>,
     resume: Option<Bytes>,
-    /// What is wrong with the row just before `resume`; no others come then.
+    /// The error of the row just before `resume`. If set, `rows` is empty.
     wrong: Option<Error>,
 }
 
-impl Part {
-    fn new(page: coordinator::Page, scan: &Scan) -> Result<Part, Error> {
+impl SetPage {
+    fn new(page: coordinator::Page, scan: &Scan) -> Result<SetPage, Error> {
         let coordinator::Page { mut rows, output, resume } = page;
         match (output, &scan.program) {
-            (Some(Ok(output)), _) => Ok(Part { rows: program::keyed_rows(&output)?, resume, wrong: None }),
+            (Some(Ok(output)), _) => Ok(SetPage { rows: program::keyed_rows(&output)?, resume, wrong: None }),
             (Some(Err(wrong)), _) => {
                 let wrong = program::decode_error(&wrong);
                 // A page that fails without a row to blame fails at once.
-                if resume.is_none() { Err(wrong) } else { Ok(Part { rows: Vec::new(), resume, wrong: Some(wrong) }) }
+                if resume.is_none() { Err(wrong) } else { Ok(SetPage { rows: Vec::new(), resume, wrong: Some(wrong) }) }
             }
-            (None, None) => Ok(Part { rows, resume, wrong: None }),
+            (None, None) => Ok(SetPage { rows, resume, wrong: None }),
             (None, Some(program)) => {
                 let (output, stopped) = program::over(program, &rows)?;
                 let done = program::keyed_rows(&output)?;
-                let Some(stopped) = stopped else { return Ok(Part { rows: done, resume, wrong: None }) };
+                let Some(stopped) = stopped else { return Ok(SetPage { rows: done, resume, wrong: None }) };
                 let (key, _) = rows.swap_remove(stopped.at);
-                // Ascending scans begin with a key, descending ones end behind it; behind a row it is the other way round.
+                // An ascending scan resumes at a key and a descending one after it; to skip the row, these are swapped.
                 let part = if stopped.at == 0 {
                     let behind = if scan.reverse { key } else { next_key(&key) };
-                    Part { rows: Vec::new(), resume: Some(behind), wrong: Some(stopped.error) }
+                    SetPage { rows: Vec::new(), resume: Some(behind), wrong: Some(stopped.error) }
                 } else {
                     let before = if scan.reverse { next_key(&key) } else { key };
-                    Part { rows: done, resume: Some(before), wrong: None }
+                    SetPage { rows: done, resume: Some(before), wrong: None }
                 };
                 Ok(part)
             }
@@ -191,7 +192,7 @@ impl Part {
     }
 }
 
-/// Where a scan goes on that shall meet a row again, by where it would go on behind it.
+/// Converts the position after a row into the position that reads the row again.
 fn at_row(behind: &Bytes, reverse: bool) -> Bytes {
     if reverse { next_key(behind) } else { behind.slice(..behind.len() - 1) }
 }

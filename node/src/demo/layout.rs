@@ -17,7 +17,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use quorate_files::{Made, about, close_to_others, may_exist};
+use quorate_files::{CreatedDirectories, about, close_to_others, may_exist};
 use quorate_proto::{DEFAULT_PEER_PORT, DEFAULT_SQL_PORT};
 use serde::{Deserialize, Serialize};
 
@@ -96,7 +96,7 @@ impl Layout {
             None => default_folder()?,
         };
         let asked = Record::asked(args).map_err(|error| WrongFlags(error.to_string()))?;
-        let made = Made::directory(&folder)?;
+        let made = CreatedDirectories::directory(&folder)?;
         refuse_strangers(&folder)?;
         let lock = lock(&folder)?;
         let layout = Self::record(args, asked, folder.clone(), lock).inspect_err(|_| {
@@ -226,7 +226,7 @@ impl Layout {
     /// Writes what an instance needs before it starts.
     fn prepare(&self, instance: &Instance) -> anyhow::Result<()> {
         let folder = self.folder.join(&instance.name);
-        Made::directory(&folder)?;
+        CreatedDirectories::directory(&folder)?;
         let config = InstanceConfig {
             instance: instance.name.clone(),
             data: folder.join("data"),

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use quorate_backup::{
     Chain, Epoch, Error, Keep, Kind, Losses, Manifest, Name, Origin, Overseer, Repository, Source as _, Taker,
 };
-use quorate_data::{BackedUp, Database, Restored};
+use quorate_data::{BackupSource, Database, RestoreDestination};
 use quorate_management::backup::description::Description;
 use quorate_management::backup::{Change, GRID_BACKUP_LEVEL, Good, Job, Place, Progress, State, Work};
 use quorate_management::databases::Locale;
@@ -258,7 +258,7 @@ impl Errand {
                 let chain = Chain::of(&repository, name_of(backup)?).await?;
                 match wish.work {
                     Work::Verify(_) => chain.verify(self).await?,
-                    _ => chain.restore(&Restored::new(&self.database, chain.newest()), self).await?,
+                    _ => chain.restore(&RestoreDestination::new(&self.database, chain.newest()), self).await?,
                 }
                 return Ok(self.good(chain.newest()));
             }
@@ -312,10 +312,10 @@ impl Errand {
         Ok(())
     }
 
-    fn source(&self) -> BackedUp<'_> {
+    fn source(&self) -> BackupSource<'_> {
         let wish = &self.job.wish;
         let hold = xxhash_rust::xxh3::xxh3_64(wish.place.location.as_bytes());
-        BackedUp {
+        BackupSource {
             database: &self.database,
             origin: self.origin.clone(),
             hold,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
-use quorate_data::{BuiltinDatabase, Database, Elements, KnownRoles, Router, Shared, builtin_databases};
+use quorate_data::{BuiltinDatabase, Database, Elements, RoleCache, Router, SharedState, builtin_databases};
 use quorate_gateway::{ConnectionInfo, Databases, Farewell, Gateway};
 use quorate_management::durability::Attempt;
 use quorate_management::orders::{DatabaseDirectory, Orders};
@@ -63,7 +63,7 @@ struct State {
     listed: Vec<DatabaseInfo>,
     /// The grid's feature level, for sessions of built-in databases.
     level: watch::Sender<FeatureLevel>,
-    shared: Shared,
+    shared: SharedState,
     /// Whether orders have come since the process began: before that, nothing is known of any database.
     informed: bool,
     /// The instance ends: there are no databases any more.
@@ -254,7 +254,7 @@ impl KnownDatabases {
     }
 
     /// The grid's roles.
-    pub fn known_roles(&self) -> Arc<KnownRoles> {
+    pub fn known_roles(&self) -> Arc<RoleCache> {
         self.state.read().shared.roles.clone()
     }
 

@@ -17,7 +17,7 @@ use anyhow::Context as _;
 use fs2::FileExt as _;
 use parking_lot::Mutex;
 use quorate_data::ElementPaths;
-use quorate_files::{Made, about, close_to_others, may_exist, replace_file};
+use quorate_files::{CreatedDirectories, about, close_to_others, may_exist, replace_file};
 use quorate_management::era::{Era, Position};
 use quorate_management::upgrade::FIRST_LEVEL;
 use quorate_management::{FeatureLevel, InstanceSpec};
@@ -147,7 +147,7 @@ fn first_level() -> FeatureLevel {
 pub struct DataDirectory {
     path: PathBuf,
     /// What was made for it by this process.
-    made: Made,
+    made: CreatedDirectories,
     /// There was no identity when it was opened.
     is_new: bool,
     /// Others may know this directory by its identity: nothing of it is removed any more.
@@ -199,7 +199,7 @@ impl DataDirectory {
     /// Opens a directory and locks it. A missing directory is made; the message of a failure names it. The identity is that of the start that
     /// begins with this; nothing of that is recorded before the caller writes it, so that a start that is refused does not count.
     pub fn open(path: &Path) -> anyhow::Result<(Self, Identity)> {
-        let made = Made::directory(path)?;
+        let made = CreatedDirectories::directory(path)?;
         let lock_path = path.join("LOCK");
         let had_lock = may_exist(&lock_path);
         let opened = File::options().create(true).truncate(false).write(true).open(&lock_path);

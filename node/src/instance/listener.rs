@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorate_management::service::{Guarded, Port};
 use quorate_proto::admin::AdminServer;
-use quorate_supervisor::operator::{ALIVE, Operator, refuse_operator};
+use quorate_supervisor::operator::{KEEPALIVE, Operator, refuse_operator};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::StreamExt as _;
@@ -36,8 +36,8 @@ pub async fn serve<P: Port>(
     let incoming =
         ReceiverStream::new(accepted).map(|mut operator: Operator| operator.stream.move_here().map(|()| operator));
     tonic::transport::Server::builder()
-        .http2_keepalive_interval(Some(ALIVE.0))
-        .http2_keepalive_timeout(Some(ALIVE.1))
+        .http2_keepalive_interval(Some(KEEPALIVE.0))
+        .http2_keepalive_timeout(Some(KEEPALIVE.1))
         .add_service(AdminServer::new(Guarded::new(port)))
         .serve_with_incoming_shutdown(incoming, stop.cancelled_owned())
         .await?;

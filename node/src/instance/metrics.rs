@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
-use quorate_data::Room;
+use quorate_data::SpaceLevel;
 use quorate_files::bytes_of;
 use quorate_gateway::Gateway;
 use quorate_gateway::metrics::BOUNDS;
@@ -182,8 +182,8 @@ impl Observed {
         let is_current = running.seat.active().is_some();
         let flags = [
             (metrics::MANAGEMENT_AVAILABLE, is_current),
-            (metrics::DISK_SHORT, disk.room() == Room::Short),
-            (metrics::COMPACTIONS_DEFERRED, disk.is_put_off()),
+            (metrics::DISK_SHORT, disk.space_level() == SpaceLevel::Short),
+            (metrics::COMPACTIONS_DEFERRED, disk.is_deferred()),
         ];
         flags.into_iter().for_each(|(metric, is)| text.gauge(metric, Some(u8::from(is))));
         let manager = running.seat.member().filter(|member| member.group().term().is_some());

@@ -42,7 +42,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::future::BoxFuture;
-use quorate_data::{Disk, Elements, Patience};
+use quorate_data::{Disk, Elements, TransactionSettings};
 use quorate_gateway::Gateway;
 use quorate_management::InstanceSpec;
 use quorate_raft::log::{LogOptions, LogStore};
@@ -411,7 +411,7 @@ impl Instance {
         // Before anything more is in it on which others rely.
         (identity.logs, identity.log_lengths) = (true, lengths);
         self.directory.write_identity(identity)?;
-        self.tasks.spawn(self.disk.clone().tend_log(log.clone(), self.stop.now.clone()));
+        self.tasks.spawn(self.disk.clone().maintain_log(log.clone(), self.stop.now.clone()));
         let raft = self.start_raft(log).await?;
         let superseded = agent::end_if_superseded(self.peers.clone(), self.directory.clone());
         let stop = self.stop.now.clone();
@@ -567,7 +567,7 @@ impl Instance {
         let clock = Arc::new(Clock::new(Arc::new(SystemTimeSource::new())));
         let cache = usize::try_from(self.config.memory_limit / CACHE_SHARE).context("memory_limit")?;
         let room_to_compact = Some(self.disk.reserve()).filter(|reserve| *reserve > 0).unwrap_or(u64::MAX);
-        let elements = Elements::new(quorate_data::Surroundings {
+        let elements = Elements::new(quorate_data::ElementContext {
             directory: self.directory.clone(),
             disk: self.disk.clone(),
             raft: raft.clone(),
@@ -576,7 +576,7 @@ impl Instance {
             memory: StoreMemory::new(cache, (cache / WRITE_BUFFER_SHARE).clamp(WRITE_BUFFER.0, WRITE_BUFFER.1))
                 .with_open_files(self.descriptors.store)
                 .with_room_to_compact(room_to_compact),
-            patience: Patience {
+            transaction_settings: TransactionSettings {
                 deadlock_timeout: self.config.deadlock_timeout,
                 in_doubt: self.config.in_doubt_patience,
                 history: quorate_txn::Retention {

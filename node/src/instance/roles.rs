@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-use quorate_data::KnownRoles;
+use quorate_data::RoleCache;
 use quorate_management::roles::{Change, Objection};
 use quorate_management::service::{ACTIVE_TIMEOUT, PortError};
 use quorate_management::{Command, InstanceNumber, Refused, Reply, databases};
@@ -54,7 +54,7 @@ pub(super) enum Answer {
 #[derive(Clone)]
 pub(super) struct SessionChanges {
     pub seat: Weak<Seat>,
-    pub roles: Weak<KnownRoles>,
+    pub roles: Weak<RoleCache>,
     pub peers: Peers,
     /// Where requests are answered: not beside consensus.
     pub runtime: tokio::runtime::Handle,
@@ -141,7 +141,7 @@ impl SessionChanges {
     }
 
     /// Makes it the way of `roles`, and the service for others.
-    pub(super) fn connect(self, roles: &KnownRoles) {
+    pub(super) fn connect(self, roles: &RoleCache) {
         self.peers.register(SERVICE, Arc::new(self.clone()));
         roles.connect(Box::new(move |change| Box::pin(self.clone().propose(change))));
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use quorate_data::{Elements, Room};
+use quorate_data::{Elements, SpaceLevel};
 use quorate_management::era::Era;
 use quorate_management::orders::Orders;
 use quorate_management::relocation::Location;
@@ -314,7 +314,7 @@ impl Agent {
             incarnation: u64::from(self.incarnation),
             start: self.peers.start().number,
             elements: self.elements.reports(),
-            is_short_of_room: self.elements.disk().room() == Room::Short,
+            is_short_of_room: self.elements.disk().space_level() == SpaceLevel::Short,
         };
         let report = Report {
             elements,

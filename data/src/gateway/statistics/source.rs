@@ -18,7 +18,7 @@ use quorate_txn::coordinator::{Options, ScanRange};
 use quorate_txn::protocol::{ReadAnswer, ReadOp, ReadResult, SetId};
 use quorate_txn::traits::Sets as _;
 
-use crate::database::state::Inner;
+use crate::database::state::DatabaseState;
 
 /// Hash partitioning makes a few replica sets a fair sample of all.
 const SETS_MAX: usize = 8;
@@ -31,7 +31,7 @@ const ROUND_TIMEOUT: Duration = Duration::from_secs(5);
 const PROBES_PER_YIELD: usize = 32;
 
 pub(super) struct ReplicaSource<'a> {
-    database: &'a Inner,
+    database: &'a DatabaseState,
     /// The sets to read, each with whether this instance has an up-to-date replica.
     sets: Vec<(SetId, bool)>,
     weight: f64,
@@ -41,7 +41,11 @@ pub(super) struct ReplicaSource<'a> {
 
 impl<'a> ReplicaSource<'a> {
     /// A local replica is used only if it has applied its set's entry in `last_writes`.
-    pub(super) fn new(database: &'a Inner, table: &Table, last_writes: Option<&HashMap<SetId, Timestamp>>) -> Self {
+    pub(super) fn new(
+        database: &'a DatabaseState,
+        table: &Table,
+        last_writes: Option<&HashMap<SetId, Timestamp>>,
+    ) -> Self {
         let is_local = |set: SetId| {
             let written = last_writes.and_then(|writes| writes.get(&set)).copied().unwrap_or(Timestamp::ZERO);
             database.router.local(set).is_some_and(|replica| replica.newest_snapshot().0 >= written)

@@ -37,7 +37,7 @@ impl SessionTransaction {
         let results = if self.partial.allowed {
             Box::pin(self.read_partially(&batch, in_view)).await
         } else {
-            let view = self.weak.as_mut().filter(|_| in_view).map(|weak| &mut weak.sight.view);
+            let view = self.weak.as_mut().filter(|_| in_view).map(|weak| &mut weak.read_view.view);
             self.txn.read_batch(view, &batch).await
         };
         let mut results = match results {
@@ -61,7 +61,7 @@ impl SessionTransaction {
     /// Leaves out the rows of transactions that stay in doubt while a replica set is down.
     async fn read_partially(&mut self, batch: &[SetReads], in_view: bool) -> Result<Vec<SetResults>, TxnError> {
         loop {
-            let view = self.weak.as_mut().filter(|_| in_view).map(|weak| &mut weak.sight.view);
+            let view = self.weak.as_mut().filter(|_| in_view).map(|weak| &mut weak.read_view.view);
             let read = self.txn.read_batch_omitting(view, batch, &mut self.partial.omissions).await?;
             let blocker = match read {
                 PartialRead::Done(results) => {
@@ -75,7 +75,7 @@ impl SessionTransaction {
             };
             self.probe(&self.complete()).await;
             if self.partial.answered.values().all(|answered| *answered) {
-                let view = self.weak.as_mut().filter(|_| in_view).map(|weak| &mut weak.sight.view);
+                let view = self.weak.as_mut().filter(|_| in_view).map(|weak| &mut weak.read_view.view);
                 return self.txn.read_batch(view, batch).await;
             }
             self.partial.omissions.omit(blocker);
@@ -103,7 +103,7 @@ impl SessionTransaction {
 
     /// See [`quorate_sql::storage::Transaction::take_read_counters`].
     pub(in crate::transaction) fn read_counters(&mut self) -> ReadCounters {
-        let of_view = self.weak.as_mut().map(|weak| weak.sight.view.take_read_counters());
+        let of_view = self.weak.as_mut().map(|weak| weak.read_view.view.take_read_counters());
         let mut sum = ReadCounters::default();
         for counters in of_view.into_iter().chain([self.txn.take_read_counters()]) {
             sum.rows += counters.rows;

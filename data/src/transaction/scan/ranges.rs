@@ -36,7 +36,7 @@ impl SessionTransaction {
             for (position, results) in results.iter_mut().enumerate() {
                 let (set, numbers) = merge.asked(position);
                 for (page, number) in results.pages.iter_mut().zip(numbers) {
-                    if !page.rows.is_empty() && self.sifts(set, scan.ranges[*number].0) {
+                    if !page.rows.is_empty() && self.filters_slots(set, scan.ranges[*number].0) {
                         page.rows = self.served_by(set, std::mem::take(&mut page.rows))?;
                     }
                 }

@@ -1,6 +1,7 @@
-//! The task of one element: makes, loads, opens, closes, unloads and destroys it, one step at a time, and has its duties done in between.
+//! The task of one element: creates, loads, opens, closes, unloads and destroys it step by step, and runs its
+//! maintenance in between.
 //!
-//! Each step is chosen from the newest order and from what is, so the process may end between any two.
+//! Each step depends only on the desired and the actual state, so the process may crash between any two.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,37 +17,38 @@ use quorate_txn::protocol::SetId;
 use tokio::time::Instant;
 
 use super::{Elements, Entry, State};
-use crate::replica_set::context::Surroundings;
-use crate::replica_set::duties::Duties;
+use crate::replica_set::context::ElementContext;
+use crate::replica_set::maintenance::Maintenance;
 use crate::replica_set::revival;
 use crate::store::element::{self, Element, OpenError};
 
-/// How often an element's transactions look at their timers.
+/// How often an element checks its transaction timers.
 const TICK: Duration = Duration::from_millis(50);
 
-/// And how often while it rests: well within the time by which a leader keeps its horizon ahead, and for which a transaction may be in doubt.
-const RESTING_TICK: Duration = quorate_raft::CALM;
+/// The tick of an idle element. Well below both the lead of a leader's horizon and the in-doubt timeout.
+const IDLE_TICK: Duration = quorate_raft::CALM;
 
-/// How long each founder gives the one before it to found their group.
-const FOUNDING_TURN: Duration = Duration::from_secs(2);
+/// How long each initial member lets the previous one try to bootstrap the group.
+const BOOTSTRAP_TURN: Duration = Duration::from_secs(2);
 
-/// How long an element that has to give up leadership waits until another one leads.
-const HANDING_OVER_MAX: Duration = Duration::from_secs(1);
+/// How long an element that must give up leadership waits for its successor.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The life of one element on this instance.
+/// Runs one element until it is destroyed or forgotten, or the instance stops.
 pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
-    let mut duties = Duties::default();
+    let mut maintenance = Maintenance::default();
     loop {
-        // Before the order that it speaks for.
+        // Read before the order, so that the confirmation cannot be newer than the order.
         let confirmed = *elements.confirmed.lock();
         let order = entry.order.lock().clone();
         let progressed = step(&elements, &entry, &order).await;
         let state = entry.state.lock().clone();
-        if state.status == Status::Destroyed || (state.element.is_none() && elements.let_go(&entry, &order)) {
+        if state.status == Status::Destroyed || (state.element.is_none() && elements.release_forgotten(&entry, &order))
+        {
             return;
         }
         if state.element.is_none() {
-            duties.compaction.unloaded();
+            maintenance.compaction.unloaded();
         }
         if progressed {
             continue;
@@ -56,18 +58,18 @@ pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
             () = next_tick(&state, &order), if state.element.is_some() || is_waiting(&state, &order) => {
                 let Some(element) = state.element.clone() else { continue };
                 let is_given_up = quorate_raft::StateMachine::is_given_up(&*element);
-                let directory = || elements.surroundings.directory.element(order.element);
+                let directory = || elements.context.directory.element(order.element);
                 if let Some(missing) = element.missing_files().or_else(|| is_given_up.then(directory)) {
                     let (database, set) = (&order.database_name, order.set);
                     let missing = missing.display();
-                    if is_given_up || give_up_leading(&element, &order).await {
+                    if is_given_up || resign_leadership(&element, &order).await {
                         tracing::error!(database, set, element = order.element, %missing, "the files of a running element are gone");
                         // Closing waits until nobody holds the element.
                         drop((state, element));
                         unload(&elements, &entry, &order).await;
                         continue;
                     }
-                    if duties.warns() {
+                    if maintenance.warns() {
                         tracing::error!(
                             database, set, element = order.element, %missing,
                             "the files of a running element are gone, and no other element can take over: continuing \
@@ -75,9 +77,9 @@ pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
                         );
                     }
                 }
-                duties.perform(&element, &order, confirmed, &elements.surroundings).await;
-                *entry.moved.lock() = duties.membership.outcome;
-                *entry.outrun.lock() = duties.outrun(&element);
+                maintenance.perform(&element, &order, confirmed, &elements.context).await;
+                *entry.moved.lock() = maintenance.membership.outcome;
+                *entry.outrun.lock() = maintenance.outrun(&element);
             }
             () = elements.stop.cancelled() => {
                 let loaded = state.element.is_some();
@@ -92,29 +94,29 @@ pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
     }
 }
 
-/// Waits until an element has to look at its timers again.
+/// Waits until an element's timers must be checked again.
 async fn next_tick(state: &State, order: &ElementOrder) {
-    // A witness that comes to lead has to hand over before anybody is served.
+    // A witness that becomes leader must transfer leadership before any request can be served.
     let settled =
         state.status == Status::Opened && order.moving().is_none() && !order.witnesses().contains(&order.element);
-    if let Some(element) = state.element.as_ref().filter(|element| settled && rests(element)) {
+    if let Some(element) = state.element.as_ref().filter(|element| settled && is_idle(element)) {
         tokio::select! {
-            () = beat(RESTING_TICK) => return,
+            () = beat(IDLE_TICK) => return,
             () = element.activity.noted() => {}
         }
     }
     beat(TICK).await;
 }
 
-/// Whether nothing was asked of an element lately, and no transaction holds anything in it.
-fn rests(element: &Element) -> bool {
+/// Whether an element had no recent request, and no transaction holds anything in it.
+fn is_idle(element: &Element) -> bool {
     !element.activity.look() && {
         let status = element.replica().status();
         status.prepared + status.staged + status.backlog + status.locking == 0
     }
 }
 
-/// What is to be loaded, and neither is nor has failed, waits for the element that it replaces to be gone.
+/// Whether an element that should be loaded is waiting for its predecessor to be destroyed.
 fn is_waiting(state: &State, order: &ElementOrder) -> bool {
     matches!(order.goal, Goal::Open | Goal::Loaded)
         && state.failed_at != Some(order.attempt)
@@ -124,7 +126,7 @@ fn is_waiting(state: &State, order: &ElementOrder) -> bool {
 /// Takes one step towards the order; `false` if there is nothing to do now.
 async fn step(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) -> bool {
     let state = entry.state.lock().clone();
-    // A step that failed is not tried again by itself; other ones are: what could not be opened can still be unloaded.
+    // A failed step is not retried automatically, but other steps run: an element that failed to open can be unloaded.
     let failed = match (order.goal, state.status) {
         (Goal::Open | Goal::Loaded, Status::CreateFailed | Status::LoadFailed)
         | (Goal::Open, Status::OpenFailed)
@@ -137,7 +139,7 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) -> 
     }
     let running = state.element.is_some();
     match (order.goal, state.status) {
-        // The log that both would use still is the other's.
+        // The predecessor still owns the log that both would use.
         (Goal::Open | Goal::Loaded, _)
             if !running && !order.founder && elements.another(order, |_, status| status != Status::Destroyed) =>
         {
@@ -177,10 +179,10 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) -> 
                 }
                 Some(progress) => {
                     entry.state.lock().message = progress;
-                    let patience = founding_patience(order);
+                    let delay = bootstrap_delay(order);
                     if group.members().is_empty()
-                        && patience.is_some_and(|patience| state.loading_for() >= patience)
-                        && !found(elements, &group, order).await
+                        && delay.is_some_and(|delay| state.loading_for() >= delay)
+                        && !bootstrap(elements, &group, order).await
                     {
                         let begun = "another element is bootstrapping its replica set: waiting for it";
                         entry.state.lock().message = begun.to_owned();
@@ -194,7 +196,7 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) -> 
             true
         }
         (Goal::Open, Status::Loaded | Status::Opening) => {
-            // How it caught up is worth knowing for as long as it stays open.
+            // The message about catching up remains visible while the element is open.
             let caught_up = if state.status == Status::Loaded { state.message.clone() } else { String::new() };
             elements.set_status(entry, Status::Opening, caught_up.clone());
             match failpoint::fails("element.open") {
@@ -248,8 +250,8 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) -> 
     }
 }
 
-/// How far an element has come with loading; `None` once it is a member with a vote, knows a leader and has applied what [`Group::left_to_apply`]
-/// asks for.
+/// Describes an element's loading progress. `None` once it is a voter, knows a leader and has applied the entries that
+/// [`Group::left_to_apply`] counts.
 fn loading(group: &Group) -> Option<String> {
     if let Some((received, all)) = group.copies().receiving {
         return Some(format!("receiving a copy: {} of {} MiB", received >> 20, all >> 20));
@@ -263,21 +265,20 @@ fn loading(group: &Group) -> Option<String> {
     if left > 0 {
         return Some(format!("catching up from the log: {left} entries to go"));
     }
-    // Without one it is no help against the loss of another.
+    // Without a vote it does not protect against the loss of another member.
     (!group.has_vote()).then(|| "waiting to become a voter in its replica set".to_owned())
 }
 
-/// The copy from which an element is still to be made, and its set.
+/// The replica from which an element has yet to be created, and that replica's set.
 fn seed(elements: &Elements, order: &ElementOrder) -> Option<(ElementNumber, SetId)> {
-    order.seed.filter(|_| !order.created && !element::is_made(&elements.surroundings.directory.element(order.element)))
+    order.seed.filter(|_| !order.created && !element::is_made(&elements.context.directory.element(order.element)))
 }
 
 async fn load(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) {
-    let surroundings = &elements.surroundings;
-    let directory = surroundings.directory.element(order.element);
+    let context = &elements.context;
+    let directory = context.directory.element(order.element);
     let creating = !order.created && !element::is_made(&directory);
-    let is_forgetful = match surroundings.raft.log().is_forgetful(GroupId { database: order.database, set: order.set })
-    {
+    let is_forgetful = match context.raft.log().is_forgetful(GroupId { database: order.database, set: order.set }) {
         Ok(is_forgetful) => is_forgetful,
         Err(error) => return elements.set_status(entry, Status::LoadFailed, error.to_string()),
     };
@@ -287,7 +288,7 @@ async fn load(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) {
     }
     entry.state.lock().made |= creating;
     if let Some(seed) = seed(elements, order)
-        && let Err(error) = tokio::task::block_in_place(|| revival::found(surroundings, order, seed))
+        && let Err(error) = tokio::task::block_in_place(|| revival::bootstrap(context, order, seed))
     {
         return elements.set_status(
             entry,
@@ -295,10 +296,10 @@ async fn load(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) {
             format!("bootstrapping from element {}: {error:#}", seed.0),
         );
     }
-    let (set, clock, memory) = (order.set, surroundings.clock.clone(), surroundings.memory.clone());
-    let (patience, existed) = (surroundings.patience, order.created);
+    let (set, clock, memory) = (order.set, context.clock.clone(), context.memory.clone());
+    let (transaction_settings, existed) = (context.transaction_settings, order.created);
     let witness = order.witnesses().contains(&order.element);
-    let open = move || Element::open(&directory, set, clock, memory, patience, existed, witness);
+    let open = move || Element::open(&directory, set, clock, memory, transaction_settings, existed, witness);
     let opened = tokio::task::spawn_blocking(open).await;
     let failed = if creating { Status::CreateFailed } else { Status::LoadFailed };
     let element = match opened {
@@ -311,7 +312,7 @@ async fn load(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) {
         return wait_for_seed(elements, entry, order, element, is_forgetful).await;
     }
     elements.set_status(entry, Status::Loading, "");
-    match start_group(surroundings, &element, order).await {
+    match start_group(context, &element, order).await {
         Ok(group) => {
             let sets = elements.sets.get().expect("elements are connected before orders come");
             element.attach(group, &sets(order.database));
@@ -321,7 +322,7 @@ async fn load(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) {
             let mut state = entry.state.lock();
             (state.element, state.started) = (Some(element), Some(Instant::now()));
         }
-        // The store does not fit to the log: it is an older copy, or damaged.
+        // The store does not match the log: it is an older copy, or corrupt.
         Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
             elements.set_status(entry, Status::LoadFailed, format!("{LOST_FILES}: {error}"));
         }
@@ -329,7 +330,7 @@ async fn load(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) {
     }
 }
 
-/// Says what a copy has, and closes it.
+/// Records a replica's contents for management, and closes it.
 async fn wait_for_seed(
     elements: &Elements,
     entry: &Entry,
@@ -337,7 +338,7 @@ async fn wait_for_seed(
     copy: Arc<Element>,
     is_forgetful: bool,
 ) {
-    let has = tokio::task::block_in_place(|| revival::recollection(&elements.surroundings, order, &copy, is_forgetful));
+    let has = tokio::task::block_in_place(|| revival::recollection(&elements.context, order, &copy, is_forgetful));
     let why = match is_forgetful {
         true => "its machine crashed or lost power at durability 0, so it may have lost commits",
         false => "all replica sets are rolling back to the last epoch",
@@ -352,49 +353,51 @@ async fn wait_for_seed(
 }
 
 async fn start_group(
-    surroundings: &Surroundings,
+    context: &ElementContext,
     element: &Arc<Element>,
     order: &ElementOrder,
 ) -> Result<Group, std::io::Error> {
     let options = GroupOptions {
         id: GroupId { database: order.database, set: order.set },
         element: order.element,
-        scratch: surroundings.directory.scratch(order.element),
+        scratch: context.directory.scratch(order.element),
         machine: element.clone(),
     };
-    let raft = surroundings.raft.clone();
-    // openraft spawns its tasks where it is started; they belong to the runtime of consensus.
-    let started = surroundings.raft_runtime.spawn(async move { raft.start_group(options).await });
+    let raft = context.raft.clone();
+    // openraft spawns its tasks on the current runtime, which must be the Raft runtime.
+    let started = context.raft_runtime.spawn(async move { raft.start_group(options).await });
     started.await.map_err(std::io::Error::other)?
 }
 
-/// How long an element that knows nobody waits before it founds its group; `None` if that is not for it to do. The preferred leader begins at once;
-/// where its instance is down, the others do, one after the other. All write the same first entry, so that several may.
-fn founding_patience(order: &ElementOrder) -> Option<Duration> {
+/// How long an element without members waits before bootstrapping its group; `None` if it is no initial member. The
+/// preferred leader starts at once, and the others follow in turn in case it is down. All write the same first entry,
+/// so concurrent attempts are safe.
+fn bootstrap_delay(order: &ElementOrder) -> Option<Duration> {
     let place = |element| order.members.iter().position(|member| member.element == element);
     let (own, first) = (place(order.element)?, place(order.preferred_leader)?);
     let turn = (own + order.members.len() - first) % order.members.len();
-    order.founder.then(|| FOUNDING_TURN * u32::try_from(turn).unwrap_or(u32::MAX))
+    order.founder.then(|| BOOTSTRAP_TURN * u32::try_from(turn).unwrap_or(u32::MAX))
 }
 
-/// Founds the group; false if it cannot be done from here, because this element has voted for another that began it.
-async fn found(elements: &Elements, group: &Group, order: &ElementOrder) -> bool {
+/// Bootstraps the group. Returns false if this element has already voted for another that is bootstrapping it.
+async fn bootstrap(elements: &Elements, group: &Group, order: &ElementOrder) -> bool {
     let members: BTreeMap<_, _> =
         order.members.iter().map(|place| (place.element, Member { instance: place.instance })).collect();
-    let founding = {
+    let bootstrapping = {
         let group = group.clone();
-        elements.surroundings.raft_runtime.spawn(async move { group.initialize(members).await })
+        elements.context.raft_runtime.spawn(async move { group.initialize(members).await })
     };
-    let founded = founding.await.map_err(std::io::Error::other).and_then(|founded| founded);
-    founded.unwrap_or_else(|error| {
+    let result = bootstrapping.await.map_err(std::io::Error::other).and_then(|result| result);
+    result.unwrap_or_else(|error| {
         tracing::debug!(group = %group.id(), %error, "cannot bootstrap the Raft group");
         false
     })
 }
 
-/// Whether another copy leads: nobody notices then that this one is closed. Files that were removed while it ran live on as long as it holds them
-/// open, and without a leader elsewhere they are the best copy that there is. A witness that leads has no rows, and may need this copy to take over.
-async fn give_up_leading(element: &Element, order: &ElementOrder) -> bool {
+/// Transfers leadership if needed, and returns whether another full replica leads, so that this one can close
+/// unnoticed. Removed files stay readable while they are open, and without another leader they are the best remaining
+/// copy. A leading witness has no rows, and may need this replica to take over.
+async fn resign_leadership(element: &Element, order: &ElementOrder) -> bool {
     let Some(group) = element.group() else { return false };
     let others = order.members.iter().filter(|member| order.is_another_copy(member.element));
     if group.term().is_none() {
@@ -405,7 +408,7 @@ async fn give_up_leading(element: &Element, order: &ElementOrder) -> bool {
         match group.transfer_leader(member.element).await {
             Ok(()) => {
                 let taken_over = leader.wait_for(|leader| *leader == Some(member.element));
-                return matches!(tokio::time::timeout(HANDING_OVER_MAX, taken_over).await, Ok(Ok(_)));
+                return matches!(tokio::time::timeout(TRANSFER_TIMEOUT, taken_over).await, Ok(Ok(_)));
             }
             Err(error) => tracing::debug!(group = %group.id(), %error, "cannot hand over leadership"),
         }
@@ -428,19 +431,19 @@ fn destroy(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) {
     if failpoint::fails("element.destroy") {
         return elements.set_status(entry, Status::DestroyFailed, "failpoint element.destroy");
     }
-    let surroundings = &elements.surroundings;
+    let context = &elements.context;
     let group = GroupId { database: order.database, set: order.set };
     let remove = |path: std::path::PathBuf| match std::fs::remove_dir_all(&path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(format!("{}: {error}", path.display())),
         _ => Ok(()),
     };
-    // A successor has files only when this was done once before: then the log is the successor's.
-    let succeeded = elements.another(order, |element, _| may_exist(&surroundings.directory.element(element)));
+    // A successor has files only if this element was destroyed before. The log then belongs to the successor.
+    let succeeded = elements.another(order, |element, _| may_exist(&context.directory.element(element)));
     let remove_log =
-        || if succeeded { Ok(()) } else { surroundings.raft.log().remove_group(group).map_err(|e| e.to_string()) };
-    let result = remove(surroundings.directory.element(order.element))
+        || if succeeded { Ok(()) } else { context.raft.log().remove_group(group).map_err(|e| e.to_string()) };
+    let result = remove(context.directory.element(order.element))
         .inspect(|()| failpoint::hit("element.while_destroying"))
-        .and_then(|()| remove(surroundings.directory.scratch(order.element)))
+        .and_then(|()| remove(context.directory.scratch(order.element)))
         .and_then(|()| remove_log());
     match result {
         Ok(()) => elements.set_status(entry, Status::Destroyed, ""),
