@@ -10,27 +10,25 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use quorate_config::{Config, PeerTls};
 use quorate_files::about;
 use quorate_proto::supervisor::{Change, Supervised};
 use serde::{Deserialize, Serialize};
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinSet, block_in_place};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::policy::{Action, Decision, Observation, Probe, RestartPolicy, State};
+use super::policy::{Action, Decision, Exit, Observation, Probe, RestartPolicy, State};
 use super::probe;
+use super::process::{POLL_INTERVAL, Running};
 use crate::presence::now_ms;
 use crate::presence::{self, Phase, Probed, Process, Stopped};
 
 /// The number of state changes that are kept.
 const CHANGES_KEPT: usize = 10;
-/// The polling interval for the exit of an adopted process, and for probing one that is starting.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// An instance that got SIGTERM so shortly before its supervisor was not stopped on purpose: the machine is shutting
 /// down.
 const TOGETHER_MS: i64 = 2000;
@@ -76,37 +74,6 @@ struct SavedState {
     stopped: Option<(Stopped, Option<Process>)>,
 }
 
-struct Running {
-    pid: u32,
-    /// `None` if the process could not be identified.
-    process: Option<Process>,
-    /// `None` if it was adopted.
-    child: Option<Child>,
-}
-
-impl Running {
-    /// Waits for the process to exit, and describes how it did.
-    async fn ended(&mut self) -> String {
-        if let Some(child) = &mut self.child {
-            return child
-                .wait()
-                .await
-                .map_or_else(|error| error.to_string(), |status| format!("its process has ended with {status}"));
-        }
-        while self.process.as_ref().is_some_and(Process::runs) {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        "its process has ended".to_owned()
-    }
-
-    fn signal(&self, signal: Signal) {
-        // A child's id cannot be reused before it is reaped.
-        if self.child.is_some() || self.process.as_ref().is_some_and(Process::runs) {
-            let _gone_already = kill(Pid::from_raw(self.pid.cast_signed()), signal);
-        }
-    }
-}
-
 /// A supervised instance.
 pub(super) struct SupervisedInstance {
     program: PathBuf,
@@ -117,7 +84,7 @@ pub(super) struct SupervisedInstance {
     saved: (PathBuf, SavedState),
     running: Option<Running>,
     /// How the process ended, if it did since the last observation.
-    ended: Option<String>,
+    ended: Option<Exit>,
     policy: RestartPolicy,
     status: watch::Sender<(State, Supervised)>,
     commands: mpsc::Receiver<PendingCommand>,
@@ -232,6 +199,13 @@ impl SupervisedInstance {
                 probed = probe::probe(self.probed_at, pid, self.config.supervision.probe_timeout) => probe = Some(probed),
             }
         }
+        // A dying process fails probes before it can be reaped. Its exit is the cause to report.
+        if !matches!(probe, Some(Probe::Answered(..)))
+            && let Some(running) = self.running.as_mut().filter(|running| running.is_exiting())
+            && let Ok(exit) = tokio::time::timeout(self.config.supervision.stop_timeout, running.ended()).await
+        {
+            (probe, self.running, self.ended) = (None, None, Some(exit));
+        }
         // Read after the probe: an instance records a deliberate stop before it stops responding.
         let (holder, recorded) = block_in_place(|| presence::of(&self.config.data))?;
         let wrong = self.read_configuration().await;
@@ -244,7 +218,7 @@ impl SupervisedInstance {
                 "adopting a process that this supervisor has not started"
             );
             probe = Some(probe::probe(self.probed_at, process.pid, self.config.supervision.probe_timeout).await);
-            self.running = Some(Running { pid: process.pid, process: Some(process), child: None });
+            self.running = Some(Running::adopted(process));
         }
         let mut now = self.saved.1.clone();
         now.had_data |= matches!(probe, Some(Probe::Answered(..)));
@@ -345,8 +319,7 @@ impl SupervisedInstance {
             .stdin(Stdio::null())
             .process_group(0);
         let child = command.spawn().map_err(about("run", &self.program))?;
-        let pid = child.id().context("a child that was not waited for has an id")?;
-        self.running = Some(Running { pid, process: Process::find(pid).ok().flatten(), child: Some(child) });
+        self.running = Some(Running::spawned(child).context("a child that was not waited for has an id")?);
         Ok(())
     }
 
@@ -437,6 +410,6 @@ impl SupervisedInstance {
 }
 
 /// How the process has ended; `None` at once if there is none.
-async fn ended(running: &mut Option<Running>) -> Option<String> {
+async fn ended(running: &mut Option<Running>) -> Option<Exit> {
     Some(running.as_mut()?.ended().await)
 }

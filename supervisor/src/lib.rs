@@ -15,6 +15,7 @@ pub mod systemd;
 mod policy;
 
 mod probe;
+mod process;
 
 mod instance;
 

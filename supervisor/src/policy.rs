@@ -29,13 +29,22 @@ pub(super) enum Probe {
     Impossible(String),
 }
 
+/// How a process ended.
+#[derive(Clone, Debug)]
+pub(super) struct Exit {
+    /// The exit status, for operators.
+    pub description: String,
+    /// The process ended by itself, and not because the supervisor stopped or killed it.
+    pub is_spontaneous: bool,
+}
+
 /// One observation of an instance.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Observation {
     /// `None` without a process.
     pub probe: Option<Probe>,
     /// How the process ended, if it did since the last observation.
-    pub ended: Option<String>,
+    pub ended: Option<Exit>,
     /// The cause and time of a deliberate stop.
     pub stopped: Option<String>,
     /// The unmet precondition for a start.
@@ -141,8 +150,11 @@ impl RestartPolicy {
         if self.process.has_served {
             self.restarts.retain(|at| now - *at < rules.restart_window);
         }
-        if let Some(ended) = observation.ended.clone() {
-            self.failure = Some(std::mem::take(&mut self.process).failure.unwrap_or(ended));
+        if let Some(Exit { description, is_spontaneous }) = observation.ended.clone() {
+            self.failure = Some(match std::mem::take(&mut self.process).failure {
+                Some(symptom) if is_spontaneous => format!("{description}; before that, {symptom}"),
+                failure => failure.unwrap_or(description),
+            });
         }
         let Some(probe) = observation.probe.clone() else { return self.without_process(observation, rules, now) };
         (self.failure, self.has_given_up) = (None, false);
@@ -279,7 +291,10 @@ mod tests {
     }
 
     fn crashed() -> Observation {
-        Observation { ended: Some("it was killed".to_owned()), ..Observation::default() }
+        Observation {
+            ended: Some(Exit { description: "it was killed".to_owned(), is_spontaneous: true }),
+            ..Observation::default()
+        }
     }
 
     #[test]
@@ -308,6 +323,21 @@ mod tests {
             let all = [judged(false, false), judged(true, false), judged(false, true), judged(true, true)];
             assert_eq!(all, [plain, unmet_precondition, stopped, stopped], "{observation:?}");
         }
+    }
+
+    #[test]
+    fn a_process_that_ends_by_itself_after_a_failed_probe_is_reported_by_its_exit() {
+        let rules = quorate_config::Config::read(&toml::Table::new()).0.supervision;
+        let reason = |is_spontaneous, stopped: Option<&str>| {
+            let mut fixture = Fixture::serving();
+            assert_eq!(fixture.after(1, silent()), ("stopping", Action::End));
+            let ended = Some(Exit { description: "signal 9".to_owned(), is_spontaneous });
+            let observation = Observation { ended, stopped: stopped.map(str::to_owned), ..Observation::default() };
+            fixture.0.evaluate(observation, &rules, fixture.1 + Duration::from_secs(1)).reason
+        };
+        assert_eq!(reason(true, None), "again: signal 9; before that, no answer");
+        assert_eq!(reason(false, None), "again: no answer");
+        assert_eq!(reason(true, Some("by SIGINT")), "deliberately, by SIGINT");
     }
 
     #[test]
