@@ -7,12 +7,13 @@
 //! - [`demo`]: a whole grid on one machine
 //! - [`signals`]: signals that must not end a server
 //! - [`metrics`]: the name and help of every metric
-//! - [`logging`]: the process's log, which nobody waits for
+//! - [`logging`]: the process's log, which nobody waits for; [`log_filter`]: aliases in `QUORATE_LOG`
 
 pub mod certificates;
 pub mod cli;
 pub mod demo;
 pub mod instance;
+pub mod log_filter;
 pub mod logging;
 pub mod management;
 pub mod metrics;

@@ -58,7 +58,7 @@ fn main() -> ExitCode {
 /// What `QUORATE_LOG` asks for.
 fn logs_wanted(log: &Log) -> EnvFilter {
     let Ok(wanted) = std::env::var("QUORATE_LOG") else { return EnvFilter::new(LOGS) };
-    EnvFilter::try_new(&wanted).unwrap_or_else(|error| {
+    EnvFilter::try_new(quorate_node::log_filter::expand(&wanted)).unwrap_or_else(|error| {
         let why = format!("invalid value {wanted:?} for QUORATE_LOG ({error}); using the default log level");
         log.say(&format!("quorate: {why}"));
         EnvFilter::new(LOGS)
