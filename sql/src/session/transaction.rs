@@ -65,11 +65,16 @@ impl Session {
     /// # Errors
     /// What ended the transaction of a block that went on at a savepoint.
     pub(super) fn open(&mut self) -> Result<(), Error> {
+        self.open_at(self.now())
+    }
+
+    /// [`Session::open`] for a statement that started at `now`. Outside a block, its transaction starts then too.
+    pub(super) fn open_at(&mut self, now: i64) -> Result<(), Error> {
         if let Some(lost) = &self.lost {
             return Err(lost.clone());
         }
         if self.open.is_none() {
-            let began = self.block_began.unwrap_or_else(|| self.now());
+            let began = self.block_began.unwrap_or(now);
             self.open = Some(self.begin(None, began)?);
         }
         Ok(())
@@ -258,7 +263,9 @@ impl Session {
     ) -> Result<(), Error> {
         let (before, role) = (self.settings.mark(), self.settings.view());
         self.change_modes_in_time(change).inspect_err(|_| self.settings.restore(&before))?;
-        let is_other = self.settings.view().role().is_some_and(|new| role.role() != Some(new));
+        let now = self.settings.view();
+        let is_other =
+            now.role().is_some_and(|new| role.role() != Some(new)) || now.authorization() != role.authorization();
         if is_other { self.rights().map(drop).inspect_err(|_| self.settings.restore(&before)) } else { Ok(()) }
     }
 
