@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
+use quorate_data::{BuiltinDatabase, Database, Elements, RoleCache, Router, SharedState, builtin_databases};
 use quorate_gateway::{ConnectionInfo, Databases, Farewell, Gateway};
 use quorate_management::durability::Attempt;
 use quorate_management::orders::{DatabaseDirectory, Orders};
@@ -20,12 +21,6 @@ use quorate_txn::coordinator::Config;
 use quorate_txn::protocol::GatewayId;
 use quorate_txn::traits::Sets;
 use tokio::sync::watch;
-
-use crate::data::builtin::{self, BuiltinDatabase};
-use crate::data::database::{Database, Shared};
-use crate::data::elements::Elements;
-use crate::data::roles::KnownRoles;
-use crate::data::router::Router;
 
 /// What databases of one gateway process need.
 pub struct Surroundings {
@@ -68,7 +63,7 @@ struct State {
     listed: Vec<DatabaseInfo>,
     /// The grid's feature level, for sessions of built-in databases.
     level: watch::Sender<FeatureLevel>,
-    shared: Shared,
+    shared: SharedState,
     /// Whether orders have come since the process began: before that, nothing is known of any database.
     informed: bool,
     /// The instance ends: there are no databases any more.
@@ -259,7 +254,7 @@ impl KnownDatabases {
     }
 
     /// The grid's roles.
-    pub fn known_roles(&self) -> Arc<KnownRoles> {
+    pub fn known_roles(&self) -> Arc<RoleCache> {
         self.state.read().shared.roles.clone()
     }
 
@@ -311,8 +306,13 @@ fn listing(orders: &Orders) -> Vec<DatabaseInfo> {
             ..DatabaseInfo::new(*number, name)
         }
     };
-    let mut all: Vec<DatabaseInfo> =
-        orders.databases.iter().filter(|directory| !directory.is_hidden).map(describe).chain(builtin::list()).collect();
+    let mut all: Vec<DatabaseInfo> = orders
+        .databases
+        .iter()
+        .filter(|directory| !directory.is_hidden)
+        .map(describe)
+        .chain(builtin_databases())
+        .collect();
     // The sort is stable, so a real database hides the built-in one of its name.
     all.sort_by(|one, other| one.name.cmp(&other.name));
     all.dedup_by(|later, earlier| later.name == earlier.name);

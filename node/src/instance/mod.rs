@@ -15,7 +15,6 @@ pub mod databases;
 mod description;
 mod descriptors;
 pub mod directory;
-pub mod disk;
 mod distributor;
 pub(crate) mod door;
 mod drain;
@@ -25,12 +24,11 @@ mod inquiry;
 mod joining;
 pub(crate) mod listener;
 mod metrics;
-pub(crate) mod notify;
 mod old_copy;
 mod panics;
 mod port;
-pub mod presence;
 mod roles;
+mod spill;
 mod verify;
 mod watchdog;
 
@@ -44,11 +42,14 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::future::BoxFuture;
+use quorate_data::{Disk, Elements, TransactionSettings};
 use quorate_gateway::Gateway;
 use quorate_management::InstanceSpec;
 use quorate_raft::log::{LogOptions, LogStore};
 use quorate_raft::peers::{FEATURE_LEVEL, Identity as PeerIdentity, Peers};
 use quorate_raft::{RaftHost, RaftTimes};
+pub use quorate_supervisor::presence;
+use quorate_supervisor::systemd;
 use quorate_tls::{Credentials, Kind};
 use quorate_txn::clock::{Clock, SystemTimeSource};
 use quorate_txn::failpoint;
@@ -58,9 +59,6 @@ use tokio::sync::{oneshot, watch};
 use tokio_util::task::TaskTracker;
 
 use crate::config::{Config, PeerTls};
-use crate::data::element::Patience;
-use crate::data::elements::{self, Elements};
-use crate::data::router;
 use crate::management::agent::{self, Agent};
 use crate::management::founding::{self, Founding};
 use crate::management::kept::{KeptOrders, OnOrders};
@@ -69,7 +67,6 @@ use crate::management::survey;
 use databases::KnownDatabases;
 use descriptors::Descriptors;
 use directory::{DataDirectory, Identity, Membership};
-use disk::Disk;
 use distributor::Distributor;
 use port::OperatorPort;
 
@@ -284,8 +281,10 @@ impl Instance {
             spill: Some(self.directory.spill()),
         };
         let engine = Arc::new(quorate_query::Engine::new(&queries).context("prepare for queries")?);
-        self.disk.look(&engine);
-        self.tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(self.disk.clone().watch(engine.clone())));
+        spill::update_limit(&self.disk, &engine);
+        self.tasks.spawn(
+            self.stop.now.clone().run_until_cancelled_owned(spill::keep_updating(self.disk.clone(), engine.clone())),
+        );
         let gateway = Arc::new(Gateway::new(gateway_config, self.databases.clone(), engine.clone()));
         self.databases.serve(&gateway);
         let sql_listener = tokio::net::TcpListener::from_std(listeners.sql).context("listen for SQL")?;
@@ -327,7 +326,7 @@ impl Instance {
             self.tasks.spawn(doors.run_until_cancelled_owned(http::serve(listener, console)));
         }
         // Not later: without a grid it would wait for an operator, who waits for it.
-        notify::notify("READY=1");
+        systemd::notify("READY=1");
 
         let entered = self.enter(&mut identity, &founding, founded).await;
         if let Ok(Some(running)) = &entered {
@@ -338,7 +337,7 @@ impl Instance {
             self.stop.now.run_until_cancelled(drained).await;
         }
         tracing::info!("stopping");
-        notify::notify("STOPPING=1");
+        systemd::notify("STOPPING=1");
         // What is refused ends in the same order: its doors are open.
         self.stop.now.cancel();
         self.running.send_replace(None);
@@ -412,7 +411,7 @@ impl Instance {
         // Before anything more is in it on which others rely.
         (identity.logs, identity.log_lengths) = (true, lengths);
         self.directory.write_identity(identity)?;
-        self.tasks.spawn(self.disk.clone().tend_log(log.clone(), self.stop.now.clone()));
+        self.tasks.spawn(self.disk.clone().maintain_log(log.clone(), self.stop.now.clone()));
         let raft = self.start_raft(log).await?;
         let superseded = agent::end_if_superseded(self.peers.clone(), self.directory.clone());
         let stop = self.stop.now.clone();
@@ -568,7 +567,7 @@ impl Instance {
         let clock = Arc::new(Clock::new(Arc::new(SystemTimeSource::new())));
         let cache = usize::try_from(self.config.memory_limit / CACHE_SHARE).context("memory_limit")?;
         let room_to_compact = Some(self.disk.reserve()).filter(|reserve| *reserve > 0).unwrap_or(u64::MAX);
-        let elements = Elements::new(elements::Surroundings {
+        let elements = Elements::new(quorate_data::ElementContext {
             directory: self.directory.clone(),
             disk: self.disk.clone(),
             raft: raft.clone(),
@@ -577,7 +576,7 @@ impl Instance {
             memory: StoreMemory::new(cache, (cache / WRITE_BUFFER_SHARE).clamp(WRITE_BUFFER.0, WRITE_BUFFER.1))
                 .with_open_files(self.descriptors.store)
                 .with_room_to_compact(room_to_compact),
-            patience: Patience {
+            transaction_settings: TransactionSettings {
                 deadlock_timeout: self.config.deadlock_timeout,
                 in_doubt: self.config.in_doubt_patience,
                 history: quorate_txn::Retention {
@@ -608,8 +607,8 @@ impl Instance {
             databases.upgrade().expect("databases outlive the elements that serve them").sets(database)
         }));
         let runtime = tokio::runtime::Handle::current();
-        let receiver = router::Receiver { elements: Arc::downgrade(&elements), runtime: runtime.clone() };
-        self.peers.register(router::SERVICE, Arc::new(receiver));
+        let receiver = quorate_data::Receiver { elements: Arc::downgrade(&elements), runtime: runtime.clone() };
+        self.peers.register(quorate_data::LEADER_SERVICE, Arc::new(receiver));
         let receiver = inquiry::Receiver {
             running: self.running.subscribe(),
             databases: Arc::downgrade(&self.databases),
@@ -617,7 +616,7 @@ impl Instance {
         };
         self.peers.register(inquiry::SERVICE, Arc::new(receiver));
         let questions = databases::SessionQuestions(Arc::downgrade(&self.databases));
-        self.peers.register(crate::data::gateways::SERVICE, Arc::new(questions));
+        self.peers.register(quorate_data::GATEWAY_SERVICE, Arc::new(questions));
         self.peers.register(verify::SERVICE, Arc::new(verify::Receiver { elements: Arc::downgrade(&elements) }));
         Ok(elements)
     }

@@ -1,0 +1,15 @@
+//! The state that all sessions of one database share at a gateway: the catalog cache, the transaction coordinator,
+//! epochs and roles.
+//!
+//! [`state`] defines it. [`epochs`], [`gateways`], [`outcomes`] and [`storage_ids`] add methods to it.
+
+pub(crate) mod durability;
+pub(crate) mod epochs;
+pub(crate) mod errors;
+pub(crate) mod gateways;
+pub(crate) mod held_tables;
+pub(crate) mod optimism;
+mod outcomes;
+pub(crate) mod roles;
+pub(crate) mod state;
+mod storage_ids;

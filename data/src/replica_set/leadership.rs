@@ -1,0 +1,123 @@
+//! Decides when and where a leader transfers leadership: to the replica at the source of its load
+//! ([`crate::store::affinity`]), otherwise to the preferred leader.
+//!
+//! A transfer that follows the load, or returns afterwards, briefly waits for lock holders, and is postponed if they do
+//! not finish. A transfer after a failure is postponed at most three times. If leaders do not follow the load, a
+//! transfer waits for no lock. After any error this element keeps leading and retries.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use quorate_management::orders::{ElementOrder, MemberPlace};
+use quorate_raft::Group;
+use quorate_txn::element::ReplicaSet;
+use tokio::time::Instant;
+
+use super::context::ElementContext;
+use crate::store::affinity::Affinity;
+use crate::store::element::Element;
+
+/// How often a leader considers a transfer.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
+/// A new leader keeps leading for this long, so that failures in quick succession do not make leadership flap.
+const MIN_TENURE: Duration = Duration::from_secs(3);
+/// The delay while large transactions are in progress here, which a transfer would restart.
+pub(crate) const STAGED_WAIT_MAX: Duration = Duration::from_secs(300);
+/// How long an instance that stands in for a preferred leader defers its compactions.
+const STANDING_IN: Duration = Duration::from_secs(600);
+/// How long to wait for lock holders while granting no new locks, and the polling interval.
+const DRAIN_MAX: Duration = Duration::from_millis(100);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// No locks are granted for this long after draining, which is many times what a transfer takes.
+const TAKING_OVER: Duration = Duration::from_millis(500);
+/// The limit of the exponential backoff after draining has failed.
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+/// Once the backoff reaches this, a stand-in leader transfers regardless of locks.
+const PAUSE_STANDING_IN: Duration = Duration::from_secs(2);
+
+/// A leader's transfer state during one term.
+pub(crate) struct LeadershipTransfer {
+    /// Since when this element is known to lead.
+    pub(crate) since: Instant,
+    affinity: Affinity,
+    /// This element has led instead of the preferred leader because the load was here.
+    has_followed: bool,
+    /// When a transfer was last postponed, and for how long.
+    postponed: Option<(Instant, Duration)>,
+}
+
+impl LeadershipTransfer {
+    pub(crate) fn new(element: &Element) -> Self {
+        // Discards requests from an earlier term, and from gateways that were searching for the leader.
+        element.activity.take_requests();
+        Self { since: Instant::now(), affinity: Affinity::default(), has_followed: false, postponed: None }
+    }
+
+    /// Transfers leadership if another element should lead and can. Called once per [`INTERVAL`].
+    pub(crate) async fn look(
+        &mut self,
+        element: &Element,
+        group: &Group,
+        order: &ElementOrder,
+        context: &ElementContext,
+    ) {
+        let (peers, replica) = (context.raft.peers(), element.replica());
+        self.affinity.observe(peers.identity().instance, &element.activity.take_requests());
+        let follows = context.leaders_follow_load && order.may_follow_load();
+        let source = self.affinity.source().filter(|_| follows);
+        let copies = || order.members.iter().filter(|place| !order.witnesses().contains(&place.element));
+        let beside_load = copies().find(|place| Some(place.instance) == source);
+        let Some(next) = beside_load.or_else(|| copies().find(|place| place.element == order.preferred_leader)) else {
+            return;
+        };
+        if next.element == order.element {
+            self.has_followed |= beside_load.is_some() && order.preferred_leader != order.element;
+            return;
+        }
+        let stands_in = !self.has_followed && order.preferred_leader != order.element;
+        if stands_in && self.since.elapsed() < STANDING_IN {
+            context.disk.defer(3 * INTERVAL);
+        }
+        let is_for_load = follows && (beside_load.is_some() || self.has_followed);
+        // An apparent stand-in may have followed a load that has since ended.
+        let is_optional = is_for_load || (follows && self.postponed.is_none_or(|(_, pause)| pause < PAUSE_STANDING_IN));
+        let rest = match replica.status().staged {
+            0 => MIN_TENURE,
+            _ if is_for_load => return,
+            _ => STAGED_WAIT_MAX,
+        };
+        let is_postponed = is_optional && self.postponed.is_some_and(|(at, pause)| at.elapsed() < pause);
+        let is_up = peers.incoming().borrow().contains_key(&next.instance);
+        let is_reached = is_up && peers.unreachable(next.instance) == Some(false);
+        if self.since.elapsed() >= rest && !is_postponed && order.moving().is_none() && is_reached {
+            self.transfer(&replica, group, next, is_optional).await;
+        }
+    }
+
+    async fn transfer(&mut self, replica: &ReplicaSet, group: &Group, next: &MemberPlace, is_optional: bool) {
+        let agrees = Box::pin(async { !is_optional || drain_locks(replica).await });
+        match group.transfer_leader_if(next.element, agrees).await {
+            Ok(()) => {
+                tracing::info!(group = %group.id(), to = next.element, "handing over leadership");
+            }
+            Err(error) if error.kind() == ErrorKind::Interrupted => {
+                replica.drain_locks(Duration::ZERO);
+                let pause = self.postponed.map_or(INTERVAL / 2, |(_, pause)| (2 * pause).min(PAUSE_MAX));
+                self.postponed = Some((Instant::now(), pause));
+                tracing::info!(group = %group.id(), to = next.element, ?pause, "leadership transfer postponed: locks are held");
+            }
+            // The target may be lagging or not loaded yet. The next call retries.
+            Err(error) => tracing::debug!(group = %group.id(), %error, "cannot hand over leadership yet"),
+        }
+    }
+}
+
+/// Whether all lock holders finished in time.
+async fn drain_locks(replica: &ReplicaSet) -> bool {
+    let drained = async {
+        while !replica.drain_locks(TAKING_OVER) {
+            tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(DRAIN_MAX, drained).await.is_ok()
+}

@@ -1,0 +1,72 @@
+//! Runs pushdown plans, which the SQL engine builds at a gateway, at the element that holds the rows.
+//!
+//! The transaction layer treats the plans and their errors as opaque bytes.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
+use quorate_sql::error::Error;
+use quorate_sql::program::{self, Runner};
+use quorate_txn::traits::{Programs, RowProgram};
+
+/// A scan yields the CPU after this many rows. Otherwise the scheduler may delay a woken thread until its next tick,
+/// for milliseconds, regardless of priority.
+const ROWS_PER_YIELD: usize = 512;
+
+/// Runs the SQL engine's pushdown plans.
+#[derive(Clone, Copy, Debug)]
+pub struct PushdownPlans;
+
+/// A running plan. A panic removes the runner, whose state is then unknown. Any session can send a plan, so a panic
+/// fails only its statement (XX000).
+struct Running {
+    runner: Option<Runner>,
+    rows: usize,
+}
+
+fn encode_error(error: Error) -> Bytes {
+    program::encode_error(&error).into()
+}
+
+fn panicked() -> Bytes {
+    encode_error(Error::internal("a pushed-down scan panicked on a replica; see the log of that replica's instance"))
+}
+
+impl Programs for PushdownPlans {
+    fn begin(&self, program: &[u8]) -> Result<Box<dyn RowProgram>, Bytes> {
+        match Runner::new(program) {
+            Ok(runner) => Ok(Box::new(Running { runner: Some(runner), rows: 0 })),
+            Err(error) => Err(encode_error(error)),
+        }
+    }
+}
+
+impl RowProgram for Running {
+    fn row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Bytes> {
+        self.rows += 1;
+        if self.rows.is_multiple_of(ROWS_PER_YIELD) {
+            std::thread::yield_now();
+        }
+        let runner = self.runner.as_mut().ok_or_else(panicked)?;
+        catch_unwind(AssertUnwindSafe(|| runner.take(key, value))).map_or_else(
+            |_| {
+                self.runner = None;
+                Err(panicked())
+            },
+            |full| full.map_err(encode_error),
+        )
+    }
+
+    fn meets(&mut self, value: &[u8]) -> bool {
+        let Some(runner) = &mut self.runner else { return true };
+        let passes = catch_unwind(AssertUnwindSafe(|| runner.passes(value)));
+        self.runner.take_if(|_| passes.is_err());
+        !matches!(passes, Ok(Ok(false)))
+    }
+
+    fn finish(self: Box<Self>) -> Result<Bytes, Bytes> {
+        let runner = self.runner.ok_or_else(panicked)?;
+        catch_unwind(AssertUnwindSafe(|| runner.finish()))
+            .map_or_else(|_| Err(panicked()), |output| output.map_err(encode_error))
+    }
+}

@@ -1,0 +1,725 @@
+//! A SQL session's transaction over the replica sets. This file validates catalog rows; `ddl` changes them, `routing`
+//! and `keys` place reads and writes, `scan` reads pages, and `isolation` implements the weaker isolation levels.
+//!
+//! A statement is planned with a cached catalog. The catalog row of each table that it uses is read at the
+//! transaction's snapshot in one participating set, compared with the cached row, and validated at commit like any
+//! other read. One set suffices, because DDL writes the row in all sets with one timestamp: at the snapshot either
+//! every copy shows the change or none does, and until the outcome is known the read keeps DDL from preparing. A
+//! statement therefore never mixes schemas, and concurrent DDL causes a conflict, never corruption.
+
+mod ddl;
+mod isolation;
+mod keys;
+mod routing;
+mod scan;
+
+use std::any::Any;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use quorate_sql::catalog::{Catalog, Sequence, Table};
+use quorate_sql::error::{Error, SqlState};
+use quorate_sql::storage::{
+    DetachedView, Durability, Extents, Isolation, Placement, RangeRows, RangeScan, ReadCounters, ReadExtent, ReadMode,
+    Scan, ScanCursor, ScanPage, StatementOptions, Transaction, WriteMark,
+};
+use quorate_txn::coordinator::{self, LockLimit, RetryCause, TxnError};
+use quorate_txn::protocol::{Epoch, SetId};
+
+use crate::database::errors::{moved, session_error};
+use crate::database::state::{Access, DatabaseState};
+use crate::store::catalog::{CatalogSnapshot, MAP, VersionRow, table_key, transaction_key};
+use ddl::DdlState;
+use isolation::{WeakIsolation, changed_catalog};
+use keys::Shortcut;
+use routing::Partial;
+
+/// How long a transaction that may hold locks waits for a table. The DDL that blocks it may be waiting for those locks.
+const BLOCKED_TABLE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The transaction of a session.
+pub struct SessionTransaction {
+    database: Arc<DatabaseState>,
+    access: Access,
+    txn: coordinator::Transaction,
+    known: Arc<CatalogSnapshot>,
+    /// A row that changes with the map has been compared, or is pending.
+    compares_map: bool,
+    /// The running statement uses a table.
+    statement_has_table: bool,
+    partial: Partial,
+    /// The key ranges that its own DDL created while some set held rows that scans must skip.
+    own_extents: Extents,
+    /// The catalog with this transaction's own DDL.
+    altered: Option<Arc<Catalog>>,
+    /// The oldest first.
+    savepoints: Vec<Savepoint>,
+    ddl: DdlState,
+    /// Tables whose catalog rows were compared.
+    compared: BTreeSet<u32>,
+    /// Tables whose catalog rows must be compared with the next read, or before the commit. They remain here until
+    /// then, since the transaction may continue after a cancelled statement.
+    pending: BTreeSet<u32>,
+    /// Other rows to compare along with the pending ones, and their expected values.
+    expected: Vec<(Bytes, Option<Bytes>)>,
+    /// Tables whose writers it blocks.
+    holding: BTreeSet<u32>,
+    /// The set that the transaction read first.
+    read_from: Option<SetId>,
+    /// A set that did not respond, and that the transaction continued without.
+    found_down: Option<SetId>,
+    /// Sets that the transaction locked or wrote in; the last is where rows without a key go.
+    wrote_to: Vec<SetId>,
+    recorded: bool,
+    /// Which kind of first read takes a global read snapshot.
+    cut: CutAt,
+    /// This transaction is the retry of one that had a conflict.
+    repeats: bool,
+    /// See [`coordinator::Options::queues`].
+    queues: bool,
+    /// The running statement is the whole transaction, and is not a retry.
+    is_first_attempt: bool,
+    /// How its first read by key may bypass the leader.
+    shortcut: Option<Shortcut>,
+    /// A statement has begun.
+    has_level: bool,
+    /// `None` at SERIALIZABLE.
+    weak: Option<Box<WeakIsolation>>,
+    read_mark: Option<WriteMark>,
+    age: u64,
+}
+
+/// The catalog at a savepoint.
+struct Savepoint {
+    number: u64,
+    /// The committed catalog and the transaction's own, if it had one.
+    altered: Option<(Arc<Catalog>, Arc<Catalog>)>,
+}
+
+/// Which kind of first read takes a global read snapshot (a cut).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CutAt {
+    /// None: the transaction may write, or already has its snapshot.
+    None,
+    /// A scan of several sets. Reads by key are validated instead, which is cheaper and rarely fails.
+    Scan,
+    /// Any read.
+    Any,
+}
+
+impl SessionTransaction {
+    pub(crate) fn new(
+        database: Arc<DatabaseState>,
+        access: Access,
+        mut txn: coordinator::Transaction,
+        repeats: bool,
+        queues: bool,
+    ) -> Self {
+        let age = txn.age();
+        let known = database.known();
+        Self {
+            database,
+            access,
+            txn,
+            known,
+            compares_map: false,
+            statement_has_table: false,
+            partial: Partial::default(),
+            own_extents: Extents::default(),
+            altered: None,
+            savepoints: Vec::new(),
+            ddl: DdlState::default(),
+            compared: BTreeSet::new(),
+            pending: BTreeSet::new(),
+            expected: Vec::new(),
+            holding: BTreeSet::new(),
+            read_from: None,
+            found_down: None,
+            wrote_to: Vec::new(),
+            recorded: false,
+            cut: CutAt::None,
+            repeats,
+            queues,
+            is_first_attempt: false,
+            shortcut: None,
+            has_level: false,
+            weak: None,
+            read_mark: None,
+            age,
+        }
+    }
+
+    /// A transaction that reads at an epoch, whose catalog is `known`.
+    pub(crate) fn at_epoch(database: Arc<DatabaseState>, epoch: &Epoch, known: Arc<CatalogSnapshot>) -> Self {
+        let txn = database.coordinator.begin_at(epoch);
+        Self { known, ..Self::new(database, Access::Open, txn, false, false) }
+    }
+
+    /// No table was used yet, and nothing read.
+    fn is_untouched(&self) -> bool {
+        self.compared.is_empty()
+            && self.pending.is_empty()
+            && !self.ddl.has_begun
+            && self.txn.snapshot().is_none()
+            && self.weak.as_ref().is_none_or(|weak| !weak.read_view.view.has_begun())
+    }
+
+    /// The catalog including the transaction's own changes.
+    fn own_catalog(&self) -> Arc<Catalog> {
+        self.altered.as_ref().unwrap_or(&self.known.catalog).clone()
+    }
+
+    fn fail(&self) -> impl Fn(TxnError) -> Error {
+        |error| {
+            // Serializable transactions report every reason to retry with one SQLSTATE.
+            let is_deadlock =
+                matches!(error, TxnError::Retry { cause: RetryCause::Deadlock, .. }) && self.weak.is_some();
+            let mut error = session_error(error, &self.own_catalog(), &self.database.router);
+            if is_deadlock {
+                error.code = SqlState::DEADLOCK_DETECTED;
+            }
+            error
+        }
+    }
+
+    /// Called before a read: takes a global read snapshot if this kind of read needs one.
+    async fn take_cut(&mut self, scan: bool) -> Result<(), Error> {
+        let wanted = match self.cut {
+            CutAt::None => return Ok(()),
+            CutAt::Scan => scan,
+            CutAt::Any => true,
+        };
+        self.cut = CutAt::None;
+        if wanted && self.known.map.members.len() > 1 && self.wrote_to.is_empty() {
+            // If none can be taken, the reads are validated as usual.
+            Box::pin(self.txn.take_cut(&self.known.map.participants())).await.map_err(self.fail())?;
+        }
+        Ok(())
+    }
+
+    /// The keys of the catalog rows that are still to be compared.
+    fn pending_keys(&self) -> Vec<Bytes> {
+        self.pending
+            .iter()
+            .map(|table| table_key(*table))
+            .chain(self.expected.iter().map(|(key, _)| key.clone()))
+            .collect()
+    }
+
+    /// Compares the rows of [`Self::pending_keys`] with those that the plan used.
+    async fn compare(&mut self, set: SetId, rows: Vec<Option<Bytes>>) -> Result<(), Error> {
+        for (&table, row) in self.pending.iter().zip(&rows) {
+            if row.as_ref() != self.known.rows.get(&table) {
+                return Err(Box::pin(self.outdated(set, table)).await);
+            }
+        }
+        if !rows[self.pending.len()..].iter().eq(self.expected.iter().map(|(_, value)| value)) {
+            return Err(Error::retry("a sequence was set by another session"));
+        }
+        self.expected.clear();
+        self.compared.append(&mut self.pending);
+        Ok(())
+    }
+
+    /// The error for a table whose row in `set` differs from the one that the plan used. Reloads the catalog, so that a
+    /// retry succeeds.
+    async fn outdated(&self, set: SetId, table: u32) -> Error {
+        let name = self.known.catalog.relation_name(table).unwrap_or_default();
+        match self.database.refresh_catalog(set).await {
+            Err(error) => error,
+            Ok(newest) if newest.map.routing != self.known.map.routing || table == MAP => moved(),
+            Ok(_) if name.is_empty() => {
+                Error::retry("a schema on the search path was changed by a concurrent transaction")
+                    .with_hint("The transaction might succeed if retried.")
+            }
+            Ok(_) => Error::retry(format!("table \"{name}\" was changed by a concurrent transaction"))
+                .with_detail("TT005: the statement was planned with the table's earlier definition.")
+                .with_hint("The transaction might succeed if retried."),
+        }
+    }
+
+    /// Reads keys of a set together with the catalog rows that are still to be compared.
+    async fn get_in(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
+        self.read_from.get_or_insert(set);
+        // Keys in the write buffer need no request that the catalog rows could join.
+        if self.pending.is_empty() || keys.iter().all(|key| self.txn.writes(set, key)) {
+            return self.get_relied_on(set, keys).await.map_err(self.fail());
+        }
+        let mut all = self.pending_keys();
+        all.extend_from_slice(keys);
+        let mut rows = self.get_relied_on(set, &all).await.map_err(self.fail())?;
+        let values = rows.split_off(all.len() - keys.len());
+        self.compare(set, rows).await?;
+        Ok(values)
+    }
+
+    fn uses(&mut self, id: u32) {
+        // Unmerged DDL has read the version row, which stands for all tables. A past catalog was read at its epoch.
+        let has_read_version = self.altered.is_some() && !self.ddl.merges;
+        if !has_read_version && !self.txn.is_past() && !self.compared.contains(&id) {
+            self.pending.insert(id);
+        }
+    }
+
+    /// Locks catalog rows in every set, which blocks the commits of all their users. Returns whether any committed row
+    /// was newly locked.
+    async fn lock_descriptions(&mut self, mut ids: Vec<u32>) -> Result<bool, Error> {
+        ids.retain(|id| self.known.rows.contains_key(id) && !self.holding.contains(id));
+        let keys: Vec<Bytes> = ids.iter().copied().map(table_key).collect();
+        for set in self.complete() {
+            self.txn.lock_get(set, &keys).await.map_err(self.fail())?;
+        }
+        self.holding.extend(ids);
+        Ok(!keys.is_empty())
+    }
+
+    /// Records that the transaction locks or writes in a set.
+    fn writes_in(&mut self, set: SetId) {
+        if self.wrote_to.last() != Some(&set) {
+            self.wrote_to.retain(|known| *known != set);
+            self.wrote_to.push(set);
+        }
+    }
+
+    async fn compare_pending(&mut self) -> Result<(), Error> {
+        if self.pending.is_empty() {
+            return Ok(());
+        }
+        self.take_cut(false).await?;
+        // Uses a participating set, preferably one led here, which need not wait for a follower to catch up.
+        let led = self.wrote_to.iter().copied().find(|set| self.database.router.leads(*set));
+        let set = led.unwrap_or_else(|| self.reading_set());
+        if self.weak.as_ref().is_some_and(|weak| weak.has_adopted) {
+            Box::pin(self.catch_up(&[set])).await?;
+        }
+        let (set, rows) = Box::pin(self.get_anywhere(set, &self.pending_keys())).await?;
+        self.compare(set, rows).await
+    }
+
+    /// Reads catalog rows at `set`, and returns the set that responded. While no set participates, any other can
+    /// replace one that is down.
+    async fn get_anywhere(&mut self, mut set: SetId, keys: &[Bytes]) -> Result<(SetId, Vec<Option<Bytes>>), Error> {
+        let mut others = self.instead_of(set);
+        let rows = loop {
+            match (self.txn.get_to_check(set, keys).await, others.pop()) {
+                (Err(TxnError::Unavailable { set: down }), Some(other)) => (self.found_down, set) = (Some(down), other),
+                (read, _) => break read.map_err(self.fail())?,
+            }
+        };
+        self.read_from.get_or_insert(set);
+        Ok((set, rows))
+    }
+
+    /// Writes the record that `txid_status` reads.
+    async fn record(&mut self) -> Result<(), Error> {
+        let (key, slot) = transaction_key(self.txn.id());
+        self.put_in_slot(slot, key, Some(Bytes::from_static(&[1])), false).await.map(drop)
+    }
+}
+
+#[async_trait]
+impl Transaction for SessionTransaction {
+    fn begin_statement(&mut self, options: StatementOptions) {
+        self.begin_view(options);
+        self.read_mark = None;
+        self.statement_has_table = false;
+        if options.alone && options.repeated {
+            self.database.optimism.note_conflict();
+        }
+        (self.is_first_attempt, self.shortcut) = (options.alone && !options.repeated, None);
+        let otherwise = if self.weak.is_some() { LockLimit::Unbounded } else { LockLimit::Usual };
+        self.txn.set_lock_limit(options.lock_timeout.map_or(otherwise, LockLimit::Given));
+    }
+
+    async fn end_statement(&mut self) -> Result<(), Error> {
+        self.validate_view().await
+    }
+
+    async fn restart_statement(&mut self) -> Result<(), Error> {
+        self.restart().await
+    }
+
+    async fn detach_view(&mut self) -> Result<Option<DetachedView>, Error> {
+        self.detach().await
+    }
+
+    fn swap_view(&mut self, view: &mut dyn Any) {
+        let weak = self.weak.as_mut().expect("only such transactions detach views");
+        std::mem::swap(&mut weak.read_view, view.downcast_mut().expect("it was detached here"));
+    }
+
+    fn only_reads(&mut self, extent: ReadExtent) {
+        if let Some(weak) = &mut self.weak {
+            if extent == ReadExtent::Statement && !self.repeats && weak.isolation == Isolation::RepeatableRead {
+                weak.read_view.cut = CutAt::Scan;
+            }
+        } else if self.txn.snapshot().is_none() {
+            // A READ ONLY block must see one snapshot however long it runs, and a retried statement must not conflict
+            // again.
+            let any = extent == ReadExtent::Block || self.repeats;
+            self.cut = if any { CutAt::Any } else { CutAt::Scan };
+            self.shortcut = (self.is_first_attempt && !any).then_some(Shortcut::Lease);
+        }
+    }
+
+    fn only_changes(&mut self) {
+        self.shortcut = self.may_skip_locks().then_some(Shortcut::Optimism);
+    }
+
+    fn may_skip_locks(&self) -> bool {
+        self.is_first_attempt && self.weak.is_none()
+    }
+
+    fn allow_partial(&mut self, allowed: bool) {
+        self.partial.allowed = allowed;
+    }
+
+    fn left_out(&mut self) -> Vec<u32> {
+        if self.partial.left_out.is_empty() {
+            return Vec::new();
+        }
+        // The slots of an evicted set have no set number.
+        let numbers = self.partial.left_out.drain(..).map(|set| self.database.router.number_of(set).unwrap_or(0));
+        numbers.collect::<BTreeSet<_>>().into_iter().filter(|number| self.partial.told.insert(*number)).collect()
+    }
+
+    async fn catalog(&mut self) -> Result<Arc<Catalog>, Error> {
+        if let Some(altered) = &self.altered {
+            return Ok(altered.clone());
+        }
+        // A transaction that has touched nothing yet may use the newest catalog; later only that of its snapshot.
+        if self.is_untouched() {
+            self.known = self.database.starting_point().await;
+        }
+        if self.weak.is_some() {
+            Box::pin(self.take_first_cut()).await?;
+        }
+        Ok(self.known.catalog.clone())
+    }
+
+    async fn catalog_is_newest(&mut self) -> Result<bool, Error> {
+        if self.altered.is_none() && self.weak.as_ref().is_some_and(|weak| weak.isolation == Isolation::ReadCommitted) {
+            return self.renew_catalog().await;
+        }
+        if self.altered.is_some() || !self.is_untouched() {
+            return Ok(true);
+        }
+        let newest = self.database.refresh_catalog(self.reading_set()).await?;
+        Ok(newest.version == self.known.version)
+    }
+
+    async fn catalog_is_current(&mut self) -> Result<bool, Error> {
+        if (self.altered.is_some() && !self.ddl.merges) || self.txn.is_past() {
+            return Ok(true);
+        }
+        match &self.weak {
+            Some(weak) if weak.isolation == Isolation::RepeatableRead && weak.read_view.view.has_begun() => {
+                return Ok(true);
+            }
+            Some(_) => return self.renew_catalog().await,
+            None => {}
+        }
+        self.take_cut(false).await?;
+        let before = self.known.version;
+        // Not after a global read snapshot, which is valid only for its map (rule 17, global read snapshots).
+        let (is_untouched, reading) = (self.is_untouched(), self.reading_set());
+        let (set, _) = self.get_anywhere(reading, &[VersionRow::key()]).await?;
+        let known = self.database.read_catalog(&mut self.txn, set).await?;
+        if known.version == before {
+            return Ok(true);
+        }
+        // A set that has left still has the catalog from that time.
+        if known.map.routing != self.known.map.routing && !(is_untouched && known.map.complete().any(|is| is == set)) {
+            return Err(moved());
+        }
+        if self.compared.iter().chain(&self.pending).any(|table| known.rows.get(table) != self.known.rows.get(table)) {
+            return Err(changed_catalog());
+        }
+        if self.rebase_onto(known) { Ok(false) } else { Err(changed_catalog()) }
+    }
+
+    async fn lock_catalog(&mut self, objects: &[u32]) -> Result<(), Error> {
+        self.begin_ddl(objects).await
+    }
+
+    async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
+        self.alter(new).await
+    }
+
+    async fn new_storage_id(&mut self) -> Result<u32, Error> {
+        self.allocate_id().await
+    }
+
+    fn uses_table(&mut self, table: &Table) {
+        self.partial.told.clear();
+        self.statement_has_table = true;
+        if let Some(weak) = &mut self.weak {
+            return weak.read_view.uses(table.id);
+        }
+        self.compares_map |= self.altered.is_none();
+        self.uses(table.id);
+    }
+
+    fn uses_sequence(&mut self, sequence: &Sequence) {
+        self.uses(sequence.id);
+    }
+
+    fn uses_catalog_row(&mut self, id: u32) {
+        match &mut self.weak {
+            // A view's rows stand for the map as well, so one of them must be a table's.
+            Some(weak) if self.statement_has_table => weak.read_view.uses(id),
+            _ => self.uses(id),
+        }
+    }
+
+    fn expects(&mut self, key: Bytes, value: Option<Bytes>) {
+        assert!(!self.pending.is_empty(), "a row is compared along with those of the catalog");
+        self.expected.push((key, value));
+    }
+
+    async fn hold_writers(&mut self, table: &Table) -> Result<(), Error> {
+        if self.lock_descriptions(vec![table.id]).await? {
+            for set in self.complete() {
+                self.txn.catch_up(set).await.map_err(self.fail())?;
+            }
+            // Its rows are about to be read by the definition in the transaction's catalog.
+            self.uses(table.id);
+            self.compare_pending().await?;
+        }
+        Ok(())
+    }
+
+    fn meets_ddl(&self) -> bool {
+        self.altered.is_some() || self.database.held.any()
+    }
+
+    async fn await_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> Result<bool, Error> {
+        for table in tables {
+            if self.altered.is_some()
+                && self.known.catalog.table_by_id(table.id).is_some_and(|old| old.version != table.version)
+            {
+                self.hold_writers(table).await?;
+            }
+        }
+        let held = tables
+            .iter()
+            .flat_map(|table| table.with_related())
+            .find(|table| self.database.held.contains(*table) && !self.holding.contains(table));
+        let Some(held) = held.filter(|_| writes) else { return Ok(false) };
+        let waiting = self.database.await_table(held, self.reading_set());
+        if self.is_untouched() {
+            return waiting.await.map(|()| true);
+        }
+        tokio::time::timeout(BLOCKED_TABLE_TIMEOUT, waiting).await.unwrap_or(Ok(())).map(|()| false)
+    }
+
+    async fn confirm_tables(&mut self) -> Result<(), Error> {
+        // So that a duplicate among its rows is this statement's error.
+        self.txn.await_staging().await.map_err(self.fail())?;
+        // A writing transaction compares once, at the end, which saves a message per statement.
+        if self.wrote_to.is_empty() { self.compare_pending().await } else { Ok(()) }
+    }
+
+    async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
+        self.txn.read_as_of(self.read_mark.filter(|_| mode == ReadMode::Client).map(|mark| mark.0));
+        self.get_keys(keys, mode).await
+    }
+
+    async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
+        self.relies_on_map().await;
+        if !wait {
+            self.txn.set_lock_limit(LockLimit::Given(Duration::ZERO));
+        }
+        for set in self.sets(placement).await? {
+            self.txn.lock_range(set, range.start.clone(), range.end.clone()).await.map_err(self.fail())?;
+            self.writes_in(set);
+        }
+        Ok(())
+    }
+
+    async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
+        self.txn.read_as_of(self.read_mark.filter(|_| scan.client).map(|mark| mark.0));
+        let in_view = scan.client && self.weak.is_some();
+        if !in_view {
+            self.relies_on_map().await;
+        }
+        let sets = self.sets(scan.placement).await?;
+        let is_long = sets.len() > 1 && !scan.short;
+        if sets.is_empty() {
+            return Ok(ScanPage::default());
+        }
+        if in_view {
+            self.take_view_cut(is_long).await?;
+        } else {
+            self.take_cut(is_long).await?;
+            self.catch_up(&sets).await?;
+        }
+        if sets.len() > 1 && (scan.ordered || scan.reverse) {
+            return self.scan_merged(&sets, scan, from).await;
+        }
+        self.scan_in_turn(&sets, scan, from).await
+    }
+
+    async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
+        self.txn.read_as_of(self.read_mark.map(|mark| mark.0));
+        self.scan_many(scan).await
+    }
+
+    fn take_read_counters(&mut self) -> ReadCounters {
+        self.read_counters()
+    }
+
+    async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
+        self.txn.read_as_of(None);
+        self.relies_on_map().await;
+        match placement {
+            Placement::Duplicate => self.put_everywhere(key, value, insert).await,
+            Placement::Slot(slot) => self.put_in_slot(slot, key, value, insert).await.map(|set| self.writes_in(set)),
+            Placement::AllSlots => Err(Error::internal("a row is written to one slot or to every set")),
+        }
+    }
+
+    fn new_row_id(&mut self) -> [u8; 16] {
+        let number = self.database.next_row_number();
+        let sets = &self.known.sets;
+        // A transaction that has written keeps such rows where it writes anyway; the others spread them.
+        let at = self.wrote_to.last().and_then(|set| sets.iter().position(|(known, _)| known == set));
+        let (_, slots) = &sets[at.unwrap_or(number as usize % sets.len())];
+        let in_turn = slots.iter().cycle().skip(number as usize % slots.len().max(1)).take(slots.len());
+        let slot = in_turn.copied().find(|slot| !self.known.map.closed.contains(slot)).unwrap_or(0);
+        let mut id = [0; 16];
+        id[..2].copy_from_slice(&slot.to_be_bytes());
+        id[2..6].copy_from_slice(&self.database.gateway.0.to_be_bytes());
+        // The gateways of the grid that a backup came from had the same numbers.
+        id[6..8].copy_from_slice(&self.database.lineage.to_be_bytes());
+        id[8..].copy_from_slice(&number.to_be_bytes());
+        id
+    }
+
+    async fn txid_current(&mut self) -> Result<i64, Error> {
+        if self.txn.is_past() {
+            return Err(Error::read_only("txid_current()"));
+        }
+        if !self.recorded {
+            self.relies_on_map().await;
+            if let Err(error) = Box::pin(self.database.note_losses(&self.known)).await {
+                tracing::debug!(database = self.database.name, %error, "cannot record the loss of a replica set yet; \
+                     will retry");
+            }
+            self.record().await?;
+            self.recorded = true;
+        }
+        i64::try_from(self.txn.id().0).map_err(|_| Error::internal("a transaction id has 63 bits"))
+    }
+
+    fn savepoint(&mut self, number: u64) {
+        let altered = self.altered.clone().map(|altered| (self.known.catalog.clone(), altered));
+        self.savepoints.push(Savepoint { number, altered });
+        self.txn.savepoint(number);
+    }
+
+    fn release(&mut self, savepoint: u64) {
+        self.savepoints.truncate(self.savepoints.partition_point(|made| made.number < savepoint));
+        self.txn.release(savepoint);
+    }
+
+    async fn rollback_to(&mut self, savepoint: u64) -> Result<(), Error> {
+        self.txn.roll_back_to(savepoint).map_err(self.fail())?;
+        self.savepoints.truncate(self.savepoints.partition_point(|made| made.number <= savepoint));
+        // Compared catalog rows stay compared: they were read, and are validated at commit.
+        self.altered = match self.savepoints.last().and_then(|made| made.altered.clone()) {
+            Some((base, altered)) if !Arc::ptr_eq(&base, &self.known.catalog) => {
+                Some(Arc::new(altered.rebased(&base, &self.known.catalog).ok_or_else(changed_catalog)?))
+            }
+            saved => saved.map(|(_, altered)| altered),
+        };
+        // The client has the id, and may ask for its status.
+        if self.recorded { self.record().await } else { Ok(()) }
+    }
+
+    fn mark(&mut self, storage_ids: &[u32]) -> WriteMark {
+        let mark = WriteMark::unique();
+        let prefix = |id: &u32| Bytes::copy_from_slice(&quorate_sql::key::storage_prefix(*id));
+        self.txn.mark(mark.0, storage_ids.iter().map(prefix).collect());
+        mark
+    }
+
+    fn drop_mark(&mut self, mark: WriteMark) {
+        self.read_mark.take_if(|current| *current == mark);
+        self.txn.read_as_of(None);
+        self.txn.drop_mark(mark.0);
+    }
+
+    fn read_as_of(&mut self, mark: Option<WriteMark>) {
+        self.read_mark = mark;
+    }
+
+    fn read_mark(&self) -> Option<WriteMark> {
+        self.read_mark
+    }
+
+    fn written_since(&self, mark: WriteMark, key: &Bytes) -> Result<bool, Error> {
+        self.txn.written_since(mark.0, key).map_err(self.fail())
+    }
+
+    async fn validate(&mut self) -> Result<(), Error> {
+        if self.weak.is_some() {
+            Box::pin(self.validate_view()).await?;
+        }
+        self.compare_pending().await?;
+        self.txn.validate().await.map_err(self.fail())
+    }
+
+    fn has_written(&self) -> bool {
+        self.txn.has_written() || self.altered.is_some()
+    }
+
+    async fn commit(mut self: Box<Self>) -> Result<(), Error> {
+        let is_refused = |durability| durability == Durability::ReadOnly && self.access == Access::Open;
+        if self.has_written() && is_refused(self.database.durability.of_commits()) {
+            return Err(Durability::refusal("COMMIT"));
+        }
+        self.compare_pending().await?;
+        if let Some(altered) = self.altered.clone() {
+            Box::pin(self.prepare_ddl(altered)).await?;
+        }
+        let (catalog, mut this) = (self.own_catalog(), *self);
+        let fail = |error| session_error(error, &catalog, &this.database.router);
+        // Only a transaction with a record can be looked up. For others, a participant that never saw them would report
+        // "aborted".
+        let recorded = if this.recorded { Some(this.txn.id().0) } else { None };
+        let committed = this.txn.commit().await.inspect_err(|error| this.database.held.note(error));
+        if let Ok(Some(at)) = committed {
+            this.database.durability.note_commit(at);
+        }
+        committed.map(drop).map_err(|error| match (fail(error), recorded) {
+            (error, Some(id)) if error.code == SqlState::STATEMENT_COMPLETION_UNKNOWN => error.with_hint(format!(
+                "SELECT txid_status({id}) reports the outcome once the transaction's replica sets respond again."
+            )),
+            (error, _) => error,
+        })?;
+        if this.altered.is_some() {
+            // The gateway's next statement then sees this DDL without a retry. A failure here does not fail the commit.
+            let set = this.known.sets[0].0;
+            if let Err(error) = Box::pin(this.database.refresh_catalog(set)).await {
+                tracing::debug!(database = this.database.name, %error, "cannot refresh the catalog yet; will retry");
+            }
+            if this.queues {
+                Box::pin(this.database.announce_catalog(this.known.version.version + 1)).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn rollback(self: Box<Self>) {
+        self.txn.end().await;
+    }
+
+    fn age(&self) -> u64 {
+        self.age
+    }
+}
