@@ -2,8 +2,8 @@
 
 use uuid::Uuid;
 
-use crate::command::{Command, ElementReport, Reply};
-use crate::lifecycle::Status;
+use crate::commands::{Command, ElementReport, Reply};
+use crate::model::lifecycle::Status;
 use crate::model::{ElementNumber, Instance, InstanceNumber, InstanceSpec, Model};
 
 /// 2018-02-22 15:37:25 UTC: the time of everything that has no time of its own.

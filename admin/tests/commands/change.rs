@@ -1,7 +1,7 @@
 //! Commands that change something: refused or taken, repeated, followed to their end.
 
-use quorate_management::command::Command;
-use quorate_management::lifecycle::Status;
+use quorate_management::commands::Command;
+use quorate_management::model::lifecycle::Status;
 
 use crate::support::{Grid, THEN, lock, start};
 

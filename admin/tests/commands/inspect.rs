@@ -1,6 +1,6 @@
 //! What the instances themselves are asked for.
 
-use quorate_management::lifecycle::Status;
+use quorate_management::model::lifecycle::Status;
 use quorate_proto::admin as pb;
 
 use crate::support::{Grid, lock};

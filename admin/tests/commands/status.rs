@@ -2,8 +2,8 @@
 
 use std::io::Read as _;
 
-use quorate_management::command::Command;
-use quorate_management::lifecycle::Status;
+use quorate_management::commands::Command;
+use quorate_management::model::lifecycle::Status;
 use quorate_management::service::PortError;
 
 use crate::support::{Grid, THEN, lock, start};

@@ -6,15 +6,15 @@ use std::process::{Command as Process, Output, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use quorate_management::backup::Place;
-use quorate_management::command::{Command, ElementReport, Refused, Reply};
-use quorate_management::era::Position;
-use quorate_management::inquiry::{Answer, Holding, Question, Remains};
-use quorate_management::lifecycle::Status;
+use quorate_management::commands::{Command, ElementReport, Refused, Reply};
+use quorate_management::model::backup::Place;
+use quorate_management::model::generation::Position;
+use quorate_management::model::lifecycle::Status;
 use quorate_management::model::{Database, InstanceSpec, Millis, Model};
+use quorate_management::service::messages::{Answer, Holding, Question, Remains};
+use quorate_management::service::survey::Survey;
 use quorate_management::service::{AdminService, BackupPort, Port, PortError, SetHashes};
-use quorate_management::status::{LiveView, Unreachable};
-use quorate_management::survey::Survey;
+use quorate_management::service::{LiveView, Unreachable};
 use quorate_proto::admin as pb;
 use quorate_proto::admin::AdminServer;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -117,7 +117,7 @@ impl Port for Group {
         endpoint.connect().await
     }
 
-    fn takes(&self, proof: &quorate_management::keys::Proof) -> bool {
+    fn takes(&self, proof: &quorate_management::model::keys::Proof) -> bool {
         unreachable!("the service is not behind its guard here: {proof:?}");
     }
 
@@ -192,7 +192,7 @@ impl Port for Group {
         Err(alone().to_string())
     }
 
-    fn progress(&self, _: &Database) -> Option<quorate_management::distribution::Progress> {
+    fn progress(&self, _: &Database) -> Option<quorate_management::model::distribution::Progress> {
         None
     }
 
@@ -435,7 +435,7 @@ impl BackupPort for Group {
         Err(alone().to_string())
     }
 
-    async fn origin(&self, _: &Place, _: &str) -> Result<quorate_management::backup::Origin, String> {
+    async fn origin(&self, _: &Place, _: &str) -> Result<quorate_management::model::backup::Origin, String> {
         Err(alone().to_string())
     }
 
@@ -446,7 +446,7 @@ impl BackupPort for Group {
     async fn description(
         &self,
         _: &Place,
-    ) -> Result<Option<quorate_management::backup::description::Description>, String> {
+    ) -> Result<Option<quorate_management::model::descriptor::Description>, String> {
         Err(alone().to_string())
     }
 
@@ -458,7 +458,7 @@ impl BackupPort for Group {
         Err(alone().to_string())
     }
 
-    fn job_progress(&self, _: u64) -> Option<quorate_management::backup::Progress> {
+    fn job_progress(&self, _: u64) -> Option<quorate_management::model::backup::Progress> {
         None
     }
 }

@@ -5,10 +5,10 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status as GrpcStatus};
 
-use super::{ACTIVE_TIMEOUT, AdminService, LOOK_AGAIN, Port, PortError, forwarded_change};
-use crate::command::{Command, Reply};
-use crate::keys;
-use crate::roles::{self, Secret};
+use super::admin::{ACTIVE_TIMEOUT, AdminService, LOOK_AGAIN, forwarded_change};
+use super::port::{Port, PortError};
+use crate::commands::{Command, Reply, keys, roles};
+use crate::model::roles::Secret;
 
 /// Hexadecimal digits of a key's fingerprint.
 const FINGERPRINT_DIGITS: usize = 32;

@@ -7,63 +7,28 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_proto::admin as pb;
 
-use super::{AdminService, Port, PortError};
-use crate::backup::description::Description;
-use crate::backup::{
-    Change, GRID_BACKUP_LEVEL, Good, Job, Objection, Order, Origin, Place, Progress, State, Wish, Work,
-};
-use crate::command::{Command, Refused, Reply};
-use crate::era::ERAS_LEVEL;
-use crate::lifecycle::Target;
-use crate::model::{Database, Millis, Model};
-use crate::upgrade::require;
+use super::admin::AdminService;
+use super::port::{Port, PortError};
+use crate::commands::backup::{Change, Objection, Order};
+use crate::commands::validation::require;
+use crate::commands::{Command, Refused, Reply};
+use crate::model::backup::{Good, Job, Place, Progress, State, Wish, Work};
+use crate::model::level::{ERAS_LEVEL, GRID_BACKUP_LEVEL};
+use crate::model::lifecycle::Target;
+use crate::model::{Database, Model};
 
 /// The longest location, or name of a key file, in bytes.
 const LOCATION_BYTES_MAX: usize = 2048;
+
 /// Time limit for looking up the latest backup before a recovery.
 const ADVICE_TIME: Duration = Duration::from_secs(10);
-
-/// What the service needs for epochs and backups. Errors are for operators.
-pub trait BackupPort {
-    /// The epochs of a database that is loaded.
-    fn epochs(&self, database: &Database) -> impl Future<Output = Result<pb::DbEpochsReply, String>> + Send;
-
-    /// Finds out whether backups can be written to a place, and deleted if `must_delete`.
-    fn probe(&self, place: &Place, must_delete: bool) -> impl Future<Output = Result<(), String>> + Send;
-
-    /// The backups at a place, the oldest first.
-    fn stored(&self, place: &Place) -> impl Future<Output = Result<Vec<pb::StoredBackup>, String>> + Send;
-
-    /// The latest backup at a place.
-    fn latest(&self, place: &Place) -> impl Future<Output = Result<Option<pb::StoredBackup>, String>> + Send;
-
-    /// Reads the manifest of a backup.
-    fn origin(&self, place: &Place, backup: &str) -> impl Future<Output = Result<Origin, String>> + Send;
-
-    /// The description of the grid that is stored at a place.
-    fn description(&self, place: &Place) -> impl Future<Output = Result<Option<Description>, String>> + Send;
-
-    /// The names of the folders at a location.
-    fn folders(&self, location: &str) -> impl Future<Output = Result<Vec<String>, String>> + Send;
-
-    /// Deletes the backups before a time, or all, and returns them.
-    fn delete(
-        &self,
-        place: &Place,
-        before: Option<Millis>,
-        is_dry_run: bool,
-    ) -> impl Future<Output = Result<Vec<pb::StoredBackup>, String>> + Send;
-
-    /// How far this instance has come with a job.
-    fn job_progress(&self, run: u64) -> Option<Progress>;
-}
 
 pub(super) fn unusable(why: String) -> Refused {
     Objection::Unusable(why).into()
 }
 
 pub(super) fn place(location: &str, database: &str, key_file: Option<&String>) -> Result<Place, Refused> {
-    crate::apply::check_name("Database", database)?;
+    crate::commands::validation::check_name("Database", database)?;
     if [location].into_iter().chain(key_file.map(String::as_str)).any(|text| text.len() > LOCATION_BYTES_MAX) {
         return Err(unusable(format!(
             "a location or key file path must not be longer than {LOCATION_BYTES_MAX} bytes"

@@ -1,19 +1,20 @@
 //! Each call of the contract: what it proposes or asks, and how it is forwarded.
 
-use quorate_proto::admin as pb;
-use quorate_proto::admin::AdminClient;
+use quorate_proto::admin::{self as pb, AdminClient};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status as GrpcStatus};
 use tracing::info;
 
-use super::{AdminService, Answer, Port, PortError, forwarded_change, loaded, refusal, verification, versions};
-use crate::command::{Command, Refused};
-use crate::disconnect::DisconnectMode;
-use crate::examine::examine;
-use crate::lifecycle::Target;
+use super::admin::{AdminService, Answer, forwarded_change, loaded};
+use super::examine::examine;
+use super::live::LiveView;
+use super::port::{Port, PortError};
+use super::refusal::refusal;
+use super::{inquiry, status, upgrade, verification, versions};
+use crate::commands::{Command, Refused, distribution, durability};
 use crate::model::Model;
-use crate::status::{self, LiveView};
-use crate::{distribution, durability, inquiry, upgrade};
+use crate::model::disconnect::DisconnectMode;
+use crate::model::lifecycle::Target;
 
 /// Why an upgrade cannot be looked at yet.
 const OLD_MANAGER: &str =
@@ -30,7 +31,7 @@ impl<P: Port> pb::Admin for AdminService<P> {
             return Err(refusal(PortError::Refused(Refused::GridExists(grid.name))));
         }
         // Refused before instances are bound to a grid that cannot be.
-        crate::apply::check_grid(&name, k).map_err(|refused| refusal(PortError::Refused(refused)))?;
+        crate::commands::validation::check_grid(&name, k).map_err(|refused| refusal(PortError::Refused(refused)))?;
         let made = self.port.create_grid(name, k).await.map_err(refusal)?;
         let model = self.all_up(made).await;
         let shown =
@@ -176,7 +177,7 @@ impl<P: Port> pb::Admin for AdminService<P> {
         request: Request<pb::FailoverLogRequest>,
     ) -> Result<Response<pb::FailoverLogReply>, GrpcStatus> {
         let model = self.port.at_hand().map_err(refusal)?;
-        Ok(Response::new(crate::failovers::log(&*self.port, &model, request.get_ref().last).await))
+        Ok(Response::new(crate::service::failovers::log(&*self.port, &model, request.get_ref().last).await))
     }
 
     async fn config_check(

@@ -8,11 +8,13 @@ use std::time::Duration;
 use quorate_proto::admin as pb;
 use tokio::time::Instant;
 
-use super::{AdminService, LOOK_AGAIN, Port, PortError};
-use crate::command::{Command, Refused};
-use crate::distribution::{Change, Departures, Dismissal, Distribution, Marks, Objection, Purpose};
-use crate::inquiry;
-use crate::layout::SETS_MAX;
+use super::admin::{AdminService, LOOK_AGAIN};
+use super::inquiry;
+use super::port::{Port, PortError};
+use crate::commands::distribution::{Change, Objection};
+use crate::commands::{Command, Refused};
+use crate::model::distribution::{Departures, Dismissal, Distribution, Marks, Purpose};
+use crate::model::layout::SETS_MAX;
 use crate::model::{Database, ElementNumber, Instance, InstanceNumber, Model, ReplicaSet, SetId};
 
 /// How long `-resync` waits for a distribution that is about to end.
@@ -20,8 +22,10 @@ const RESYNC_MAX: Duration = Duration::from_secs(5);
 
 /// `-balance` keeps sets below this size, so that a lost copy is replaced within minutes.
 const SET_BYTES_MAX: u64 = 32 << 30;
+
 /// A set that applies more entries than this in [`LOAD_SAMPLE`] is busy.
 const BUSY_ENTRIES: u64 = 100;
+
 const LOAD_SAMPLE: Duration = Duration::from_secs(1);
 
 impl<P: Port> AdminService<P> {
@@ -135,7 +139,9 @@ impl<P: Port> AdminService<P> {
         let state = match &progress {
             None => "",
             Some(_) if distribution.paused => "paused",
-            Some(_) if database.target < crate::Target::Loaded => "waiting until the database is loaded",
+            Some(_) if database.target < crate::model::lifecycle::Target::Loaded => {
+                "waiting until the database is loaded"
+            }
             Some(progress) if progress.state.is_empty() => "beginning",
             Some(progress) => &progress.state,
         };

@@ -8,50 +8,17 @@ use std::sync::Arc;
 use quorate_proto::{self as proto, admin as pb};
 use serde::Serialize;
 use serde_json::json;
-use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response, Status as GrpcStatus};
 
-use super::{AdminService, Port};
-use crate::keys::Proof;
+use super::admin::AdminService;
+use super::caller::{Caller, Clearance, ON_BEHALF_OF};
+use super::port::Port;
 
-/// In a forwarded request: who gave it, and its proof. The instance that was asked may be behind with what counts.
-const ON_BEHALF_OF: &str = "quorate-caller-bin";
 /// The number of the refusal for want of rights.
 const NOT_PERMITTED: u32 = 72;
+
 /// Bytes of a request that the audit log shows.
 const AUDITED_BYTES_MAX: usize = 16 << 10;
-
-/// What a caller may do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Clearance {
-    /// Nothing.
-    None,
-    /// What changes nothing.
-    Viewer,
-    /// Everything.
-    Operator,
-    /// Everything, also in the name of an operator.
-    Instance,
-}
-
-/// Who is at the other end of a connection.
-#[derive(Clone, Debug)]
-pub struct Caller {
-    /// For people: who, and from where.
-    pub name: String,
-    /// What it may do.
-    pub clearance: Clearance,
-    /// How it has shown that, if at all.
-    pub proof: Option<Proof>,
-}
-
-/// Has a request that is passed on say who gave it.
-pub(super) fn on_behalf_of<Q>(original: &Request<Q>, copy: &mut Request<Q>) {
-    if let Some(caller) = original.extensions().get::<Caller>() {
-        let named = json!([caller.name, caller.proof]).to_string();
-        copy.metadata_mut().insert_bin(ON_BEHALF_OF, MetadataValue::from_bytes(named.as_bytes()));
-    }
-}
 
 /// The operators' service behind its guard.
 #[derive(Debug)]

@@ -7,18 +7,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::{join_all, try_join_all};
 use quorate_proto::admin as pb;
 
+use super::admin::{AdminService, loaded};
 use super::distribution::{hosts, plan, slots_of};
-use super::{AdminService, Port, PortError, loaded};
-use crate::command::{Command, Refused};
-use crate::distribution::{Change, Objection};
-use crate::durability::{self, Phase};
-use crate::era::ERAS_LEVEL;
-use crate::inquiry::{self, Answer, Question, Remains};
+use super::inquiry;
+use super::messages::{Answer, Question, Remains};
+use super::port::{Port, PortError};
+use crate::commands::distribution::{Change, Objection};
+use crate::commands::validation::require;
+use crate::commands::{Command, Refused, durability};
+use crate::model::durability::Phase;
+use crate::model::level::ERAS_LEVEL;
 use crate::model::{Database, DistributionMap, ElementNumber, Model, ReplicaSet, SetId, id_of};
-use crate::upgrade::require;
 
 /// How long the copies are waited for when a database goes back: so many looks, each after this.
 const LOOKS: u32 = 150;
+
 const LOOK: std::time::Duration = std::time::Duration::from_millis(100);
 
 fn group(database: &Database, set: SetId) -> u64 {

@@ -9,13 +9,15 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status as GrpcStatus};
 
-use super::{ACTIVE_TIMEOUT, AdminService, LOOK_AGAIN, Port, PortError, forwarded_change};
-use crate::command::{Command, Refused, Reply};
-use crate::era::ERAS_LEVEL;
-use crate::managers::{Objection, Stage, weakness};
+use super::admin::{ACTIVE_TIMEOUT, AdminService, LOOK_AGAIN, forwarded_change};
+use super::port::{Port, PortError};
+use super::survey::{Survey, Surveyed};
+use crate::commands::managers::Objection;
+use crate::commands::validation::require;
+use crate::commands::{Command, Refused, Reply};
+use crate::model::level::ERAS_LEVEL;
+use crate::model::managers::{Stage, weakness};
 use crate::model::{Instance, Model};
-use crate::survey::{Survey, Surveyed};
-use crate::upgrade::require;
 
 /// How long a command waits for a seat to be taken or left, before it says that this goes on.
 const SEATING_MAX: Duration = Duration::from_secs(10);

@@ -3,8 +3,8 @@
 use quorate_proto as proto;
 use tonic::{Code, Status as GrpcStatus};
 
-use super::PortError;
-use crate::command::Refused;
+use super::port::PortError;
+use crate::commands::Refused;
 
 /// The gRPC status of a failure.
 pub(super) fn refusal(error: PortError) -> GrpcStatus {

@@ -3,21 +3,23 @@
 use futures::{StreamExt as _, TryStreamExt as _};
 use quorate_proto::admin as pb;
 
+use super::admin::AdminService;
 use super::backup::{per_second, place, spelt, unusable};
-use super::{AdminService, Port, PortError};
-use crate::apply::check_name;
-use crate::backup::description::Description;
-use crate::backup::grid_restore::{Folder, GridRestore, Plan, Source};
-use crate::backup::{Change, GRID_BACKUP_LEVEL, Objection, Origin, Place, Wish, Work};
-use crate::command::{Command, Refused};
-use crate::databases;
-use crate::era::ERAS_LEVEL;
+use super::port::{Port, PortError};
+use crate::commands::backup::{Change, Objection};
+use crate::commands::grid_restore::{GridRestore, Source};
+use crate::commands::validation::{check_name, require};
+use crate::commands::{Command, Refused, databases};
+use crate::model::backup::{Origin, Place, Wish, Work};
+use crate::model::descriptor::Description;
+use crate::model::level::{ERAS_LEVEL, GRID_BACKUP_LEVEL};
+use crate::model::roles::Secret;
 use crate::model::{Database, Millis, Model};
-use crate::roles::Secret;
-use crate::upgrade::require;
+use crate::planning::grid_restore::{Folder, Plan};
 
 /// Folders of a location that are read concurrently.
 const FOLDERS_AT_ONCE: usize = 8;
+
 /// Roles that a note names.
 const ROLES_NAMED_MAX: usize = 20;
 

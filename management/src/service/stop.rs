@@ -4,12 +4,14 @@
 
 use quorate_proto::admin as pb;
 
-use super::{AdminService, Port, PortError};
-use crate::command::Refused;
-use crate::inquiry::{Question, ask};
+use super::admin::AdminService;
+use super::inquiry::ask;
+use super::messages::Question;
+use super::port::{Port, PortError};
+use super::status::instance_row;
+use super::survey::{Heard, Standing};
+use crate::commands::Refused;
 use crate::model::{InstanceNumber, Model};
-use crate::status::instance_row;
-use crate::survey::{Heard, Standing};
 
 impl<P: Port> AdminService<P> {
     pub(super) async fn stop(&self, wish: &pb::InstanceStopRequest) -> Result<pb::InstanceStopReply, PortError> {
@@ -74,7 +76,7 @@ fn dependent(model: &Model, instance: InstanceNumber, stays: impl Fn(InstanceNum
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lifecycle::Status;
+    use crate::model::lifecycle::Status;
     use crate::testing;
 
     #[test]

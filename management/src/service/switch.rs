@@ -4,11 +4,12 @@
 
 use quorate_proto::admin as pb;
 
-use super::{AdminService, Port, PortError, loaded};
-use crate::command::{Command, Refused};
-use crate::inquiry;
+use super::admin::{AdminService, loaded};
+use super::inquiry;
+use super::live::LiveView;
+use super::port::{Port, PortError};
+use crate::commands::{Command, Refused};
 use crate::model::{Element, Instance, Model};
-use crate::status::LiveView;
 
 /// So many entries an element may be behind its set. The copies are not asked at the same moment, and a busy set goes on meanwhile.
 const BEHIND_MAX: u64 = 1000;
@@ -67,7 +68,7 @@ impl<P: Port> AdminService<P> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lifecycle::Status;
+    use crate::model::lifecycle::Status;
     use crate::testing;
 
     #[test]

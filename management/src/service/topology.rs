@@ -7,14 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_proto::admin as pb;
 use uuid::Uuid;
 
-use super::{AdminService, Port, PortError};
-use crate::command::{Command, Refused};
-use crate::inquiry;
+use super::admin::AdminService;
+use super::inquiry;
+use super::live::LiveView;
+use super::port::{Port, PortError};
+use crate::commands::topology::Change;
+use crate::commands::{Command, Refused};
+use crate::model::topology::Wishes;
 use crate::model::{ElementNumber, Instance, InstanceNumber, InstanceSpec, Model};
-use crate::status::LiveView;
-use crate::topology::editing::Editor;
-use crate::topology::planner::{self, Next, Plan};
-use crate::topology::{Change, Wishes};
+use crate::planning::editing::Editor;
+use crate::planning::planner::simulation::Plan;
+use crate::planning::planner::{self, Next};
 
 impl<P: Port> AdminService<P> {
     /// A copy of the newest model, after instances that do not answer were recorded as down: a command is decided by what is recorded, so it is
@@ -107,7 +110,7 @@ impl<P: Port> AdminService<P> {
 
 /// With a thousand sets it takes seconds, which a thread that serves clients does not have.
 async fn foresee(model: Model) -> Result<Plan, PortError> {
-    let plan = tokio::task::spawn_blocking(move || planner::foresee(&model)).await;
+    let plan = tokio::task::spawn_blocking(move || crate::planning::planner::simulation::foresee(&model)).await;
     Ok(plan.map_err(|error| PortError::Failed(format!("cannot compute the plan: {error}")))??)
 }
 
@@ -278,6 +281,7 @@ fn progress(model: &Model, live: &LiveView) -> pb::TopologyReply {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::planning::planner::simulation;
     use crate::testing::{THEN, accept, instance_down, loaded, spec};
 
     /// Three instances with three sets, of which the third instance is down.
@@ -326,7 +330,7 @@ mod tests {
         // The way out that the refusal names.
         let change = Change::Apply(Wishes { leaving: [4].into(), ..Wishes::default() });
         accept(&mut model, Command::Topology { change, at_ms: THEN });
-        assert_eq!(planner::foresee(&model).unwrap().obstacle, None);
+        assert_eq!(simulation::foresee(&model).unwrap().obstacle, None);
         register_successor(&mut model, 34);
     }
 
@@ -335,7 +339,7 @@ mod tests {
         let mut model = ailing();
         replace(&mut model).unwrap();
         register_successor(&mut model, 33);
-        let plan = planner::foresee(&model).unwrap();
+        let plan = simulation::foresee(&model).unwrap();
         let answering = model.elements.values().filter(|element| element.status.is_loaded());
         let sizes = answering.map(|element| (element.number, 40 << 20)).collect();
         assert_eq!(has_room(&plan, &sizes, (1, "a"), 0), Ok(()));

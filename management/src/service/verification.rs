@@ -2,7 +2,7 @@
 
 use quorate_proto::admin as pb;
 
-use super::SetHashes;
+use super::port::SetHashes;
 use crate::model::{Database, Millis, Model};
 
 /// What the hashes of a database's replicas mean.

@@ -2,10 +2,10 @@
 
 use quorate_proto::admin as pb;
 
-use crate::command::Refused;
+use super::live::LiveView;
+use crate::commands::Refused;
+use crate::model::topology::Wishes;
 use crate::model::{InstanceSpec, Model};
-use crate::status::LiveView;
-use crate::topology::Wishes;
 
 /// One version, and which there are.
 pub(super) fn show(model: &Model, wish: &pb::ModelShowRequest, live: &LiveView) -> Result<pb::ModelShowReply, Refused> {

@@ -1,0 +1,99 @@
+//! The state machine: dispatches each command to the module for its subject.
+//!
+//! The same commands in the same order give the same model and the same replies on every replica. A refused command
+//! changes nothing, not even the sequence number.
+
+mod backup;
+mod common;
+mod databases;
+mod disconnect;
+mod distribution;
+mod durability;
+mod generation;
+mod grid_restore;
+mod instances;
+mod keys;
+mod lifecycle;
+mod managers;
+mod moves;
+mod relocation;
+mod report;
+mod roles;
+mod topology;
+
+use super::command::{Command, Reply};
+use super::refusal::Refused;
+use super::validation::require;
+use crate::model::level::ERAS_LEVEL;
+use crate::model::{Grid, Model};
+
+impl Model {
+    /// Applies a command of the management group's log.
+    ///
+    /// # Errors
+    /// When the command is refused; the model is unchanged then.
+    pub fn apply(&mut self, command: &Command) -> Result<Reply, Refused> {
+        let at = command.at_ms();
+        if self.grid.is_none() && !matches!(command, Command::CreateGrid { .. } | Command::BeginEra { .. }) {
+            return Err(Refused::NoGrid);
+        }
+        let reply = match command {
+            Command::CreateGrid { uuid, name, k, instances, level, .. } => {
+                self.create_grid(Grid { uuid: *uuid, name: name.clone(), k: *k, created_ms: at }, instances, *level)
+            }
+            Command::RegisterInstance { spec, .. } => self.admit(spec, at),
+            Command::InstanceUp { instance, incarnation, start, .. } => {
+                self.instance_up(*instance, *incarnation, *start, at)
+            }
+            Command::InstanceDown { instance, incarnation, message, .. } => {
+                self.instance_down(*instance, *incarnation, message, at)
+            }
+            Command::InstanceSupervisor { instance, address, .. } => self.instance_supervisor(*instance, address, at),
+            Command::InstanceRoom { instance, is_short, .. } => self.instance_room(*instance, *is_short, at),
+            Command::CreateDatabase { name, replica_sets, isolation, .. } => {
+                if isolation.is_some() {
+                    require("An isolation level for a database", ERAS_LEVEL, self.level)?;
+                }
+                let (number, reply) = (self.next.database, self.create_database(name, *replica_sets, at)?);
+                self.database_mut(number).isolation = *isolation;
+                Ok(reply)
+            }
+            Command::CreateElements { name, instance, .. } => self.create_elements(name, instance, at),
+            Command::LoadDatabase { name, instance, .. } => self.load(name, instance.as_deref(), at),
+            Command::OpenDatabase { name, .. } => self.open(name, at),
+            Command::CloseDatabase { name, .. } => self.close(name, at),
+            Command::UnloadDatabase { name, force, .. } => self.unload(name, *force, at),
+            Command::DisconnectDatabase { name, mode, .. } => self.disconnect(name, *mode, at),
+            Command::Disconnected { instance, incarnation, database, wish, sessions, .. } => {
+                self.disconnected(*instance, *incarnation, *database, (*wish, *sessions), at)
+            }
+            Command::DestroyElements { name, instance, .. } => self.destroy_elements(name, instance, at),
+            Command::DestroyDatabase { name, .. } => self.destroy(name, at),
+            Command::ReportElements { instance, incarnation, elements, .. } => {
+                self.report(*instance, *incarnation, elements, at)
+            }
+            Command::ReplaceElement { element, message, .. } => self.replace(*element, message, at),
+            Command::PreferLeader { element, .. } => self.prefer_leader(*element, at),
+            Command::FinalizeUpgrade { level, .. } => Ok(self.finalize_upgrade(*level, at)),
+            Command::Relocate { instance, to, .. } => self.relocate(*instance, to, at),
+            Command::Topology { change, .. } => self.change_topology(change, at),
+            Command::Distribute { name, change, .. } => self.distribute(name, change, at),
+            Command::Backup { name, change, .. } => self.change_backups(name, change, at),
+            Command::Durability { name, change, .. } => self.change_durability(name, *change, at),
+            Command::Databases { change, .. } => self.change_databases(change, at),
+            Command::Keys { change, .. } => self.change_keys(change, at),
+            Command::Roles { change, .. } => self.change_roles(change, at),
+            Command::AddManager { instance, .. } => self.add_manager(*instance, at),
+            Command::RemoveManager { instance, .. } => self.remove_manager(*instance, at),
+            Command::SeatsTaken { seats, .. } => Ok(self.seats_taken(seats, at)),
+            Command::BeginEra { model, .. } => Ok(self.begin_era(model)),
+        }?;
+        if cfg!(test) {
+            self.check();
+        }
+        Ok(reply)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,165 @@
+//! Starts, controls and finishes backup and restore jobs.
+
+use crate::commands::backup::{Change, Objection, Order};
+use crate::commands::command::Reply;
+use crate::commands::refusal::Refused;
+use crate::commands::validation::require;
+use crate::model::backup::{Backups, Good, Job, State, Wish, Work};
+use crate::model::level::{DATABASES_LEVEL, ERAS_LEVEL, GRID_BACKUP_LEVEL};
+use crate::model::lifecycle::Target;
+use crate::model::{Database, Millis, Model};
+
+/// The most locations that are recorded for one database; those of the oldest jobs that have ended make room.
+const JOBS_MAX: usize = 16;
+
+impl Model {
+    pub(crate) fn change_backups(&mut self, name: &str, change: &Change, at: Millis) -> Result<Reply, Refused> {
+        require("A backup", ERAS_LEVEL, self.level)?;
+        if let Change::Create { lineage, replica_sets, locale, isolation, .. } = change {
+            if !locale.is_default() {
+                require("A database with a locale of its own", DATABASES_LEVEL, self.level)?;
+            }
+            // A restore often follows the loss of instances.
+            if self.level < GRID_BACKUP_LEVEL || self.create_database_on(|it| it.up, name, *replica_sets, at).is_err() {
+                self.create_database(name, *replica_sets, at)?;
+            }
+            let number = self.existing(name)?.number;
+            self.database_mut(number).isolation = *isolation;
+            self.database_mut(number).backups.lineage = lineage.wrapping_add(1);
+            self.database_mut(number).options.locale = locale.clone();
+        }
+        let (run, number) = (self.sequence + 1, self.existing(name)?.number);
+        let (level, database) = (self.level, self.database_mut(number));
+        let before = database.backups.clone();
+        let text = match change {
+            Change::Create { wish, .. } => Some(start(database, wish, run, at)),
+            Change::Start(wish) => match continuous_job(database, wish).filter(|_| level >= GRID_BACKUP_LEVEL) {
+                Some(job) => {
+                    (job.run, job.begins_full, job.failure) = (run, true, None);
+                    Some(format!("the continuous backup to {} takes a full backup", wish.place.location))
+                }
+                None => may_start(database, wish)?.then(|| start(database, wish, run, at)),
+            },
+            Change::Failing { run, failure } => {
+                let job = database.backups.jobs.iter_mut().find(|job| job.run == *run && job.is_open());
+                job.into_iter().for_each(|job| job.failure.clone_from(failure));
+                None
+            }
+            Change::Steer { location, order } => Some(steer(database, location.as_deref(), *order)?),
+            Change::Reached(good) => {
+                let jobs = database.backups.jobs.iter_mut();
+                jobs.filter(|job| job.run == good.run).for_each(|job| job.last_good = Some(good.clone()));
+                None
+            }
+            Change::Ended { run, result } => end(&mut database.backups, *run, result),
+        };
+        if database.backups == before {
+            return Ok(self.already());
+        }
+        // A continuous backup reports all the time, and would leave no room for other events.
+        let Some(text) = text else {
+            self.sequence += 1;
+            return Ok(Reply::Changed { sequence: self.sequence });
+        };
+        Ok(self.changed(at, format!("database {name}: {text}")))
+    }
+}
+
+/// The continuous job that takes the full backup of `wish`, since a location has one writer.
+fn continuous_job<'a>(database: &'a mut Database, wish: &Wish) -> Option<&'a mut Job> {
+    let is_shipping = |job: &Job| job.wish.work == Work::Continuous && job.state == State::Running;
+    let mut jobs = database.backups.jobs.iter_mut();
+    jobs.find(|job| wish.work == Work::Full && is_shipping(job) && job.wish.place == wish.place)
+}
+
+/// `false` if the same is under way.
+fn may_start(database: &Database, wish: &Wish) -> Result<bool, Refused> {
+    if database.target < Target::Loaded {
+        return Err(Refused::NotLoaded(database.name.clone()));
+    }
+    if !matches!(wish.work, Work::Restore(_)) {
+        database.check_complete()?;
+    } else if database.backups.incomplete().is_none_or(|job| job.wish.work != wish.work || !job.is_like(wish)) {
+        return Err(Refused::DatabaseExists(database.name.clone()));
+    }
+    let is_same = |job: &Job| {
+        matches!(job.state, State::Running | State::Paused)
+            && (&job.wish.work, &job.wish.place) == (&wish.work, &wish.place)
+    };
+    let open = || database.backups.jobs.iter().filter(|job| job.is_open());
+    match open().find(|job| job.is_like(wish)).or_else(|| open().nth(JOBS_MAX - 1)) {
+        None => Ok(true),
+        Some(job) if is_same(job) => Ok(false),
+        Some(job) => Err(Objection::Running(database.name.clone(), job.wish.work.word().to_owned()).into()),
+    }
+}
+
+fn start(database: &mut Database, wish: &Wish, run: u64, at: Millis) -> String {
+    let jobs = &mut database.backups.jobs;
+    let before = jobs.iter().position(|job| job.is_like(wish)).map(|place| jobs.remove(place));
+    if jobs.len() >= JOBS_MAX {
+        jobs.iter().position(|job| !job.is_open()).map(|oldest| jobs.remove(oldest));
+    }
+    let (since_ms, last_good) = before.map_or((at, None), |job| (job.since_ms, job.last_good));
+    jobs.push(Job {
+        run,
+        wish: wish.clone(),
+        state: State::Running,
+        since_ms,
+        last_good,
+        failure: None,
+        begins_full: false,
+    });
+    format!("job started: {}, {}", wish.work.word(), wish.place.location)
+}
+
+fn steer(database: &mut Database, location: Option<&str>, order: Order) -> Result<String, Objection> {
+    let jobs = database.backups.jobs.iter_mut();
+    let jobs = jobs.filter(|job| location.is_none_or(|location| location == job.wish.place.location));
+    let (open, ended): (Vec<_>, Vec<_>) = jobs.partition(|job| job.is_open());
+    if open.is_empty() {
+        let is_kept = |job: &Job| matches!(job.wish.work, Work::Restore(_)) && job.state != State::Done;
+        if order != Order::Cancel || location.is_none() || ended.iter().all(|job| is_kept(job)) {
+            return Err(Objection::NoJob(database.name.clone()));
+        }
+        ended.into_iter().for_each(|job| job.state = State::Forgetting);
+        return Ok("a backup location is no longer tracked".to_owned());
+    }
+    for job in open.into_iter().filter(|job| matches!(job.state, State::Running | State::Paused)) {
+        match order {
+            Order::Pause => job.state = State::Paused,
+            Order::Resume => job.state = State::Running,
+            Order::Cancel => job.state = State::Cancelling,
+            Order::Limit(bandwidth) => job.wish.bandwidth = bandwidth,
+        }
+    }
+    Ok(match order {
+        Order::Pause => "its backups are paused".to_owned(),
+        Order::Resume => "its backups are resumed".to_owned(),
+        Order::Cancel => "its backups are cancelled".to_owned(),
+        Order::Limit(bandwidth) => format!("the bandwidth of its backups is set to {} MiB/s", bandwidth >> 20),
+    })
+}
+
+fn end(backups: &mut Backups, run: u64, result: &Result<Good, String>) -> Option<String> {
+    let place = backups.jobs.iter().position(|job| job.run == run && job.is_open())?;
+    let job = &mut backups.jobs[place];
+    let what = format!("{}, {}", job.wish.work.word(), job.wish.place.location);
+    let (state, text) = match (&job.state, result) {
+        (State::Forgetting, _) => {
+            backups.jobs.remove(place);
+            return None;
+        }
+        (_, Ok(good)) => {
+            job.last_good = Some(good.clone());
+            (State::Done, format!("job completed: {what}, epoch {}", good.epoch))
+        }
+        (State::Cancelling, Err(_)) => (State::Cancelled, format!("job cancelled: {what}")),
+        (_, Err(why)) => (State::Failed(why.clone()), format!("job failed: {what}: {why}")),
+    };
+    (job.state, job.failure) = (state, None);
+    Some(text)
+}
+
+#[cfg(test)]
+mod tests;

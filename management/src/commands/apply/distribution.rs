@@ -1,0 +1,235 @@
+//! Other replica sets for a database: more, fewer, and new ones for those that are lost for good.
+//!
+//! Operators write [`Marks`] and apply them, which makes a [`Goal`]: the set that each slot is to have. The map by which transactions go is stored
+//! in the database itself; the active manager brings it to the goal and then says so ([`Change::Reached`]). Only then do sets without slots leave the
+//! model. Whatever is wished meanwhile is another goal with a higher version, so nothing has to be undone and anybody can go on.
+//!
+//! `resize` makes the goals that keep all rows, `loss` those that give some up.
+
+mod loss;
+mod resize;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::commands::command::Reply;
+use crate::commands::distribution::{Change, Objection, check_count};
+use crate::commands::durability;
+use crate::commands::refusal::Refused;
+use crate::commands::validation::require;
+use crate::model::distribution::{Dismissal, Ending, Goal, Marks, Purpose, Succession};
+use crate::model::durability::Phase;
+use crate::model::history::Orphans;
+use crate::model::level::{ERAS_LEVEL, HISTORY_LEVEL};
+use crate::model::lifecycle::{Status, Target};
+use crate::model::{Database, DatabaseNumber, ElementNumber, InstanceNumber, Millis, Model, ReplicaSet, SetId};
+
+impl Database {
+    fn note_dismissal(&mut self, marks: &Marks) {
+        let only = marks.only.iter().filter_map(|set| self.number_of(*set)).collect();
+        let dismissal = Dismissal { remove: marks.remove.clone(), evict: marks.evict.clone(), only };
+        self.distribution.dismissals.extend(Some(dismissal).filter(Dismissal::is_ambiguous));
+    }
+
+    fn aim_at(&mut self, slots: Vec<SetId>, purpose: Purpose, replace: BTreeMap<InstanceNumber, InstanceNumber>) {
+        let version = self.distribution.goal.as_ref().map_or(self.map.version, |goal| goal.version) + 1;
+        self.distribution.goal = Some(Goal { version, slots, replace, purpose });
+        (self.distribution.paused, self.distribution.applied) = (false, None);
+    }
+
+    /// The goal is given up for another. If it was to remove sets, the repetition of its command is meant.
+    fn take_back(&mut self) {
+        if self.distribution.goal.as_ref().is_some_and(|goal| goal.purpose == Purpose::Remove)
+            && self.distribution.applied.as_ref().is_some_and(|marks| !marks.only.is_empty())
+        {
+            let dismissals = &mut self.distribution.dismissals;
+            dismissals.iter().rposition(|dismissal| dismissal.evict.is_empty()).map(|last| dismissals.remove(last));
+        }
+    }
+}
+
+impl Model {
+    pub(crate) fn distribute(&mut self, name: &str, change: &Change, at: Millis) -> Result<Reply, Refused> {
+        require("Changing the replica sets of a database", ERAS_LEVEL, self.level)?;
+        let number = self.existing(name)?.number;
+        // On a copy, so that a refusal half way changes nothing.
+        let mut next = self.clone();
+        next.sequence += 1;
+        let text = next.change_distribution(number, change, at)?;
+        next.sequence -= 1;
+        if next == *self {
+            return Ok(self.already());
+        }
+        *self = next;
+        self.version += 1;
+        Ok(self.changed(at, format!("database {name}: {text}")))
+    }
+
+    fn change_distribution(&mut self, number: DatabaseNumber, change: &Change, at: Millis) -> Result<String, Refused> {
+        let database = self.database_mut(number);
+        let (name, running) = (database.name.clone(), database.distribution.goal.is_some());
+        let applies = matches!(change, Change::Apply(marks) if *marks != Marks::default());
+        if applies || matches!(change, Change::Revive(_)) {
+            if database.target < Target::Loaded {
+                return Err(Refused::NotLoaded(name));
+            }
+            database.check_complete()?;
+            let sets = u32::try_from(database.sets.len()).unwrap_or(u32::MAX);
+            database.distribution.first_sets.get_or_insert(sets);
+        }
+        Ok(match change {
+            Change::Mark(marks)
+                if *marks == Marks::default() && (!running || database.distribution.is_recovering()) =>
+            {
+                (database.distribution.marks, database.distribution.dismissals) = Default::default();
+                "pending changes to its distribution map are discarded".to_owned()
+            }
+            Change::Mark(marks) | Change::Apply(marks) if running && marks.evict.is_empty() => {
+                return Err(Objection::Running(name).into());
+            }
+            Change::Mark(marks) => {
+                self.evicted_by(number, marks)?;
+                marks.add.iter().try_for_each(|instance| self.check_addition(number, *instance))?;
+                marks.sets.map_or(Ok(()), check_count)?;
+                self.database_mut(number).distribution.marks = marks.clone();
+                "pending changes to its distribution map are updated".to_owned()
+            }
+            Change::Apply(marks) => {
+                if marks.evict.is_empty() && database.durability.phase != Phase::Synced {
+                    return Err(durability::Objection::Relaxed(name).into());
+                }
+                database.distribution.marks = Marks::default();
+                database.note_dismissal(marks);
+                let text = match marks.evict.is_empty() {
+                    true => self.resize(number, marks, at)?,
+                    false => self.evict(number, marks, at)?,
+                };
+                let distribution = &mut self.database_mut(number).distribution;
+                distribution.applied = distribution.goal.as_ref().map(|_| marks.clone());
+                text
+            }
+            Change::Revive(seeds) => self.revive(number, seeds, at)?,
+            Change::Pause(_) | Change::Cancel if database.distribution.is_recovering() => {
+                return Err(Objection::Final(name).into());
+            }
+            Change::Pause(paused) => {
+                database.distribution.paused = *paused && running;
+                if *paused { "its distribution is paused" } else { "its distribution is resumed" }.to_owned()
+            }
+            Change::Limit(bandwidth) => {
+                database.distribution.bandwidth = *bandwidth;
+                format!("the bandwidth of its distributions is set to {} MiB/s", bandwidth >> 20)
+            }
+            Change::Cancel => {
+                if database.distribution.goal.as_ref().is_some_and(|goal| goal.purpose != Purpose::RollBack) {
+                    database.take_back();
+                    database.aim_at(database.map.slots.clone(), Purpose::RollBack, BTreeMap::new());
+                }
+                "its distribution is rolled back".to_owned()
+            }
+            Change::Orphans(rows) => {
+                let orphans = &mut database.distribution.history.orphans;
+                *orphans = orphans.and((*rows > 0).then_some(Orphans::Found(*rows)));
+                format!("its foreign keys were checked; child rows without a parent: {rows}")
+            }
+            Change::Reached { version, notes } => self.reach(number, *version, notes, at),
+        })
+    }
+
+    fn reach(&mut self, number: DatabaseNumber, version: u64, notes: &[String], at: Millis) -> String {
+        let is_replacing = self.replacements(&self.databases[&number]).next().is_some();
+        let has_history = self.level >= HISTORY_LEVEL;
+        let database = self.database_mut(number);
+        let Some(goal) = database.distribution.goal.take_if(|goal| goal.version == version && !is_replacing) else {
+            return String::new();
+        };
+        // They are about what a loss has torn.
+        let notes = if goal.purpose == Purpose::GoBack { &[] } else { notes };
+        (database.map.version, database.map.slots) = (version, goal.slots);
+        database.distribution.ending = Some(Ending { purpose: goal.purpose, notes: notes.to_vec() });
+        (database.distribution.paused, database.distribution.applied) = (false, None);
+        database.distribution.survivors.clear();
+        let holders = database.holders();
+        let (staying, empty): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut database.sets).into_iter().partition(|set| holders.contains(&set.id));
+        database.sets = staying;
+        if has_history {
+            let history = &mut database.distribution.history;
+            history.drained.extend(empty.iter().map(|set| set.id));
+            if goal.purpose == Purpose::Recover {
+                history.orphans = Some(Orphans::Unchecked);
+            }
+        }
+        let heir = database.sets[0].preferred_leader;
+        for set in &empty {
+            let elements = self.end_set(number, set, None);
+            if goal.purpose == Purpose::Remove {
+                self.evict_elements(&elements, at);
+            } else {
+                let out = self.elements.values_mut().filter(|element| elements.contains(&element.number));
+                out.for_each(|element| element.replaced_by = Some(heir));
+            }
+        }
+        for note in notes {
+            self.note(at, note);
+        }
+        format!("its distribution map has version {version}, with replica sets 1 to {}", holders.len())
+    }
+
+    /// Records that a set, which has left the database's, will never answer again. Gives its elements.
+    fn end_set(&mut self, number: DatabaseNumber, set: &ReplicaSet, successor: Option<SetId>) -> Vec<ElementNumber> {
+        self.database_mut(number).distribution.successions.push(Succession { set: set.id, successor });
+        let coming = set.moving.iter().flat_map(|moving| &moving.to).map(|to| to.element);
+        set.members.iter().copied().chain(coming).collect()
+    }
+
+    fn evict_elements(&mut self, elements: &[ElementNumber], at: Millis) {
+        for element in elements {
+            let status = self.elements[element].status;
+            let to =
+                if status.is_loaded() || status == Status::Loading { Status::EvictedLoaded } else { Status::Evicted };
+            self.set_status(*element, to, at, "").expect("whatever is in a replica set may be evicted");
+        }
+    }
+
+    /// The sets, among the `only` ones, of which all copies are on instances that are `going`. Each of those has to have one.
+    fn sets_on(
+        &self,
+        database: &Database,
+        going: &BTreeSet<InstanceNumber>,
+        only: &BTreeSet<SetId>,
+    ) -> Result<Vec<SetId>, Refused> {
+        let chosen = || database.sets.iter().filter(|set| only.is_empty() || only.contains(&set.id));
+        let whole = |set: &&ReplicaSet| self.copies(set).all(|copy| going.contains(&copy.instance));
+        for number in going {
+            let name = self.instances.get(number).ok_or(Refused::NoInstanceNumber(*number))?.full_name();
+            let mut own = chosen().filter(|set| self.copies(set).any(|copy| copy.instance == *number));
+            let Some(first) = own.clone().next() else {
+                return Err(Refused::NoElement { name: database.name.clone(), instance: name });
+            };
+            if !own.any(|set| whole(&set)) {
+                let others = self.copies(first).filter(|copy| !going.contains(&copy.instance));
+                let others: Vec<_> = others.map(|copy| self.instances[&copy.instance].full_name()).collect();
+                return Err(Objection::PartOfSet(name, others.join(", ")).into());
+            }
+        }
+        Ok(chosen().filter(whole).map(|set| set.id).collect())
+    }
+}
+
+/// Gives each of `sets` equally many slots (±1), and takes as few as possible from where they are.
+fn deal(slots: &[SetId], sets: &[SetId]) -> Vec<SetId> {
+    let mut held: BTreeMap<SetId, usize> = sets.iter().map(|set| (*set, 0)).collect();
+    slots.iter().for_each(|set| held.get_mut(set).into_iter().for_each(|count| *count += 1));
+    let mut fullest_first = sets.to_vec();
+    fullest_first.sort_by_key(|set| std::cmp::Reverse(held[set]));
+    let (share, extra) = (slots.len() / sets.len(), slots.len() % sets.len());
+    let mut room: BTreeMap<SetId, usize> =
+        fullest_first.into_iter().enumerate().map(|(place, set)| (set, share + usize::from(place < extra))).collect();
+    let mut stays = |set: &SetId| room.get_mut(set).filter(|room| **room > 0).map(|room| *room -= 1).map(|()| *set);
+    let kept: Vec<Option<SetId>> = slots.iter().map(&mut stays).collect();
+    let mut free = room.into_iter().flat_map(|(set, room)| std::iter::repeat_n(set, room));
+    kept.into_iter().map(|set| set.or_else(|| free.next()).expect("there is as much room as there are slots")).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,163 @@
+//! Goals that give rows up: a replica set whose majority is lost for good is evicted, or founded anew from a copy that is left.
+//!
+//! Either way it leaves the model at once, and for ever. What takes its place has the same id in the next *generation*: another Raft group with other
+//! elements, so that those which come back find nobody to talk to. A distribution that was under way is taken back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::deal;
+use crate::commands::distribution::Objection;
+use crate::commands::refusal::Refused;
+use crate::model::distribution::{Marks, Purpose};
+use crate::model::durability::{Epoch, Phase};
+use crate::model::level::HISTORY_LEVEL;
+use crate::model::{DatabaseNumber, ElementNumber, ID_BITS, Millis, Model, ReplicaSet, SetId};
+
+fn next_generation(set: SetId) -> Result<SetId, Objection> {
+    let why =
+        || Objection::NoPlace("the replica set has been rebuilt too many times; evict it without a replacement".into());
+    set.checked_add(1 << ID_BITS).ok_or_else(why)
+}
+
+impl Model {
+    /// The sets that these marks evict.
+    pub(crate) fn evicted_by(&self, number: DatabaseNumber, marks: &Marks) -> Result<Vec<SetId>, Refused> {
+        let database = &self.databases[&number];
+        if marks.evict.is_empty() {
+            return Ok(Vec::new());
+        }
+        if !marks.add.is_empty() || !marks.remove.is_empty() || marks.sets.is_some() {
+            return Err(Objection::Pending(database.name.clone()).into());
+        }
+        let evicted = self.sets_on(database, &marks.evict.keys().copied().collect(), &marks.only)?;
+        if database.holders().iter().all(|set| evicted.contains(set)) {
+            return Err(Objection::LastSet(database.name.clone()).into());
+        }
+        Ok(evicted)
+    }
+
+    pub(super) fn evict(&mut self, number: DatabaseNumber, marks: &Marks, at: Millis) -> Result<String, Refused> {
+        let evicted = self.evicted_by(number, marks)?;
+        let text = format!("replica set {} is evicted", self.numbers(number, &evicted));
+        for id in evicted {
+            let set = self.databases[&number].sets.iter().find(|set| set.id == id).expect("it was found above");
+            let places: Vec<_> = self.copies(set).map(|copy| marks.evict[&copy.instance]).collect();
+            let new = match places.iter().copied().collect::<Option<Vec<_>>>() {
+                Some(copies) => {
+                    copies.iter().try_for_each(|copy| self.newcomer(*copy).map(drop))?;
+                    Some(self.found_set(number, next_generation(id)?, &copies, at)?)
+                }
+                None if places.iter().all(Option::is_none) => None,
+                None => {
+                    let why = "specify a replacement for every copy of an evicted replica set, or for none";
+                    return Err(Objection::NoPlace(why.to_owned()).into());
+                }
+            };
+            self.supplant(number, id, new, None, at);
+        }
+        self.recover(number);
+        Ok(text)
+    }
+
+    pub(super) fn revive(
+        &mut self,
+        number: DatabaseNumber,
+        seeds: &[(ElementNumber, Millis)],
+        at: Millis,
+    ) -> Result<String, Refused> {
+        let mut revived = Vec::new();
+        for (seed, until) in seeds {
+            let copy = self.elements.get(seed).filter(|copy| copy.database == number && !copy.witness);
+            let (copy, set) =
+                copy.and_then(|copy| Some((copy, self.set_of(copy)?))).ok_or(Refused::NoElementNumber(*seed))?;
+            if !self.has_lost_majority(set) {
+                return Err(Objection::NothingLost(self.databases[&number].name.clone()).into());
+            }
+            let id = self.found_from(copy.number, None, at)?;
+            self.database_mut(number).distribution.survivors.insert(id, *until);
+            revived.push(id);
+        }
+        self.recover(number);
+        Ok(format!("replica set {} is rebuilt from a surviving copy", self.numbers(number, &revived)))
+    }
+
+    /// Founds the sets of these copies anew from them, as they were at an epoch if there is one.
+    pub(crate) fn go_back(
+        &mut self,
+        number: DatabaseNumber,
+        seeds: &[ElementNumber],
+        epoch: Option<&Epoch>,
+        at: Millis,
+    ) -> Result<(), Refused> {
+        let database = self.database_mut(number);
+        let is_whole = epoch.is_some() && !database.distribution.is_recovering();
+        let sets = u32::try_from(database.sets.len()).unwrap_or(u32::MAX);
+        database.distribution.first_sets.get_or_insert(sets);
+        for seed in seeds {
+            self.found_from(*seed, epoch.map(|epoch| epoch.at), at)?;
+        }
+        self.recover(number);
+        if let Some(goal) = self.database_mut(number).distribution.goal.as_mut().filter(|_| is_whole) {
+            goal.purpose = Purpose::GoBack;
+        }
+        Ok(())
+    }
+
+    /// Puts the next generation in the place of a copy's set.
+    fn found_from(&mut self, seed: ElementNumber, back_to: Option<u64>, at: Millis) -> Result<SetId, Objection> {
+        let copy = &self.elements[&seed];
+        let (number, old, id, post) = (copy.database, copy.set, next_generation(copy.set)?, copy.post());
+        let first = self.new_element(number, id, post, false, at);
+        let element = self.elements.get_mut(&first).expect("it was just made");
+        (element.seed, element.back_to) = (Some(seed), back_to);
+        let new = ReplicaSet { id, members: vec![first], preferred_leader: first, moving: None };
+        self.supplant(number, old, Some(new), Some(id), at);
+        Ok(id)
+    }
+
+    fn numbers(&self, database: DatabaseNumber, sets: &[SetId]) -> String {
+        let numbers: BTreeSet<u32> = sets.iter().filter_map(|set| self.databases[&database].number_of(*set)).collect();
+        numbers.iter().map(u32::to_string).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Takes a set out. A `new` one gets its number and its slots.
+    fn supplant(
+        &mut self,
+        number: DatabaseNumber,
+        id: SetId,
+        new: Option<ReplicaSet>,
+        successor: Option<SetId>,
+        at: Millis,
+    ) {
+        let database = self.database_mut(number);
+        let place = database.sets.iter().position(|set| set.id == id).expect("the caller found it");
+        let old = database.sets.remove(place);
+        if let Some(new) = new {
+            database.map.slots.iter_mut().filter(|set| **set == id).for_each(|set| *set = new.id);
+            database.sets.insert(place, new);
+        }
+        if self.level >= HISTORY_LEVEL {
+            let times = &mut self.database_mut(number).distribution.history.loss_times;
+            times.extend((times.last() != Some(&at)).then_some(at));
+        }
+        let elements = self.end_set(number, &old, successor);
+        self.evict_elements(&elements, at);
+    }
+
+    /// Gives the slots without a set to the others, and has sets that are short of copies get them as instances allow.
+    fn recover(&mut self, number: DatabaseNumber) {
+        let database = self.database_mut(number);
+        database.map.slots = deal(&database.map.slots, &database.holders());
+        database.take_back();
+        database.aim_at(database.map.slots.clone(), Purpose::Recover, BTreeMap::new());
+        // There is no epoch to go back to with these sets. The sequence is that of this change already.
+        let (since, durability) = (self.sequence, &mut self.database_mut(number).durability);
+        if !matches!(durability.phase, Phase::Synced | Phase::GoingBack) {
+            (durability.phase, durability.since) = (Phase::ReadOnly, since);
+        }
+        let k = self.k();
+        if self.databases[&number].sets.iter().any(|set| self.copies(set).count() != k as usize) {
+            self.topology.wanted.k.get_or_insert(k);
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Goals that keep all rows: more replica sets, fewer, and copies on other instances.
+//!
+//! New sets are made empty, at once and where they are to stay. They hold slots only when the goal is reached.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::deal;
+use crate::commands::distribution::{Objection, check_count};
+use crate::commands::refusal::Refused;
+use crate::model::distribution::{Marks, Purpose};
+use crate::model::layout::SETS_MAX;
+use crate::model::moves::Post;
+use crate::model::{
+    Database, DatabaseNumber, Element, ID_BITS, Instance, InstanceNumber, Millis, Model, ReplicaSet, SetId, id_of,
+};
+
+impl Model {
+    pub(super) fn resize(&mut self, number: DatabaseNumber, marks: &Marks, at: Millis) -> Result<String, Refused> {
+        let database = &self.databases[&number];
+        let before = database.holders();
+        let replace: BTreeMap<_, _> = marks.remove.iter().filter_map(|(old, new)| Some((*old, (*new)?))).collect();
+        if !replace.is_empty() && !marks.only.is_empty() {
+            return Err(Objection::NoPlace(
+                "-remove with -replaceWith moves all elements, and cannot be combined with -only".into(),
+            )
+            .into());
+        }
+        let going = marks.remove.keys().copied().filter(|old| !replace.contains_key(old)).collect();
+        let removed = self.sets_on(database, &going, &marks.only)?;
+        self.check_replacements(database, &replace)?;
+        let mut sets: Vec<SetId> = before.iter().copied().filter(|set| !removed.contains(set)).collect();
+        sets.extend(self.add_sets(number, &marks.add, at)?);
+        if let Some(wanted) = marks.sets {
+            check_count(wanted)?;
+            sets.truncate(wanted as usize);
+            while sets.len() < wanted as usize {
+                let hosts = self.staying().filter(|host| !marks.remove.contains_key(&host.number));
+                let copies = self.emptiest(number, hosts.filter(|host| host.up && host.spec.data).collect())?;
+                sets.push(self.add_set(number, &copies, at)?);
+            }
+        }
+        let database = &self.databases[&number];
+        if sets.is_empty() {
+            return Err(Objection::LastSet(database.name.clone()).into());
+        }
+        if sets == before && replace.is_empty() {
+            return Ok("its distribution map stays as it is".to_owned());
+        }
+        if let Some((_, down)) =
+            database.sets.iter().zip(1..).take(before.len()).find(|(set, _)| !self.is_available(set))
+        {
+            return Err(Objection::Unavailable(database.name.clone(), down).into());
+        }
+        let purpose = if removed.is_empty() { Purpose::Resize } else { Purpose::Remove };
+        let slots = deal(&database.map.slots, &sets);
+        self.database_mut(number).aim_at(slots, purpose, replace);
+        Ok(format!("its rows are distributed over {} replica sets instead of {}", sets.len(), before.len()))
+    }
+
+    fn check_replacements(
+        &self,
+        database: &Database,
+        replace: &BTreeMap<InstanceNumber, InstanceNumber>,
+    ) -> Result<(), Refused> {
+        for (old, new) in replace {
+            let instance = self.instances.get(old).ok_or(Refused::NoInstanceNumber(*old))?.full_name();
+            let mut sets = database.sets.iter().filter(|set| self.members(set).any(|member| member.instance == *old));
+            if sets.clone().next().is_none() {
+                return Err(Refused::NoElement { name: database.name.clone(), instance });
+            }
+            let target = self.newcomer(*new)?;
+            if sets.clone().any(|set| self.members(set).any(|member| member.instance == *new)) {
+                return Err(Objection::InMap(database.name.clone(), target.full_name()).into());
+            }
+            // One after the other, so each has to fit beside those that are still there, too.
+            let fits = |set| self.members(set).all(|member| member.instance != *old || self.fits(set, member, target));
+            sets.try_for_each(|set| {
+                let moved = |member: &Element| replace.get(&member.instance).copied().unwrap_or(member.instance);
+                let posts: Vec<_> =
+                    self.members(set).map(|member| Post { instance: moved(member), ..member.post() }).collect();
+                if fits(set) { self.check_apart(&posts) } else { Err(too_close(target)) }
+            })?;
+        }
+        Ok(())
+    }
+
+    /// An instance that is to get elements.
+    pub(super) fn newcomer(&self, number: InstanceNumber) -> Result<&Instance, Refused> {
+        let instance = self.instances.get(&number).ok_or(Refused::NoInstanceNumber(number))?;
+        let why = match instance {
+            Instance { up: false, .. } => "is down",
+            _ if !instance.spec.data => "is not a data instance",
+            _ if self.is_leaving(number) => "is being deleted",
+            _ => return Ok(instance),
+        };
+        Err(Objection::NoPlace(format!("{} {why}", instance.full_name())).into())
+    }
+
+    fn check_apart(&self, posts: &[Post]) -> Result<(), Objection> {
+        let unfit = (0..posts.len()).find(|at| !self.suits(posts[*at], &posts[..*at]));
+        unfit.map_or(Ok(()), |at| Err(too_close(&self.instances[&posts[at].instance])))
+    }
+
+    pub(super) fn check_addition(&self, database: DatabaseNumber, instance: InstanceNumber) -> Result<(), Refused> {
+        let name = self.newcomer(instance)?.full_name();
+        if self.is_in_map(database, instance) {
+            return Err(Objection::InMap(self.databases[&database].name.clone(), name).into());
+        }
+        Ok(())
+    }
+
+    /// Makes sets of k instances each.
+    fn add_sets(
+        &mut self,
+        number: DatabaseNumber,
+        instances: &BTreeSet<InstanceNumber>,
+        at: Millis,
+    ) -> Result<Vec<SetId>, Refused> {
+        instances.iter().try_for_each(|instance| self.check_addition(number, *instance))?;
+        let (mut left, mut sets) = (instances.clone(), Vec::new());
+        while !left.is_empty() {
+            let copies = self.emptiest(number, left.iter().map(|host| &self.instances[host]).collect())?;
+            left.retain(|host| !copies.contains(host));
+            sets.push(self.add_set(number, &copies, at)?);
+        }
+        Ok(sets)
+    }
+
+    /// k of `hosts` that are apart from each other: those with the fewest copies of a database.
+    fn emptiest(&self, database: DatabaseNumber, mut hosts: Vec<&Instance>) -> Result<Vec<InstanceNumber>, Objection> {
+        let copies = || self.databases[&database].sets.iter().flat_map(|set| self.copies(set));
+        hosts.sort_by_cached_key(|host| copies().filter(|copy| copy.instance == host.number).count());
+        let (k, mut chosen) = (self.k() as usize, Vec::<&Instance>::new());
+        for host in &hosts {
+            if chosen.len() < k && chosen.iter().all(|other| other.is_apart_from(host)) {
+                chosen.push(host);
+            }
+        }
+        if chosen.len() < k {
+            let names: Vec<String> = hosts.iter().map(|host| host.full_name()).collect();
+            return Err(Objection::NoPlace(format!(
+                "a replica set needs {k} running data instances on different hosts and in different data space groups; \
+                 available: {}",
+                if names.is_empty() { "none".to_owned() } else { format!("only {}", names.join(", ")) }
+            )));
+        }
+        chosen.sort_by_key(|host| (host.group, host.number));
+        Ok(chosen.iter().map(|host| host.number).collect())
+    }
+
+    fn add_set(&mut self, number: DatabaseNumber, copies: &[InstanceNumber], at: Millis) -> Result<SetId, Objection> {
+        let Database { sets, distribution, .. } = &self.databases[&number];
+        let used = sets.iter().map(|set| set.id).chain(distribution.successions.iter().map(|ended| ended.set));
+        let id = used.map(id_of).max().unwrap_or(0) + 1;
+        if id >> ID_BITS != 0 || sets.len() >= SETS_MAX as usize {
+            return Err(Objection::NoPlace(format!("a database has at most {SETS_MAX} replica sets")));
+        }
+        let set = self.found_set(number, id, copies, at)?;
+        self.database_mut(number).sets.push(set);
+        Ok(id)
+    }
+
+    /// An empty set with its elements, led by the instance that leads the fewest of the database.
+    pub(super) fn found_set(
+        &mut self,
+        number: DatabaseNumber,
+        id: SetId,
+        copies: &[InstanceNumber],
+        at: Millis,
+    ) -> Result<ReplicaSet, Objection> {
+        let posts = self.first_posts(copies, id_of(id) as usize).map_err(|missing| Objection::NoPlace(missing.why))?;
+        self.check_apart(&posts)?;
+        let leaders = || self.databases[&number].sets.iter().map(|set| self.elements[&set.preferred_leader].instance);
+        let led = |place: &usize| leaders().filter(|leader| *leader == copies[*place]).count();
+        let preferred = (0..copies.len()).min_by_key(led).unwrap_or(0);
+        // The record of what was evicted and destroyed there has told its story.
+        self.elements.retain(|_, old| !(old.is_cleared_from(number) && copies.contains(&old.instance)));
+        let members: Vec<_> = posts.into_iter().map(|post| self.new_element(number, id, post, true, at)).collect();
+        Ok(ReplicaSet { id, preferred_leader: members[preferred], members, moving: None })
+    }
+}
+
+fn too_close(instance: &Instance) -> Objection {
+    Objection::NoPlace(format!(
+        "{} shares a host or a data space group with another element of the replica set",
+        instance.full_name()
+    ))
+}

@@ -1,0 +1,93 @@
+//! Changes the durability phase of a database, and rolls it back to an epoch.
+
+use crate::commands::command::Reply;
+use crate::commands::durability::{Change, Objection};
+use crate::commands::refusal::Refused;
+use crate::commands::validation::require;
+use crate::model::durability::{Durability, Phase};
+use crate::model::level::ERAS_LEVEL;
+use crate::model::lifecycle::Target;
+use crate::model::{Database, DatabaseNumber, Millis, Model};
+
+impl Model {
+    /// To be called within a change, before its sequence is taken.
+    pub(crate) fn enter(&mut self, number: DatabaseNumber, phase: Phase) {
+        let since = self.sequence + 1;
+        let durability = &mut self.database_mut(number).durability;
+        durability.is_insisted &= phase == Phase::GoingBack;
+        (durability.phase, durability.since) = (phase, since);
+    }
+
+    pub(crate) fn change_durability(&mut self, name: &str, change: Change, at: Millis) -> Result<Reply, Refused> {
+        require("Durability 0", ERAS_LEVEL, self.level)?;
+        let database = self.existing(name)?;
+        let (number, Durability { is_zero, phase, .. }) = (database.number, database.durability.clone());
+        let text = match change {
+            Change::Set(unknown @ 2..) => return Err(Objection::Unknown(unknown).into()),
+            Change::Set(wanted) if is_zero == (wanted == 0) => return Ok(self.already()),
+            Change::Set(wanted) => {
+                if phase == Phase::Synced {
+                    self.check_relaxable(database)?;
+                }
+                let next = if database.durability.is_read_only() { phase } else { Phase::Changing };
+                self.enter(number, next);
+                self.database_mut(number).durability.is_zero = wanted == 0;
+                format!("its durability is changing to {wanted}")
+            }
+            Change::Attempted(attempt) => {
+                let Some(next) = self.phase_after(database, attempt) else { return Ok(self.already()) };
+                self.enter(number, next);
+                match next {
+                    Phase::ReadOnly => {
+                        "an epoch failed because a replica set is down; the database is read-only".to_owned()
+                    }
+                    _ => format!(
+                        "an epoch was created; the database is read-write at durability {}",
+                        u32::from(!is_zero)
+                    ),
+                }
+            }
+            Change::Insist if !self.can_go_back_to_epoch(database) || database.target < Target::Loaded => {
+                return Err(crate::commands::distribution::Objection::NothingLost(name.to_owned()).into());
+            }
+            Change::Insist => {
+                self.enter(number, Phase::GoingBack);
+                self.database_mut(number).durability.is_insisted = true;
+                "it is to be rolled back to an epoch without the missing copies".to_owned()
+            }
+            Change::GoBack => {
+                let Some((seeds, epoch)) = self.plan(database, database.durability.is_insisted) else {
+                    return Ok(self.already());
+                };
+                // On a copy, so that a refusal half way changes nothing.
+                let mut next = self.clone();
+                next.go_back(number, &seeds, epoch.as_ref(), at)?;
+                next.enter(number, Phase::ReadOnly);
+                next.database_mut(number).durability.went_back.clone_from(&epoch);
+                next.version += 1;
+                *self = next;
+                epoch.map_or("its copies have no epoch in common, and are revived as they are".to_owned(), |epoch| {
+                    format!("all replica sets are rolled back to epoch {}", epoch.number)
+                })
+            }
+        };
+        Ok(self.changed(at, format!("database {name}: {text}")))
+    }
+
+    fn check_relaxable(&self, database: &Database) -> Result<(), Refused> {
+        use crate::commands::distribution::Objection::{Running, Unavailable};
+        let name = || database.name.clone();
+        if database.target < Target::Loaded {
+            return Err(Refused::NotLoaded(name()));
+        }
+        database.check_complete()?;
+        if database.distribution.goal.is_some() {
+            return Err(Running(name()).into());
+        }
+        let down = database.sets.iter().zip(1..).find(|(set, _)| !self.is_available(set));
+        down.map_or(Ok(()), |(_, number)| Err(Unavailable(name(), number).into()))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,51 @@
+//! Changes SQL roles, and turns on password authentication.
+
+use crate::commands::command::Reply;
+use crate::commands::refusal::Refused;
+use crate::commands::roles::{Change, Objection};
+use crate::commands::validation::require;
+use crate::model::level::ERAS_LEVEL;
+use crate::model::roles::{ROLES_MAX, Role, Roles};
+use crate::model::{Millis, Model, NAME_BYTES_MAX};
+
+/// The feature level from which all instances know [`Roles::local_console_login`].
+const LOCAL_CONSOLE_LOGIN_LEVEL: u32 = 3;
+
+impl Model {
+    pub(crate) fn change_roles(&mut self, change: &Change, at: Millis) -> Result<Reply, Refused> {
+        require("A role", ERAS_LEVEL, self.level)?;
+        let mut roles = self.roles.clone();
+        let text = match change {
+            Change::Replace { version, .. } if *version != roles.version => return Err(Objection::Outdated.into()),
+            Change::Replace { roles: changed, by, .. } => {
+                for (name, role) in changed {
+                    match role {
+                        Some(role) => roles.put(name, role.clone()),
+                        None => drop(roles.all.remove(name)),
+                    }
+                }
+                format!("roles {:?} changed by {by:?}", Vec::from_iter(changed.keys().take(10)))
+            }
+            Change::Secure { superuser, verifier, seed } => {
+                let is_reserved = superuser.starts_with("pg_") || ["public", "none"].contains(&&**superuser);
+                if is_reserved || !(1..=NAME_BYTES_MAX).contains(&superuser.len()) {
+                    let why = format!("it must have 1 to {NAME_BYTES_MAX} bytes and must not be reserved");
+                    return Err(Refused::WrongName { what: "Role".to_owned(), name: superuser.clone(), why });
+                }
+                let known = roles.all.get(superuser).cloned().unwrap_or(Role { inherits: true, ..Role::default() });
+                let verifier = Some(verifier.clone());
+                roles.put(superuser, Role { superuser: true, login: true, verifier, valid_until: None, ..known });
+                roles.local_console_login |= roles.seed.is_none() && self.level >= LOCAL_CONSOLE_LOGIN_LEVEL;
+                roles.seed.get_or_insert_with(|| seed.clone());
+                format!("password authentication is required; superuser {superuser:?} has a new password")
+            }
+        };
+        // An operator can always get in.
+        if roles.all.len() > ROLES_MAX.max(self.roles.all.len()) && matches!(change, Change::Replace { .. }) {
+            return Err(Objection::TooMany.into());
+        }
+        let reply = self.changed(at, text);
+        self.roles = Roles { version: self.sequence, ..roles };
+        Ok(reply)
+    }
+}

@@ -1,0 +1,184 @@
+//! Instances come and go while the grid works: what operators want of that, and the changes that bring it about.
+//!
+//! Wishes are written into a draft and then applied. From there on they are levels: an instance is *expected*, or *leaving*. [`planner`] says what is to
+//! be done next, [`moves`] how an element gets elsewhere. An instance that has nothing left is *released*, at which it drains and ends, and once it is
+//! down it has *departed*. Neither is taken back, and its number is never given again.
+
+use crate::commands::command::Reply;
+use crate::commands::refusal::Refused;
+use crate::commands::topology::Change;
+use crate::commands::validation::{check_hosts, check_k, check_name, require};
+use crate::model::blueprint::{Blueprint, Version};
+use crate::model::level::ERAS_LEVEL;
+use crate::model::lifecycle::Status;
+use crate::model::topology::Wishes;
+use crate::model::{Instance, InstanceNumber, InstanceSpec, Millis, Model};
+
+/// Versions that are kept beside the current one.
+const VERSIONS_KEPT: usize = 10;
+
+impl Model {
+    pub(crate) fn change_topology(&mut self, change: &Change, at: Millis) -> Result<Reply, Refused> {
+        require("Adding, removing and balancing instances", ERAS_LEVEL, self.level)?;
+        let text = match change {
+            Change::Draft(wishes) => {
+                self.check_wishes(wishes)?;
+                self.topology.draft = wishes.clone();
+                Some(format!("the draft of the model is: {}", self.describe(wishes)))
+            }
+            Change::Apply(wishes) => Some(self.apply_wishes(wishes, at)?),
+            Change::Pause(paused) => {
+                self.topology.paused = *paused;
+                self.topology.balancing |= !paused;
+                Some(if *paused { "moves are paused" } else { "rebalancing is requested" }.to_owned())
+            }
+            Change::Limit(bandwidth) => {
+                self.topology.bandwidth = *bandwidth;
+                Some(format!("the bandwidth of moves is set to {} MiB/s", bandwidth >> 20))
+            }
+            Change::Cancel => {
+                self.abandon_moves(|_| true);
+                // A grid has one k: sets that have the new one go back.
+                let k = self.topology.wanted.k.map(|_| self.k());
+                let topology = &mut self.topology;
+                topology.wanted = Wishes { k, leaving: topology.released.clone(), ..Wishes::default() };
+                (topology.balancing, topology.managers) = (false, 0);
+                Some("moves and pending additions and removals of instances are cancelled".to_owned())
+            }
+            Change::Move(step) => self.begin_move(step, at),
+            Change::Reshaped => self.settle_k(),
+            Change::Abandon(id) => self.abandon_moves(|known| known == *id).then(|| format!("move {id} is abandoned")),
+            Change::Moved(outcome) => self.end_move(*outcome),
+            Change::WriteOff(instance) => self.write_off(*instance, at),
+            Change::Release(instance) => self.release(*instance, at),
+            Change::Balanced => std::mem::take(&mut self.topology.balancing).then(|| {
+                self.topology.pinned.clear();
+                "the grid is balanced".to_owned()
+            }),
+        };
+        let Some(text) = text else { return Ok(self.already()) };
+        self.version += 1;
+        Ok(self.changed(at, text))
+    }
+
+    fn check_wishes(&self, wishes: &Wishes) -> Result<(), Refused> {
+        wishes.k.map_or(Ok(()), check_k)?;
+        wishes.hosts.as_ref().map_or(Ok(()), check_hosts)?;
+        for spec in wishes.expected.values() {
+            check_name("Host", &spec.host)?;
+            check_name("Instance", &spec.name)?;
+        }
+        let unknown = wishes.leaving.iter().find(|number| !self.instances.contains_key(number));
+        unknown.map_or(Ok(()), |number| Err(Refused::NoInstanceNumber(*number)))
+    }
+
+    fn apply_wishes(&mut self, wishes: &Wishes, at: Millis) -> Result<String, Refused> {
+        self.check_wishes(wishes)?;
+        let text = format!("the model is applied: {}", self.describe(wishes));
+        if *wishes != Wishes::default() {
+            self.supersede(self.blueprint(&Wishes::default()), at);
+        }
+        wishes.hosts.iter().for_each(|hosts| self.topology.hosts.clone_from(hosts));
+        let seats = self.seats();
+        if self.topology.managers == 0 && wishes.leaving.iter().any(|number| seats.contains_key(number)) {
+            self.topology.managers = seats.len();
+        }
+        self.topology.wanted.leaving.extend(&wishes.leaving);
+        self.topology.wanted.k = wishes.k.or(self.topology.wanted.k);
+        let mut expected = wishes.expected.clone();
+        expected.retain(|name, _| {
+            !self.staying().any(|instance| instance.full_name() == *name && instance.incarnation > 0)
+        });
+        self.topology.wanted.expected.extend(expected);
+        (self.topology.draft, self.topology.balancing) = (Wishes::default(), true);
+        Ok(text)
+    }
+
+    /// Lets a newcomer have name and address of an instance that is leaving and down, and of no other.
+    pub(crate) fn make_room(&mut self, spec: &InstanceSpec) -> Result<(), Refused> {
+        for old in self.instances.values_mut().filter(|old| old.spec.identity != spec.identity) {
+            let named = (&old.spec.host, &old.spec.name) == (&spec.host, &spec.name);
+            let gives_way = !old.up && self.topology.wanted.leaving.contains(&old.number);
+            if !gives_way && (named || old.spec.peer_address == spec.peer_address) {
+                return Err(Refused::ForeignInstance(old.full_name()));
+            }
+            if named {
+                old.spec.name = format!("{}~{}", spec.name, old.number);
+            }
+        }
+        Ok(())
+    }
+
+    /// An instance is up for the first time.
+    pub(crate) fn welcome(&mut self, number: InstanceNumber) {
+        let instance = &self.instances[&number];
+        self.topology.wanted.expected.remove(&instance.full_name());
+        self.topology.balancing |= self.level >= ERAS_LEVEL && instance.spec.data && !self.databases.is_empty();
+    }
+
+    fn write_off(&mut self, instance: InstanceNumber, at: Millis) -> Option<String> {
+        let name = self.instances.get(&instance)?.full_name();
+        for number in self.remains(instance).map(|element| element.number).collect::<Vec<_>>() {
+            self.elements.get_mut(&number)?.status = Status::Destroyed;
+        }
+        self.forget_destroyed(at);
+        Some(format!("destroyed databases no longer wait for {name}"))
+    }
+
+    pub(crate) fn release(&mut self, number: InstanceNumber, at: Millis) -> Option<String> {
+        let instance =
+            self.instances.get(&number).filter(|instance| self.is_leaving(number) && self.is_empty(instance))?;
+        let (name, topology) = (instance.full_name(), &mut self.topology);
+        if instance.up {
+            return topology
+                .released
+                .insert(number)
+                .then(|| format!("instance {name} has no elements left and is to stop"));
+        }
+        for set in [&mut topology.released, &mut topology.wanted.leaving, &mut topology.draft.leaving] {
+            set.remove(&number);
+        }
+        if topology.wanted.leaving.is_empty() {
+            topology.managers = 0;
+        }
+        topology.departed.insert(number, name.clone());
+        self.instances.remove(&number);
+        self.elements.retain(|_, element| element.instance != number);
+        self.forget_destroyed(at);
+        Some(format!("instance {name} is deleted"))
+    }
+
+    /// Makes the wanted k that of the grid if all sets have it, and deals out the data space groups that were the grid's choice anew.
+    pub(super) fn settle_k(&mut self) -> Option<String> {
+        let mut sets = self.databases.values().flat_map(|database| &database.sets);
+        if sets.any(|set| set.moving.is_some() || self.next_shape(set).is_some()) {
+            return None;
+        }
+        let k = self.topology.wanted.k.take()?;
+        self.grid.as_mut()?.k = k;
+        let (free, told) = std::mem::take(&mut self.instances)
+            .into_iter()
+            .partition(|(_, instance)| instance.spec.data && instance.spec.data_space_group.is_none());
+        self.instances = told;
+        for (number, instance) in free {
+            let group = self.group_for(&instance.spec, k);
+            self.instances.insert(number, Instance { group, ..instance });
+        }
+        for copy in self.elements.values_mut().filter(|element| !element.witness) {
+            copy.group = self.instances[&copy.instance].group;
+        }
+        Some(format!("all replica sets have k = {k}"))
+    }
+
+    /// Begins a new version after one that was so until now.
+    pub(crate) fn supersede(&mut self, blueprint: Blueprint, at: Millis) {
+        let version = Version { number: self.current_version(), until_ms: at, blueprint };
+        self.topology.versions.push_back(version);
+        if self.topology.versions.len() > VERSIONS_KEPT {
+            self.topology.versions.pop_front();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,141 @@
+//! Commands that start, control and finish backup and restore jobs, and their errors.
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::model::backup::{Good, Wish};
+use crate::model::options::Locale;
+use crate::model::{Database, Isolation};
+
+/// A change: the last three are the active manager's, the others an operator's.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Change {
+    /// Begins a job, or takes up a restore that has not ended well.
+    Start(Wish),
+    /// Makes the database, to be filled by this restore.
+    Create {
+        /// The restore.
+        wish: Wish,
+        /// Of the database that the backup is of.
+        lineage: u16,
+        /// As in `dbCreate`.
+        replica_sets: Option<u32>,
+        /// Of the database that the backup is of.
+        #[serde(default, skip_serializing_if = "Locale::is_default")]
+        locale: Locale,
+        /// Its default isolation level.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        isolation: Option<Isolation>,
+    },
+    /// Steers the jobs of a location, or all.
+    Steer {
+        /// Whose.
+        location: Option<String>,
+        /// How.
+        order: Order,
+    },
+    /// Sets [`Job::failure`].
+    Failing {
+        /// The job.
+        run: u64,
+        /// The error; `None` when the job works again.
+        failure: Option<String>,
+    },
+    /// A continuous backup has come so far.
+    Reached(Good),
+    /// A job has ended, or has released what it held.
+    Ended {
+        /// Which.
+        run: u64,
+        /// With what; the error is empty for one that was cancelled.
+        result: Result<Good, String>,
+    },
+}
+
+/// How jobs are steered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Order {
+    /// They stand still.
+    Pause,
+    /// They go on.
+    Resume,
+    /// They end. A location that is named and has none at work is forgotten.
+    Cancel,
+    /// Bytes a second.
+    Limit(u64),
+}
+
+/// Why backups cannot be taken or restored so.
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Objection {
+    /// Database, and the sort of job.
+    #[error("Database {0} already has a job running for that location: {1}")]
+    Running(String, String),
+    /// Its rows are not all there.
+    #[error("The restore of database {0} is not complete")]
+    Incomplete(String),
+    /// The location, the key or a backup cannot be used.
+    #[error("{0}")]
+    Unusable(String),
+    /// The name of the database at the location, and which was asked for.
+    #[error("There is no backup of database {0}{1} at that location")]
+    NoBackup(String, String),
+    /// Database.
+    #[error("Database {0} has no such backup or restore in progress")]
+    NoJob(String),
+    /// Its rows are not all there.
+    #[error("Database {0} is still being created by CREATE DATABASE")]
+    BeingCreated(String),
+    /// A database that the grid has.
+    #[error("gridRestore needs a grid without databases, and this one has {0}")]
+    GridInUse(String),
+}
+
+impl Objection {
+    pub(crate) fn number(&self) -> u32 {
+        match self {
+            Self::Running(..) => 57,
+            Self::Incomplete(_) => 58,
+            Self::Unusable(_) => 59,
+            Self::NoBackup(..) => 60,
+            Self::NoJob(_) => 61,
+            Self::BeingCreated(_) => 64,
+            Self::GridInUse(_) => 65,
+        }
+    }
+
+    pub(crate) fn hint(&self) -> String {
+        match self {
+            Self::Running(name, _) => format!(
+                "Wait for it, or cancel it: quorate-admin dbBackup {name} -to LOCATION \
+                 -cancel"
+            ),
+            Self::Incomplete(name) | Self::BeingCreated(name) => {
+                format!("Check its status: quorate-admin dbStatus {name}")
+            }
+            Self::Unusable(_) => {
+                "Directories, key files and credentials must be available on the active management instance, not on \
+                 this machine"
+                    .to_owned()
+            }
+            Self::NoBackup(name, _) => format!("List the backups: quorate-admin dbRestore {name} -from LOCATION -list"),
+            Self::GridInUse(_) => {
+                "Use a new grid, or restore single databases: quorate-admin dbRestore NAME -from LOCATION".to_owned()
+            }
+            Self::NoJob(name) => format!("List the jobs: quorate-admin dbBackup {name}"),
+        }
+    }
+}
+
+impl Database {
+    /// Refuses what needs all its rows.
+    pub(crate) fn check_complete(&self) -> Result<(), Objection> {
+        if self.creation.is_some() {
+            return Err(Objection::BeingCreated(self.name.clone()));
+        }
+        self.backups.incomplete().map_or(Ok(()), |_| Err(Objection::Incomplete(self.name.clone())))
+    }
+}

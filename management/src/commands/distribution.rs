@@ -1,0 +1,162 @@
+//! Commands that change a database's replica sets, and their errors.
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::model::distribution::Marks;
+use crate::model::layout::SETS_MAX;
+use crate::model::{Database, ElementNumber, Millis, ReplicaSet};
+
+/// A change: the last one is the active manager's, the others an operator's.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Change {
+    /// These are the marks now.
+    Mark(Marks),
+    /// These are carried out, and no others are left.
+    Apply(Marks),
+    /// The sets of these copies are founded anew from them; each with the time of the last thing that it knows of.
+    Revive(Vec<(ElementNumber, Millis)>),
+    /// Holds the rows where they are, or lets them go on.
+    Pause(bool),
+    /// Bytes a second.
+    Limit(u64),
+    /// Back to the map from before the goal.
+    Cancel,
+    /// A check after a recovery has left this many child rows without parents.
+    Orphans(u64),
+    /// The stored map is that of the goal, and no transaction needs a set that it leaves out.
+    Reached {
+        /// Of the goal.
+        version: u64,
+        /// See [`Ending::notes`].
+        notes: Vec<String>,
+    },
+}
+
+/// Why replica sets cannot be changed so. Databases are named, instances as `host.instance`.
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Objection {
+    /// Another goal is being carried out.
+    #[error("A distribution of database {0} is in progress")]
+    Running(String),
+    /// An eviction is applied alone.
+    #[error("Database {0} has pending changes to its distribution map")]
+    Pending(String),
+    /// Database, and the instance that was to be added.
+    #[error("Database {0} already has an element on {1} in its distribution map")]
+    InMap(String, String),
+    /// An instance, and the other instances of a set of it.
+    #[error("{0} holds only one copy of a replica set; the others are on {1}")]
+    PartOfSet(String, String),
+    /// No set would be left that has the tables.
+    #[error("Database {0} must keep at least one replica set")]
+    LastSet(String),
+    /// The instances do not make sets.
+    #[error("Cannot place the replica sets: {0}")]
+    NoPlace(String),
+    /// Database, and a set that is needed.
+    #[error("Replica set {1} of database {0} has no majority of its elements loaded")]
+    Unavailable(String, u32),
+    /// Reviving what can go on by itself.
+    #[error("None of the selected replica sets of database {0} has lost its majority")]
+    NothingLost(String),
+    /// Database, set, and why.
+    #[error("Replica set {1} of database {0} has no surviving copy: {2}")]
+    NoSurvivor(String, u32, String),
+    /// Database, and the number that was given.
+    #[error("Database {0} has no replica set {1}")]
+    NoSet(String, u32),
+    /// What is given up stays so.
+    #[error("The recovery of database {0} cannot be paused or rolled back")]
+    Final(String),
+    /// Database, and the instance.
+    #[error("A replica set of database {0} is being rebuilt from the evicted copy on {1}")]
+    Seed(String, String),
+    /// The words of a command that was carried out may mean other sets by now.
+    #[error("This change was already applied to database {0}, and is not repeated")]
+    Repeated(String),
+    /// Nobody can be asked for the stored map.
+    #[error("Could not connect to data instance to retrieve partition table version")]
+    NoDataInstance,
+}
+
+impl Objection {
+    pub(crate) fn number(&self) -> u32 {
+        match self {
+            Self::Running(_) => 44,
+            Self::Pending(_) => 45,
+            Self::InMap(..) => 46,
+            Self::PartOfSet(..) => 47,
+            Self::LastSet(_) => 48,
+            Self::NoPlace(_) => 49,
+            Self::Unavailable(..) => 50,
+            Self::NothingLost(_) => 51,
+            Self::NoSurvivor(..) => 52,
+            Self::NoSet(..) => 53,
+            Self::Final(_) => 54,
+            Self::Seed(..) => 55,
+            Self::Repeated(_) => 56,
+            // The specification words it without one.
+            Self::NoDataInstance => 0,
+        }
+    }
+
+    pub(crate) fn hint(&self) -> String {
+        match self {
+            Self::Running(name) => {
+                format!("Wait for it, or roll it back: quorate-admin dbDistribute {name} -wait, or -cancel")
+            }
+            Self::Pending(name) => format!(
+                "Apply or discard them first: quorate-admin dbDistribute {name} -apply, or \
+                 -reset"
+            ),
+            Self::InMap(name, _) => {
+                format!(
+                    "For more replica sets on the same instances: quorate-admin dbDistribute {name} -replicaSets N -apply"
+                )
+            }
+            Self::PartOfSet(..) => {
+                "Name all of them in one command. To replace a single copy without data loss, use: -remove HOST \
+                 -replaceWith HOST"
+                    .to_owned()
+            }
+            Self::LastSet(name) => format!(
+                "If a copy survives: quorate-admin dbRevive {name}. Otherwise save the remaining data directories and \
+                 logs, then destroy and recreate the database"
+            ),
+            Self::NoPlace(_) => "List the instances: quorate-admin gridDisplay".to_owned(),
+            Self::Unavailable(name, _) | Self::NothingLost(name) | Self::NoSet(name, _) | Self::Seed(name, _) => {
+                format!("Check its status: quorate-admin dbStatus {name} -all")
+            }
+            Self::NoSurvivor(name, set, _) => format!(
+                "Start an instance that has a copy, or accept the loss of its rows: quorate-admin dbDistribute {name} \
+                 -evict HOST … -only {set} -apply"
+            ),
+            Self::Repeated(name) => format!(
+                "Replica sets are renumbered when one is removed. If you mean the current sets, first run: \
+                 quorate-admin dbDistribute {name} -reset"
+            ),
+            Self::Final(name) => format!("Check its progress: quorate-admin dbDistribute {name} -list"),
+            Self::NoDataInstance => "Start the data instances; the distribution then continues \
+                 automatically"
+                .to_owned(),
+        }
+    }
+}
+
+impl Database {
+    /// The set that operators know by a number.
+    pub(crate) fn numbered(&self, number: u32) -> Result<&ReplicaSet, Objection> {
+        let set = self.sets.get((number as usize).wrapping_sub(1));
+        set.ok_or_else(|| Objection::NoSet(self.name.clone(), number))
+    }
+}
+
+pub(super) fn check_count(sets: u32) -> Result<(), Objection> {
+    if sets == 0 || sets > SETS_MAX {
+        return Err(Objection::NoPlace(format!("the number of replica sets must be from 1 to {SETS_MAX}, not {sets}")));
+    }
+    Ok(())
+}

@@ -1,0 +1,50 @@
+//! Commands that change a database's durability or roll it back to an epoch, and their errors.
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::model::durability::Attempt;
+
+/// A change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Change {
+    /// An operator wants this durability.
+    Set(u32),
+    /// Of one that was made, only when all instances that are up have heard of the phase.
+    Attempted(Attempt),
+    /// All sets go back, if enough copies have said what they have.
+    GoBack,
+    /// An operator has agreed to that, with the copies whose instances run.
+    Insist,
+}
+
+/// Why that cannot be. Databases are named.
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Objection {
+    /// What was asked for.
+    #[error("Durability must be 0 or 1, not {0}")]
+    Unknown(u32),
+    /// Rows are not moved between sets that may have to go back.
+    #[error("The replica sets of database {0} cannot be changed at durability 0")]
+    Relaxed(String),
+}
+
+impl Objection {
+    pub(crate) fn number(&self) -> u32 {
+        match self {
+            Self::Unknown(_) => 62,
+            Self::Relaxed(_) => 63,
+        }
+    }
+
+    pub(crate) fn hint(&self) -> String {
+        match self {
+            Self::Unknown(_) => {
+                "At durability 1, commits are synced before they are acknowledged; at 0, by the next epoch".to_owned()
+            }
+            Self::Relaxed(name) => format!("First: quorate-admin dbDurability {name} 1"),
+        }
+    }
+}

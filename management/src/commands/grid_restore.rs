@@ -1,0 +1,34 @@
+//! The command that restores the roles, revocations and databases of a lost grid.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::Millis;
+use crate::model::backup::{Origin, Wish};
+use crate::model::descriptor::DatabaseSettings;
+use crate::model::roles::{Role, Secret};
+
+/// The backup that is selected in one folder of a location.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    /// The job that restores it.
+    pub wish: Wish,
+    /// The time of its epoch.
+    pub time_ms: Millis,
+    /// From its manifest.
+    pub origin: Origin,
+}
+
+/// The change of the model.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GridRestore {
+    /// Created unless they exist.
+    pub roles: BTreeMap<String, Role>,
+    /// Secures the grid; see [`crate::roles::Roles::seed`].
+    pub seed: Option<Secret>,
+    /// Keys to revoke.
+    pub revoked: BTreeSet<String>,
+    /// The databases to create and fill.
+    pub databases: Vec<(DatabaseSettings, Source)>,
+}

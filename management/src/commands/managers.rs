@@ -1,0 +1,84 @@
+//! The errors of commands that change the management group.
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::model::generation::ERAS_MAX;
+use crate::model::managers::MANAGERS_MAX;
+
+/// Why the management group is not changed. Instances are named as `host.instance`.
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Objection {
+    /// One more would only slow it.
+    #[error("Cannot add a management instance: the grid already has {MANAGERS_MAX} or more")]
+    TooMany,
+    /// Another seat is changing.
+    #[error("Instance {0} is still joining or leaving the management instances")]
+    UnderWay(String),
+    /// It could not do what is wanted of it.
+    #[error("Instance {0} is down")]
+    Down(String),
+    /// Those that stay could decide nothing.
+    #[error("Without {0} no majority of the management instances would be up")]
+    Needed(String),
+    /// Only standbys leave.
+    #[error("Instance {0} is the active management instance")]
+    Active(String),
+    /// Only standbys become active.
+    #[error("Instance {0} is not a standby management instance")]
+    NoStandby(String),
+    /// No era is begun while the old one lives; with the sign of its life.
+    #[error("Management does not need recovery: {0}")]
+    NotLost(String),
+    /// No era is begun unawares; with what is at stake.
+    #[error("Nothing was changed without -force. {0}")]
+    Unforced(String),
+    /// Numbers have no room for another era.
+    #[error("Management has already been recovered by force {ERAS_MAX} times, which is the limit")]
+    LastEra,
+}
+
+impl Objection {
+    pub(crate) fn number(&self) -> u32 {
+        match self {
+            Self::TooMany => 33,
+            Self::UnderWay(_) => 34,
+            Self::Down(_) => 35,
+            Self::Needed(_) => 36,
+            Self::Active(_) => 37,
+            Self::NoStandby(_) => 38,
+            Self::NotLost(_) => 39,
+            Self::Unforced(_) => 40,
+            Self::LastEra => 41,
+        }
+    }
+
+    pub(crate) fn hint(&self) -> String {
+        match self {
+            Self::TooMany => "Remove one first: quorate-admin mgmtStandbyStop INSTANCE".to_owned(),
+            Self::UnderWay(name) => {
+                format!("Wait for that to finish, or remove it: quorate-admin mgmtStandbyStop {name}")
+            }
+            Self::Down(_) => {
+                "Start it, or choose another instance. List the instances: quorate-admin gridDisplay".to_owned()
+            }
+            Self::Needed(_) => {
+                "First start or remove the management instances that are down: quorate-admin mgmtExamine".to_owned()
+            }
+            Self::Active(_) => {
+                "Name a standby, or make another one active first: quorate-admin mgmtActiveSwitch INSTANCE".to_owned()
+            }
+            Self::NoStandby(name) => format!("Make it one: quorate-admin mgmtStandbyStart {name}"),
+            Self::NotLost(_) => {
+                "To move the active role, use mgmtActiveSwitch. See what is needed: quorate-admin mgmtExamine"
+                    .to_owned()
+            }
+            Self::Unforced(_) => {
+                "Start every instance that you can. If the majority is permanently lost, repeat the command with -force"
+                    .to_owned()
+            }
+            Self::LastEra => "Bring the management instances back, or copy the rows into a new grid".to_owned(),
+        }
+    }
+}

@@ -1,0 +1,393 @@
+//! The errors of commands, with the numbers and hints that operators see.
+//!
+//! A refusal is deterministic and leaves the model unchanged.
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::managers::Objection;
+use super::{backup, distribution, durability, roles};
+use crate::model::level::FeatureLevel;
+use crate::model::{ElementNumber, InstanceNumber};
+
+/// Why a command was refused. The texts are the operators' messages.
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Refused {
+    /// Nothing can be done before `gridCreate`.
+    #[error("No grid exists yet")]
+    NoGrid,
+    /// There is no database of this name.
+    #[error("Database {0} does not exist")]
+    NoDatabase(String),
+    /// `gridCreate` was done.
+    #[error("Grid {0} already exists")]
+    GridExists(String),
+    /// k is not one that can be kept.
+    #[error("k must be 1, 2, 3 or 5, not {0}")]
+    WrongK(u32),
+    /// Not a name.
+    #[error("{what} name \"{name}\" is not allowed: {why}")]
+    WrongName {
+        /// `Grid`, `Database` …
+        what: String,
+        /// As given.
+        name: String,
+        /// The rule that it breaks.
+        why: String,
+    },
+    /// There is a database of this name.
+    #[error("Database {0} already exists")]
+    DatabaseExists(String),
+    /// The instances do not allow the wanted layout.
+    #[error("Database {name} cannot be placed: {why}")]
+    NoPlace {
+        /// Database.
+        name: String,
+        /// What is missing.
+        why: String,
+        /// What to do.
+        hint: String,
+    },
+    /// `host[.instance]` is nobody.
+    #[error("Instance {0} does not exist")]
+    NoInstance(String),
+    /// `host` has several instances.
+    #[error("Host {name} has several instances: {instances}")]
+    AmbiguousInstance {
+        /// As given.
+        name: String,
+        /// `host.instance`, comma separated.
+        instances: String,
+    },
+    /// Elements that exist are not created.
+    #[error("Database {name} has no failed creation to retry on {instance}: element {element} there is {status}")]
+    NothingToCreate {
+        /// Database.
+        name: String,
+        /// Element.
+        element: ElementNumber,
+        /// `host.instance`.
+        instance: String,
+        /// Word.
+        status: String,
+    },
+    /// Elements that hold rows of the database are not destroyed one by one.
+    #[error("Database {name} needs element {element} on {instance}: it is in the distribution map")]
+    InMap {
+        /// Database.
+        name: String,
+        /// Element.
+        element: ElementNumber,
+        /// `host.instance`.
+        instance: String,
+    },
+    /// The database has nothing on that instance.
+    #[error("Database {name} has no element on {instance}")]
+    NoElement {
+        /// Database.
+        name: String,
+        /// `host.instance`.
+        instance: String,
+    },
+    /// Opening what is open.
+    #[error("Database {0} is already open")]
+    AlreadyOpen(String),
+    /// Opening what is not in memory.
+    #[error("Database {0} is not loaded")]
+    NotLoaded(String),
+    /// Closing what is closed.
+    #[error("Database {0} is already closed")]
+    AlreadyClosed(String),
+    /// Unloading what is open.
+    #[error("Database {0} is open")]
+    StillOpen(String),
+    /// Unloading while elements close.
+    #[error("Database {name} is closing: {elements} of its elements are not closed yet")]
+    StillClosing {
+        /// Database.
+        name: String,
+        /// How many.
+        elements: usize,
+    },
+    /// Destroying what is loaded.
+    #[error("Database {0} is loaded")]
+    StillLoaded(String),
+    /// Anything for a database that is being destroyed.
+    #[error("Database {0} is being destroyed")]
+    BeingDestroyed(String),
+    /// Another instance has this name.
+    #[error("Instance {0} already belongs to the grid, with a different data directory")]
+    ForeignInstance(String),
+    /// The grid cannot use this instance as it is configured.
+    #[error("Instance {name} cannot join: {why}")]
+    UnfitInstance {
+        /// `host.instance`.
+        name: String,
+        /// The rule that it breaks.
+        why: String,
+    },
+    /// No instance has this number.
+    #[error("Instance number {0} does not exist")]
+    NoInstanceNumber(InstanceNumber),
+    /// The sender was started anew since, or is recorded as down.
+    #[error("Instance number {instance} {}", stranger(*.known, *.given))]
+    OldIncarnation {
+        /// Which.
+        instance: InstanceNumber,
+        /// Newest start.
+        known: u64,
+        /// The sender's.
+        given: u64,
+    },
+    /// No element has this number.
+    #[error("Element {0} does not exist")]
+    NoElementNumber(ElementNumber),
+    /// Unloading what is in use.
+    #[error("Database {name} has {sessions} session{}", plural(.sessions))]
+    HasSessions {
+        /// Database.
+        name: String,
+        /// How many.
+        sessions: u32,
+    },
+    /// Rolling back what is over, or never was.
+    #[error("Database {name} has no open transaction {id}")]
+    NoTransaction {
+        /// Database.
+        name: String,
+        /// As given.
+        id: String,
+    },
+    /// Not a way to disconnect.
+    #[error("Disconnect mode must be transactional, immediate or abort, not {0}")]
+    WrongMode(String),
+    /// A change that the table of statuses does not have.
+    #[error("Element {element} cannot go from {from} to {to}")]
+    Forbidden {
+        /// Which.
+        element: ElementNumber,
+        /// Word.
+        from: String,
+        /// Word.
+        to: String,
+    },
+    /// Finalising an upgrade that has not reached every instance.
+    #[error("The upgrade to feature level {level} cannot be finalized: {instances}")]
+    NotUpgraded {
+        /// The level that some programs know.
+        level: FeatureLevel,
+        /// Who does not, and what it runs.
+        instances: String,
+    },
+    /// Two processes claim to be the same start of an instance.
+    #[error("Instance number {0} was started on an outdated copy of its data directory")]
+    CopiedDirectory(InstanceNumber),
+    /// Destroying while elements unload.
+    #[error("Database {name} is being unloaded: {elements} of its elements are not unloaded yet")]
+    StillUnloading {
+        /// Database.
+        name: String,
+        /// How many.
+        elements: usize,
+    },
+    /// Older programs, which may still take over, would not understand it.
+    #[error("{what} needs feature level {needed}, and this grid works at level {level} until its upgrade is finalized")]
+    NeedsLevel {
+        /// The command.
+        what: String,
+        /// The level that has it.
+        needed: FeatureLevel,
+        /// The grid's.
+        level: FeatureLevel,
+    },
+    /// Stopping an instance that cannot be done without.
+    #[error("Without instance {instance}, {group} would have no majority")]
+    Indispensable {
+        /// `host.instance`.
+        instance: String,
+        /// A replica set, or management.
+        group: String,
+    },
+    /// Hosts, disks or copies do not suffice for what is wanted of the instances.
+    #[error("Cannot make this change to the instances: {0}")]
+    Impossible(String),
+    /// What is to be written into the model does not fit the rest of it.
+    #[error("Cannot make this change to the model: {0}")]
+    Model(String),
+    /// It never was, or is not kept.
+    #[error("The model has no version {version}: versions {oldest} to {latest} are kept")]
+    NoVersion {
+        /// What was asked for.
+        version: u64,
+        /// The first that is kept.
+        oldest: u64,
+        /// The draft.
+        latest: u64,
+    },
+    /// An instance is unfit to lead.
+    #[error("Instance {instance} cannot lead now: {why}")]
+    CannotLead {
+        /// `host.instance`.
+        instance: String,
+        /// What is wrong with it.
+        why: String,
+    },
+    /// The management group cannot be changed so.
+    #[error(transparent)]
+    Managers(#[from] Objection),
+    /// The replica sets of a database cannot be changed so.
+    #[error(transparent)]
+    Distribution(#[from] distribution::Objection),
+    /// A backup cannot be taken or restored so.
+    #[error(transparent)]
+    Backup(#[from] backup::Objection),
+    /// The durability of a database forbids it.
+    #[error(transparent)]
+    Durability(#[from] durability::Objection),
+    /// About roles.
+    #[error(transparent)]
+    Roles(#[from] roles::Objection),
+}
+
+/// Why nothing is taken from this start of an instance.
+fn stranger(known: u64, given: u64) -> String {
+    if known == given {
+        format!("is recorded as down; it is asked to report again (incarnation {given})")
+    } else {
+        format!("has been restarted: incarnation {known} has replaced {given}")
+    }
+}
+
+impl Refused {
+    /// The number operators see. Numbers are never given to another refusal.
+    #[must_use]
+    pub fn number(&self) -> u32 {
+        match self {
+            Self::NoGrid => 1,
+            Self::NoDatabase(_) => 2,
+            Self::GridExists(_) => 3,
+            Self::WrongK(_) => 4,
+            Self::WrongName { .. } => 5,
+            Self::DatabaseExists(_) => 6,
+            Self::NoPlace { .. } => 7,
+            Self::NoInstance(_) => 8,
+            Self::AmbiguousInstance { .. } => 9,
+            Self::NothingToCreate { .. } => 10,
+            Self::NoElement { .. } => 11,
+            Self::AlreadyOpen(_) => 12,
+            Self::NotLoaded(_) => 13,
+            Self::AlreadyClosed(_) => 14,
+            Self::StillOpen(_) => 15,
+            Self::StillClosing { .. } => 16,
+            Self::StillLoaded(_) => 17,
+            Self::BeingDestroyed(_) => 18,
+            Self::ForeignInstance(_) => 19,
+            Self::UnfitInstance { .. } => 20,
+            Self::NoInstanceNumber(_) => 21,
+            Self::OldIncarnation { .. } => 22,
+            Self::NoElementNumber(_) => 23,
+            Self::Forbidden { .. } => 24,
+            Self::HasSessions { .. } => 25,
+            Self::InMap { .. } => 26,
+            Self::NoTransaction { .. } => 27,
+            Self::WrongMode(_) => 28,
+            Self::StillUnloading { .. } => 29,
+            Self::NotUpgraded { .. } => 30,
+            Self::CopiedDirectory(_) => 31,
+            Self::NeedsLevel { .. } => 32,
+            Self::Indispensable { .. } => 42,
+            Self::Impossible(_) => 43,
+            Self::Model(_) => 80,
+            Self::NoVersion { .. } => 81,
+            Self::CannotLead { .. } => 82,
+            Self::Managers(objection) => objection.number(),
+            Self::Distribution(objection) => objection.number(),
+            Self::Backup(objection) => objection.number(),
+            Self::Durability(objection) => objection.number(),
+            Self::Roles(objection) => objection.number(),
+        }
+    }
+
+    /// What to do next; empty when there is nothing to advise.
+    #[must_use]
+    pub fn hint(&self) -> String {
+        match self {
+            Self::NoGrid => "Create one: quorate-admin gridCreate NAME -k 3".to_owned(),
+            Self::NoDatabase(_) => "Database names are case-sensitive. List them: quorate-admin dbList".to_owned(),
+            Self::NoPlace { hint, .. } => hint.clone(),
+            Self::NeedsLevel { .. } => "quorate-admin gridUpgrade".to_owned(),
+            Self::Managers(objection) => objection.hint(),
+            Self::Distribution(objection) => objection.hint(),
+            Self::Backup(objection) => objection.hint(),
+            Self::Durability(objection) => objection.hint(),
+            Self::Roles(_) => String::new(),
+            Self::Model(_) => "Nothing was changed. Show the model: quorate-admin modelExport".to_owned(),
+            Self::NoVersion { .. } => "List the versions: quorate-admin modelList".to_owned(),
+            Self::CannotLead { .. } => "The current leaders are unchanged. See what to repair: quorate-admin \
+                 dbStatus"
+                .to_owned(),
+            Self::Impossible(_) => "Fix that or add instances, then repeat the command. Show the pending changes: \
+                 quorate-admin gridBalance"
+                .to_owned(),
+            Self::Indispensable { .. } => "Wait until the other instances are up and loaded, or stop it anyway with \
+                 -force"
+                .to_owned(),
+            Self::NoInstance(_) | Self::AmbiguousInstance { .. } => {
+                "List the instances: quorate-admin gridDisplay".to_owned()
+            }
+            Self::DatabaseExists(name) | Self::NothingToCreate { name, .. } | Self::BeingDestroyed(name) => {
+                format!("Check its status: quorate-admin dbStatus {name} -all")
+            }
+            Self::InMap { name, .. } => {
+                format!(
+                    "To destroy the whole database: quorate-admin dbUnload {name}, then quorate-admin dbDestroy {name}"
+                )
+            }
+            Self::NoElement { name, .. } => {
+                format!("List its elements: quorate-admin dbStatus {name} -element")
+            }
+            Self::NotLoaded(name) => format!("Load it first: quorate-admin dbLoad {name}"),
+            Self::StillOpen(name) => format!("Close it first: quorate-admin dbClose {name}"),
+            Self::StillClosing { name, .. } => {
+                format!("Wait until it is closed, or unload it anyway: quorate-admin dbUnload {name} -force")
+            }
+            Self::HasSessions { name, .. } => {
+                format!(
+                    "Wait for the sessions to end, or terminate them: quorate-admin dbDisconnect {name} -immediate \
+                     -wait"
+                )
+            }
+            Self::StillLoaded(name) => format!("Unload it first: quorate-admin dbUnload {name}"),
+            Self::StillUnloading { name, .. } => {
+                format!("Wait until it is unloaded: quorate-admin dbUnload {name} -wait")
+            }
+            Self::NotUpgraded { .. } => {
+                "Upgrade those instances one at a time, then repeat: quorate-admin gridUpgrade -finalize".to_owned()
+            }
+            Self::CopiedDirectory(_) => "Start it with the newest copy of its data directory".to_owned(),
+            Self::ForeignInstance(name) => format!(
+                "Start it with its original data directory, or give the new instance a different name and address. If \
+                 the original directory is lost, first run: quorate-admin instanceReplace {name} -apply"
+            ),
+            Self::NoTransaction { name, .. } => {
+                format!("List the open transactions: quorate-admin xactList {name}")
+            }
+            Self::WrongMode(_)
+            | Self::WrongK(_)
+            | Self::GridExists(_)
+            | Self::WrongName { .. }
+            | Self::AlreadyOpen(_)
+            | Self::AlreadyClosed(_)
+            | Self::UnfitInstance { .. }
+            | Self::NoInstanceNumber(_)
+            | Self::OldIncarnation { .. }
+            | Self::NoElementNumber(_)
+            | Self::Forbidden { .. } => String::new(),
+        }
+    }
+}
+
+fn plural(count: &u32) -> &'static str {
+    if *count == 1 { "" } else { "s" }
+}

@@ -1,0 +1,57 @@
+//! Commands that change SQL roles, and the errors for roles and keys.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::model::roles::{ROLES_MAX, Role, Secret};
+
+/// A change of the roles.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Change {
+    /// Makes or replaces roles, and drops those without one.
+    Replace {
+        /// The [`Roles::version`] that this was worked out from.
+        version: u64,
+        /// What becomes of each.
+        roles: BTreeMap<String, Option<Role>>,
+        /// The user who wants it, for the events.
+        by: String,
+    },
+    /// Sessions have to prove their roles from now on; this one is a superuser with this password.
+    Secure {
+        /// Its name.
+        superuser: String,
+        /// See [`Role::verifier`].
+        verifier: Secret,
+        /// Becomes [`Roles::seed`], if there is none.
+        seed: Secret,
+    },
+}
+
+/// Why roles or keys are not changed.
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Objection {
+    /// They have changed since they were looked at.
+    #[error("The roles were changed concurrently")]
+    Outdated,
+    /// There would be more than [`ROLES_MAX`].
+    #[error("A grid has at most {ROLES_MAX} roles")]
+    TooMany,
+    /// It would be cut off.
+    #[error("Instance {0} uses this key: give it a new certificate first, or delete it")]
+    KeyInUse(String),
+}
+
+impl Objection {
+    pub(crate) fn number(&self) -> u32 {
+        match self {
+            Objection::Outdated => 70,
+            Objection::TooMany => 71,
+            Objection::KeyInUse(_) => 73,
+        }
+    }
+}

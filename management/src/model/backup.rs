@@ -1,0 +1,272 @@
+//! Backups and restores as *jobs*: what operators want done with a database and a location, and what has come of it.
+//!
+//! The active manager does the work, and reports. All that it needs to go on is in the location or in the database, so its successor takes over by itself.
+//! A database has one job of each sort for a location; the record of one that has ended stays until the next.
+
+use serde::{Deserialize, Serialize};
+
+use super::ids::Millis;
+use super::options::Locale;
+
+/// Without a good backup for so long a daily one has failed, in seconds.
+const WARN_AFTER: u64 = 25 * 3600;
+
+/// And a continuous one.
+const WARN_AFTER_CONTINUOUS: u64 = 5 * 60;
+
+/// Where backups are, and how they are read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    /// A directory or a URL; it holds no secret.
+    pub location: String,
+    /// The name of the database there.
+    pub database: String,
+    /// Where management instances have the key.
+    pub key_file: Option<String>,
+}
+
+impl Place {
+    /// The command that restores the latest backup here beside the database `name`.
+    pub(crate) fn restore_command(&self, name: &str) -> String {
+        const SUFFIX: &str = "_restored";
+        let quoted =
+            |text: &str| match text.chars().all(|letter| letter.is_ascii_alphanumeric() || "/:._-".contains(letter)) {
+                true => text.to_owned(),
+                false => format!("'{}'", text.replace('\'', r"'\''")),
+            };
+        let key = self.key_file.as_ref().map(|path| format!(" -keyFile {}", quoted(path))).unwrap_or_default();
+        let stem = String::from_iter(name.chars().take(crate::model::ids::NAME_BYTES_MAX - SUFFIX.len()));
+        format!("quorate-admin dbRestore {} -from {}{key} -as {stem}{SUFFIX}", self.database, quoted(&self.location))
+    }
+}
+
+/// The properties of a backed-up database that its manifest records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// See [`Backups::lineage`].
+    pub lineage: u16,
+    /// Its locale.
+    pub locale: Locale,
+    /// Its number of replica sets.
+    pub replica_sets: u32,
+}
+
+/// What a job does.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Work {
+    /// One backup with all rows.
+    Full,
+    /// One with what has changed.
+    Incremental,
+    /// Such ones until it is cancelled.
+    Continuous,
+    /// Reads the backup with this name.
+    Verify(String),
+    /// Fills the database from the backup with this name.
+    Restore(String),
+}
+
+impl Work {
+    /// As operators know it.
+    #[must_use]
+    pub fn word(&self) -> &'static str {
+        match self {
+            Work::Full => "full",
+            Work::Incremental => "incremental",
+            Work::Continuous => "continuous",
+            Work::Verify(_) => "verify",
+            Work::Restore(_) => "restore",
+        }
+    }
+
+    /// Whether it takes backups.
+    #[must_use]
+    pub fn writes(&self) -> bool {
+        matches!(self, Work::Full | Work::Incremental | Work::Continuous)
+    }
+}
+
+/// What an operator wants.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Wish {
+    /// Where.
+    pub place: Place,
+    /// What.
+    pub work: Work,
+    /// So many full backups are kept; without this and the next, all.
+    pub keep: Option<u32>,
+    /// And what it takes to go back so many seconds.
+    #[serde(default)]
+    pub keep_seconds: Option<u64>,
+    /// The most bytes a second that are written to the location or read from it; 0: any.
+    pub bandwidth: u64,
+    /// There is a warning when the last good backup there is so many seconds old; 0: never.
+    pub warn_after: Option<u64>,
+    /// Password verifiers are saved even without encryption.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub with_passwords: bool,
+}
+
+impl Wish {
+    /// A job with default options.
+    #[must_use]
+    pub fn new(place: Place, work: Work) -> Wish {
+        Wish { place, work, keep: None, keep_seconds: None, bandwidth: 0, warn_after: None, with_passwords: false }
+    }
+}
+
+/// How far a job is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    /// It is worked on.
+    Running,
+    /// It stands still.
+    Paused,
+    /// What it holds in the database is being released.
+    Cancelling,
+    /// The same, after which its record goes.
+    Forgetting,
+    /// It has ended well.
+    Done,
+    /// An operator has ended it.
+    Cancelled,
+    /// It cannot go on, for this reason.
+    Failed(String),
+}
+
+/// A backup that was written, read or restored whole.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Good {
+    /// By which job.
+    pub run: u64,
+    /// Its epoch.
+    pub epoch: u64,
+    /// When the database was as it shows it: at that epoch, and later if nothing has changed.
+    pub current_ms: Millis,
+    /// It needs no other.
+    pub is_full: bool,
+    /// Its rows, entries of indexes and deletions.
+    pub rows: u64,
+    /// What those take in the location.
+    pub bytes: u64,
+}
+
+/// A wish, and what has come of it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Job {
+    /// Differs from that of any other job of the grid.
+    pub run: u64,
+    /// What is wanted.
+    pub wish: Wish,
+    /// How far it is.
+    pub state: State,
+    /// When the first job of this sort for this location was wanted.
+    pub since_ms: Millis,
+    /// Of this job or one before it.
+    pub last_good: Option<Good>,
+    /// The error of an open job that keeps failing and retrying.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
+    /// The first backup of this continuous job must be a full one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub begins_full: bool,
+}
+
+impl Job {
+    /// Whether the active manager has something to do for it.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        matches!(self.state, State::Running | State::Paused | State::Cancelling | State::Forgetting)
+    }
+
+    /// Whether a wish would take its place.
+    pub(crate) fn is_like(&self, wish: &Wish) -> bool {
+        let (own, other) = (&self.wish.work, &wish.work);
+        self.wish.place.location == wish.place.location
+            && (own.word() == other.word() || (own.writes() && other.writes()))
+    }
+}
+
+/// The part of a database's record that is about this.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Backups {
+    /// The oldest first.
+    pub jobs: Vec<Job>,
+    /// How many restores lie between the database and one that was created empty.
+    pub lineage: u16,
+}
+
+/// How far the active manager has come with a job. Not recorded.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// What is waited for; empty while nothing is.
+    pub waiting: String,
+    /// The epoch that is at hand; 0 before there is one.
+    pub epoch: u64,
+    /// Rows and entries of indexes that were gone through.
+    pub rows_done: u64,
+    /// All, if that is known.
+    pub rows: Option<u64>,
+    /// Bytes of the location that this manager has gone through.
+    pub bytes_done: u64,
+    /// Newer than what is recorded.
+    pub last_good: Option<Good>,
+}
+
+impl Backups {
+    pub(crate) fn is_untouched(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The restore that has not brought all rows yet.
+    #[must_use]
+    pub fn incomplete(&self) -> Option<&Job> {
+        self.jobs.iter().find(|job| matches!(job.wish.work, Work::Restore(_)) && job.state != State::Done)
+    }
+
+    /// The jobs that have written a backup, each with the time up to which that is known to be current.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = (&Job, Millis)> {
+        let writers = self.jobs.iter().filter(|job| job.wish.work.writes());
+        writers.filter_map(|job| Some((job, job.last_good.as_ref()?.current_ms)))
+    }
+
+    /// The backups at a place whose last verification has failed. No backup may build on them.
+    pub fn unverified(&self, place: &Place) -> impl Iterator<Item = &str> {
+        self.jobs.iter().filter_map(move |job| match (&job.wish.work, &job.state) {
+            (Work::Verify(backup), State::Failed(_)) if job.wish.place.location == place.location => Some(&**backup),
+            _ => None,
+        })
+    }
+
+    /// What has failed, or is too old at `now`.
+    pub(crate) fn warnings(&self, now: Millis) -> Vec<String> {
+        let good_at = |job: &Job| job.last_good.as_ref().map(|good| good.current_ms);
+        let newest = self.jobs.iter().filter(|job| job.wish.work.writes()).filter_map(good_at).max();
+        let mut warnings = Vec::new();
+        for job in self.jobs.iter().filter(|job| !matches!(job.wish.work, Work::Restore(_))) {
+            let Wish { place: Place { location, .. }, work, warn_after, .. } = &job.wish;
+            if let State::Failed(why) = &job.state {
+                let what = if work.writes() { "the last backup to" } else { "verification of the backup at" };
+                warnings.push(format!("{what} {location} has failed: {why}"));
+            }
+            if let (Some(why), State::Running) = (&job.failure, &job.state) {
+                warnings.push(format!("the {} job for {location} keeps failing and retrying: {why}", work.word()));
+            }
+            // Unless more was asked of a location, a recent backup anywhere will do.
+            let (limit, good) = match (warn_after, work) {
+                (Some(limit), _) => (*limit, good_at(job)),
+                (None, Work::Continuous) if job.is_open() => (WARN_AFTER_CONTINUOUS, good_at(job)),
+                (None, _) => (WARN_AFTER, newest),
+            };
+            let age = u64::try_from(now - good.unwrap_or(job.since_ms)).unwrap_or(0) / 1000;
+            if work.writes() && limit > 0 && age >= limit && (good.is_none() || good == good_at(job)) {
+                let age = if age < 7200 { format!("{} min", age / 60) } else { format!("{} h", age / 3600) };
+                warnings.push(format!("there has been no successful backup at {location} for {age}"));
+            }
+        }
+        warnings
+    }
+}

@@ -1,0 +1,204 @@
+//! The replicated state of the management group: the grid, its instances, its databases and their elements.
+//!
+//! Plain data. It changes only through [`Model::apply`](crate::Model::apply), the same way on every management instance,
+//! and therefore knows no clock, no network and no randomness. [`Model::check`] states what always holds.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::backup::Backups;
+use super::disconnect::Disconnect;
+use super::distribution::Distribution;
+use super::durability::{Durability, Recollection};
+use super::ids::{DatabaseNumber, ElementNumber, InstanceNumber, Millis, SLOTS, SetId};
+use super::lifecycle::{Status, Target};
+use super::moves::{Move, Post};
+use super::options::{Creation, Isolation, Options, RequestId};
+
+/// The number of copies that needs a witness.
+pub(crate) const WITNESSED: usize = 2;
+
+/// Which replica set holds which slot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DistributionMap {
+    /// Rises with every change; 1 for the first map.
+    pub version: u64,
+    /// The set of each slot.
+    pub slots: Vec<SetId>,
+}
+
+impl DistributionMap {
+    /// The first map: slots dealt out in turn, so that all sets hold equally many (±1).
+    #[must_use]
+    pub fn first(sets: &[SetId]) -> Self {
+        assert!(!sets.is_empty(), "a map needs a replica set");
+        let slots = sets.iter().copied().cycle().take(SLOTS).collect();
+        Self { version: 1, slots }
+    }
+}
+
+/// Elements that hold the same rows: one Raft group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaSet {
+    /// For as long as its group lives, unlike its position in [`Database::sets`], by which operators number it.
+    pub id: SetId,
+    /// Its elements.
+    pub members: Vec<ElementNumber>,
+    /// Which of them should lead while nothing is wrong.
+    pub preferred_leader: ElementNumber,
+    /// They are changing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moving: Option<Move>,
+}
+
+impl ReplicaSet {
+    /// Gives a member's place to another element.
+    pub(crate) fn substitute(&mut self, old: ElementNumber, new: ElementNumber) {
+        for place in self.members.iter_mut().chain([&mut self.preferred_leader]).filter(|place| **place == old) {
+            *place = new;
+        }
+    }
+}
+
+/// One database.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Database {
+    /// Number.
+    pub number: DatabaseNumber,
+    /// Name, unique while it exists.
+    pub name: String,
+    /// What the operator wants.
+    pub target: Target,
+    /// Whether unloading may go through elements that are still closing.
+    pub force: bool,
+    /// The replica sets of the map; operators number them by position, from 1.
+    pub sets: Vec<ReplicaSet>,
+    /// Slots to sets, as they were when the last goal was reached.
+    pub map: DistributionMap,
+    /// What is to become of that.
+    #[serde(default, skip_serializing_if = "Distribution::is_untouched")]
+    pub distribution: Distribution,
+    /// Its backups, and the restore that it comes from.
+    #[serde(default, skip_serializing_if = "Backups::is_untouched")]
+    pub backups: Backups,
+    /// When its commits are synced.
+    #[serde(default, skip_serializing_if = "Durability::is_untouched")]
+    pub durability: Durability,
+    /// As it was created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub isolation: Option<Isolation>,
+    /// The options of `CREATE DATABASE`.
+    #[serde(default, skip_serializing_if = "Options::is_default")]
+    pub options: Options,
+    /// The `CREATE DATABASE` statement that defined it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<RequestId>,
+    /// Set until that statement has succeeded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub creation: Option<Creation>,
+    /// When it was defined.
+    pub created_ms: Millis,
+    /// The newest wish to disconnect its sessions.
+    #[serde(default)]
+    pub disconnect: Option<Disconnect>,
+}
+
+/// One replica of one partition, or the record of one that was.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Element {
+    /// Number.
+    pub number: ElementNumber,
+    /// Database.
+    pub database: DatabaseNumber,
+    /// Set whose rows it holds or held.
+    pub set: SetId,
+    /// Instance that hosts it.
+    pub instance: InstanceNumber,
+    /// Placement class of the instance; 0 for a witness.
+    pub group: u32,
+    /// Status.
+    pub status: Status,
+    /// When the status was reached.
+    pub since_ms: Millis,
+    /// Reason or progress; may be empty.
+    pub message: String,
+    /// Rises when an operator asks to repeat what failed; an instance tries once per value.
+    pub attempt: u32,
+    /// The attempt at which it failed, if the status is a failure.
+    #[serde(default)]
+    pub failed_at: Option<u32>,
+    /// Its files were made. Where they are missing afterwards, they are lost: the element must not be made again.
+    pub created: bool,
+    /// One of those that found its Raft group together; others join it.
+    pub founder: bool,
+    /// It votes and keeps the log, but no rows; for life.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
+    /// The element that took its place, or one that goes on without it; its own files are to be destroyed.
+    pub replaced_by: Option<ElementNumber>,
+    /// It has taken the place of another, and has never been loaded: no majority can count on it. Recorded from feature level 2 on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_joining: bool,
+    /// It founds its set alone, from what this element of the generation before has on the same instance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seed: Option<ElementNumber>,
+    /// With the rows as they were at the epoch with this timestamp.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub back_to: Option<u64>,
+    /// What it had when it last waited for seed, unless it has run since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recollection: Option<Recollection>,
+}
+
+impl Element {
+    /// Whether it can be one of a majority, if its instance runs.
+    pub(crate) fn can_vote(&self) -> bool {
+        !(self.status.is_failed() || self.is_joining || self.is_forgetful())
+    }
+
+    /// Whether it has left its replica set, or never will be in it.
+    pub(crate) fn is_out(&self) -> bool {
+        self.replaced_by.is_some() || self.status.is_evicted() || self.status.is_gone()
+    }
+
+    /// Whether only this record is left of an element that a database once had.
+    pub(crate) fn is_cleared_from(&self, database: DatabaseNumber) -> bool {
+        self.database == database && self.status == Status::Destroyed
+    }
+
+    /// Whether it may lack what it has acknowledged.
+    #[must_use]
+    pub fn is_forgetful(&self) -> bool {
+        self.recollection.as_ref().is_some_and(|has| has.is_forgetful)
+    }
+
+    pub(crate) fn post(&self) -> Post {
+        Post { instance: self.instance, witness: self.witness }
+    }
+}
+
+impl Database {
+    /// Whether SQL treats it as nonexistent, because it is being created or destroyed.
+    #[must_use]
+    pub fn is_hidden(&self) -> bool {
+        self.creation.is_some() || self.target == Target::Destroyed
+    }
+
+    /// Takes a name that no user can give, for the time until its files are destroyed.
+    pub(crate) fn give_up_name(&mut self) {
+        self.name = format!("{}~{}", self.name, self.number);
+    }
+
+    /// The number by which operators know a set.
+    #[must_use]
+    pub fn number_of(&self, set: SetId) -> Option<u32> {
+        self.sets.iter().zip(1..).find(|(known, _)| known.id == set).map(|(_, number)| number)
+    }
+
+    /// The sets that hold slots by the recorded map, in the operators' order.
+    pub(crate) fn holders(&self) -> Vec<SetId> {
+        let holders: BTreeSet<_> = self.map.slots.iter().collect();
+        self.sets.iter().map(|set| set.id).filter(|set| holders.contains(set)).collect()
+    }
+}

@@ -1,0 +1,116 @@
+//! The description of the grid that is stored with each database's backups: roles, revocations and database settings.
+//!
+//! Every description covers the whole grid, so the latest one at a location is enough for `gridRestore`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::database::Database;
+use super::encoding::{self, DecodeError};
+use super::ids::{DatabaseNumber, Millis};
+use super::level::GRID_BACKUP_LEVEL;
+use super::lifecycle::Target;
+use super::options::{Isolation, Options};
+use super::roles::Role;
+use super::state::Model;
+
+/// A stored description.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Description {
+    /// When it was made. Orders the descriptions of different grids.
+    pub saved_ms: Millis,
+    /// The sequence of the model. Orders the descriptions of one grid.
+    pub sequence: u64,
+    /// The database whose backups it is stored with.
+    pub database: DatabaseNumber,
+    /// The content.
+    pub grid: GridState,
+}
+
+/// The state of a grid, apart from its rows and its instances.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GridState {
+    /// Identifies the grid.
+    pub uuid: Uuid,
+    /// Copies of every row.
+    pub k: u32,
+    /// Sessions had to authenticate.
+    pub is_secured: bool,
+    /// The roles have their password verifiers.
+    pub has_passwords: bool,
+    /// By name.
+    pub roles: BTreeMap<String, Role>,
+    /// Fingerprints of the certificate keys that the grid refused.
+    pub revoked: BTreeSet<String>,
+    /// All databases, also those without backups.
+    pub databases: BTreeMap<DatabaseNumber, DatabaseSettings>,
+}
+
+/// The settings of a database that its catalog does not contain.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DatabaseSettings {
+    /// Its current name, which may differ from the folder of its backups.
+    pub name: String,
+    /// The default isolation level.
+    pub isolation: Option<Isolation>,
+    /// The options of `CREATE DATABASE`.
+    pub options: Options,
+    /// It had durability 0.
+    pub is_relaxed: bool,
+    /// It was not open.
+    pub is_closed: bool,
+}
+
+impl DatabaseSettings {
+    fn of(database: &Database) -> Self {
+        Self {
+            name: database.name.clone(),
+            isolation: database.isolation,
+            options: database.options.clone(),
+            is_relaxed: database.durability.is_zero,
+            is_closed: database.target != Target::Open,
+        }
+    }
+}
+
+impl Description {
+    /// Describes the grid for the backups of `database`. `None` below the feature level of descriptions.
+    #[must_use]
+    pub fn of(model: &Model, database: DatabaseNumber, has_passwords: bool, now: Millis) -> Option<Self> {
+        let grid = model.grid.as_ref().filter(|_| model.level >= GRID_BACKUP_LEVEL)?;
+        let mut roles = model.roles.all.clone();
+        if !has_passwords {
+            roles.values_mut().for_each(|role| role.verifier = None);
+        }
+        let visible = model.databases.values().filter(|database| !database.is_hidden());
+        let grid = GridState {
+            uuid: grid.uuid,
+            k: grid.k,
+            is_secured: model.roles.seed.is_some(),
+            has_passwords,
+            roles,
+            revoked: model.refused_keys(),
+            databases: visible.map(|database| (database.number, DatabaseSettings::of(database))).collect(),
+        };
+        Some(Self { saved_ms: now, sequence: model.sequence, database, grid })
+    }
+
+    /// The on-disk format.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        encoding::encode(GRID_BACKUP_LEVEL, self)
+    }
+
+    /// Reads the result of [`Description::encode`].
+    ///
+    /// # Errors
+    /// If the bytes are damaged or of a newer version.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        encoding::decode("state in the backup", bytes)
+    }
+}

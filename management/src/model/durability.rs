@@ -1,0 +1,90 @@
+//! Durability 0: when replica sets may acknowledge what they have not synced, and how all go back to an epoch when a power cut has taken too much
+//! (rule 21 in `docs/internals/transactions.md`).
+//!
+//! Sets are *relaxed* only in [`Phase::Relaxed`], which is entered by an epoch through the very sets that there are, and left before those change. So
+//! there is always an epoch to go back to. A copy that was relaxed when its machine stopped is *forgetful*: it never runs again, and says what it has.
+//!
+//! Going back is decided by one command, for all sets, when a majority of the copies of each have stopped: nothing can be committed any more that
+//! they have not told of.
+
+use serde::{Deserialize, Serialize};
+
+use super::ids::{Millis, SetId};
+
+/// How commits of a database are acknowledged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Phase {
+    /// When they are synced: durability 1.
+    #[default]
+    Synced,
+    /// The same as soon as instances have heard of it; what is wanted holds when all have, and an epoch was made.
+    Changing,
+    /// Before they are synced, in sets of which all elements are loaded.
+    Relaxed,
+    /// Not at all, until an epoch is made: the database may have to go back.
+    ReadOnly,
+    /// No copy runs; they say what they have.
+    GoingBack,
+}
+
+/// An epoch, as a copy knows it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Epoch {
+    /// Its number.
+    pub number: u64,
+    /// Its timestamp.
+    pub at: u64,
+    /// When it was made.
+    pub time_ms: Millis,
+    /// The sets that it goes through.
+    pub sets: Vec<SetId>,
+}
+
+/// The part of a database's record that is about this.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Durability {
+    /// The operator wants durability 0.
+    pub is_zero: bool,
+    /// How far that is.
+    pub phase: Phase,
+    /// The model's sequence when either changed, or the sets did. An epoch counts only if its maker knew this.
+    pub since: u64,
+    /// While it goes back: the copies that are missing are lost for good, as an operator has said.
+    pub is_insisted: bool,
+    /// Where the database has last gone back to.
+    pub went_back: Option<Epoch>,
+}
+
+impl Durability {
+    pub(crate) fn is_untouched(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether changes are refused.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        matches!(self.phase, Phase::ReadOnly | Phase::GoingBack)
+    }
+}
+
+/// What a copy has that waits for seed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recollection {
+    /// It may lack what it has acknowledged.
+    pub is_forgetful: bool,
+    /// Term and index of the last entry of its log.
+    pub last: (u64, u64),
+    /// Those that it can go back to, ascending.
+    pub epochs: Vec<Epoch>,
+}
+
+/// What came of a gateway's last attempt at an epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attempt {
+    /// [`Durability::since`] when it began.
+    pub since: u64,
+    /// There is one.
+    pub is_made: bool,
+}

@@ -1,0 +1,108 @@
+//! The model, and commands, as bytes: JSON with a version, since they are few, small and worth reading.
+//!
+//! The version is the feature level that it takes to understand them: 1 until an upgrade was finalised. One that is not known is an error, never
+//! a guess: the replica that meets it has to stop.
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::level::{FIRST_LEVEL, FeatureLevel};
+use super::state::Model;
+
+/// The newest version that is understood here.
+pub const NEWEST: FeatureLevel = 3;
+
+/// Bytes that cannot be understood.
+#[derive(Debug, Error)]
+pub enum DecodeError {
+    /// Damaged, or not ours.
+    #[error("management {what} is damaged: {source}")]
+    Damaged {
+        /// `state` or `command`.
+        what: &'static str,
+        /// Where it fails.
+        source: serde_json::Error,
+    },
+    /// Written by another version of the product.
+    #[error(
+        "management {what} has format {found}, but this version reads formats up to {NEWEST}: start the newer version that wrote it"
+    )]
+    Version {
+        /// `state` or `command`.
+        what: &'static str,
+        /// The format found.
+        found: u32,
+    },
+}
+
+#[derive(Serialize)]
+struct Written<'a, T> {
+    format: u32,
+    body: &'a T,
+}
+
+#[derive(Deserialize)]
+struct Format {
+    format: u32,
+}
+
+#[derive(Deserialize)]
+struct Read<T> {
+    body: T,
+}
+
+pub(crate) fn encode<T: Serialize>(format: FeatureLevel, body: &T) -> Vec<u8> {
+    serde_json::to_vec(&Written { format, body }).expect("these types have text keys and no failing serialisers")
+}
+
+pub(crate) fn decode<T: for<'de> Deserialize<'de>>(what: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {
+    let damaged = |source| DecodeError::Damaged { what, source };
+    // The version first: a newer body need not fit our types.
+    let Format { format } = serde_json::from_slice(bytes).map_err(damaged)?;
+    if !(FIRST_LEVEL..=NEWEST).contains(&format) {
+        return Err(DecodeError::Version { what, found: format });
+    }
+    Ok(serde_json::from_slice::<Read<T>>(bytes).map_err(damaged)?.body)
+}
+
+impl Model {
+    /// The whole state.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        encode(self.level, self)
+    }
+
+    /// State from [`Model::encode`].
+    ///
+    /// # Errors
+    /// When the bytes are damaged or of another version.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        decode("state", bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing;
+
+    #[test]
+    fn state_survives() {
+        let model = testing::a1_open();
+        assert_eq!(Model::decode(&model.encode()).expect("own bytes"), model);
+    }
+
+    #[test]
+    fn another_version_is_named() {
+        let text = String::from_utf8(testing::a1_open().encode()).expect("JSON is UTF-8").replacen(":1,", ":7,", 1);
+        let error = Model::decode(text.as_bytes()).expect_err("format 7 is unknown");
+        assert!(matches!(error, DecodeError::Version { what: "state", found: 7 }), "{error}");
+        assert!(error.to_string().contains(&format!("formats up to {NEWEST}")), "{error}");
+    }
+
+    #[test]
+    fn damage_is_an_error() {
+        let bytes = testing::a1_open().encode();
+        assert!(matches!(Model::decode(&bytes[..bytes.len() - 2]), Err(DecodeError::Damaged { .. })));
+    }
+}

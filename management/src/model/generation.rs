@@ -1,0 +1,59 @@
+//! Eras: how management begins anew when the majority of its group is lost for good.
+//!
+//! An era is one Raft group with one history. Its founder begins it with the newest model that it can find, as the only manager. Every instance
+//! follows the highest era that it has heard of, so managers of an older one give orders to nobody who has.
+//!
+//! What only the lost instances knew is not in the new era, and they may be cut off rather than lost. So an era gives out numbers from a range of
+//! its own, above those of all eras that it wins against: nothing that they made is taken for something of this one.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::ids::InstanceNumber;
+
+/// Numbers of databases have eight bits for the era, ten for its founder and thirteen to count.
+pub(crate) const ERAS_MAX: u32 = 255;
+
+/// One management group in the life of a grid. The higher one wins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Era {
+    /// 0 for the one that `gridCreate` began.
+    pub number: u32,
+    /// Tells two apart that were begun on both sides of a cut; 0 in the first.
+    pub founder: InstanceNumber,
+}
+
+impl Era {
+    /// Whether the grid began with it.
+    #[must_use]
+    pub fn is_first(&self) -> bool {
+        self.number == 0
+    }
+
+    /// Names its Raft group, as generation and id name a replica set.
+    #[must_use]
+    pub fn group(self) -> u32 {
+        self.number << 20 | self.founder
+    }
+
+    /// Where its sequence and its elements begin. Decimal, for people read them: 10003000001 is the first of era 1.3.
+    pub(crate) fn first_number(self) -> u64 {
+        (u64::from(self.number) * 10_000 + u64::from(self.founder)) * 1_000_000 + 1
+    }
+}
+
+impl fmt::Display for Era {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_first() { f.write_str("0") } else { write!(f, "{}.{}", self.number, self.founder) }
+    }
+}
+
+/// How new a model is, or orders are.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Position {
+    /// Counts first.
+    pub era: Era,
+    /// Counts within it.
+    pub sequence: u64,
+}

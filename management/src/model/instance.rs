@@ -1,0 +1,107 @@
+//! The record of an instance: its name, addresses, roles and liveness.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::ids::{InstanceNumber, Millis};
+
+/// What an instance says of itself when it asks to be one of the grid's.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InstanceSpec {
+    /// Name of the machine; copies of one replica set are placed on different ones.
+    pub host: String,
+    /// Name of the instance on its host.
+    pub name: String,
+    /// Made with the data directory: tells an instance that returns from another one that took its name.
+    pub identity: Uuid,
+    /// Where SQL clients reach it, `host:port`.
+    pub sql_address: String,
+    /// Where operators and the other instances reach it, `host:port`.
+    pub peer_address: String,
+    /// Placement class that its configuration asks for, from 1; `None` lets the grid choose.
+    pub data_space_group: Option<u32>,
+    /// Holds elements.
+    pub data: bool,
+    /// Is meant to manage. Founders of a grid do from the start; [`Model::seats`] says who does now.
+    pub management: bool,
+    /// Counts as a machine of its own although others share its host.
+    pub single_host: bool,
+}
+
+/// One server process, known to the grid.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Instance {
+    /// Number.
+    pub number: InstanceNumber,
+    /// What it said of itself.
+    #[serde(flatten)]
+    pub spec: InstanceSpec,
+    /// Placement class, from 1; above k only if it was told one for another k; 0 when it holds no data.
+    pub group: u32,
+    /// Newest start that is known; 0 when none is yet.
+    pub incarnation: u64,
+    /// The random number of that start, which tells it from one on a copy of the data directory; recorded from feature level 2 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start: Option<u64>,
+    /// Whether it runs, as the management group knows it.
+    pub up: bool,
+    /// When `up` changed.
+    pub since_ms: Millis,
+    /// Why it is down; empty when it is up.
+    pub message: String,
+    /// It is up, and its disk is down to the reserve; recorded from feature level 2 on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_short_of_room: bool,
+    /// Where its supervisor is reached, `host:port`; recorded from feature level 2 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub supervisor: Option<String>,
+}
+
+impl Instance {
+    /// Whether both may hold copies of the same rows: on different machines and, where both were told one, in different data space groups.
+    pub(crate) fn is_apart_from(&self, other: &Self) -> bool {
+        let grouped = self.spec.data_space_group.is_some() && self.spec.data_space_group == other.spec.data_space_group;
+        self.number != other.number && !self.spec.shares_machine(&other.spec) && !grouped
+    }
+
+    /// `host.instance`, as operators name it.
+    #[must_use]
+    pub fn full_name(&self) -> String {
+        format!("{}.{}", self.spec.host, self.spec.name)
+    }
+}
+
+/// What can change of an instance.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Location {
+    /// Name of the machine.
+    pub host: String,
+    /// Where SQL clients reach it.
+    pub sql_address: String,
+    /// Where operators and the other instances reach it.
+    pub peer_address: String,
+}
+
+impl InstanceSpec {
+    /// Where the instance is.
+    #[must_use]
+    pub fn location(&self) -> Location {
+        Location {
+            host: self.host.clone(),
+            sql_address: self.sql_address.clone(),
+            peer_address: self.peer_address.clone(),
+        }
+    }
+
+    /// The same instance elsewhere.
+    #[must_use]
+    pub fn at(&self, location: &Location) -> Self {
+        let Location { host, sql_address, peer_address } = location.clone();
+        Self { host, sql_address, peer_address, ..self.clone() }
+    }
+
+    /// Whether the loss of one machine would take both.
+    pub(crate) fn shares_machine(&self, other: &Self) -> bool {
+        self.host == other.host && !(self.single_host && other.single_host)
+    }
+}

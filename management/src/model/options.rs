@@ -1,0 +1,83 @@
+//! The options of a database, and the state of its `CREATE DATABASE` statement.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+
+use super::ids::DatabaseNumber;
+
+/// The isolation level that the sessions of a database begin with, where that is not serializable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Isolation {
+    /// READ COMMITTED.
+    ReadCommitted,
+    /// REPEATABLE READ.
+    RepeatableRead,
+}
+
+impl Isolation {
+    /// As SQL says it.
+    #[must_use]
+    pub fn words(self) -> &'static str {
+        match self {
+            Isolation::ReadCommitted => "read committed",
+            Isolation::RepeatableRead => "repeatable read",
+        }
+    }
+}
+
+/// Identifies one `CREATE DATABASE` statement. Chosen at random by its gateway.
+pub type RequestId = u64;
+
+/// The locale names of a database; `None` is the default. Never changes, since indexes depend on it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Locale {
+    /// `LC_COLLATE`.
+    pub collate: Option<String>,
+    /// `LC_CTYPE`.
+    pub ctype: Option<String>,
+}
+
+impl Locale {
+    /// Whether both names are the defaults.
+    #[must_use]
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The options of `CREATE DATABASE` that gateways need.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Options {
+    /// Its locale.
+    pub locale: Locale,
+    /// `CONNECTION LIMIT`.
+    pub connection_limit: Option<u32>,
+    /// `IS_TEMPLATE`.
+    pub is_template: bool,
+    /// `ALLOW_CONNECTIONS false`.
+    pub refuses_connections: bool,
+}
+
+impl Options {
+    pub(crate) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The work that remains before a new database is opened.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Creation {
+    /// The role to own it; `None` for the superusers.
+    pub owner: Option<String>,
+    /// The database to copy.
+    pub template: Option<DatabaseNumber>,
+    /// The task that has begun to copy. No other may continue, because it would read another snapshot.
+    pub worker: Option<u64>,
+}
+
+/// The reasons of the latest failed creations, oldest first.
+pub type Failures = VecDeque<(RequestId, String)>;

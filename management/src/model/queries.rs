@@ -1,0 +1,8 @@
+//! Read-only methods of the model, by subject. They serve both commands and planning.
+
+mod access;
+pub(crate) mod databases;
+mod durability;
+mod placement;
+mod shape;
+mod topology;

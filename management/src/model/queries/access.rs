@@ -1,0 +1,30 @@
+//! Queries on the validity of certificate keys and passwords.
+
+use std::collections::BTreeSet;
+
+use crate::model::keys::Proof;
+use crate::model::state::Model;
+
+impl Model {
+    /// The keys that open no door. One that instances share counts as long as one of them is there.
+    #[must_use]
+    pub fn refused_keys(&self) -> BTreeSet<String> {
+        let of_gone = self.keys.used.iter().filter(|(instance, _)| !self.instances.contains_key(instance));
+        let of_gone = of_gone.flat_map(|(_, keys)| keys).filter(|key| self.user_of(key).is_none());
+        of_gone.chain(&self.keys.revoked).cloned().collect()
+    }
+
+    /// Whether a proof that was good still is.
+    #[must_use]
+    pub fn takes(&self, proof: &Proof) -> bool {
+        match proof {
+            Proof::Key(key) => !self.refused_keys().contains(key),
+            Proof::Password(role, version) => self.roles.all.get(role).is_some_and(|role| role.changed <= *version),
+        }
+    }
+
+    pub(crate) fn user_of(&self, key: &str) -> Option<String> {
+        let user = self.instances.values().find(|instance| self.keys.present(instance.number) == Some(key));
+        user.map(|instance| instance.full_name())
+    }
+}

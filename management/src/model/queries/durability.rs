@@ -1,0 +1,95 @@
+//! Queries on durability 0: whether a replica set may skip syncs, and whether a database can roll back to an epoch.
+
+use crate::model::database::{Database, Element, ReplicaSet};
+use crate::model::durability::{Attempt, Durability, Epoch, Phase, Recollection};
+use crate::model::ids::ElementNumber;
+use crate::model::lifecycle::{Status, Target};
+use crate::model::state::Model;
+
+/// The copy from which each set is founded anew, and the epoch; without one they keep what they have.
+type Plan = (Vec<ElementNumber>, Option<Epoch>);
+
+impl Model {
+    /// Whether the elements of a set may acknowledge what they have not synced. Those that are left when one fails do not, nor those of a set that is short of copies.
+    pub(crate) fn is_relaxed(&self, database: &Database, set: &ReplicaSet) -> bool {
+        database.durability.phase == Phase::Relaxed
+            && database.target >= Target::Loaded
+            && set.moving.is_none()
+            && self.copies(set).count() >= self.k() as usize
+            && self.members(set).all(|member| member.status.is_loaded())
+    }
+
+    pub(crate) fn has_lost_set(&self, database: &Database) -> bool {
+        database.sets.iter().any(|set| self.has_lost_majority(set))
+    }
+
+    /// Whether forgetful copies leave a set without a majority of those that run, so that going back is the way to do without the others.
+    pub(crate) fn can_go_back_to_epoch(&self, database: &Database) -> bool {
+        let is_lost = |set| self.members(set).any(Element::is_forgetful) && self.has_lost_majority(set);
+        let phase = database.durability.phase;
+        phase == Phase::GoingBack || (phase != Phase::Synced && database.sets.iter().any(is_lost))
+    }
+
+    /// Whether the next load takes a database back: no instance that is started would give that set a majority.
+    pub(crate) fn has_to_go_back(&self, database: &Database) -> bool {
+        let is_beyond_help = |set: &ReplicaSet| {
+            self.members(set).any(Element::is_forgetful)
+                && self.members(set).filter(|member| member.can_vote()).count() * 2 <= set.members.len()
+        };
+        database.durability.phase != Phase::Synced && database.sets.iter().any(is_beyond_help)
+    }
+
+    /// Whether it would go back if an operator insisted, and will not otherwise.
+    pub(crate) fn needs_insisting(&self, database: &Database) -> bool {
+        match database.durability.phase {
+            Phase::GoingBack => self.plan(database, false).is_none() && self.plan(database, true).is_some(),
+            _ => self.can_go_back_to_epoch(database) && !self.has_to_go_back(database),
+        }
+    }
+
+    pub(crate) fn phase_after(&self, database: &Database, attempt: Attempt) -> Option<Phase> {
+        let Durability { is_zero, phase, since, .. } = database.durability;
+        if attempt.since != since || database.target < Target::Loaded {
+            return None;
+        }
+        match (phase, attempt.is_made, self.has_lost_set(database)) {
+            (Phase::Changing | Phase::ReadOnly, true, false) if database.distribution.goal.is_none() => {
+                Some(if is_zero { Phase::Relaxed } else { Phase::Synced })
+            }
+            (Phase::Changing | Phase::Relaxed, false, true) => Some(Phase::ReadOnly),
+            _ => None,
+        }
+    }
+
+    /// The copy of a set with the highest last log id, which has all that a majority has synced. There is none before all that can have said what they
+    /// have; and they have to be most, unless it is `insisted` on.
+    fn seed<'m>(&'m self, set: &'m ReplicaSet, insisted: bool) -> Option<(&'m Element, &'m Recollection)> {
+        let is_up = |copy: &Element| self.instances[&copy.instance].up && !copy.status.is_failed();
+        let has = |copy: &'m Element| {
+            copy.recollection.as_ref().filter(|_| copy.status == Status::WaitingForSeed).map(|has| (copy, has))
+        };
+        let told = Vec::from_iter(self.copies(set).filter_map(has).filter(|(_, has)| has.last.1 > 0));
+        let is_enough = (insisted || told.len() * 2 > self.copies(set).count())
+            && self.copies(set).all(|copy| has(copy).is_some() || !is_up(copy) || !copy.created);
+        told.into_iter().max_by_key(|(copy, has)| (has.last, copy.number == set.preferred_leader)).filter(|_| is_enough)
+    }
+
+    pub(crate) fn plan(&self, database: &Database, insisted: bool) -> Option<Plan> {
+        if database.durability.phase != Phase::GoingBack || database.target < Target::Loaded {
+            return None;
+        }
+        let told = database.sets.iter().flat_map(|set| self.copies(set)).filter_map(|copy| copy.recollection.as_ref());
+        let newest = told.filter_map(|has| has.epochs.last()).max_by_key(|epoch| epoch.number);
+        // One that has taken the place of an evicted set since has nothing to take back.
+        let is_new = |set: &ReplicaSet| {
+            database.distribution.is_recovering()
+                && !self.copies(set).any(|copy| copy.seed.is_some())
+                && newest.is_some_and(|newest| !newest.sets.contains(&set.id))
+        };
+        let seeds = database.sets.iter().filter(|set| !is_new(set)).map(|set| self.seed(set, insisted));
+        let seeds = seeds.collect::<Option<Vec<_>>>()?;
+        let common =
+            seeds.first()?.1.epochs.iter().rfind(|epoch| seeds.iter().all(|(_, has)| has.epochs.contains(epoch)));
+        (common.is_some() || insisted).then(|| (seeds.iter().map(|(copy, _)| copy.number).collect(), common.cloned()))
+    }
+}

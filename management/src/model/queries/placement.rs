@@ -1,0 +1,122 @@
+//! Queries on placement: the members of replica sets, their moves, and the instances that may host them.
+
+use crate::model::database::{Database, Element, ReplicaSet};
+use crate::model::ids::{DatabaseNumber, ElementNumber, InstanceNumber};
+use crate::model::instance::{Instance, InstanceSpec};
+use crate::model::moves::{Move, Post, Step};
+use crate::model::state::Model;
+
+impl Model {
+    /// The instances that are not leaving.
+    pub(crate) fn staying(&self) -> impl Iterator<Item = &Instance> {
+        self.instances.values().filter(|instance| !self.is_leaving(instance.number))
+    }
+
+    pub(crate) fn is_leaving(&self, instance: InstanceNumber) -> bool {
+        self.topology.wanted.leaving.contains(&instance)
+    }
+
+    /// The placement class of an instance that leaves the choice to the grid.
+    pub(crate) fn group_for(&self, spec: &InstanceSpec, k: u32) -> u32 {
+        let data = || self.instances.values().filter(|instance| instance.spec.data);
+        if !spec.single_host
+            && let Some(neighbour) = data().find(|instance| instance.spec.host == spec.host)
+        {
+            return neighbour.group;
+        }
+        (1..=k).min_by_key(|group| data().filter(|instance| instance.group == *group).count()).expect("k is at least 1")
+    }
+
+    /// The moves under way, with their sets.
+    pub fn moves(&self) -> impl Iterator<Item = (&ReplicaSet, &Move)> {
+        self.databases.values().flat_map(|database| &database.sets).filter_map(|set| Some((set, set.moving.as_ref()?)))
+    }
+
+    /// Whether an element is being moved away.
+    pub(crate) fn is_moving(&self, element: &Element) -> bool {
+        self.set_of(element)
+            .and_then(|set| set.moving.as_ref())
+            .is_some_and(|moving| moving.from.contains(&element.number))
+    }
+
+    /// The members of a set but those that go.
+    pub(crate) fn posts(&self, set: &ReplicaSet, going: &[ElementNumber]) -> Vec<Post> {
+        self.members(set).filter(|member| !going.contains(&member.number)).map(Element::post).collect()
+    }
+
+    /// Whether a member may be there beside the others. Data space groups are for copies: with two of them, a witness has none of its own.
+    pub(crate) fn suits(&self, post: Post, others: &[Post]) -> bool {
+        let target = &self.instances[&post.instance];
+        let apart = |other: &Post| match (&self.instances[&other.instance], post.witness || other.witness) {
+            (other, true) => other.number != target.number && !other.spec.shares_machine(&target.spec),
+            (other, false) => other.is_apart_from(target),
+        };
+        (post.witness || target.spec.data) && others.iter().all(apart)
+    }
+
+    /// Whether the members of a set would be far enough apart with `element` on `target`.
+    pub(crate) fn fits(&self, set: &ReplicaSet, element: &Element, target: &Instance) -> bool {
+        target.number != element.instance
+            && self.suits(Post { instance: target.number, ..element.post() }, &self.posts(set, &[element.number]))
+    }
+
+    /// Whether an instance has anything of an element's set: there is one log for a set on an instance.
+    pub(crate) fn has_any_of(&self, instance: InstanceNumber, element: &Element) -> bool {
+        self.elements_of(element.database).any(|other| other.set == element.set && other.instance == instance)
+    }
+
+    /// Whether a step puts one member in the place of another of its kind.
+    pub(crate) fn keeps_shape(&self, step: &Step) -> bool {
+        matches!((&step.from[..], &step.to[..]), ([from], [to]) if self.elements[from].witness == to.witness)
+    }
+
+    /// A step for people.
+    pub(crate) fn describe_step(&self, step: &Step) -> String {
+        let (set, name) =
+            (self.set_name(&self.elements[&step.members[0]]), |post: Post| self.instances[&post.instance].full_name());
+        let from: Vec<Post> = step.from.iter().map(|old| self.elements[old].post()).collect();
+        if self.keeps_shape(step) {
+            let kind = if from[0].witness { "the witness of " } else { "" };
+            return format!("move {kind}{set} from {} to {}", name(from[0]), name(step.to[0]));
+        }
+        let part =
+            |verb, post: &Post| format!("{verb} {} on {}", if post.witness { "witness" } else { "copy" }, name(*post));
+        let parts: Vec<_> = step
+            .to
+            .iter()
+            .map(|post| part("add a", post))
+            .chain(from.iter().map(|post| part("drop the", post)))
+            .collect();
+        format!("change {set}: {}", parts.join(", "))
+    }
+
+    /// Whether a majority of a set is loaded.
+    pub(crate) fn is_available(&self, set: &ReplicaSet) -> bool {
+        self.members(set).filter(|member| member.status.is_loaded()).count() * 2 > set.members.len()
+    }
+
+    /// The elements that the goal of a database wants elsewhere, and where.
+    pub fn replacements<'m>(
+        &'m self,
+        database: &'m Database,
+    ) -> impl Iterator<Item = (&'m ReplicaSet, &'m Element, &'m Instance)> {
+        let replace = database.distribution.goal.iter().flat_map(|goal| &goal.replace);
+        // An instance that is being deleted takes nothing any more.
+        let replace = replace.filter_map(|(old, new)| Some((*old, self.staying().find(|host| host.number == *new)?)));
+        replace.flat_map(move |(old, new)| {
+            let members = database.sets.iter().flat_map(|set| self.members(set).map(move |member| (set, member)));
+            members.filter(move |(_, member)| member.instance == old).map(move |(set, member)| (set, member, new))
+        })
+    }
+
+    /// Whether an instance has a copy of any set of a database.
+    pub(crate) fn is_in_map(&self, database: DatabaseNumber, instance: InstanceNumber) -> bool {
+        self.databases[&database].sets.iter().any(|set| self.copies(set).any(|copy| copy.instance == instance))
+    }
+
+    /// Whether no majority of a set can come together with the instances that run.
+    pub(crate) fn has_lost_majority(&self, set: &ReplicaSet) -> bool {
+        let left = self.members(set).filter(|member| self.instances[&member.instance].up && member.can_vote());
+        left.count() * 2 <= set.members.len()
+    }
+}

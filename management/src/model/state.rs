@@ -1,0 +1,268 @@
+//! The root of the replicated state. [`Model::check`] asserts its invariants.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::database::{Database, Element, ReplicaSet, WITNESSED};
+use super::generation::{Era, Position};
+use super::ids::{DatabaseNumber, ElementNumber, InstanceNumber, Millis, SLOTS, SetId};
+use super::instance::Instance;
+use super::level::{FIRST_LEVEL, FeatureLevel, first_level, is_first_level};
+use super::lifecycle::Target;
+use super::managers::{Seat, Seats};
+use super::options::Failures;
+use super::topology::Topology;
+
+/// Events that are kept.
+pub const EVENTS_MAX: usize = 1000;
+
+impl Model {
+    /// Who manages.
+    #[must_use]
+    pub fn seats(&self) -> Seats {
+        let founders =
+            || self.management().map(|instance| (instance.number, Seat::of_founder(instance.number))).collect();
+        self.seats.clone().unwrap_or_else(founders)
+    }
+
+    pub(crate) fn manages(&self, instance: &Instance) -> bool {
+        self.seats.as_ref().map_or(instance.spec.management, |seats| seats.contains_key(&instance.number))
+    }
+
+    /// A database by name.
+    #[must_use]
+    pub fn database(&self, name: &str) -> Option<&Database> {
+        self.databases.values().find(|database| database.name == name)
+    }
+
+    /// Element records of a database, by number.
+    pub fn elements_of(&self, database: DatabaseNumber) -> impl Iterator<Item = &Element> {
+        self.elements.values().filter(move |element| element.database == database)
+    }
+
+    /// The element's set while it is in the distribution map.
+    #[must_use]
+    pub fn set_of(&self, element: &Element) -> Option<&ReplicaSet> {
+        let database = self.databases.get(&element.database)?;
+        database.sets.iter().find(|set| set.id == element.set && set.members.contains(&element.number))
+    }
+
+    /// The elements of a set.
+    pub(crate) fn members<'m>(&'m self, set: &'m ReplicaSet) -> impl Iterator<Item = &'m Element> {
+        set.members.iter().map(|member| &self.elements[member])
+    }
+
+    /// Those of them that hold its rows.
+    pub fn copies<'m>(&'m self, set: &'m ReplicaSet) -> impl Iterator<Item = &'m Element> {
+        self.members(set).filter(|member| !member.witness)
+    }
+
+    /// An element's set as operators name it.
+    pub(crate) fn set_name(&self, element: &Element) -> String {
+        let database = &self.databases[&element.database];
+        let number = database.sets.iter().take_while(|set| set.id != element.set).count() + 1;
+        format!("replica set {number} of database {}", database.name)
+    }
+
+    /// The members of the management group, with those that are joining or leaving.
+    pub fn management(&self) -> impl Iterator<Item = &Instance> {
+        self.instances.values().filter(|instance| self.manages(instance))
+    }
+
+    /// Whether no instance that joins from now on gets this number.
+    #[must_use]
+    pub fn has_given_out(&self, instance: InstanceNumber) -> bool {
+        instance < self.next.instance
+    }
+
+    /// Instances that `host[.instance]` may mean.
+    #[must_use]
+    pub fn instances_named(&self, name: &str) -> Vec<&Instance> {
+        let exact: Vec<&Instance> = self.instances.values().filter(|instance| instance.full_name() == name).collect();
+        if exact.is_empty() {
+            return self.instances.values().filter(|instance| instance.spec.host == name).collect();
+        }
+        exact
+    }
+
+    /// What always holds.
+    ///
+    /// # Panics
+    /// When it does not: the state is damaged or `apply` is wrong, and no replica may go on with it.
+    pub fn check(&self) {
+        let mut members = BTreeSet::new();
+        for (number, database) in &self.databases {
+            assert!(
+                *number == database.number && *number < self.next.database,
+                "database {number} is numbered wrongly"
+            );
+            assert_eq!(database.map.slots.len(), SLOTS, "database {number}: every slot has a set");
+            let ids: BTreeSet<SetId> = database.sets.iter().map(|set| set.id).collect();
+            assert_eq!(ids.len(), database.sets.len(), "database {number}: set ids are unique");
+            assert!(
+                database.map.slots.iter().all(|set| ids.contains(set)),
+                "database {number}: every slot's set exists"
+            );
+            for set in &database.sets {
+                self.check_set(database, set, &mut members);
+            }
+        }
+        for (number, element) in &self.elements {
+            assert!(*number == element.number && *number < self.next.element, "element {number} is numbered wrongly");
+            assert!(self.databases.contains_key(&element.database), "element {number} belongs to a database");
+            assert!(self.instances.contains_key(&element.instance), "element {number} has an instance");
+            assert!(element.created || !element.status.is_loaded(), "element {number} is loaded, so it was created");
+            assert!(
+                element.replaced_by.is_none() || !members.contains(number),
+                "element {number} was replaced, so it is in no set"
+            );
+        }
+        let names: BTreeSet<String> = self.instances.values().map(Instance::full_name).collect();
+        assert_eq!(names.len(), self.instances.len(), "instances have names of their own");
+        for (number, instance) in &self.instances {
+            assert!(
+                *number == instance.number && *number < self.next.instance,
+                "instance {number} is numbered wrongly"
+            );
+        }
+        assert!(self.grid.is_some() || self.instances.is_empty(), "nothing exists before the grid");
+        assert!(self.seats().keys().all(|number| self.instances.contains_key(number)), "managers are instances");
+        assert!(self.events.len() <= EVENTS_MAX, "events are bounded");
+    }
+
+    fn check_set(&self, database: &Database, set: &ReplicaSet, members: &mut BTreeSet<ElementNumber>) {
+        let what = format!("database {} set {}", database.number, set.id);
+        let mut instances = BTreeSet::new();
+        for number in &set.members {
+            let element = self.elements.get(number).unwrap_or_else(|| panic!("{what}: element {number} exists"));
+            assert_eq!(
+                (element.database, element.set),
+                (database.number, set.id),
+                "{what}: element {number} is its own"
+            );
+            assert!(instances.insert(element.instance), "{what}: copies are on different instances");
+            assert!(members.insert(*number), "{what}: element {number} is in one set only");
+            assert!(element.replaced_by.is_none(), "{what}: element {number} was not replaced");
+        }
+        let copies = self.copies(set).count();
+        let changing = self.topology.wanted.k.is_some() || database.target == Target::Destroyed;
+        assert!(changing || copies == self.k() as usize, "{what} has k copies");
+        assert_eq!(set.members.len(), copies + usize::from(copies == WITNESSED), "{what}: two copies have a witness");
+        assert!(
+            self.copies(set).any(|copy| copy.number == set.preferred_leader),
+            "{what}: its preferred leader is a copy"
+        );
+    }
+
+    /// How new it is.
+    #[must_use]
+    pub fn position(&self) -> Position {
+        Position { era: self.era, sequence: self.sequence }
+    }
+
+    /// Copies of every row; 0 without a grid.
+    pub(crate) fn k(&self) -> u32 {
+        self.grid.as_ref().map_or(0, |grid| grid.k)
+    }
+}
+
+/// The grid itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grid {
+    /// In every store and handshake.
+    pub uuid: Uuid,
+    /// As given to `gridCreate`.
+    pub name: String,
+    /// Copies of every row.
+    pub k: u32,
+    /// When it was made.
+    pub created_ms: Millis,
+}
+
+/// Something that happened, for people.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    /// Sequence of the change that made it.
+    pub sequence: u64,
+    /// When.
+    pub at_ms: Millis,
+    /// One line.
+    pub text: String,
+}
+
+/// Next numbers to give out.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Next {
+    pub(crate) instance: InstanceNumber,
+    pub(crate) database: DatabaseNumber,
+    pub(crate) element: ElementNumber,
+}
+
+/// State of the management group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Model {
+    /// `None` until `gridCreate`.
+    pub grid: Option<Grid>,
+    /// The feature level at which the grid works; never falls.
+    #[serde(default = "first_level", skip_serializing_if = "is_first_level")]
+    pub level: FeatureLevel,
+    /// Which management group this is the state of.
+    #[serde(default, skip_serializing_if = "Era::is_first")]
+    pub era: Era,
+    /// Who manages; `None` as long as the roles of the instances tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) seats: Option<Seats>,
+    /// Instances that come and go.
+    #[serde(default, skip_serializing_if = "Topology::is_untouched")]
+    pub topology: Topology,
+    /// Those of SQL.
+    #[serde(default, skip_serializing_if = "crate::model::roles::Roles::is_untouched")]
+    pub roles: crate::model::roles::Roles,
+    /// Those of certificates.
+    #[serde(default, skip_serializing_if = "crate::model::keys::Keys::is_empty")]
+    pub keys: crate::model::keys::Keys,
+    /// Rises with every accepted change, and leaps with a new era.
+    pub sequence: u64,
+    /// Rises when instances, databases, sets or elements come, go or change their places.
+    pub version: u64,
+    /// Time of the newest change.
+    pub changed_ms: Millis,
+    /// Instances by number.
+    pub instances: BTreeMap<InstanceNumber, Instance>,
+    /// Databases by number.
+    pub databases: BTreeMap<DatabaseNumber, Database>,
+    /// Why the latest `CREATE DATABASE` statements failed.
+    #[serde(default, skip_serializing_if = "Failures::is_empty")]
+    pub(crate) failed_creations: Failures,
+    /// Element records by number.
+    pub elements: BTreeMap<ElementNumber, Element>,
+    /// The newest events, oldest first; at most [`EVENTS_MAX`].
+    pub events: VecDeque<Event>,
+    /// Numbers to give out.
+    pub next: Next,
+}
+
+impl Default for Model {
+    fn default() -> Self {
+        Self {
+            grid: None,
+            level: FIRST_LEVEL,
+            era: Era::default(),
+            seats: None,
+            topology: Topology::default(),
+            roles: Default::default(),
+            keys: Default::default(),
+            sequence: 0,
+            version: 0,
+            changed_ms: 0,
+            instances: BTreeMap::new(),
+            databases: BTreeMap::new(),
+            failed_creations: Failures::new(),
+            elements: BTreeMap::new(),
+            events: VecDeque::new(),
+            next: Next { instance: 1, database: 1, element: 1 },
+        }
+    }
+}

@@ -1,0 +1,497 @@
+//! What a data instance should do, and what a gateway must know: the model, seen by one instance.
+//!
+//! Orders are levels: "this element should be open", not "open it now". An instance compares them with what it has, takes
+//! the next step, and reports. So orders may be lost, repeated or come late without harm, and an instance that keeps the
+//! newest [`Orders`] on its disk can start and serve while no management instance answers.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::model::disconnect::DisconnectMode;
+use crate::model::distribution::Succession;
+use crate::model::durability::Phase;
+use crate::model::generation::{Era, Position};
+use crate::model::level::{DATABASES_LEVEL, ERAS_LEVEL, FeatureLevel, first_level};
+use crate::model::lifecycle::{Status, Target};
+use crate::model::moves::{MemberPlace, Move, Outcome};
+use crate::model::options::Options;
+use crate::model::{
+    DatabaseNumber, DistributionMap, ElementNumber, ID_BITS, Instance, InstanceNumber, Model, ReplicaSet, SetId,
+};
+
+/// The feature level from which all gateways know [`SetDirectory::tolerated_full_disks`].
+const TOLERATED_FULL_DISKS_LEVEL: u32 = 3;
+
+/// Everything that one instance is told.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Orders {
+    /// The grid they come from.
+    pub grid: Uuid,
+    /// Sequence of the model they were made from. See [`Orders::position`].
+    pub sequence: u64,
+    /// Version of the model's shape.
+    pub version: u64,
+    /// The feature level at which the grid works: what may be written and sent.
+    #[serde(default = "first_level")]
+    pub level: FeatureLevel,
+    /// Every instance of the grid.
+    pub instances: Vec<PeerInstance>,
+    /// Every database, for gateways.
+    pub databases: Vec<DatabaseDirectory>,
+    /// The elements of the instance that is told.
+    pub elements: Vec<ElementOrder>,
+    /// From feature level 2 on the model itself, without its events: so any instance can pass orders on, and begin a new era.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model: Option<Box<Model>>,
+}
+
+impl Orders {
+    /// Orders with a lower one than those at hand are late, or come from managers whose time is over: ignore them.
+    #[must_use]
+    pub fn position(&self) -> Position {
+        Position { era: self.model.as_ref().map_or_else(Era::default, |model| model.era), sequence: self.sequence }
+    }
+}
+
+/// An instance, as the others know it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerInstance {
+    /// Number.
+    pub number: InstanceNumber,
+    /// `host.instance`.
+    pub name: String,
+    /// Where SQL clients reach it.
+    pub sql_address: String,
+    /// Where the others reach it.
+    pub peer_address: String,
+    /// Holds elements.
+    pub data: bool,
+    /// Is a member of the management group.
+    pub management: bool,
+    /// Newest start that management knows; older ones are over.
+    pub incarnation: u64,
+    /// The random number of that start, if it is recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start: Option<u64>,
+}
+
+/// What a gateway needs to use a database.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabaseDirectory {
+    /// Number.
+    pub number: DatabaseNumber,
+    /// Name.
+    pub name: String,
+    /// Whether sessions are wanted.
+    pub open: bool,
+    /// Whether it is wanted in memory; sessions that are left when it is not are ended.
+    pub loaded: bool,
+    /// A wish to disconnect sessions on which the instance that is told has still to act: its number, and how.
+    #[serde(default)]
+    pub disconnect: Option<(u64, DisconnectMode)>,
+    /// Its replica sets, in the operators' order.
+    pub sets: Vec<SetDirectory>,
+    /// Slots to sets, as management has recorded them. Transactions go by the map that is stored in the database, which has this version at least.
+    pub map: DistributionMap,
+    /// How many sets it was made with, if those are not the ones above.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_sets: Option<u32>,
+    /// The sets that will never answer again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub successions: Vec<Succession>,
+    /// Slots of those are still to be served again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub recovering: bool,
+    /// How many restores lie between it and a database that was created empty.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub lineage: u16,
+    /// Unless it is 1, and has always been.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub durability: Option<DurabilityOrder>,
+    /// The level that its sessions begin with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub isolation: Option<crate::model::Isolation>,
+    /// The options of `CREATE DATABASE`.
+    #[serde(default, skip_serializing_if = "Options::is_default")]
+    pub options: Options,
+    /// Sessions must treat it as nonexistent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_hidden: bool,
+}
+
+/// What a gateway must know of the durability of a database.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DurabilityOrder {
+    /// How commits are acknowledged.
+    pub phase: Phase,
+    /// See [`Durability::since`](crate::durability::Durability::since).
+    pub since: u64,
+    /// A set has no majority, perhaps the one whose leader makes the epochs.
+    pub has_lost_set: bool,
+}
+
+fn is_zero(number: &u16) -> bool {
+    *number == 0
+}
+
+/// One replica set: the Raft group of its database's number and its id.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetDirectory {
+    /// Id.
+    pub id: SetId,
+    /// Number that operators see.
+    pub number: u32,
+    /// Its members, and the elements that are becoming ones.
+    pub members: Vec<MemberPlace>,
+    /// Which of them should lead.
+    pub preferred_leader: ElementNumber,
+    /// The instance of one of them whose disk is down to its reserve, by name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub short_of_room: Option<String>,
+    /// All such instances, if the set goes on accepting writes without them; otherwise empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tolerated_full_disks: Vec<InstanceNumber>,
+}
+
+/// What should become of an element.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Goal {
+    /// In memory, taking sessions.
+    Open,
+    /// In memory, no sessions.
+    Loaded,
+    /// Files on disk, not in memory.
+    Unloaded,
+    /// No files.
+    Destroyed,
+}
+
+/// What one element should be.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ElementOrder {
+    /// Which.
+    pub element: ElementNumber,
+    /// Its database.
+    pub database: DatabaseNumber,
+    /// Name of the database.
+    pub database_name: String,
+    /// Its replica set.
+    pub set: SetId,
+    /// What to bring it to.
+    pub goal: Goal,
+    /// What failed is tried again only when this rises, or after a start of the instance.
+    pub attempt: u32,
+    /// Its files were made once: if they are missing they are lost, and it reports `load failed` instead of making them.
+    pub created: bool,
+    /// Founds the group, together with the other members, when it is made; otherwise it is made empty and its leader
+    /// lets it in.
+    pub founder: bool,
+    /// The members that the group should have. The leader changes the membership towards them.
+    pub members: Vec<MemberPlace>,
+    /// Which member should lead. A leader that is not this one hands over once that one has caught up.
+    pub preferred_leader: ElementNumber,
+    /// What management has recorded: tells an instance which reports got through.
+    pub recorded: Status,
+    /// The feature level at which the log of its replica set should be applied.
+    #[serde(default = "first_level")]
+    pub level: FeatureLevel,
+    /// What else a leader needs to know about the members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steering: Option<Steering>,
+    /// It is not made empty, but from what this element of the generation before has here: its number, and its set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seed: Option<(ElementNumber, SetId)>,
+    /// As that was at the epoch with this timestamp.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub back_to: Option<u64>,
+    /// It may acknowledge commits that it has not synced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_relaxed: bool,
+    /// It is not to run, but to wait for seed and say what it has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_halted: bool,
+    /// The disk of some member of its set is down to its reserve.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_short_of_room: bool,
+}
+
+/// What a data instance should have.
+#[must_use]
+pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<ElementOrder> {
+    let hosted = model.elements.values().filter(|element| element.instance == instance);
+    hosted
+        .filter(|element| element.status != Status::Destroyed)
+        .map(|element| {
+            let database = &model.databases[&element.database];
+            let set = database.sets.iter().find(|set| set.id == element.set);
+            let goal = match database.target {
+                _ if element.replaced_by.is_some() || element.status.is_gone() => Goal::Destroyed,
+                Target::Destroyed => Goal::Destroyed,
+                _ if element.status.is_evicted() => Goal::Unloaded,
+                Target::Unloaded => Goal::Unloaded,
+                Target::Loaded => Goal::Loaded,
+                Target::Open => Goal::Open,
+            };
+            ElementOrder {
+                element: element.number,
+                database: database.number,
+                database_name: database.name.clone(),
+                set: element.set,
+                goal,
+                attempt: element.attempt,
+                created: element.created,
+                // Once one of the founders was replaced, the group is long founded, with another membership than the one here.
+                founder: element.founder
+                    && set.is_some_and(|set| set.members.iter().all(|member| model.elements[member].founder)),
+                members: set.map_or_else(Vec::new, |set| places(model, &set.members)),
+                preferred_leader: set.map_or(0, |set| set.preferred_leader),
+                recorded: element.status,
+                steering: (model.level >= ERAS_LEVEL).then(|| Steering {
+                    moving: set.and_then(|set| set.moving.clone()),
+                    paused: model.topology.paused,
+                    bandwidth: match &database.distribution {
+                        own if own.goal.is_some() && own.bandwidth > 0 => own.bandwidth,
+                        _ => model.topology.bandwidth,
+                    },
+                    witnesses: set
+                        .iter()
+                        .flat_map(|set| all_places(model, set))
+                        .map(|place| place.element)
+                        .filter(|element| model.elements[element].witness)
+                        .collect(),
+                    departed: model.topology.departed.keys().copied().collect(),
+                    is_pinned: set.is_some_and(|set| model.topology.pinned.contains(&set.preferred_leader)),
+                }),
+                level: model.level,
+                back_to: element.back_to,
+                is_relaxed: !element.witness
+                    && model.set_of(element).is_some_and(|set| model.is_relaxed(database, set)),
+                is_halted: !element.witness && database.durability.phase == Phase::GoingBack,
+                is_short_of_room: set.is_some_and(|set| short_of_room(model, set).is_some()),
+                seed: element.seed.map(|seed| (seed, element.set - (1 << ID_BITS))),
+            }
+        })
+        .collect()
+}
+
+/// Everything to tell an instance; `None` before the grid exists.
+#[must_use]
+pub fn orders(model: &Model, instance: InstanceNumber) -> Option<Orders> {
+    let grid = model.grid.as_ref()?;
+    Some(Orders {
+        grid: grid.uuid,
+        sequence: model.sequence,
+        version: model.version,
+        level: model.level,
+        instances: model.instances.values().map(|instance| peer(model, instance)).collect(),
+        databases: directory(model, instance),
+        elements: reconcile(model, instance),
+        model: (model.level >= ERAS_LEVEL).then(|| Box::new(Model { events: VecDeque::new(), ..model.clone() })),
+    })
+}
+
+fn peer(model: &Model, instance: &Instance) -> PeerInstance {
+    PeerInstance {
+        number: instance.number,
+        name: instance.full_name(),
+        sql_address: instance.spec.sql_address.clone(),
+        peer_address: instance.spec.peer_address.clone(),
+        data: instance.spec.data,
+        management: model.manages(instance),
+        incarnation: instance.incarnation,
+        start: instance.start,
+    }
+}
+
+/// The databases, as the gateway of an instance needs them.
+#[must_use]
+pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirectory> {
+    model
+        .databases
+        .values()
+        .map(|database| DatabaseDirectory {
+            number: database.number,
+            name: database.name.clone(),
+            open: database.target == Target::Open,
+            loaded: matches!(database.target, Target::Open | Target::Loaded),
+            disconnect: database
+                .disconnect
+                .as_ref()
+                .filter(|wish| wish.is_pending(instance))
+                .map(|wish| (wish.number, wish.mode)),
+            sets: database
+                .sets
+                .iter()
+                .zip(1..)
+                .map(|(set, number)| SetDirectory {
+                    id: set.id,
+                    number,
+                    members: all_places(model, set),
+                    preferred_leader: set.preferred_leader,
+                    short_of_room: short_of_room(model, set).map(Instance::full_name),
+                    tolerated_full_disks: tolerated_full_disks(model, set),
+                })
+                .collect(),
+            map: database.map.clone(),
+            first_sets: database.distribution.first_sets,
+            lineage: database.backups.lineage,
+            isolation: database.isolation,
+            options: database.options.clone(),
+            is_hidden: model.level >= DATABASES_LEVEL && database.is_hidden(),
+            durability: (!database.durability.is_untouched()).then(|| DurabilityOrder {
+                phase: database.durability.phase,
+                since: database.durability.since,
+                has_lost_set: model.has_lost_set(database),
+            }),
+            successions: database.distribution.successions.clone(),
+            recovering: database.distribution.is_recovering(),
+        })
+        .collect()
+}
+
+/// The members of a set, and those that are coming.
+fn all_places(model: &Model, set: &ReplicaSet) -> Vec<MemberPlace> {
+    let mut all = places(model, &set.members);
+    all.extend(set.moving.iter().flat_map(|moving| &moving.to));
+    all
+}
+
+/// An instance that has to take what is written to a set, and has no room for it.
+pub(crate) fn short_of_room<'a>(model: &'a Model, set: &ReplicaSet) -> Option<&'a Instance> {
+    let mut instances = all_places(model, set).into_iter().filter_map(|place| model.instances.get(&place.instance));
+    instances.find(|instance| instance.is_short_of_room)
+}
+
+/// The set's instances whose disks are nearly full, if the running copies with free space are a majority. A move needs
+/// its new members too, so it tolerates none.
+pub(crate) fn tolerated_full_disks(model: &Model, set: &ReplicaSet) -> Vec<InstanceNumber> {
+    let members = places(model, &set.members);
+    let instance = |place: &MemberPlace| model.instances.get(&place.instance);
+    let copies = members.iter().filter(|place| !model.elements[&place.element].witness).filter_map(instance);
+    let with_room = copies.filter(|instance| instance.up && !instance.is_short_of_room).count();
+    if model.level < TOLERATED_FULL_DISKS_LEVEL || set.moving.is_some() || with_room * 2 <= members.len() {
+        return Vec::new();
+    }
+    members.iter().filter_map(instance).filter(|it| it.is_short_of_room).map(|it| it.number).collect()
+}
+
+fn places(model: &Model, members: &[ElementNumber]) -> Vec<MemberPlace> {
+    members
+        .iter()
+        .map(|element| MemberPlace { element: *element, instance: model.elements[element].instance })
+        .collect()
+}
+
+/// What a leader is told about the members of its set, from feature level 2 on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Steering {
+    /// The move under way.
+    pub moving: Option<Move>,
+    /// It is to wait.
+    pub paused: bool,
+    /// The most bytes a second of its copy; 0: any.
+    pub bandwidth: u64,
+    /// Instances whose transactions have ended for ever.
+    pub departed: Vec<InstanceNumber>,
+    /// The elements of the set that keep no rows.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub witnesses: Vec<ElementNumber>,
+    /// The preferred leader is to lead wherever the load comes from.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_pinned: bool,
+}
+
+impl ElementOrder {
+    /// The move under way in its set.
+    #[must_use]
+    pub fn moving(&self) -> Option<&Move> {
+        self.steering.as_ref()?.moving.as_ref()
+    }
+
+    /// The elements of its set that keep no rows.
+    #[must_use]
+    pub fn witnesses(&self) -> &[ElementNumber] {
+        self.steering.as_ref().map_or(&[], |steering| &steering.witnesses)
+    }
+
+    /// Whether the lead of its set may go where the load comes from. Not at feature level 1, whose programs would hand it back.
+    #[must_use]
+    pub fn may_follow_load(&self) -> bool {
+        self.steering.as_ref().is_some_and(|steering| !steering.is_pinned)
+    }
+
+    /// Whether an element of its set could serve the rows in its place.
+    #[must_use]
+    pub fn is_another_copy(&self, element: ElementNumber) -> bool {
+        element != self.element && !self.witnesses().contains(&element)
+    }
+
+    /// The voters that a leader is to bring about, and what it reports when it has. During a joint change, `votes` speaks of where that leads.
+    pub fn aim(&self, votes: impl Fn(ElementNumber) -> bool) -> (Vec<MemberPlace>, Option<Outcome>) {
+        let mut members = self.members.clone();
+        let Some(Steering { moving: Some(Move { id, ref from, ref to, abandoned }), paused, .. }) = self.steering
+        else {
+            return (members, None);
+        };
+        let begun = to.first().map_or_else(|| !from.iter().any(|old| votes(*old)), |new| votes(new.element));
+        let arrived = begun || !(abandoned || paused);
+        if arrived {
+            members.retain(|member| !from.contains(&member.element));
+            members.extend(to);
+        }
+        (members, (arrived || abandoned).then_some(Outcome { id, arrived }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing;
+
+    fn goals(model: &Model, instance: InstanceNumber) -> Vec<(ElementNumber, Goal, bool)> {
+        reconcile(model, instance).iter().map(|order| (order.element, order.goal, order.founder)).collect()
+    }
+
+    #[test]
+    fn an_instance_is_told_its_own_elements() {
+        let model = testing::a1_open();
+        assert_eq!(goals(&model, 2), [(2, Goal::Open, true), (5, Goal::Open, true), (8, Goal::Open, true)]);
+        let order = &reconcile(&model, 2)[1];
+        let members: Vec<_> = order.members.iter().map(|member| (member.element, member.instance)).collect();
+        assert_eq!((order.set, order.preferred_leader, members), (2, 5, vec![(4, 1), (5, 2), (6, 3)]));
+        assert!(order.created);
+    }
+
+    #[test]
+    fn a_replaced_element_is_destroyed_and_its_successor_joins() {
+        let mut model = testing::a1_open();
+        testing::report(&mut model, 2, &[(5, Status::LoadFailed, "files are missing")]);
+        testing::replace(&mut model, 5);
+        assert_eq!(
+            goals(&model, 2),
+            [(2, Goal::Open, true), (5, Goal::Destroyed, false), (8, Goal::Open, true), (10, Goal::Open, false)]
+        );
+        assert_eq!(
+            goals(&model, 1),
+            [(1, Goal::Open, true), (4, Goal::Open, false), (7, Goal::Open, true)],
+            "nobody founds a set anew whose members are not the first ones"
+        );
+        let order = &reconcile(&model, 2)[3];
+        assert!(!order.created, "its files are still to be made");
+        assert_eq!(order.members.iter().map(|member| member.element).collect::<Vec<_>>(), [4, 10, 6]);
+        assert_eq!(order.preferred_leader, 10);
+    }
+
+    #[test]
+    fn every_slot_has_a_set() {
+        let model = testing::a1_open();
+        let map = &directory(&model, 1)[0].map;
+        for set in 1..=3 {
+            let slots = map.slots.iter().filter(|slot| **slot == set).count();
+            assert!((1365..=1366).contains(&slots), "set {set} holds {slots} slots");
+        }
+    }
+}

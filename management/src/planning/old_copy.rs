@@ -1,0 +1,102 @@
+//! Whether an instance may go on with an old copy of its data directory.
+//!
+//! Such a copy has forgotten votes and acknowledged entries. That harms no consensus only where it votes alone, so every other part that the instance has
+//! in the grid is an obstacle.
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+use uuid::Uuid;
+
+use super::desired_state::ElementOrder;
+use crate::model::{InstanceNumber, Model};
+
+/// Why it may not. Instances are named as `host.instance`.
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// No instance has this directory.
+    #[error("the grid no longer knows this data directory; see: quorate-admin gridDisplay")]
+    Unknown,
+    /// It runs on another copy.
+    #[error("the grid considers {0} to be running: stop that process, and try again")]
+    Up(String),
+    /// Others count on its votes in a replica set.
+    #[error(
+        "{0} shares replica sets with other instances, which have newer rows; replace it instead: quorate-admin \
+         instanceReplace {0} -apply"
+    )]
+    Shares(String),
+    /// Newcomers may have later entries of a replica set.
+    #[error(
+        "a replica set of {0} was being copied to other instances, which may have newer rows: only its newest data \
+         directory can be used"
+    )]
+    Moving(String),
+    /// Its log names voters that are gone, so it would never lead.
+    #[error(
+        "this copy was made when its replica sets had other members, and would wait for them forever: use a later copy"
+    )]
+    OtherMembers,
+    /// Others count on its votes in management.
+    #[error(
+        "{0} is a management instance, and this copy lacks its Raft votes. First run: quorate-admin mgmtStandbyStop {0}"
+    )]
+    Manages(String),
+}
+
+impl Model {
+    /// The instance of a data directory, if it may go on with an old copy of that.
+    ///
+    /// # Errors
+    /// What has to be done first, or instead.
+    pub fn may_go_back(&self, directory: Uuid) -> Result<InstanceNumber, Obstacle> {
+        let instance =
+            self.instances.values().find(|known| known.spec.identity == directory).ok_or(Obstacle::Unknown)?;
+        let mut hosted = self
+            .elements
+            .values()
+            .filter(|element| element.instance == instance.number && element.replaced_by.is_none());
+        if hosted.clone().any(|element| self.set_of(element).is_none_or(|set| set.members.len() > 1)) {
+            Err(Obstacle::Shares(instance.full_name()))
+        } else if hosted.any(|element| self.set_of(element).is_some_and(|set| set.moving.is_some())) {
+            Err(Obstacle::Moving(instance.full_name()))
+        } else if self.manages(instance) {
+            Err(Obstacle::Manages(instance.full_name()))
+        } else if instance.up {
+            Err(Obstacle::Up(instance.full_name()))
+        } else {
+            Ok(instance.number)
+        }
+    }
+}
+
+/// Whether the elements that a copy had `then`, and is to run `now`, voted alone then too.
+///
+/// # Errors
+/// [`Obstacle::OtherMembers`].
+pub fn voted_alone(then: &[ElementOrder], now: &[ElementOrder]) -> Result<(), Obstacle> {
+    let mut kept = then.iter().filter(|old| now.iter().any(|order| order.element == old.element));
+    kept.all(|old| old.members.len() == 1 && old.moving().is_none()).then_some(()).ok_or(Obstacle::OtherMembers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{instance_down, loaded, spec};
+
+    #[test]
+    fn a_copy_from_before_k_fell_is_refused() {
+        let [shared, alone] = [3, 1].map(|k| crate::planning::desired_state::reconcile(&loaded(3, k, Some(1)), 1));
+        assert_eq!((voted_alone(&shared, &alone), voted_alone(&alone, &alone)), (Err(Obstacle::OtherMembers), Ok(())));
+    }
+
+    #[test]
+    fn only_who_votes_alone_and_is_down_may_go_back() {
+        let ask = |model: &Model, instance| model.may_go_back(spec(instance).identity);
+        assert!(matches!(ask(&loaded(6, 3, None), 4), Err(Obstacle::Shares(_))));
+        let mut model = loaded(4, 1, None);
+        assert!(matches!(ask(&model, 3), Err(Obstacle::Manages(_))));
+        assert!(matches!(ask(&model, 4), Err(Obstacle::Up(_))));
+        instance_down(&mut model, 4);
+        assert_eq!((ask(&model, 4), ask(&model, 5)), (Ok(4), Err(Obstacle::Unknown)));
+    }
+}

@@ -1,0 +1,110 @@
+//! What the active management instance does without being asked.
+//!
+//! A pure function of the model: the active one calls [`due`] after every change and proposes what it returns. Doing so twice
+//! does no harm, so it may die between any two steps.
+
+use super::planner::{self, Next};
+use crate::commands::Command;
+use crate::commands::durability::Change;
+use crate::model::durability::Phase;
+use crate::model::lifecycle::{Status, Target};
+use crate::model::{Element, InstanceNumber, Millis, Model};
+
+/// How an instance starts the message of a `load failed` whose files are gone or fail their checksums: such an element
+/// cannot be repaired, only replaced.
+pub const LOST_FILES: &str = "files lost or damaged";
+
+impl Element {
+    pub(crate) fn has_lost_files(&self) -> bool {
+        (self.status == Status::LoadFailed && self.message.starts_with(LOST_FILES))
+            || (self.status == Status::WaitingForSeed && self.is_forgetful())
+    }
+}
+
+/// Commands to propose now. An instance `is_current` if it has reported since it heard of this very model.
+#[must_use]
+pub fn due(model: &Model, now: Millis, is_current: impl Fn(InstanceNumber) -> bool) -> Vec<Command> {
+    let replaceable = model.elements.values().filter(|element| {
+        // A forgetful copy has rows that may be needed. What is recorded of the others may be from before they lost their power too.
+        let helps =
+            |other: &Element| other.status.is_loaded() && (!element.is_forgetful() || is_current(other.instance));
+        is_replaceable(model, element, helps)
+    });
+    let step = match planner::next(model, now) {
+        Next::Do(command) => Some(command),
+        Next::Wait(_) | Next::Done => None,
+    };
+    replaceable
+        .map(|element| Command::ReplaceElement {
+            element: element.number,
+            message: element.message.clone(),
+            at_ms: now,
+        })
+        .chain(step)
+        .chain(model.going_back(now))
+        .collect()
+}
+
+/// Whether an element will be replaced without being asked for, now or once others are loaded that are about to be.
+#[must_use]
+pub fn will_be_replaced(model: &Model, element: &Element) -> bool {
+    is_replaceable(model, element, |other| other.status.is_loaded() || other.status == Status::Loading)
+}
+
+/// Whether an element is beyond repair while a majority of its set `helps` to feed and let in a new one.
+fn is_replaceable(model: &Model, element: &Element, helps: impl Fn(&Element) -> bool) -> bool {
+    if !element.has_lost_files() || model.is_moving(element) {
+        return false;
+    }
+    let database = &model.databases[&element.database];
+    // It may be the best that there is to go back from.
+    let wanted = database.target >= Target::Loaded && database.durability.phase != Phase::GoingBack;
+    let Some(set) = model.set_of(element) else { return false };
+    let helpers = model.members(set).filter(|member| helps(member)).count();
+    wanted && helpers * 2 > set.members.len()
+}
+
+impl Model {
+    /// Takes databases back whose copies have said enough.
+    pub(crate) fn going_back(&self, now: Millis) -> impl Iterator<Item = Command> {
+        let ready =
+            self.databases.values().filter(|database| self.plan(database, database.durability.is_insisted).is_some());
+        ready.map(move |database| Command::Durability {
+            name: database.name.clone(),
+            change: Change::GoBack,
+            at_ms: now,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{self, report};
+
+    #[test]
+    fn lost_files_are_replaced_while_a_majority_is_loaded() {
+        let mut model = testing::a1_open();
+        report(&mut model, 2, &[(5, Status::LoadFailed, "files lost or damaged: elements/5 is missing")]);
+        assert_eq!(
+            due(&model, 9, |_| true),
+            [Command::ReplaceElement {
+                element: 5,
+                message: "files lost or damaged: elements/5 is missing".to_owned(),
+                at_ms: 9,
+            }]
+        );
+        assert!(will_be_replaced(&model, &model.elements[&5]));
+        testing::instance_down(&mut model, 3);
+        assert!(!will_be_replaced(&model, &model.elements[&5]));
+        assert_eq!(due(&model, 9, |_| true), [], "one of three cannot let a new element in");
+    }
+
+    #[test]
+    fn what_can_be_repaired_is_left_to_the_operator() {
+        let mut model = testing::a1_open();
+        report(&mut model, 2, &[(5, Status::LoadFailed, "permission denied")]);
+        assert_eq!(due(&model, 9, |_| true), []);
+        assert!(!will_be_replaced(&model, &model.elements[&5]));
+    }
+}

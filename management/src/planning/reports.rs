@@ -1,0 +1,90 @@
+//! Turns the heartbeat of an instance into commands. A heartbeat without changes needs no log entry.
+
+use serde::{Deserialize, Serialize};
+
+use crate::commands::durability::Change;
+use crate::commands::keys;
+use crate::commands::{Command, ElementReport};
+use crate::model::durability::Attempt;
+use crate::model::level::ERAS_LEVEL;
+use crate::model::{DatabaseNumber, InstanceNumber, Millis, Model};
+
+impl Model {
+    /// What is to be recorded when an instance says that it uses this key.
+    #[must_use]
+    pub fn news_of_key(&self, instance: InstanceNumber, key: &str) -> Option<keys::Change> {
+        let is_news = self.instances.contains_key(&instance) && self.keys.present(instance) != Some(key);
+        (is_news && self.level >= ERAS_LEVEL && !self.refused_keys().contains(key))
+            .then(|| keys::Change::Used(instance, key.to_owned()))
+    }
+
+    /// The commands that a report calls for: none when it says nothing new.
+    #[must_use]
+    pub fn news(&self, report: &InstanceReport, now: Millis) -> Vec<Command> {
+        let Some(instance) = self.instances.get(&report.instance) else { return Vec::new() };
+        let mut commands = Vec::new();
+        let start = report.start.filter(|_| self.level >= 2);
+        let is_unrecorded = start.is_some() && instance.start.is_none() && report.incarnation == instance.incarnation;
+        if !instance.up || report.incarnation > instance.incarnation || is_unrecorded {
+            commands.push(Command::InstanceUp {
+                instance: report.instance,
+                incarnation: report.incarnation,
+                start,
+                at_ms: now,
+            });
+        }
+        let is_short = report.is_short_of_room;
+        if self.level >= 2 && report.incarnation >= instance.incarnation && is_short != instance.is_short_of_room {
+            commands.push(Command::InstanceRoom { instance: report.instance, is_short, at_ms: now });
+        }
+        let elements: Vec<ElementReport> =
+            report.elements.iter().filter(|element| self.is_news(element)).cloned().collect();
+        if !elements.is_empty() {
+            commands.push(Command::ReportElements {
+                instance: report.instance,
+                incarnation: report.incarnation,
+                elements,
+                at_ms: now,
+            });
+        }
+        commands
+    }
+
+    /// What has to be recorded when an instance names this supervisor.
+    #[must_use]
+    pub fn news_of_supervisor(
+        &self,
+        instance: InstanceNumber,
+        address: Option<&String>,
+        now: Millis,
+    ) -> Option<Command> {
+        let is_news = self.level >= 2 && self.instances.get(&instance)?.supervisor.as_ref() != address;
+        is_news.then(|| Command::InstanceSupervisor { instance, address: address.cloned(), at_ms: now })
+    }
+
+    /// The command that a gateway's attempt calls for. `heard` is the newest sequence that all instances act on that are up.
+    #[must_use]
+    pub fn news_of_epoch(&self, number: DatabaseNumber, attempt: Attempt, heard: u64, now: Millis) -> Option<Command> {
+        let database = self.databases.get(&number).filter(|_| !attempt.is_made || heard >= attempt.since)?;
+        let command =
+            Command::Durability { name: database.name.clone(), change: Change::Attempted(attempt), at_ms: now };
+        self.phase_after(database, attempt).map(|_| command)
+    }
+}
+
+/// What a data instance sends to the active management instance: when something changed, and as its heartbeat.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InstanceReport {
+    /// Sender.
+    pub instance: InstanceNumber,
+    /// Which of its starts.
+    pub incarnation: u64,
+    /// The random number of that start; released programs have none.
+    #[serde(default)]
+    pub start: Option<u64>,
+    /// Every element it knows of, with what is the case now.
+    pub elements: Vec<ElementReport>,
+    /// Its disk is down to the reserve.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_short_of_room: bool,
+}

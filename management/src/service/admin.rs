@@ -1,0 +1,280 @@
+//! The operators' gRPC service, over whatever runs the management group.
+//!
+//! Any instance takes any request. The server implements [`Port`]; this file decides, forwards to the active management
+//! instance when that is another one, turns refusals into statuses, and answers with the last known state, marked stale, when
+//! no majority of the management instances can be reached.
+//!
+//! What a failed request means is exact, since tools act on it: UNAVAILABLE: nothing was decided, ask again; ABORTED: the outcome
+//! is unknown, look at the status first; every other code is a refusal.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_proto::admin::{self as pb, AdminClient};
+use tokio::time::Instant;
+use tonic::metadata::MetadataValue;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Request, Response, Status as GrpcStatus};
+use tracing::{info, warn};
+
+use super::caller::on_behalf_of;
+use super::live::LiveView;
+use super::port::{Port, PortError};
+use super::refusal::refusal;
+use crate::commands::{Command, Refused, Reply};
+use crate::model::lifecycle::Target;
+use crate::model::{Database, Millis, Model};
+
+/// How long a request waits for an active management instance to appear: an ordinary failover takes less.
+pub const ACTIVE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a connection to another instance may take.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How often another instance that owes an answer is asked for a sign of life, and how long it may take to give one: a process that hangs, or a
+/// network that swallows everything, is no reason to wait for ever.
+const LIFE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(2));
+
+/// Between two looks for the active instance.
+pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(50);
+
+/// Counts how often a request was forwarded.
+const FORWARDED: &str = "quorate-forwarded";
+
+/// From a data instance to a management instance, and from there to the active one.
+const FORWARDED_MAX: u32 = 2;
+
+/// Implements `quorate.admin.v1.Admin` over a [`Port`].
+#[derive(Debug)]
+pub struct AdminService<P> {
+    pub(super) port: Arc<P>,
+    /// Held from the look whether instances can be spared until that is acted on.
+    pub(super) sparing: tokio::sync::Mutex<()>,
+}
+
+impl<P: Port> AdminService<P> {
+    /// The service of one instance.
+    pub fn new(port: Arc<P>) -> Self {
+        Self { port, sparing: tokio::sync::Mutex::default() }
+    }
+
+    /// Asks the group, here or where it decides, until somebody answers or the time is up.
+    pub(super) async fn ask<Q, T, F, A>(
+        &self,
+        request: &Request<Q>,
+        here: impl Fn() -> F + Send,
+        there: impl Fn(AdminClient<Channel>, Request<Q>) -> A + Send,
+    ) -> Result<Answer<T>, PortError>
+    where
+        Q: Clone + Send + Sync,
+        F: Future<Output = Result<T, PortError>> + Send,
+        A: Future<Output = Result<Response<T>, GrpcStatus>> + Send,
+    {
+        let hops = hops(request);
+        let forwarded = hops >= FORWARDED_MAX;
+        let until = Instant::now() + ACTIVE_TIMEOUT;
+        let mut reason = "no active management instance is known".to_owned();
+        loop {
+            match here().await {
+                Err(PortError::NotActive { active: Some(address) }) if !forwarded => {
+                    match connect(&*self.port, &address).await {
+                        Ok(client) => {
+                            let mut copy = Request::new(request.get_ref().clone());
+                            copy.metadata_mut().insert(FORWARDED, MetadataValue::from(hops + 1));
+                            on_behalf_of(request, &mut copy);
+                            match there(client, copy).await {
+                                // It had just stepped down: nothing was decided there.
+                                Err(status) if is_not_active(&status) => reason = status.message().to_owned(),
+                                answer => return Ok(Answer::There(answer)),
+                            }
+                        }
+                        Err(error) => {
+                            reason = format!("the active management instance {address} does not answer: {error}")
+                        }
+                    }
+                }
+                Err(PortError::NotActive { .. }) if forwarded => {
+                    return Err(PortError::NotActive { active: None });
+                }
+                Err(PortError::NotActive { .. }) => {}
+                Err(PortError::NoMajority(why)) => reason = why,
+                answer => return answer.map(Answer::Here),
+            }
+            if Instant::now() >= until {
+                return Err(PortError::NoMajority(reason));
+            }
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+    }
+
+    /// Answers what has no stale answer.
+    pub(super) async fn inquire<Q, T, F, A>(
+        &self,
+        request: &Request<Q>,
+        here: impl Fn() -> F + Send,
+        there: impl Fn(AdminClient<Channel>, Request<Q>) -> A + Send,
+    ) -> Result<Response<T>, GrpcStatus>
+    where
+        Q: Clone + Send + Sync,
+        F: Future<Output = Result<T, PortError>> + Send,
+        A: Future<Output = Result<Response<T>, GrpcStatus>> + Send,
+    {
+        match self.ask(request, here, there).await {
+            Ok(Answer::Here(reply)) => Ok(Response::new(reply)),
+            Ok(Answer::There(answer)) => answer,
+            Err(error) => Err(refusal(error)),
+        }
+    }
+
+    /// Proposes a change of a database.
+    pub(super) async fn change<Q, A>(
+        &self,
+        request: Request<Q>,
+        subject: (String, Option<String>),
+        command: impl Fn(Millis) -> Command + Send + Sync,
+        there: impl Fn(AdminClient<Channel>, Request<Q>) -> A + Send,
+    ) -> Result<Response<pb::DbChangeReply>, GrpcStatus>
+    where
+        Q: Clone + Send + Sync,
+        A: Future<Output = Result<Response<pb::DbChangeReply>, GrpcStatus>> + Send,
+    {
+        self.change_if(request, subject, || std::future::ready(Ok(())), command, there).await
+    }
+
+    /// Proposes a change of a database if it is allowed at the moment, for a reason that the model does not know.
+    pub(super) async fn change_if<Q, F, A>(
+        &self,
+        request: Request<Q>,
+        subject: (String, Option<String>),
+        allowed: impl Fn() -> F + Send + Sync,
+        command: impl Fn(Millis) -> Command + Send + Sync,
+        there: impl Fn(AdminClient<Channel>, Request<Q>) -> A + Send,
+    ) -> Result<Response<pb::DbChangeReply>, GrpcStatus>
+    where
+        Q: Clone + Send + Sync,
+        F: Future<Output = Result<(), PortError>> + Send,
+        A: Future<Output = Result<Response<pb::DbChangeReply>, GrpcStatus>> + Send,
+    {
+        let (database, instance) = subject;
+        let propose = || {
+            let (allowed, command) = (allowed(), command(self.port.now_ms()));
+            let subject = (database.clone(), instance.clone());
+            async move {
+                allowed.await?;
+                let reply = self.port.propose(command).await?.map_err(PortError::Refused)?;
+                let (sequence, already) = match reply {
+                    Reply::Changed { sequence } => (sequence, false),
+                    Reply::Already { sequence } => (sequence, true),
+                    Reply::Registered { .. } | Reply::Reported { .. } => {
+                        return Err(PortError::Failed(format!("unexpected reply to a change: {reply:?}")));
+                    }
+                };
+                info!(database = subject.0, sequence, already, "operator's change recorded");
+                Ok(pb::DbChangeReply { database: subject.0, sequence, already, instance: subject.1 })
+            }
+        };
+        match self.ask(&request, propose, there).await {
+            Ok(Answer::Here(reply)) => Ok(Response::new(reply)),
+            // The connection broke after the request was sent: whether it was taken is not known.
+            Ok(Answer::There(Err(status))) if status.details().is_empty() => {
+                Err(refusal(PortError::Unknown(status.message().to_owned())))
+            }
+            Ok(Answer::There(answer)) => answer,
+            Err(error) => Err(refusal(error)),
+        }
+    }
+
+    /// The model once every instance of a new grid is up, so that nobody is shown as missing who is about to appear; or as it is after
+    /// [`ACTIVE_TIMEOUT`].
+    pub(super) async fn all_up(&self, made: Arc<Model>) -> Arc<Model> {
+        let until = Instant::now() + ACTIVE_TIMEOUT;
+        let mut model = made;
+        while !model.instances.values().all(|instance| instance.up) && Instant::now() < until {
+            tokio::time::sleep(LOOK_AGAIN).await;
+            model = self.port.last_known().unwrap_or(model);
+        }
+        model
+    }
+
+    /// Answers a question from the newest state, or from the last known one with the reason why it is stale.
+    pub(super) async fn question<Q, T, A>(
+        &self,
+        request: Request<Q>,
+        answer: impl Fn(&Model, &LiveView) -> Result<T, Refused> + Send + Sync,
+        there: impl Fn(AdminClient<Channel>, Request<Q>) -> A + Send + Sync,
+        stale: impl Fn(&mut T, pb::Stale) + Send,
+    ) -> Result<Response<T>, GrpcStatus>
+    where
+        Q: Clone + Send + Sync,
+        T: Send,
+        A: Future<Output = Result<Response<T>, GrpcStatus>> + Send,
+    {
+        let read = || async {
+            let model = self.port.read().await?;
+            answer(&model, &self.port.live()).map_err(PortError::Refused)
+        };
+        let gone = |answer: &Result<Answer<T>, PortError>| matches!(answer, Ok(Answer::There(Err(status))) if status.details().is_empty());
+        let mut asked = self.ask(&request, &read, &there).await;
+        if gone(&asked) {
+            // By now another one may be active. What changes nothing may be asked twice.
+            asked = self.ask(&request, &read, &there).await;
+        }
+        let reason = match asked {
+            Ok(Answer::Here(reply)) => return Ok(Response::new(reply)),
+            Ok(Answer::There(Err(status))) if status.details().is_empty() => status.message().to_owned(),
+            Ok(Answer::There(reply)) => return reply,
+            Err(PortError::NoMajority(reason)) => reason,
+            Err(error) => return Err(refusal(error)),
+        };
+        let Some(model) = self.port.last_known() else {
+            return Err(refusal(PortError::NoMajority(reason)));
+        };
+        warn!(reason, "answered with the last known state");
+        let mut reply = answer(&model, &self.port.live()).map_err(|refused| refusal(PortError::Refused(refused)))?;
+        stale(&mut reply, pb::Stale { known_ms: model.changed_ms, reason });
+        Ok(Response::new(reply))
+    }
+}
+
+/// Where an answer came from.
+pub(super) enum Answer<T> {
+    Here(T),
+    There(Result<Response<T>, GrpcStatus>),
+}
+
+async fn connect(port: &impl Port, address: &str) -> Result<AdminClient<Channel>, tonic::transport::Error> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))?
+        .connect_timeout(CONNECT_TIMEOUT)
+        .http2_keep_alive_interval(LIFE.0)
+        .keep_alive_timeout(LIFE.1);
+    Ok(AdminClient::new(port.connect(endpoint, address).await?)
+        .max_decoding_message_size(quorate_proto::ANSWER_BYTES_MAX as usize))
+}
+
+/// How often a request was forwarded until it came here.
+fn hops<Q>(request: &Request<Q>) -> u32 {
+    let count = request.metadata().get(FORWARDED).and_then(|count| count.to_str().ok());
+    // What cannot be read is not ours: better to answer than to send it round in circles.
+    count.map_or(0, |count| count.parse().unwrap_or(FORWARDED_MAX))
+}
+
+/// What it means when a change fails that was perhaps forwarded, and that older programs do not know.
+pub(super) fn forwarded_change(status: GrpcStatus) -> GrpcStatus {
+    match status.code() {
+        Code::Unimplemented => refusal(PortError::Failed(
+            "the active management instance runs an older version: upgrade that instance too".to_owned(),
+        )),
+        _ if status.details().is_empty() => refusal(PortError::Unknown(status.message().to_owned())),
+        _ => status,
+    }
+}
+
+/// A database that is wanted in memory.
+pub(super) fn loaded<'m>(model: &'m Model, name: &str) -> Result<&'m Database, Refused> {
+    let database = model.existing(name)?;
+    if database.target == Target::Unloaded { Err(Refused::NotLoaded(name.to_owned())) } else { Ok(database) }
+}
+
+fn is_not_active(status: &GrpcStatus) -> bool {
+    status.code() == Code::Unavailable && !status.details().is_empty()
+}

@@ -1,0 +1,69 @@
+//! The log of failovers, put together from what each instance has seen.
+//!
+//! Every member of a group keeps its own record of a change of leaders, so it can be read while any of them runs, and without management.
+
+use std::collections::BTreeMap;
+
+use quorate_proto::admin as pb;
+
+use super::inquiry::ask_all;
+use super::messages::{Answer, Question};
+use super::port::Port;
+use crate::model::Model;
+
+/// The `last` newest; 0: all.
+pub async fn log(port: &impl Port, model: &Model, last: u32) -> pb::FailoverLogReply {
+    let (answers, silent) = ask_all(port, model, &Question::Failovers).await;
+    let seen = answers.into_iter().flat_map(|(_, answer)| match answer {
+        Answer::Failovers(seen) => seen,
+        _ => Vec::new(),
+    });
+    let mut failovers = merge(seen);
+    failovers.drain(..if last == 0 { 0 } else { failovers.len().saturating_sub(last as usize) });
+    pb::FailoverLogReply { as_of_ms: port.now_ms(), failovers, silent }
+}
+
+/// One record of each, the oldest first: that of the new leader where there is one.
+fn merge(seen: impl Iterator<Item = pb::Failover>) -> Vec<pb::Failover> {
+    let mut best: BTreeMap<(u64, bool, u64), pb::Failover> = BTreeMap::new();
+    for failover in seen {
+        let known = best
+            .entry((failover.group, failover.new_leader.is_empty(), failover.term))
+            .or_insert_with(|| failover.clone());
+        if failover.takeover_ms.is_some() {
+            *known = failover;
+        }
+    }
+    // Who still misses a leader may be the only one that has not heard of the next.
+    let is_over =
+        |open: &pb::Failover| best.range((open.group, false, open.term + 1)..(open.group, true, 0)).next().is_some();
+    let mut all: Vec<_> = best.values().filter(|it| !it.new_leader.is_empty() || !is_over(it)).cloned().collect();
+    all.sort_by_key(|failover| failover.at_ms);
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_new_leader_knows_best_and_a_later_one_ends_the_wait() {
+        let seen = |group, term, new: &str, takeover_ms, at_ms| pb::Failover {
+            group,
+            term,
+            new_leader: new.to_owned(),
+            takeover_ms,
+            at_ms,
+            ..Default::default()
+        };
+        let (won, waiting) = (seen(1, 5, "b", Some(3), 20), seen(2, 7, "", None, 10));
+        let all = [
+            seen(1, 5, "b", None, 21),
+            won.clone(),
+            seen(1, 5, "b", None, 22),
+            seen(1, 4, "", None, 19),
+            waiting.clone(),
+        ];
+        assert_eq!(merge(all.into_iter()), [waiting, won]);
+    }
+}

@@ -1,0 +1,125 @@
+//! Requests to a single instance for its local state, and the responses. These are wire formats.
+
+use std::collections::BTreeMap;
+
+use quorate_proto::admin as pb;
+use serde::{Deserialize, Serialize};
+
+use crate::model::{DatabaseNumber, ElementNumber, InstanceNumber, Millis, SetId};
+
+/// What an instance is asked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Question {
+    /// The sessions of a database.
+    Sessions {
+        /// Name of the database.
+        database: String,
+    },
+    /// Its elements of a database.
+    Elements {
+        /// Number of the database.
+        database: DatabaseNumber,
+    },
+    /// What transactions hold in the sets of a database that its elements lead.
+    Holdings {
+        /// Number of the database.
+        database: DatabaseNumber,
+    },
+    /// What its copies of a database would bring to a revival.
+    Remains {
+        /// Number of the database.
+        database: DatabaseNumber,
+        /// The sets whose logs are gone through.
+        lost: Vec<SetId>,
+    },
+    /// The changes of leaders that it has seen.
+    Failovers,
+    /// Its configuration as it would be read now.
+    Configuration,
+    /// To end its process.
+    Stop {
+        /// After its leaderships and sessions have gone.
+        drain: bool,
+    },
+    /// To end a session if it is in this transaction.
+    EndTransaction {
+        /// Name of the database.
+        database: String,
+        /// Which start of the instance.
+        incarnation: u32,
+        /// The session.
+        process_id: i32,
+        /// Which of its transactions.
+        transaction: u64,
+    },
+}
+
+/// What it says. Host and instance are left empty: the asker knows them.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Answer {
+    /// Its sessions.
+    Sessions(Vec<pb::Connection>),
+    /// Its elements.
+    Elements(Vec<pb::ElementDetails>),
+    /// What transactions hold where its elements lead.
+    Holdings(Vec<Holding>),
+    /// Its copies.
+    Remains(Vec<Remains>),
+    /// What it has seen.
+    Failovers(Vec<pb::Failover>),
+    /// Its keys as TOML, or why they cannot be read.
+    Configuration(Result<String, String>),
+    /// Whether there was such a transaction.
+    Ended(bool),
+    /// It is about to end.
+    Stopping,
+}
+
+/// What a copy has, with all that is in its log. Times are those of its set's timestamps.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Remains {
+    /// The copy.
+    pub element: ElementNumber,
+    /// Term and index of its last entry.
+    pub last: (u64, u64),
+    /// When the last thing happened that it knows of; 0 if nothing ever did.
+    pub until_ms: Millis,
+    /// When the oldest transaction was prepared whose outcome it lacks.
+    pub undecided_ms: Option<Millis>,
+    /// Its set may have forgotten what was committed up to then.
+    pub forgotten_ms: Millis,
+    /// Its tables, by their ids.
+    pub tables: BTreeMap<u32, StoredTable>,
+    /// Its distribution map, unless that is the first: a number that rises with every change, and the set of each slot.
+    pub map: Option<(u64, Vec<SetId>)>,
+}
+
+/// A table as one copy knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredTable {
+    /// Its name.
+    pub name: String,
+    /// Rises with every change.
+    pub version: u32,
+    /// Under which its rows are; another one after they were written anew.
+    pub storage_id: u32,
+}
+
+/// What one transaction has in one replica set, as the set's leader knows it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holding {
+    /// The set.
+    pub replica_set: u32,
+    /// As `txid_current()` gives it.
+    pub transaction: u64,
+    /// The instance whose session it is, or was.
+    pub gateway: InstanceNumber,
+    /// It has locks or rows.
+    pub holds: bool,
+    /// For how many milliseconds it has been prepared: only its outcome ends it then.
+    pub prepared_ms: Option<u64>,
+    /// Transactions whose locks or writes it waits for.
+    pub waits_for: Vec<u64>,
+}

@@ -1,0 +1,185 @@
+//! The traits through which the service reaches the Raft group, other instances and backup locations.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_proto::admin as pb;
+use thiserror::Error;
+use tonic::transport::{Channel, Endpoint};
+
+use super::live::LiveView;
+use super::messages::{Answer, Question};
+use super::survey::Survey;
+use crate::commands::{Command, Refused, Reply};
+use crate::model::backup::{Origin, Place, Progress};
+use crate::model::descriptor::Description;
+use crate::model::distribution;
+use crate::model::generation::Position;
+use crate::model::{Database, ElementNumber, InstanceNumber, Millis, Model, SetId};
+
+/// Why the management group could not be asked.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum PortError {
+    /// Another instance decides. Nothing was proposed.
+    #[error("another management instance is active")]
+    NotActive {
+        /// Its address for operators, if one is known.
+        active: Option<String>,
+    },
+    /// Nothing was proposed, since no majority answers. Who does not, or what else is known; may be empty.
+    #[error("{0}")]
+    NoMajority(String),
+    /// Something was proposed, and nobody knows what became of it.
+    #[error("the outcome is unknown: {0}")]
+    Unknown(String),
+    /// A refusal that was found before anything was proposed.
+    #[error("{0}")]
+    Refused(#[from] Refused),
+    /// Failed for a reason of its own; nothing was decided.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Hashes of a replica set's elements at one position of its log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SetHashes {
+    /// The set.
+    pub set: SetId,
+    /// The position; 0 when none could be agreed on.
+    pub index: u64,
+    /// Each element's hash in hexadecimal, or why there is none.
+    pub hashes: BTreeMap<ElementNumber, Result<String, String>>,
+    /// Why the set could not be compared; empty when it was.
+    pub message: String,
+}
+
+/// A running management group, as the service sees it. Implemented by the server.
+pub trait Port: BackupPort + Send + Sync + 'static {
+    /// The newest state, after proof that this instance still leads the group.
+    fn read(&self) -> impl Future<Output = Result<Arc<Model>, PortError>> + Send;
+
+    /// Proposes a command and waits until it is applied here.
+    fn propose(&self, command: Command) -> impl Future<Output = Result<Result<Reply, Refused>, PortError>> + Send;
+
+    /// The newest state that is known here, without any proof. `None` when there is none.
+    fn last_known(&self) -> Option<Arc<Model>>;
+
+    /// The same, or else the one that came with this instance's orders, which has no events.
+    fn at_hand(&self) -> Result<Arc<Model>, PortError>;
+
+    /// Judges the configurations of all instances, each by itself and together.
+    fn check_configurations(&self, model: &Model) -> impl Future<Output = pb::ConfigCheckReply> + Send;
+
+    /// What this instance sees at this moment.
+    fn live(&self) -> LiveView;
+
+    /// Milliseconds since 1970-01-01 UTC.
+    fn now_ms(&self) -> Millis;
+
+    /// Makes the grid: gathers the instances that wait to be in one, founds the management group and proposes
+    /// [`Command::CreateGrid`]. Refuses when this instance is in a grid.
+    fn create_grid(&self, name: String, k: u32) -> impl Future<Output = Result<Arc<Model>, PortError>> + Send;
+
+    /// The number of this instance; 0 before it is in a grid.
+    fn instance(&self) -> InstanceNumber;
+
+    /// Asks all instances about management, and takes over the newest state that any has.
+    fn survey(&self) -> impl Future<Output = Result<Survey, PortError>> + Send;
+
+    /// Hands the active role to this member of the management group, and waits until it has it.
+    fn hand_over(&self, member: u64) -> impl Future<Output = Result<(), PortError>> + Send;
+
+    /// Begins the era after that of `newest`, from a state that is no older, and waits until this instance is active in it.
+    fn begin_era(&self, newest: Position) -> impl Future<Output = Result<(), PortError>> + Send;
+
+    /// Asks an instance for what only it knows.
+    fn ask_instance(
+        &self,
+        instance: InstanceNumber,
+        question: Question,
+    ) -> impl Future<Output = Result<Answer, String>> + Send;
+
+    /// Sessions of a database on all instances that are up, once each of them has said how many it has.
+    fn sessions(&self, database: &str) -> impl Future<Output = Result<u32, PortError>> + Send;
+
+    /// Compares all replicas of a database.
+    fn verify(
+        &self,
+        model: &Model,
+        database: &Database,
+    ) -> impl Future<Output = Result<Vec<SetHashes>, PortError>> + Send;
+
+    /// Compares the indexes of a database with their tables, or says why it cannot.
+    fn verify_indexes(
+        &self,
+        database: &Database,
+    ) -> impl Future<Output = Result<Vec<pb::IndexVerification>, String>> + Send;
+
+    /// The child rows without parents, by foreign key; they are deleted on request.
+    fn orphans(
+        &self,
+        database: &Database,
+        delete: bool,
+    ) -> impl Future<Output = Result<Vec<pb::Orphans>, String>> + Send;
+
+    /// The set of each slot by the stored map, which is read in a set that works.
+    fn owners(&self, database: &Database, set: SetId) -> impl Future<Output = Result<Vec<SetId>, String>> + Send;
+
+    /// How many rows of each table that is spread over the sets are owned by one that works, within a few seconds.
+    fn census(
+        &self,
+        database: &Database,
+        set: SetId,
+    ) -> impl Future<Output = Result<Vec<pb::TableRows>, String>> + Send;
+
+    /// How far this instance has brought the database towards its goal.
+    fn progress(&self, database: &Database) -> Option<distribution::Progress>;
+
+    /// Connects to the service of another instance, `HOST:PORT`.
+    fn connect(
+        &self,
+        endpoint: Endpoint,
+        address: &str,
+    ) -> impl Future<Output = Result<Channel, tonic::transport::Error>> + Send;
+
+    /// [`Model::takes`], by the newest model at hand.
+    fn takes(&self, proof: &crate::model::keys::Proof) -> bool;
+
+    /// Adds a line to the audit log.
+    fn audit(&self, entry: &str);
+}
+
+/// What the service needs for epochs and backups. Errors are for operators.
+pub trait BackupPort {
+    /// The epochs of a database that is loaded.
+    fn epochs(&self, database: &Database) -> impl Future<Output = Result<pb::DbEpochsReply, String>> + Send;
+
+    /// Finds out whether backups can be written to a place, and deleted if `must_delete`.
+    fn probe(&self, place: &Place, must_delete: bool) -> impl Future<Output = Result<(), String>> + Send;
+
+    /// The backups at a place, the oldest first.
+    fn stored(&self, place: &Place) -> impl Future<Output = Result<Vec<pb::StoredBackup>, String>> + Send;
+
+    /// The latest backup at a place.
+    fn latest(&self, place: &Place) -> impl Future<Output = Result<Option<pb::StoredBackup>, String>> + Send;
+
+    /// Reads the manifest of a backup.
+    fn origin(&self, place: &Place, backup: &str) -> impl Future<Output = Result<Origin, String>> + Send;
+
+    /// The description of the grid that is stored at a place.
+    fn description(&self, place: &Place) -> impl Future<Output = Result<Option<Description>, String>> + Send;
+
+    /// The names of the folders at a location.
+    fn folders(&self, location: &str) -> impl Future<Output = Result<Vec<String>, String>> + Send;
+
+    /// Deletes the backups before a time, or all, and returns them.
+    fn delete(
+        &self,
+        place: &Place,
+        before: Option<Millis>,
+        is_dry_run: bool,
+    ) -> impl Future<Output = Result<Vec<pb::StoredBackup>, String>> + Send;
+
+    /// How far this instance has come with a job.
+    fn job_progress(&self, run: u64) -> Option<Progress>;
+}

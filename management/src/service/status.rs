@@ -1,0 +1,183 @@
+//! What `dbStatus` and `gridDisplay` say: the model, corrected by what the active management instance sees at this moment.
+//!
+//! The model is what was agreed on; it lags behind by one round. The [`LiveView`] is what the transport knows right now:
+//! an element on an instance that does not answer is shown as `down` at once. The view only ever makes a status worse.
+//! The structures are those of the wire; rendering is the tool's affair.
+
+mod verdict;
+mod view;
+
+use quorate_proto::admin as pb;
+
+use self::view::{Seen, View};
+use super::live::LiveView;
+use crate::commands::Refused;
+use crate::model::{Database, Event, Instance, Millis, Model};
+
+/// What needs attention in the grid as a whole.
+#[must_use]
+pub fn warnings(model: &Model, live: &LiveView) -> Vec<String> {
+    const DAY: Millis = 86_400_000;
+    const NOTICE: Millis = 30 * DAY;
+    let mut warnings = Vec::new();
+    for (instance, (ends, notes)) in &live.certificates {
+        let Some(name) = model.instances.get(instance).map(|instance| instance.full_name()) else { continue };
+        let left = ends - live.now_ms;
+        let when = if left < 0 { "has expired".to_owned() } else { format!("expires within {} days", left / DAY + 1) };
+        let advice = "The grid keeps working, but clients that verify certificates reject an expired one: create a new \
+             one with quorate cert instance";
+        warnings.extend((left < NOTICE).then(|| format!("The certificate of {name} {when}. {advice}")));
+        warnings.extend(notes.iter().map(|note| format!("{name} {note}")));
+    }
+    if model.management().count() == 1 && model.instances.len() > 1 {
+        warnings.push(
+            "The grid has only one management instance, and cannot be managed while that is down. Add two more: \
+             quorate-admin mgmtStandbyStart HOST"
+                .to_owned(),
+        );
+    }
+    if live.levels.values().any(|level| *level > model.level) {
+        warnings.push(format!(
+            "An upgrade is not finalized, so the grid still works at feature level {}. See the next step: \
+             quorate-admin gridUpgrade",
+            model.level
+        ));
+    }
+    warnings
+}
+
+/// The status of one database.
+///
+/// # Errors
+/// When there is no grid or no such database.
+pub fn database_status(model: &Model, name: &str, live: &LiveView) -> Result<pb::DatabaseStatus, Refused> {
+    if model.grid.is_none() {
+        return Err(Refused::NoGrid);
+    }
+    let database = model.database(name).ok_or_else(|| Refused::NoDatabase(name.to_owned()))?;
+    Ok(View { model, live, database }.status())
+}
+
+/// The status of every database, by name.
+///
+/// # Errors
+/// When there is no grid.
+pub fn all_statuses(model: &Model, live: &LiveView) -> Result<Vec<pb::DatabaseStatus>, Refused> {
+    if model.grid.is_none() {
+        return Err(Refused::NoGrid);
+    }
+    let mut databases: Vec<&Database> = model.databases.values().collect();
+    databases.sort_by(|left, right| left.name.cmp(&right.name));
+    Ok(databases.into_iter().map(|database| View { model, live, database }.status()).collect())
+}
+
+/// The grid and its instances.
+///
+/// # Errors
+/// When there is no grid.
+pub fn grid_display(model: &Model, live: &LiveView) -> Result<pb::GridDisplayReply, Refused> {
+    let grid = model.grid.as_ref().ok_or(Refused::NoGrid)?;
+    let mut databases: Vec<String> = model.databases.values().map(|database| database.name.clone()).collect();
+    databases.sort_unstable();
+    let (verdict, next_steps) = verdict::of_grid(model, live);
+    Ok(pb::GridDisplayReply {
+        name: grid.name.clone(),
+        uuid: grid.uuid.to_string(),
+        k: grid.k,
+        created_ms: grid.created_ms,
+        as_of_ms: live.now_ms,
+        version: model.version,
+        sequence: model.sequence,
+        instances: model.instances.values().map(|instance| instance_row(model, instance, live)).collect(),
+        stale: None,
+        databases,
+        verdict,
+        next_steps,
+        warnings: warnings(model, live),
+    })
+}
+
+/// The `last` newest of the events that are kept; 0: all.
+///
+/// # Errors
+/// When there is no grid.
+pub fn grid_events(model: &Model, live: &LiveView, last: u32) -> Result<pb::GridEventsReply, Refused> {
+    if model.grid.is_none() {
+        return Err(Refused::NoGrid);
+    }
+    let older = if last == 0 { 0 } else { model.events.len().saturating_sub(last as usize) };
+    let event = |event: &Event| pb::Event { sequence: event.sequence, at_ms: event.at_ms, text: event.text.clone() };
+    Ok(pb::GridEventsReply {
+        as_of_ms: live.now_ms,
+        events: model.events.iter().skip(older).map(event).collect(),
+        stale: None,
+    })
+}
+
+/// One instance, for operators.
+#[must_use]
+pub fn instance_row(model: &Model, instance: &Instance, live: &LiveView) -> pb::Instance {
+    let unreachable = live.unreachable.get(&instance.number);
+    pb::Instance {
+        number: instance.number,
+        host: instance.spec.host.clone(),
+        name: instance.spec.name.clone(),
+        data_space_group: instance.group,
+        data: instance.spec.data,
+        management: model.manages(instance),
+        active: live.active == Some(instance.number),
+        up: instance.up && unreachable.is_none(),
+        since_ms: match unreachable {
+            // It is recorded as up: that time tells when it came, not when it was lost.
+            Some(unreachable) if instance.up => unreachable.since_ms,
+            _ => instance.since_ms,
+        },
+        sql_address: instance.spec.sql_address.clone(),
+        peer_address: instance.spec.peer_address.clone(),
+        supervisor: instance.supervisor.clone().unwrap_or_default(),
+        message: if instance.message.is_empty() {
+            unreachable.map(|unreachable| unreachable.reason.clone()).unwrap_or_default()
+        } else {
+            instance.message.clone()
+        },
+    }
+}
+
+impl<'a> View<'a> {
+    fn status(&self) -> pb::DatabaseStatus {
+        let seen: Vec<Seen<'a>> =
+            self.model.elements_of(self.database.number).map(|element| self.see(element)).collect();
+        let sets = self.sets(&seen);
+        let counters = self.counters(&seen);
+        let verdict = self.verdict(&seen, &sets);
+        pb::DatabaseStatus {
+            name: self.database.name.clone(),
+            as_of_ms: self.live.now_ms,
+            sequence: self.model.sequence,
+            create: self.create_word(&seen).to_owned(),
+            load: self.load_word(&seen, &sets).to_owned(),
+            open: self.open_word(&seen).to_owned(),
+            wanted: self.database.target.word().to_owned(),
+            counters: Some(counters),
+            settled: self.settled(&seen),
+            heard_sequence: self.live.heard_sequence,
+            health: verdict.health.to_owned(),
+            verdict: verdict.text,
+            next_steps: verdict.next_steps.into_iter().chain(self.restore_advice()).collect(),
+            warnings: self
+                .database
+                .backups
+                .warnings(self.live.now_ms)
+                .into_iter()
+                .chain(self.without_epochs())
+                .chain(self.database.distribution.history.warning(&self.database.name))
+                .collect(),
+            durability: self.durability(),
+            elements: seen.iter().map(|seen| self.row(seen)).collect(),
+            replica_sets: sets,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,409 @@
+//! The verdict: how a database is in one sentence and one word, and what to do about it.
+//!
+//! The sentence names the worst that is the case. Something that goes on by itself is called by its name (`is being created`), not by
+//! what is still missing; a step is advised only where something waits for an operator.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_proto::admin as pb;
+
+use super::view::{Seen, View};
+use crate::model::backup::State;
+use crate::model::distribution::Purpose;
+use crate::model::durability::Phase;
+use crate::model::level::ERAS_LEVEL;
+use crate::model::lifecycle::{Status, Target};
+use crate::model::{Instance, Model};
+use crate::planning::desired_state::{short_of_room, tolerated_full_disks};
+use crate::planning::repair::LOST_FILES;
+use crate::service::live::{LiveView, SILENT};
+
+pub(super) struct Verdict {
+    pub(super) health: &'static str,
+    pub(super) text: String,
+    /// Commands or actions, each once.
+    pub(super) next_steps: Vec<String>,
+}
+
+impl View<'_> {
+    pub(super) fn verdict(&self, seen: &[Seen], sets: &[pb::ReplicaSet]) -> Verdict {
+        let name = &self.database.name;
+        let mut next_steps = self.next_steps(seen, sets);
+        let open_it = format!("quorate-admin dbOpen {name}");
+        let (health, text) = match self.database.target {
+            Target::Destroyed => ("DatabaseDown", "being destroyed".to_owned()),
+            Target::Unloaded if self.settled(seen) => {
+                next_steps.push(format!("quorate-admin dbLoad {name}"));
+                ("DatabaseDown", "unloaded".to_owned())
+            }
+            Target::Unloaded => ("DatabaseDown", "being unloaded".to_owned()),
+            Target::Loaded if self.database.backups.incomplete().is_some() => {
+                let (text, steps) = self.of_restore();
+                next_steps.extend(steps);
+                ("DatabaseDown", text)
+            }
+            Target::Loaded | Target::Open if self.database.durability.phase == Phase::GoingBack => (
+                "DatabaseRestarting",
+                "rolling back to its last epoch, once a majority of copies have reported their state".to_owned(),
+            ),
+            Target::Loaded | Target::Open => match self.trouble(seen, sets) {
+                Some((health, text)) if self.database.target == Target::Loaded && health == "DatabaseImpeded" => {
+                    next_steps.push(open_it);
+                    (health, format!("not open; {text}{}", self.sessions_left()))
+                }
+                Some(trouble) => trouble,
+                None if seen
+                    .iter()
+                    .any(|seen| seen.set == 0 && !matches!(seen.status, Status::Evicted | Status::Destroyed))
+                    && seen.iter().all(|seen| seen.set == 0 || seen.status.has_reached(self.database.target)) =>
+                {
+                    (
+                        "DatabaseImpeded",
+                        "all copies are available; elements outside the distribution map are being filled or removed"
+                            .to_owned(),
+                    )
+                }
+                None if self.database.target == Target::Open && self.settled(seen) => ("Normal", "healthy".to_owned()),
+                None if self.database.target == Target::Open => {
+                    ("DatabaseImpeded", "all data is available; some elements are not open yet".to_owned())
+                }
+                None if self.settled(seen) => {
+                    next_steps.push(open_it);
+                    ("Normal", format!("healthy, not open{}", self.sessions_left()))
+                }
+                None => ("DatabaseImpeded", "all data is loaded; some elements are not closed yet".to_owned()),
+            },
+        };
+        if self.database.durability.phase == Phase::ReadOnly && self.database.target >= Target::Loaded {
+            let health = if health == "Normal" { "DatabaseImpeded" } else { health };
+            return Verdict { health, text: format!("read-only until an epoch can be created; {text}"), next_steps };
+        }
+        Verdict { health, text: text + &self.of_pairs(seen), next_steps }
+    }
+
+    /// How the restore is that has not brought all rows yet, and what can be done.
+    fn of_restore(&self) -> (String, Vec<String>) {
+        let name = &self.database.name;
+        let again = vec![
+            "repeat the dbRestore command, which resumes where it stopped".to_owned(),
+            format!("or abandon the restore: quorate-admin dbUnload {name} -wait, then quorate-admin dbDestroy {name}"),
+        ];
+        match self.database.backups.incomplete().map(|job| &job.state) {
+            Some(State::Failed(why)) => (format!("its restore has failed: {why}"), again),
+            Some(State::Cancelled) => ("its restore was cancelled".to_owned(), again),
+            Some(State::Paused) => {
+                ("its restore is paused".to_owned(), vec![format!("quorate-admin dbBackup {name} -resume")])
+            }
+            _ => ("being restored".to_owned(), vec![format!("check the progress: quorate-admin dbBackup {name}")]),
+        }
+    }
+
+    /// What there is to know about sets of which one of two copies is loaded.
+    fn of_pairs(&self, seen: &[Seen]) -> String {
+        let mut notes: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for witness in
+            seen.iter().filter(|seen| seen.element.witness && seen.set != 0 && self.database.target >= Target::Loaded)
+        {
+            let copies = seen.iter().filter(|seen| seen.set == witness.set && !seen.element.witness);
+            let (loaded, away): (Vec<_>, Vec<_>) = copies.partition(|copy| copy.status.is_loaded());
+            let ([last], [away]) = (&loaded[..], &away[..]) else { continue };
+            let name = self.model.instances[&last.element.instance].full_name();
+            let note = if self.waits(witness) {
+                format!("has a copy on {name}, which needs the other copy or the witness for a majority")
+            } else if self.live.outrun.contains(&away.element.number) {
+                format!("no longer tolerates the loss of {name}")
+            } else {
+                continue;
+            };
+            notes.entry(note).or_default().push(witness.set.to_string());
+        }
+        notes.iter().map(|(note, sets)| format!("; replica set {} {note}", sets.join(", "))).collect()
+    }
+
+    /// What is wrong with a database that should be in memory, apart from being open or not.
+    fn trouble(&self, seen: &[Seen], sets: &[pb::ReplicaSet]) -> Option<(&'static str, String)> {
+        let numbers = |sets: &mut dyn Iterator<Item = &pb::ReplicaSet>| {
+            sets.map(|set| set.number.to_string()).collect::<Vec<_>>().join(", ")
+        };
+        let lost = sets.iter().filter(|set| !set.available).count();
+        if lost > 0 {
+            let in_lost = |seen: &&Seen| sets.iter().any(|set| !set.available && set.number == seen.set);
+            let under_way = seen.iter().any(|seen| {
+                seen.status.is_changing() || matches!(seen.status, Status::Uncreated | Status::WaitingForSeed)
+            }) && !self.model.can_go_back_to_epoch(self.database);
+            let undisturbed = seen.iter().all(|seen| seen.set == 0 || !self.waits(seen));
+            let text = if undisturbed && seen.iter().filter(in_lost).any(|seen| !seen.element.created) {
+                "being created".to_owned()
+            } else if lost < sets.len() {
+                let lost = numbers(&mut sets.iter().filter(|set| !set.available));
+                format!("partly unavailable: no majority of elements in replica set {lost}")
+            } else if undisturbed && under_way {
+                "being loaded".to_owned()
+            } else {
+                "no replica set has a majority of its elements loaded".to_owned()
+            };
+            let health = match (lost < sets.len(), under_way) {
+                (true, _) => "DatabasePartial",
+                (false, true) => "DatabaseRestarting",
+                (false, false) => "DatabaseDown",
+            };
+            return Some((health, text));
+        }
+        if self.database.distribution.goal.as_ref().is_some_and(|goal| goal.purpose == Purpose::GoBack) {
+            return Some(("DatabaseRestarting", "rolled back to an epoch, and being checked".to_owned()));
+        }
+        if self.database.distribution.is_recovering() {
+            return Some((
+                "DatabasePartial",
+                "recovering from the loss of a replica set, whose slots are not available yet".to_owned(),
+            ));
+        }
+        if let Some(instance) = self.hanging_disks(seen).next() {
+            return Some((
+                "DatabaseImpeded",
+                format!("the disk of instance {instance} is not responding: its elements cannot accept writes"),
+            ));
+        }
+        let mut blocked = self.database.sets.iter().filter(|set| tolerated_full_disks(self.model, set).is_empty());
+        if let Some(instance) = blocked.find_map(|set| short_of_room(self.model, set)).map(Instance::full_name) {
+            let text = format!(
+                "the disk of instance {instance} is nearly full: its replica sets accept only reads and deletes"
+            );
+            return Some(("DatabaseImpeded", text));
+        }
+        if let Some(instance) = self.full_disks().first() {
+            let text = format!(
+                "the disk of instance {instance} is nearly full: writes continue, and it stops when it is full"
+            );
+            return Some(("DatabaseImpeded", text));
+        }
+        if sets.iter().any(|set| set.leader == 0) {
+            let without = numbers(&mut sets.iter().filter(|set| set.leader == 0));
+            return Some(("DatabaseImpeded", format!("no leader is known for replica set {without}")));
+        }
+        let mapped = seen.iter().filter(|seen| seen.set != 0).count();
+        let idle = seen.iter().filter(|seen| seen.set != 0 && !seen.status.is_loaded()).count();
+        if idle == 0 {
+            return self.unfinished().map(|text| ("DatabaseImpeded", text));
+        }
+        let data = if self.database.target == Target::Open { "all data is available; " } else { "" };
+        let verb = if idle == 1 { "is" } else { "are" };
+        let rebuilt: String = seen
+            .iter()
+            .filter(|seen| seen.set != 0 && has_lost_files(seen))
+            .map(|seen| format!("; element {} will be replaced automatically", seen.element.number))
+            .collect();
+        Some(("DatabaseImpeded", format!("{data}{idle} of {mapped} elements {verb} not loaded{rebuilt}")))
+    }
+
+    /// What is still to be done although all elements are loaded.
+    fn unfinished(&self) -> Option<String> {
+        match (&self.database.distribution.goal, self.short_of_copies()) {
+            (Some(_), _) if self.database.distribution.paused => Some("its distribution is paused".to_owned()),
+            (Some(_), _) => Some("its rows are being distributed".to_owned()),
+            (None, Some(sets)) => Some(format!("replica set {sets} has fewer than {} copies", self.model.k())),
+            (None, None) => None,
+        }
+    }
+
+    /// The sets that were founded anew and are not back at k, for people.
+    fn short_of_copies(&self) -> Option<String> {
+        let k = self.model.k().min(self.model.topology.wanted.k?) as usize;
+        let short = self.database.sets.iter().zip(1..).filter(|(set, _)| self.model.copies(set).count() < k);
+        let numbers: Vec<String> = short.map(|(_, number): (_, u32)| number.to_string()).collect();
+        (!numbers.is_empty()).then(|| numbers.join(", "))
+    }
+
+    /// If sets have lost their majority for good: the command that loses least.
+    fn last_resort(&self, seen: &[Seen], sets: &[pb::ReplicaSet]) -> Option<String> {
+        let name = &self.database.name;
+        let members = |set: &pb::ReplicaSet| {
+            let number = set.number;
+            seen.iter().filter(move |seen| seen.set == number)
+        };
+        let votes = |seen: &&Seen| !self.waits(seen) && seen.element.can_vote();
+        let is_lost = |set: &&pb::ReplicaSet| members(set).filter(votes).count() * 2 <= set.elements.len();
+        let has_survivor = |set: &&pb::ReplicaSet| {
+            members(set).any(|seen| {
+                !self.waits(seen) && !seen.element.witness && seen.element.created && !seen.element.is_joining
+            })
+        };
+        let (revivable, gone): (Vec<_>, Vec<_>) = sets.iter().filter(is_lost).partition(has_survivor);
+        let command =
+            if self.model.level < ERAS_LEVEL || self.database.target < Target::Loaded || gone.len() == sets.len() {
+                return None;
+            } else if !gone.is_empty() {
+                let copies = gone.iter().flat_map(|set| members(set)).filter(|seen| !seen.element.witness);
+                let hosts: BTreeSet<_> =
+                    copies.map(|seen| self.model.instances[&seen.element.instance].full_name()).collect();
+                let hosts: String = hosts.iter().map(|host| format!(" -evict {host}")).collect();
+                let only: String = gone.iter().map(|set| format!(" -only {}", set.number)).collect();
+                format!("dbDistribute {name}{hosts}{only} -apply")
+            } else if self.model.needs_insisting(self.database)
+                || (!revivable.is_empty() && !self.model.can_go_back_to_epoch(self.database))
+            {
+                format!("dbRevive {name}")
+            } else {
+                return None;
+            };
+        Some(format!("if the missing copies are permanently lost: quorate-admin {command}"))
+    }
+
+    /// Instances with elements of the database whose disks hang.
+    fn hanging_disks(&self, seen: &[Seen]) -> impl Iterator<Item = String> {
+        let hosting =
+            self.live.hanging_disks.iter().filter(|number| seen.iter().any(|seen| seen.element.instance == **number));
+        hosting.filter_map(|number| self.model.instances.get(number)).map(Instance::full_name)
+    }
+
+    /// Instances of the database whose disks are nearly full.
+    fn full_disks(&self) -> BTreeSet<String> {
+        self.database.sets.iter().filter_map(|set| short_of_room(self.model, set)).map(Instance::full_name).collect()
+    }
+
+    /// Whether an element goes no further until somebody acts.
+    fn waits(&self, seen: &Seen) -> bool {
+        seen.status == Status::Down || seen.status.is_failed() || self.needs_instance(seen.status, seen.element)
+    }
+
+    fn sessions_left(&self) -> String {
+        match self.live.sessions.get(&self.database.name) {
+            None | Some(0) => String::new(),
+            Some(1) => "; 1 session is left".to_owned(),
+            Some(count) => format!("; {count} sessions are left"),
+        }
+    }
+
+    /// For each element that waits for an operator, what to do; each advice once.
+    fn next_steps(&self, seen: &[Seen], sets: &[pb::ReplicaSet]) -> Vec<String> {
+        let name = &self.database.name;
+        let mut steps: Vec<String> = self
+            .hanging_disks(seen)
+            .map(|instance| format!("repair the disk of instance {instance}, or kill its process"))
+            .collect();
+        steps.extend(self.full_disks().iter().map(|instance| {
+            format!(
+                "free disk space on instance {instance}: enlarge the disk, remove other files, or drop tables or \
+                 delete rows"
+            )
+        }));
+        for seen in seen {
+            let number = seen.element.number;
+            let instance =
+                self.model.instances.get(&seen.element.instance).map(Instance::full_name).unwrap_or_default();
+            let repair = |command: String| format!("fix the error that element {number} reports, then: {command}");
+            if self.model.is_leaving(seen.element.instance)
+                && sets.iter().all(|set| set.available)
+                && !self.is_up(seen.element.instance)
+            {
+                continue;
+            }
+            let step = match seen.status {
+                Status::Down => start(self.model.instances.get(&seen.element.instance), self.live),
+                status if self.needs_instance(status, seen.element) => {
+                    start(self.model.instances.get(&seen.element.instance), self.live)
+                }
+                Status::CreateFailed if !self.is_up(seen.element.instance) => {
+                    start(self.model.instances.get(&seen.element.instance), self.live)
+                }
+                Status::CreateFailed => repair(format!("quorate-admin dbCreate {name} -instance {instance}")),
+                Status::LoadFailed if has_lost_files(seen) => {
+                    if sets.iter().any(|set| set.number == seen.set && set.available) {
+                        continue;
+                    }
+                    format!(
+                        "load a majority of replica set {}, so that element {number} is replaced automatically; if \
+                         that is impossible, restore its files and remove the marker file DAMAGED, then: quorate-admin \
+                         dbLoad {name}",
+                        seen.set
+                    )
+                }
+                Status::LoadFailed => repair(format!("quorate-admin dbLoad {name}")),
+                Status::OpenFailed => repair(format!("quorate-admin dbOpen {name}")),
+                Status::CloseFailed => repair(format!("quorate-admin dbClose {name}")),
+                // What another element replaced is outside the map, and the database is not to be destroyed for it.
+                Status::DestroyFailed if seen.set == 0 => {
+                    repair(format!("quorate-admin dbDestroy {name} -instance {instance}"))
+                }
+                Status::DestroyFailed => repair(format!("quorate-admin dbDestroy {name}")),
+                Status::Evicted
+                    if self.is_up(seen.element.instance)
+                        && !self.database.distribution.is_recovering()
+                        && self.short_of_copies().is_none() =>
+                {
+                    format!(
+                        "to free the disk space of evicted elements: quorate-admin dbDestroy {name} -instance \
+                         {instance}"
+                    )
+                }
+                _ => continue,
+            };
+            if !steps.contains(&step) {
+                steps.push(step);
+            }
+        }
+        if self.database.durability.phase != Phase::GoingBack
+            && self.database.target >= Target::Loaded
+            && self.model.has_to_go_back(self.database)
+        {
+            steps.push(format!(
+                "a replica set lost unsynced commits in a power failure; to roll all sets back to the last epoch, \
+                 losing all later commits: quorate-admin dbUnload {name} -force, then dbLoad {name} -wait, then dbOpen \
+                 {name}"
+            ));
+        }
+        steps.extend(self.last_resort(seen, sets));
+        match (&self.database.distribution.goal, self.database.distribution.paused) {
+            (Some(_), true) => steps.push(format!("quorate-admin dbDistribute {name} -resume")),
+            (Some(_), false) => steps.push(format!("check the progress: quorate-admin dbDistribute {name} -list")),
+            (None, _) if self.short_of_copies().is_some() => steps.push(
+                "start data instances (new ones, or those that are down) to receive the missing copies; check the \
+                 progress: quorate-admin gridBalance"
+                    .to_owned(),
+            ),
+            (None, _) => {}
+        }
+        if seen.iter().any(|seen| self.model.is_leaving(seen.element.instance)) {
+            steps.push("an instance is being deleted; check the progress: quorate-admin gridBalance".to_owned());
+        }
+        steps
+    }
+}
+
+/// Whether all instances of a grid are up, in one sentence, and what to do about those that are not.
+pub(super) fn of_grid(model: &Model, live: &LiveView) -> (String, Vec<String>) {
+    let down: Vec<&Instance> = model
+        .instances
+        .values()
+        .filter(|instance| !instance.up || live.unreachable.contains_key(&instance.number))
+        .collect();
+    let steps = down.iter().map(|instance| start(Some(instance), live)).collect();
+    let verb = if down.len() == 1 { "is" } else { "are" };
+    let text = match down.len() {
+        0 => "all instances are up".to_owned(),
+        count => format!("{count} of {} instances {verb} down", model.instances.len()),
+    };
+    (text, steps)
+}
+
+/// What brings an instance back.
+fn start(instance: Option<&Instance>, live: &LiveView) -> String {
+    let Some(instance) = instance else { return "start the instance".to_owned() };
+    let (name, host) = (instance.full_name(), &instance.spec.host);
+    // When the connection is given up, too, the first sign is still known.
+    let seen = live.unreachable.get(&instance.number).map(|unreachable| unreachable.reason.as_str());
+    let silent = seen == Some(SILENT) || (!instance.up && instance.message == SILENT);
+    if instance.supervisor.is_some() {
+        return format!("quorate-admin instanceExec -only {name} {}", if silent { "restart" } else { "start" });
+    }
+    let what = if silent {
+        format!("instance {name} does not answer: if its process hangs, kill and restart it")
+    } else {
+        format!("start instance {name}")
+    };
+    format!("{what} (on {host}: quorate start --config FILE)")
+}
+
+fn has_lost_files(seen: &Seen) -> bool {
+    seen.status == Status::LoadFailed && seen.message.starts_with(LOST_FILES)
+}

@@ -1,0 +1,240 @@
+//! The observed status of one database's elements and replica sets.
+
+use quorate_proto::admin as pb;
+
+use crate::model::durability::{Epoch, Phase};
+use crate::model::lifecycle::{Status, Target};
+use crate::model::{Database, Element, ElementNumber, InstanceNumber, Millis, Model, ReplicaSet, SetId};
+use crate::planning::repair::{LOST_FILES, will_be_replaced};
+use crate::service::live::LiveView;
+
+/// One database, seen now.
+pub(super) struct View<'a> {
+    pub(super) model: &'a Model,
+    pub(super) live: &'a LiveView,
+    pub(super) database: &'a Database,
+}
+
+/// One element, seen now.
+pub(super) struct Seen<'a> {
+    pub(super) element: &'a Element,
+    pub(super) status: Status,
+    /// When it reached that status; 0 when nobody knows.
+    pub(super) since_ms: Millis,
+    /// Position of its set in the map, from 1; 0 when it is in none.
+    pub(super) set: u32,
+    pub(super) message: String,
+}
+
+impl<'a> View<'a> {
+    /// Names the latest backup if a replica set has lost its majority.
+    pub(super) fn restore_advice(&self) -> Option<String> {
+        let (job, _) = self.database.backups.sources().max_by_key(|(_, current_ms)| *current_ms)?;
+        let is_lost = |set: &ReplicaSet| {
+            let voters = self.model.members(set).filter(|member| self.is_up(member.instance) && member.can_vote());
+            voters.count() * 2 <= set.members.len()
+        };
+        (self.database.target >= Target::Loaded && self.database.sets.iter().any(is_lost)).then(|| {
+            let command = job.wish.place.restore_command(&self.database.name);
+            format!("if the missing copies do not return, restoring the backup may lose less: {command}")
+        })
+    }
+
+    /// A warning if epochs fail although all sets are there.
+    pub(super) fn without_epochs(&self) -> Option<String> {
+        let first = self.database.sets.iter().map(|set| set.id).min()?;
+        let maker = self.model.elements[&self.leader(first)?].instance;
+        let fails = self.live.failed_epochs.contains(&(self.database.number, maker));
+        (fails && self.database.durability.phase == Phase::Relaxed).then(|| {
+            "the last epoch failed; until one succeeds, a power failure can lose everything committed since \
+                 the previous epoch"
+                .to_owned()
+        })
+    }
+
+    pub(super) fn durability(&self) -> Option<pb::Durability> {
+        let durability = Some(&self.database.durability).filter(|durability| !durability.is_untouched())?;
+        let shown = |epoch: &Epoch| pb::Epoch { number: epoch.number, time_ms: epoch.time_ms };
+        Some(pb::Durability {
+            wanted: u32::from(!durability.is_zero),
+            changing: durability.phase == Phase::Changing,
+            read_only: durability.is_read_only(),
+            went_back: durability.went_back.as_ref().map(shown),
+        })
+    }
+
+    pub(super) fn see(&self, element: &'a Element) -> Seen<'a> {
+        let unreachable = self.live.unreachable.get(&element.instance);
+        let set = self.database.sets.iter().position(|set| set.members.contains(&element.number));
+        let mut status = element.status;
+        let mut message = element.message.clone();
+        let mut since_ms = element.since_ms;
+        if let Some(unreachable) = unreachable
+            && status.is_live()
+        {
+            status = Status::Down;
+            since_ms = unreachable.since_ms;
+            message.clone_from(&unreachable.reason);
+        } else if status == Status::Loading && self.lacks_seed(element) {
+            status = Status::WaitingForSeed;
+            "no majority of its replica set is running".clone_into(&mut message);
+        } else if self.needs_instance(status, element) {
+            "its instance is not up".clone_into(&mut message);
+        } else if (message.is_empty() || status == Status::Loading)
+            && let Some(note) = self.live.notes.get(&element.number)
+        {
+            message.clone_from(note);
+        }
+        Seen { element, status, since_ms, set: set.map_or(0, |index| index as u32 + 1), message }
+    }
+
+    /// Whether an element cannot learn what its set has committed, since too few of the others run. Each of those may have more than it has.
+    pub(super) fn lacks_seed(&self, element: &Element) -> bool {
+        self.model.set_of(element).is_some_and(|set| {
+            let running = self.model.members(set).filter(|member| self.is_up(member.instance) && member.can_vote());
+            running.count() * 2 <= set.members.len()
+        })
+    }
+
+    /// Whether an element without files, or with the rest of them, goes no further until its instance is up. It is not `down`: nobody misses it.
+    pub(super) fn needs_instance(&self, status: Status, element: &Element) -> bool {
+        matches!(status, Status::Uncreated | Status::Destroying | Status::DestroyFailed)
+            && !self.is_up(element.instance)
+    }
+
+    /// Whether an instance is recorded as up, and answers.
+    pub(super) fn is_up(&self, instance: InstanceNumber) -> bool {
+        self.model.instances.get(&instance).is_some_and(|instance| instance.up)
+            && !self.live.unreachable.contains_key(&instance)
+    }
+
+    pub(super) fn row(&self, seen: &Seen) -> pb::Element {
+        let element = seen.element;
+        let instance = self.model.instances.get(&element.instance);
+        let set = self.model.set_of(element);
+        pb::Element {
+            number: element.number,
+            host: instance.map(|instance| instance.spec.host.clone()).unwrap_or_default(),
+            instance: instance.map(|instance| instance.spec.name.clone()).unwrap_or_default(),
+            status: seen.status.word().to_owned(),
+            since_ms: seen.since_ms,
+            message: seen.message.clone(),
+            replica_set: seen.set,
+            data_space_group: element.group,
+            witness: element.witness,
+            leader: set.is_some() && self.leader(element.set) == Some(element.number),
+            preferred_leader: set.is_some_and(|set| set.preferred_leader == element.number),
+            instance_up: self.is_up(element.instance),
+            loadable: seen.set != 0
+                && !matches!(seen.status, Status::Down | Status::CreateFailed)
+                && (seen.status != Status::Uncreated || self.is_up(element.instance))
+                && !(seen.status == Status::LoadFailed && seen.message.starts_with(LOST_FILES)),
+            recovering: seen.status.is_failed()
+                && (element.failed_at.is_some_and(|failed| failed < element.attempt)
+                    || will_be_replaced(self.model, element)),
+        }
+    }
+
+    /// The leader of a set, unless its instance does not answer.
+    pub(super) fn leader(&self, set: SetId) -> Option<ElementNumber> {
+        let leader = *self.live.leaders.get(&(self.database.number, set))?;
+        let element = self.model.elements.get(&leader)?;
+        (!self.live.unreachable.contains_key(&element.instance)).then_some(leader)
+    }
+
+    pub(super) fn sets(&self, seen: &[Seen]) -> Vec<pb::ReplicaSet> {
+        let sets = self.database.sets.iter().zip(1..);
+        sets.map(|(set, number)| {
+            let loaded = seen.iter().filter(|seen| seen.set == number && seen.status.is_loaded()).count();
+            pb::ReplicaSet {
+                number,
+                group: u64::from(self.database.number) << 32 | u64::from(set.id),
+                elements: set.members.clone(),
+                leader: self.leader(set.id).unwrap_or(0),
+                preferred_leader: set.preferred_leader,
+                available: loaded * 2 > set.members.len(),
+            }
+        })
+        .collect()
+    }
+
+    pub(super) fn counters(&self, seen: &[Seen]) -> pb::Counters {
+        let count = |counts: &dyn Fn(&Seen) -> bool| seen.iter().filter(|seen| counts(seen)).count() as u32;
+        let sets = |counts: &dyn Fn(&Seen) -> bool| {
+            let complete = (1..=self.database.sets.len() as u32)
+                .filter(|number| seen.iter().filter(|seen| seen.set == *number).all(counts));
+            complete.count() as u32
+        };
+        pb::Counters {
+            elements: seen.len() as u32,
+            elements_created: count(&|seen| seen.element.created),
+            elements_creating: count(&|seen| seen.status == Status::Creating),
+            elements_loaded: count(&|seen| seen.status.is_loaded()),
+            elements_loading: count(&|seen| matches!(seen.status, Status::Loading | Status::WaitingForSeed)),
+            elements_open: count(&|seen| seen.status == Status::Opened),
+            elements_opening: count(&|seen| seen.status == Status::Opening),
+            replica_sets: self.database.sets.len() as u32,
+            replica_sets_created: sets(&|seen| seen.element.created),
+            replica_sets_loaded: sets(&|seen| seen.status.is_loaded()),
+        }
+    }
+
+    pub(super) fn create_word(&self, seen: &[Seen]) -> &'static str {
+        let mut mapped = seen.iter().filter(|seen| seen.set != 0);
+        if self.database.target == Target::Destroyed {
+            "destroying"
+        } else if mapped.all(|seen| seen.element.created) {
+            "created"
+        } else {
+            "creating"
+        }
+    }
+
+    /// One word that answers whether all data can be reached.
+    pub(super) fn load_word(&self, seen: &[Seen], sets: &[pb::ReplicaSet]) -> &'static str {
+        let mapped = || seen.iter().filter(|seen| seen.set != 0);
+        let loaded = mapped().filter(|seen| seen.status.is_loaded()).count();
+        if matches!(self.database.target, Target::Unloaded | Target::Destroyed) {
+            let busy = loaded > 0 || mapped().any(|seen| matches!(seen.status, Status::Unloading | Status::Loading));
+            return if busy { "unloading" } else { "unloaded" };
+        }
+        let under_way = mapped().any(|seen| {
+            matches!(seen.status, Status::Uncreated | Status::Creating | Status::Loading | Status::WaitingForSeed)
+        });
+        if mapped().all(|seen| seen.status.is_loaded()) {
+            "loaded-complete"
+        } else if sets.iter().all(|set| set.available) {
+            "loaded-functional"
+        } else {
+            match (loaded, under_way) {
+                (0, true) => "loading",
+                (0, false) => "unloaded",
+                (_, true) => "loading-partial",
+                (_, false) => "loaded-incomplete",
+            }
+        }
+    }
+
+    pub(super) fn open_word(&self, seen: &[Seen]) -> &'static str {
+        let opened = seen.iter().any(|seen| seen.status == Status::Opened);
+        let closing = seen.iter().any(|seen| matches!(seen.status, Status::Closing | Status::CloseFailed));
+        match (self.database.target, opened, closing) {
+            (Target::Open, true, _) => "open",
+            (Target::Open, false, _) => "opening",
+            (_, false, false) => "closed",
+            _ => "closing",
+        }
+    }
+
+    pub(super) fn settled(&self, seen: &[Seen]) -> bool {
+        let is_distributing = self.database.distribution.goal.is_some() && self.database.target >= Target::Loaded;
+        !is_distributing
+            && seen.iter().all(|seen| {
+                if seen.element.replaced_by.is_some() {
+                    return false;
+                }
+                let out_of_map = seen.set == 0 && matches!(seen.status, Status::Evicted | Status::Destroyed);
+                out_of_map || seen.status.has_reached(self.database.target)
+            })
+    }
+}
