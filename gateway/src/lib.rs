@@ -375,9 +375,9 @@ impl Gateway {
                     let proved = opening.authenticate(&parameters.user, &roles, &self.config, &self.failures).await?;
                     return Ok(Some((parameters, proved)));
                 }
-                Opening::Tls => {
+                Opening::Tls { is_direct } => {
                     if let Some((plain, credentials)) = client.take().zip(self.config.credentials.as_ref()) {
-                        *client = Some(plain.encrypt(credentials).await?);
+                        *client = Some(plain.encrypt(credentials, is_direct).await?);
                     }
                 }
                 Opening::Cancel { process_id, secret } => {

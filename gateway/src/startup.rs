@@ -11,7 +11,7 @@ use pgwire::messages::{DecodeContext, Message, ProtocolVersion};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::parse::MAX_NAME_BYTES;
 use quorate_sql::settings::shown_name;
-use quorate_tls::{Accepted, Credentials, Stream, Subject};
+use quorate_tls::{Accepted, Credentials, Protocol, Stream, Subject};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -23,6 +23,8 @@ pub const STARTUP_BYTES_MAX: usize = 10_000;
 const CANCEL_REQUEST: u32 = 1234 << 16 | 5678;
 const SSL_REQUEST: u32 = 1234 << 16 | 5679;
 const GSS_REQUEST: u32 = 1234 << 16 | 5680;
+/// The first byte of a TLS handshake. No startup packet is long enough to begin with it.
+const TLS_HANDSHAKE: u8 = 0x16;
 
 /// What a new connection wants.
 #[derive(Debug)]
@@ -36,8 +38,11 @@ pub enum Opening {
         /// Its secret.
         secret: i32,
     },
-    /// TLS, which it was promised.
-    Tls,
+    /// TLS: the handshake is next.
+    Tls {
+        /// The client began it without an `SSLRequest` (`sslnegotiation=direct`).
+        is_direct: bool,
+    },
     /// Nothing: it closed.
     Nothing,
 }
@@ -116,8 +121,13 @@ impl Client {
     }
 
     /// The handshake, after [`Opening::Tls`].
-    pub(crate) async fn encrypt(self, credentials: &Credentials) -> std::io::Result<Client> {
-        let Accepted { stream, caller, end_point, .. } = credentials.accept_client(self.stream.into_parts().0).await?;
+    pub(crate) async fn encrypt(self, credentials: &Credentials, is_direct: bool) -> std::io::Result<Client> {
+        let Accepted { stream, caller, end_point, protocol } =
+            credentials.accept_client(self.stream.into_parts().0).await?;
+        // Without an SSLRequest, only ALPN shows that the client means to speak this protocol.
+        if is_direct && protocol != Some(Protocol::Sql) {
+            return Err(std::io::Error::other("direct TLS connection without the ALPN protocol \"postgresql\""));
+        }
         Ok(Client { stream, certificate: caller, end_point, ..self })
     }
 }
@@ -126,6 +136,13 @@ impl Client {
 pub(crate) async fn open(client: &mut Client, offers_tls: bool) -> Result<Opening, Refusal> {
     let is_encrypted = client.is_encrypted();
     let Client { stream, input, .. } = client;
+    if offers_tls && !is_encrypted {
+        let mut first = [0];
+        stream.socket().peek(&mut first).await?;
+        if first == [TLS_HANDSHAKE] {
+            return Ok(Opening::Tls { is_direct: true });
+        }
+    }
     // Each kind of encryption may be asked for once.
     let (mut ssl_asked, mut gss_asked) = (is_encrypted, is_encrypted);
     loop {
@@ -153,7 +170,7 @@ pub(crate) async fn open(client: &mut Client, offers_tls: bool) -> Result<Openin
         }
         if code == SSL_REQUEST && offers_tls {
             stream.write_all(b"S").await?;
-            return Ok(Opening::Tls);
+            return Ok(Opening::Tls { is_direct: false });
         }
         stream.write_all(b"N").await?;
     }
@@ -313,6 +330,43 @@ mod tests {
             (3 << 16, b"user\0ann\0options\0nonsense\0\0", SqlState::SYNTAX_ERROR),
         ] {
             assert_eq!(decode(code, body).expect_err("refused").code, state, "{body:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn tls_begins_with_or_without_a_request() {
+        use quorate_tls::{Kind, authority, postgres::SslMode};
+
+        let folder = tempfile::tempdir().expect("a directory");
+        let (ca, own) = (folder.path().join("ca"), folder.path().join("own"));
+        authority::create(&ca).expect("a CA");
+        let request = authority::Request {
+            kind: Kind::Instance,
+            name: "alpha",
+            addresses: &[],
+            validity: authority::for_days(1),
+        };
+        authority::issue(&ca, &request, &own).expect("a certificate");
+        let credentials = Credentials::open(&own).expect("valid");
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let port = listener.local_addr().expect("bound").port();
+        for negotiation in ["postgres", "direct"] {
+            let mode = SslMode::new("require", None, None).and_then(|mode| mode.with_negotiation(negotiation));
+            let connect = async {
+                let (mut stream, _) = mode.expect("valid").connect("127.0.0.1", port).await.expect("connects");
+                stream.write_all(&packet(3 << 16, b"user\0ann\0\0")).await.expect("written");
+                stream.flush().await.expect("flushed");
+                stream
+            };
+            let accept = async {
+                let (socket, address) = listener.accept().await.expect("accepted");
+                let mut client = Client::new(socket, address);
+                let Ok(Opening::Tls { is_direct }) = open(&mut client, true).await else { panic!("{negotiation}") };
+                assert_eq!(is_direct, negotiation == "direct");
+                open(&mut client.encrypt(&credentials, is_direct).await.expect("a handshake"), true).await
+            };
+            let (_stream, opening) = tokio::join!(connect, accept);
+            assert!(matches!(opening, Ok(Opening::Session(parameters)) if parameters.user == "ann"));
         }
     }
 }

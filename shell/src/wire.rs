@@ -129,6 +129,7 @@ impl FromStr for Target {
         if certificate.is_some() != key.is_some() {
             return Err(Failure::Usage("sslcert and sslkey must be given together".to_owned()));
         }
+        let negotiation = take_parameter(&mut rest, "sslnegotiation");
         let binding = take_parameter(&mut rest, "channel_binding");
         // libpq's `allow` accepts a connection with or without TLS, as `prefer` does.
         let mode = mode.map(|mode| if mode == "allow" { "prefer".to_owned() } else { mode });
@@ -158,6 +159,7 @@ impl FromStr for Target {
             return Err(Failure::Usage(format!("\"{url}\" names no host")));
         }
         let otherwise = match config.get_ssl_mode() {
+            _ if authorities.as_deref() == Some(quorate_tls::postgres::SYSTEM_ROOTS) => "verify-full",
             tokio_postgres::config::SslMode::Disable => "disable",
             tokio_postgres::config::SslMode::Prefer => "prefer",
             _ => "require",
@@ -170,6 +172,7 @@ impl FromStr for Target {
             application_name: config.get_application_name().unwrap_or("quorate sql").to_string(),
             connect_timeout: config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT),
             ssl_mode: SslMode::new(mode.as_deref().unwrap_or(otherwise), authorities.as_ref().map(AsRef::as_ref), own)
+                .and_then(|mode| mode.with_negotiation(negotiation.as_deref().unwrap_or("postgres")))
                 .map_err(Failure::Usage)?,
             requires_binding: binding.as_deref() == Some("require")
                 || config.get_channel_binding() == tokio_postgres::config::ChannelBinding::Require,

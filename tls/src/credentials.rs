@@ -27,7 +27,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use crate::files::{self, AUTHORITIES, CERTIFICATE, KEY};
 use crate::subject::end_point;
 use crate::verifiers::{Callers, Servers};
-use crate::{Error, Kind, Stream, Subject};
+use crate::{Error, Kind, Stream, Subject, validity};
 
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
@@ -179,7 +179,16 @@ impl Loaded {
         let subject = Subject::of(&files.chain[0]).filter(|subject| subject.kind.is_some() && !subject.name.is_empty());
         let nameless = "its subject needs a CN and exactly one of these as OU: instance, operator, viewer, client";
         let subject = subject.ok_or(nameless).map_err(Error::about(&path))?;
-        let unfit = |error| Error::about(&path)(explain(&error));
+        let holder = format!("{subject}, key {},", subject.key);
+        let unfit = |error| {
+            Error::about(&path)(match validity::describe(&error) {
+                Some(problem) => format!(
+                    "the certificate of {holder} {problem}. Check this machine's clock, or create a new one with \
+                     quorate cert"
+                ),
+                None => explain(&error),
+            })
+        };
         let callers = Callers::new(roots.clone()).map_err(unfit)?;
         callers.verify_client_cert(&files.chain[0], &files.chain[1..], UnixTime::now()).map_err(unfit)?;
         if subject.kind == Some(Kind::Instance) {

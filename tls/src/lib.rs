@@ -14,6 +14,7 @@ mod files;
 pub mod postgres;
 mod stream;
 mod subject;
+mod validity;
 mod verifiers;
 
 use std::path::PathBuf;

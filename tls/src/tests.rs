@@ -8,6 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::authority::{self, Request, for_days};
+use crate::postgres::SslMode;
 use crate::{Credentials, Kind, Protocol};
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
@@ -119,4 +120,32 @@ fn files_that_are_unfit_are_named_with_what_is_wrong() {
     assert!(why().contains("not a PEM private key") && !why().contains("secret"), "{}", why());
     std::fs::set_permissions(alpha.join("tls.key"), std::fs::Permissions::from_mode(0o644)).unwrap();
     assert!(why().contains("chmod"), "{}", why());
+}
+
+#[tokio::test]
+async fn an_expired_certificate_is_reported_with_its_date() {
+    let folder = tempfile::tempdir().unwrap();
+    let own = authority(folder.path(), "own");
+    let end = SystemTime::UNIX_EPOCH + Duration::from_secs(1_600_000_000);
+    let expired = "expired on 2020-09-13 12:26:40 UTC";
+    let refused = Credentials::open(&issue(&own, Kind::Operator, "ann", (end - YEAR, end))).unwrap_err().to_string();
+    assert!(refused.contains("operator \"ann\", key ") && refused.contains(expired), "{refused}");
+
+    let server = Credentials::open(&issue(&own, Kind::Instance, "alpha", (end - YEAR, end))).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mode = SslMode::new("verify-full", Some(&own.join("ca.crt")), None).unwrap();
+    let mode = mode.with_negotiation("direct").unwrap();
+    let accept = async { server.accept_client(listener.accept().await.unwrap().0).await };
+    let (_, connected) = tokio::join!(accept, mode.connect("127.0.0.1", listener.local_addr().unwrap().port()));
+    assert_eq!(connected.unwrap_err().to_string(), format!("the server's certificate {expired}"));
+}
+
+#[test]
+fn system_roots_and_direct_negotiation_refuse_weak_modes() {
+    for mode in ["disable", "prefer", "require", "verify-ca"] {
+        let refused = SslMode::new(mode, Some(Path::new("system")), None).unwrap_err();
+        assert!(refused.contains("needs sslmode=verify-full"), "{refused}");
+    }
+    let direct = |mode| SslMode::new(mode, None, None).unwrap().with_negotiation("direct").is_ok();
+    assert_eq!(["disable", "prefer", "require"].map(direct), [false, false, true]);
 }
