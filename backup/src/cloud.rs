@@ -63,7 +63,15 @@ pub(crate) fn google(environment: GoogleCloudStorageBuilder, url: &Url) -> Resul
     if let Some(endpoint) = builder.get_config_value(&object_store::gcp::GoogleConfigKey::BaseUrl) {
         check_endpoint("GOOGLE_BASE_URL", &endpoint)?;
     }
-    Ok(Arc::new(builder.build().map_err(unusable)?))
+    let explain = |error: object_store::Error| match error.to_string().contains("external_account") {
+        true => Error::Configuration(
+            "Google credentials of type external_account are not supported: use a service account key or the \
+             machine's identity"
+                .to_owned(),
+        ),
+        false => unusable(error),
+    };
+    Ok(Arc::new(builder.build().map_err(explain)?))
 }
 
 /// The client for an `az://` location.
@@ -98,6 +106,11 @@ fn options(url: &Url) -> Result<Vec<(String, String)>, Error> {
             .ok_or_else(|| Error::Invalid(format!("the option \"endpoint\" {ENDPOINT_FORM}")))?;
         if parsed.scheme() == "http" {
             options.push(("allow_http".to_owned(), "true".to_owned()));
+        }
+        if url.scheme() == "gs" {
+            // The library has another name for it there, and appends a slash itself.
+            options.retain(|(name, _)| name != "endpoint");
+            options.push(("base_url".to_owned(), endpoint.trim_end_matches('/').to_owned()));
         }
     }
     Ok(options)
@@ -241,5 +254,20 @@ mod tests {
         let location = url(&format!("az://container/a?account_name=a&endpoint={named}"));
         let shown = format!("{:?}", azure(environment, &location).unwrap());
         assert!(shown.contains("port: Some(1),"), "{shown}");
+    }
+
+    #[test]
+    fn google_takes_an_endpoint_and_names_unsupported_credentials() {
+        let (named, other) = ("http://127.0.0.1:1", "http://127.0.0.1:2");
+        let location = url(&format!("gs://bucket/a?endpoint={named}/"));
+        let key = r#"{"private_key": "", "private_key_id": "", "client_email": "", "disable_oauth": true}"#;
+        let environment = GoogleCloudStorageBuilder::new().with_service_account_key(key).with_base_url(other);
+        let shown = format!("{:?}", google(environment, &location).unwrap());
+        assert!(shown.contains(&format!("{named:?}")) && !shown.contains(other), "{shown}");
+
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, r#"{"type": "external_account", "audience": "hush"}"#).unwrap();
+        let environment = GoogleCloudStorageBuilder::new().with_application_credentials(file.path().to_str().unwrap());
+        assert_names(google(environment, &location), "use a service account key");
     }
 }
