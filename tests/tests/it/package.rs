@@ -179,6 +179,9 @@ async fn three_hosts_are_installed_and_secured_by_following_the_manual() {
         .await
         .unwrap();
 
+    let control = "dpkg -s quorate | grep -x 'Maintainer: .* <.*@.*>'; test -x /var/lib/dpkg/info/quorate.postrm";
+    machines.run("alpha", control).await.unwrap();
+
     services.remove(0).kill().await.unwrap();
     machines
         .run("alpha", "dpkg --purge --no-triggers quorate; test -e /var/lib/quorate/instance1/identity")
@@ -198,5 +201,26 @@ fn the_arguments_for_kubernetes_and_the_examples_of_the_package_are_configuratio
     for keys in [of_pod, of_package.parse().unwrap()] {
         let config = quorate_node::config::Config::from_table(&keys, None).unwrap();
         assert!(config.certificates.is_some() && !config.without_tls && config.management_peers.len() == 3);
+    }
+}
+
+#[test]
+fn a_purge_disables_the_template_units_and_keeps_the_data() {
+    let root = tempfile::tempdir().unwrap();
+    let files = [
+        "etc/systemd/system/multi-user.target.wants/quorate@second.service",
+        "etc/systemd/system/multi-user.target.wants/other.service",
+        "var/lib/quorate/identity",
+    ]
+    .map(|path| root.path().join(path));
+    for file in &files {
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, "").unwrap();
+    }
+    for (action, expected) in [("upgrade", [true; 3]), ("remove", [true; 3]), ("purge", [false, true, true])] {
+        let mut script = std::process::Command::new("sh");
+        script.args(["../packaging/debian/postrm", action]).env("DPKG_ROOT", root.path());
+        assert!(script.status().unwrap().success(), "{action}");
+        assert_eq!(files.each_ref().map(|file| file.exists()), expected, "{action}");
     }
 }
