@@ -55,8 +55,9 @@ pub struct BackupArgs {
 /// Makes a new database, loaded and not open yet.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// Name of the database that was backed up.
-    pub database: String,
+    /// Name of the database that was backed up. With `--list`, omit it to list all databases.
+    #[arg(required_unless_present = "list")]
+    pub database: Option<String>,
     /// Backup location, as given to `dbBackup --to`.
     #[arg(long, value_name = "LOCATION")]
     pub from: String,

@@ -57,7 +57,7 @@ impl Session {
 
     pub(super) async fn db_restore(&self, args: &RestoreArgs) -> Result<Exit, Failure> {
         let request = pb::DbRestoreRequest {
-            database: args.database.clone(),
+            database: args.database.clone().unwrap_or_default(),
             location: args.from.clone(),
             new_name: args.new_name.clone(),
             key_file: args.transfer.key_file.clone(),
@@ -71,7 +71,10 @@ impl Session {
         let reply =
             self.grid.call(if args.list { Kind::Question } else { Kind::Change }, limit(&args.transfer), send).await?;
         if args.list {
-            self.print(&reply, || stored(&reply, self.zone))?;
+            self.print(&reply, || match args.database {
+                Some(_) => stored(&reply, self.zone),
+                None => stored_by_database(&reply.databases, self.zone),
+            })?;
             return Ok(Exit::Done);
         }
         self.see_job_through(reply, &args.transfer).await
@@ -212,12 +215,26 @@ fn jobs(reply: &pb::DbBackupReply, zone: Zone) -> String {
     table::render(&columns, &reply.jobs.iter().map(row).collect::<Vec<_>>())
 }
 
-/// Of many incremental backups in a row only the first and the last ones.
+fn stored_by_database(databases: &[pb::DatabaseBackups], zone: Zone) -> String {
+    if databases.is_empty() {
+        return "There is no backup at that location\n".to_owned();
+    }
+    let section = |backups: &pb::DatabaseBackups| {
+        format!("Database {}\n{}", plain::text(&backups.database), backup_table(&backups.stored, zone))
+    };
+    databases.iter().map(section).collect::<Vec<_>>().join("\n")
+}
+
 fn stored(reply: &pb::DbBackupReply, zone: Zone) -> String {
-    const SHOWN: usize = 10;
     if reply.stored.is_empty() {
         return format!("There is no backup of database {} at that location\n", reply.database);
     }
+    backup_table(&reply.stored, zone)
+}
+
+/// Of many incremental backups in a row only the first and the last ones.
+fn backup_table(backups: &[pb::StoredBackup], zone: Zone) -> String {
+    const SHOWN: usize = 10;
     let row = |backup: &pb::StoredBackup| {
         let kind = if backup.full { "full" } else { "incremental" };
         // Whole, so that `-time` finds the backup by it.
@@ -225,7 +242,7 @@ fn stored(reply: &pb::DbBackupReply, zone: Zone) -> String {
         vec![backup.epoch.to_string(), time, kind.to_owned()]
     };
     let mut rows = Vec::new();
-    for chain in reply.stored.chunk_by(|_, next| !next.full) {
+    for chain in backups.chunk_by(|_, next| !next.full) {
         let (first, rest) = chain.split_at(chain.len().min(SHOWN));
         let (hidden, last) = rest.split_at(rest.len().saturating_sub(SHOWN));
         rows.extend(first.iter().map(row));

@@ -195,6 +195,8 @@ async fn backups_and_restores_are_steered_and_go_on_when_the_active_manager_is_k
     }
     let stored = reply(&grid, &format!("dbRestore demo -from {location} -list")).await.stored;
     assert_eq!(stored.len(), 2, "that of the database before, and the newest: {stored:?}");
+    let all = reply(&grid, &format!("dbRestore -from {location} -list")).await.databases;
+    assert_eq!(all.iter().find(|backups| backups.database == "demo").map(|backups| &backups.stored), Some(&stored));
     grid.admin().must(&format!("dbBackup demo -to {location} -verify")).await;
     grid.finish().await;
 }
