@@ -1,6 +1,6 @@
 //! Layer 1: the replicated state of the management group, and read-only queries on it.
 //!
-//! The state changes only through [`Model::apply`]. It has no clock, network or randomness, so all replicas agree.
+//! The state changes only through `Model::apply`. It has no clock, network or randomness, so all replicas agree.
 //! Field names, variant names and their order are part of the on-disk and wire formats.
 
 pub mod backup;

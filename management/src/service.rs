@@ -15,6 +15,7 @@ pub mod inquiry;
 mod live;
 mod loss;
 mod managers;
+mod map_summary;
 pub mod messages;
 mod port;
 mod refusal;
@@ -29,7 +30,7 @@ mod verification;
 mod versions;
 
 pub use admin::{ACTIVE_TIMEOUT, AdminService};
-pub use caller::{Caller, Clearance};
+pub use caller::{AccessLevel, Caller};
 pub use guard::Guarded;
 pub use live::{LiveView, SILENT, Unreachable};
 pub use port::{BackupPort, Port, PortError, SetHashes};

@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_management::commands::{Command, ElementReport, Refused, Reply};
-use quorate_management::model::backup::Place;
+use quorate_management::model::backup::BackupLocation;
 use quorate_management::model::generation::Position;
 use quorate_management::model::lifecycle::Status;
 use quorate_management::model::{Database, InstanceSpec, Millis, Model};
-use quorate_management::service::messages::{Answer, Holding, Question, Remains};
+use quorate_management::service::messages::{InstanceRequest, InstanceResponse, SurvivingCopy, TransactionLocks};
 use quorate_management::service::survey::Survey;
 use quorate_management::service::{AdminService, BackupPort, Port, PortError, SetHashes};
 use quorate_management::service::{LiveView, Unreachable};
@@ -117,7 +117,7 @@ impl Port for Group {
         endpoint.connect().await
     }
 
-    fn takes(&self, proof: &quorate_management::model::keys::Proof) -> bool {
+    fn takes(&self, proof: &quorate_management::model::keys::Credential) -> bool {
         unreachable!("the service is not behind its guard here: {proof:?}");
     }
 
@@ -213,10 +213,10 @@ impl Port for Group {
     }
 
     /// Instance 1 has three sessions, 2 does not answer, 3 has none; each says the same of its elements as is recorded.
-    async fn ask_instance(&self, instance: u32, question: Question) -> Result<Answer, String> {
+    async fn ask_instance(&self, instance: u32, question: InstanceRequest) -> Result<InstanceResponse, String> {
         match (instance, question) {
             (2, _) => Err("no answer within 2 s".to_owned()),
-            (1, Question::Sessions { .. }) => {
+            (1, InstanceRequest::Sessions { .. }) => {
                 let session = pb::Connection {
                     process_id: 16,
                     user: "ann".to_owned(),
@@ -242,11 +242,11 @@ impl Port for Group {
                     transaction_id: 701,
                     ..session.clone()
                 };
-                Ok(Answer::Sessions(vec![session, working, waiting]))
+                Ok(InstanceResponse::Sessions(vec![session, working, waiting]))
             }
             // Set 1 is led by instance 1, and 2 by instance 3, where a transaction of instance 2 is prepared.
-            (1, Question::Holdings { .. }) => {
-                let holding = |transaction, holds, waits_for| Holding {
+            (1, InstanceRequest::Holdings { .. }) => {
+                let holding = |transaction, holds, waits_for| TransactionLocks {
                     replica_set: 1,
                     transaction,
                     gateway: 1,
@@ -254,10 +254,10 @@ impl Port for Group {
                     prepared_ms: None,
                     waits_for,
                 };
-                Ok(Answer::Holdings(vec![holding(700, true, Vec::new()), holding(701, false, vec![700])]))
+                Ok(InstanceResponse::Holdings(vec![holding(700, true, Vec::new()), holding(701, false, vec![700])]))
             }
-            (_, Question::Holdings { .. }) => {
-                let holding = |transaction, gateway, prepared_ms| Holding {
+            (_, InstanceRequest::Holdings { .. }) => {
+                let holding = |transaction, gateway, prepared_ms| TransactionLocks {
                     replica_set: 2,
                     transaction,
                     gateway,
@@ -268,26 +268,29 @@ impl Port for Group {
                 // What was prepared just now has a session that has gone on, or began after the sessions were asked.
                 let holdings = [holding(700, 1, None), holding(900, 2, Some(1500)), holding(901, 2, Some(20))];
                 let crowd = lock(&self.crowd);
-                let waiting = crowd.iter().map(|session| Holding {
+                let waiting = crowd.iter().map(|session| TransactionLocks {
                     waits_for: vec![session.transaction_id - 1],
                     ..holding(session.transaction_id, 3, None)
                 });
-                Ok(Answer::Holdings(holdings.into_iter().chain(waiting).collect()))
+                Ok(InstanceResponse::Holdings(holdings.into_iter().chain(waiting).collect()))
             }
-            (_, Question::Sessions { .. }) => Ok(Answer::Sessions(lock(&self.crowd).clone())),
-            (_, Question::EndTransaction { incarnation, process_id, transaction, .. }) => {
+            (_, InstanceRequest::Sessions { .. }) => Ok(InstanceResponse::Sessions(lock(&self.crowd).clone())),
+            (_, InstanceRequest::EndTransaction { incarnation, process_id, transaction, .. }) => {
                 let farewell = *lock(&self.farewell);
                 tokio::time::sleep(farewell).await;
-                Ok(Answer::Ended((instance, incarnation, process_id, transaction) == (1, 4, 17, 5)))
+                Ok(InstanceResponse::Ended((instance, incarnation, process_id, transaction) == (1, 4, 17, 5)))
             }
-            (_, Question::Stop { .. } | Question::Failovers | Question::Configuration) => Err(alone().to_string()),
-            (_, Question::Remains { .. }) => {
+            (_, InstanceRequest::Stop { .. } | InstanceRequest::Failovers | InstanceRequest::Configuration) => {
+                Err(alone().to_string())
+            }
+            (_, InstanceRequest::Remains { .. }) => {
                 let model = lock(&self.model);
                 let hosted = model.elements.values().filter(|element| element.instance == instance);
-                let remains = hosted.map(|copy| Remains { element: copy.number, last: (3, 121), ..Default::default() });
-                Ok(Answer::Remains(remains.collect()))
+                let remains =
+                    hosted.map(|copy| SurvivingCopy { element: copy.number, last: (3, 121), ..Default::default() });
+                Ok(InstanceResponse::Remains(remains.collect()))
             }
-            (_, Question::Elements { .. }) => {
+            (_, InstanceRequest::Elements { .. }) => {
                 let model = lock(&self.model);
                 let hosted = model.elements.values().filter(|element| element.instance == instance);
                 let details = hosted.map(|element| pb::ElementDetails {
@@ -303,7 +306,7 @@ impl Port for Group {
                     bytes: 5 << 20,
                     ..Default::default()
                 });
-                Ok(Answer::Elements(details.collect()))
+                Ok(InstanceResponse::Elements(details.collect()))
             }
         }
     }
@@ -427,26 +430,26 @@ impl BackupPort for Group {
         Err(alone().to_string())
     }
 
-    async fn probe(&self, _: &Place, _: bool) -> Result<(), String> {
+    async fn probe(&self, _: &BackupLocation, _: bool) -> Result<(), String> {
         Err(alone().to_string())
     }
 
-    async fn stored(&self, _: &Place) -> Result<Vec<pb::StoredBackup>, String> {
+    async fn stored(&self, _: &BackupLocation) -> Result<Vec<pb::StoredBackup>, String> {
         Err(alone().to_string())
     }
 
-    async fn origin(&self, _: &Place, _: &str) -> Result<quorate_management::model::backup::Origin, String> {
+    async fn origin(&self, _: &BackupLocation, _: &str) -> Result<quorate_management::model::backup::Origin, String> {
         Err(alone().to_string())
     }
 
-    async fn latest(&self, _: &Place) -> Result<Option<pb::StoredBackup>, String> {
+    async fn latest(&self, _: &BackupLocation) -> Result<Option<pb::StoredBackup>, String> {
         Err(alone().to_string())
     }
 
     async fn description(
         &self,
-        _: &Place,
-    ) -> Result<Option<quorate_management::model::descriptor::Description>, String> {
+        _: &BackupLocation,
+    ) -> Result<Option<quorate_management::model::descriptor::GridDescriptor>, String> {
         Err(alone().to_string())
     }
 
@@ -454,7 +457,7 @@ impl BackupPort for Group {
         Err(alone().to_string())
     }
 
-    async fn delete(&self, _: &Place, _: Option<Millis>, _: bool) -> Result<Vec<pb::StoredBackup>, String> {
+    async fn delete(&self, _: &BackupLocation, _: Option<Millis>, _: bool) -> Result<Vec<pb::StoredBackup>, String> {
         Err(alone().to_string())
     }
 

@@ -24,7 +24,7 @@ mod topology;
 use super::command::{Command, Reply};
 use super::refusal::Refused;
 use super::validation::require;
-use crate::model::level::ERAS_LEVEL;
+use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::{Grid, Model};
 
 impl Model {
@@ -52,7 +52,7 @@ impl Model {
             Command::InstanceRoom { instance, is_short, .. } => self.instance_room(*instance, *is_short, at),
             Command::CreateDatabase { name, replica_sets, isolation, .. } => {
                 if isolation.is_some() {
-                    require("An isolation level for a database", ERAS_LEVEL, self.level)?;
+                    require("An isolation level for a database", GENERATIONS_LEVEL, self.level)?;
                 }
                 let (number, reply) = (self.next.database, self.create_database(name, *replica_sets, at)?);
                 self.database_mut(number).isolation = *isolation;

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::model::backup::{Good, Wish};
+use crate::model::backup::{BackupRequest, CompletedBackup};
 use crate::model::options::Locale;
 use crate::model::{Database, Isolation};
 
@@ -12,11 +12,11 @@ use crate::model::{Database, Isolation};
 #[serde(rename_all = "snake_case")]
 pub enum Change {
     /// Begins a job, or takes up a restore that has not ended well.
-    Start(Wish),
+    Start(BackupRequest),
     /// Makes the database, to be filled by this restore.
     Create {
         /// The restore.
-        wish: Wish,
+        wish: BackupRequest,
         /// Of the database that the backup is of.
         lineage: u16,
         /// As in `dbCreate`.
@@ -30,12 +30,12 @@ pub enum Change {
     },
     /// Steers the jobs of a location, or all.
     Steer {
-        /// Whose.
+        /// The location; `None` for all.
         location: Option<String>,
         /// How.
-        order: Order,
+        order: JobControl,
     },
-    /// Sets [`Job::failure`].
+    /// Sets [`Job::failure`](crate::model::backup::Job::failure).
     Failing {
         /// The job.
         run: u64,
@@ -43,20 +43,20 @@ pub enum Change {
         failure: Option<String>,
     },
     /// A continuous backup has come so far.
-    Reached(Good),
+    Reached(CompletedBackup),
     /// A job has ended, or has released what it held.
     Ended {
         /// Which.
         run: u64,
         /// With what; the error is empty for one that was cancelled.
-        result: Result<Good, String>,
+        result: Result<CompletedBackup, String>,
     },
 }
 
 /// How jobs are steered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Order {
+pub enum JobControl {
     /// They stand still.
     Pause,
     /// They go on.
@@ -70,7 +70,7 @@ pub enum Order {
 /// Why backups cannot be taken or restored so.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Objection {
+pub enum BackupError {
     /// Database, and the sort of job.
     #[error("Database {0} already has a job running for that location: {1}")]
     Running(String, String),
@@ -94,7 +94,7 @@ pub enum Objection {
     GridInUse(String),
 }
 
-impl Objection {
+impl BackupError {
     pub(crate) fn number(&self) -> u32 {
         match self {
             Self::Running(..) => 57,
@@ -132,10 +132,10 @@ impl Objection {
 
 impl Database {
     /// Refuses what needs all its rows.
-    pub(crate) fn check_complete(&self) -> Result<(), Objection> {
+    pub(crate) fn check_complete(&self) -> Result<(), BackupError> {
         if self.creation.is_some() {
-            return Err(Objection::BeingCreated(self.name.clone()));
+            return Err(BackupError::BeingCreated(self.name.clone()));
         }
-        self.backups.incomplete().map_or(Ok(()), |_| Err(Objection::Incomplete(self.name.clone())))
+        self.backups.incomplete().map_or(Ok(()), |_| Err(BackupError::Incomplete(self.name.clone())))
     }
 }

@@ -1,7 +1,6 @@
-//! What can be asked of the management group, and what it answers. Commands are entries of its Raft log.
+//! The entries of the management group's Raft log, and their replies.
 //!
-//! A command carries everything that its effect depends on, times and identities included, so that every replica
-//! applies it alike. A refusal is an answer: it is as deterministic as an acceptance, and changes nothing.
+//! A command carries all its inputs, including times and identities, so that every replica applies it identically.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -10,9 +9,9 @@ use super::topology::Change;
 use super::{backup, databases, distribution, durability, keys, roles};
 use crate::model::disconnect::DisconnectMode;
 use crate::model::encoding::{DecodeError, decode, encode};
-use crate::model::level::{ERAS_LEVEL, FIRST_LEVEL, FeatureLevel, first_level, is_first_level};
+use crate::model::level::{FIRST_LEVEL, FeatureLevel, GENERATIONS_LEVEL, first_level, is_first_level};
 use crate::model::lifecycle::Status;
-use crate::model::managers::Seats;
+use crate::model::managers::Memberships;
 use crate::model::{DatabaseNumber, ElementNumber, InstanceNumber, InstanceSpec, Location, Millis, Model};
 
 /// A change of the model.
@@ -29,7 +28,7 @@ pub enum Command {
         k: u32,
         /// Its first instances, numbered from 1 in this order; the management instances among them found the group.
         instances: Vec<InstanceSpec>,
-        /// The feature level that it begins with: one that the programs of all of them know.
+        /// The feature level that it begins with: one that the binaries of all of them know.
         #[serde(default = "first_level", skip_serializing_if = "is_first_level")]
         level: FeatureLevel,
         /// Proposer's time.
@@ -37,7 +36,7 @@ pub enum Command {
     },
     /// An instance wants to be one of the grid's, or returns with other addresses.
     RegisterInstance {
-        /// What it says of itself.
+        /// Its declared properties.
         spec: InstanceSpec,
         /// Proposer's time.
         at_ms: Millis,
@@ -145,15 +144,15 @@ pub enum Command {
         /// Proposer's time.
         at_ms: Millis,
     },
-    /// An instance has no session left that such a wish concerns.
+    /// An instance has no session left that such a request concerns.
     Disconnected {
         /// Which.
         instance: InstanceNumber,
         /// Which of its starts.
         incarnation: u64,
-        /// Whose sessions.
+        /// The database.
         database: DatabaseNumber,
-        /// Number of the wish.
+        /// Number of the request.
         wish: u64,
         /// How many sessions were ended.
         sessions: u32,
@@ -169,14 +168,14 @@ pub enum Command {
         /// Proposer's time.
         at_ms: Millis,
     },
-    /// Destroys an unloaded database for ever.
+    /// Destroys an unloaded database permanently.
     DestroyDatabase {
         /// Name.
         name: String,
         /// Proposer's time.
         at_ms: Millis,
     },
-    /// What an instance says of its elements.
+    /// An instance reports the status of its elements.
     ReportElements {
         /// Which.
         instance: InstanceNumber,
@@ -203,7 +202,7 @@ pub enum Command {
         /// Proposer's time.
         at_ms: Millis,
     },
-    /// The grid works at this feature level from now on. Programs that do not know it cannot take part any more.
+    /// The grid works at this feature level from now on. Binaries that do not know it cannot take part any more.
     FinalizeUpgrade {
         /// Above the one of before.
         level: FeatureLevel,
@@ -212,7 +211,7 @@ pub enum Command {
     },
     /// Instances come or go, or an element moves.
     Topology {
-        /// What.
+        /// The requested operation.
         change: Change,
         /// Proposer's time.
         at_ms: Millis,
@@ -221,7 +220,7 @@ pub enum Command {
     Distribute {
         /// Its name.
         name: String,
-        /// What.
+        /// The requested operation.
         change: distribution::Change,
         /// Proposer's time.
         at_ms: Millis,
@@ -230,7 +229,7 @@ pub enum Command {
     Backup {
         /// Its name.
         name: String,
-        /// What.
+        /// The requested operation.
         change: backup::Change,
         /// Proposer's time.
         at_ms: Millis,
@@ -239,7 +238,7 @@ pub enum Command {
     Durability {
         /// Its name.
         name: String,
-        /// What.
+        /// The requested operation.
         change: durability::Change,
         /// Proposer's time.
         at_ms: Millis,
@@ -290,14 +289,14 @@ pub enum Command {
     },
     /// The voters of the management group are those that were wanted.
     SeatsTaken {
-        /// What was wanted. If that has changed since, nothing happens.
-        seats: Seats,
+        /// The desired memberships. If that has changed since, nothing happens.
+        seats: Memberships,
         /// Proposer's time.
         at_ms: Millis,
     },
     /// The first command in the log of a new era.
     BeginEra {
-        /// What it begins with: see [`Model::succession`].
+        /// The initial model: see [`Model::succession`].
         model: Box<Model>,
         /// Proposer's time.
         at_ms: Millis,
@@ -344,7 +343,7 @@ impl Command {
         }
     }
 
-    /// The lowest feature level whose programs understand it.
+    /// The lowest feature level whose binaries understand it.
     #[must_use]
     pub fn level(&self) -> FeatureLevel {
         match self {
@@ -361,7 +360,7 @@ impl Command {
             | Self::Relocate { .. }
             | Self::AddManager { .. }
             | Self::RemoveManager { .. }
-            | Self::SeatsTaken { .. } => ERAS_LEVEL,
+            | Self::SeatsTaken { .. } => GENERATIONS_LEVEL,
             Self::BeginEra { model, .. } => model.level,
             _ => FIRST_LEVEL,
         }
@@ -387,16 +386,16 @@ impl Command {
 pub struct ElementReport {
     /// Which.
     pub element: ElementNumber,
-    /// What it is now; statuses that passed in between may be left out.
+    /// The current status; statuses that passed in between may be left out.
     pub status: Status,
     /// Reason of a failure, or progress; may be empty.
     pub message: String,
     /// At which attempt it failed, if the status is a failure.
     #[serde(default)]
     pub failed_at: Option<u32>,
-    /// What it has, if it waits for seed.
+    /// Its log position and epochs, if it waits for seed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub recollection: Option<crate::model::durability::Recollection>,
+    pub recollection: Option<crate::model::durability::RecoveryState>,
 }
 
 /// Answer to an accepted command.

@@ -11,9 +11,10 @@ use crate::model::{DatabaseNumber, Isolation};
 pub struct Definition {
     /// Its name.
     pub name: String,
-    /// See [`Creation::owner`].
+    /// See [`Creation::owner`](crate::model::options::Creation::owner).
     pub owner: Option<String>,
-    /// See [`Creation::template`]. The copy takes its isolation level and its number of replica sets.
+    /// See [`Creation::template`](crate::model::options::Creation::template). The copy takes its isolation level and
+    /// its number of replica sets.
     pub template: Option<DatabaseNumber>,
     /// The default isolation level, unless there is a template.
     pub isolation: Option<Isolation>,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::model::distribution::Marks;
+use crate::model::distribution::PendingChanges;
 use crate::model::layout::SETS_MAX;
 use crate::model::{Database, ElementNumber, Millis, ReplicaSet};
 
@@ -11,11 +11,12 @@ use crate::model::{Database, ElementNumber, Millis, ReplicaSet};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// These are the marks now.
-    Mark(Marks),
+    /// These are the pending changes now.
+    Mark(PendingChanges),
     /// These are carried out, and no others are left.
-    Apply(Marks),
-    /// The sets of these copies are founded anew from them; each with the time of the last thing that it knows of.
+    Apply(PendingChanges),
+    /// The sets of these copies are bootstrapped again from them; each with the time of the last thing that it knows
+    /// of.
     Revive(Vec<(ElementNumber, Millis)>),
     /// Holds the rows where they are, or lets them go on.
     Pause(bool),
@@ -29,7 +30,7 @@ pub enum Change {
     Reached {
         /// Of the goal.
         version: u64,
-        /// See [`Ending::notes`].
+        /// See [`GoalOutcome::notes`](crate::model::distribution::GoalOutcome::notes).
         notes: Vec<String>,
     },
 }
@@ -37,7 +38,7 @@ pub enum Change {
 /// Why replica sets cannot be changed so. Databases are named, instances as `host.instance`.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Objection {
+pub enum DistributionError {
     /// Another goal is being carried out.
     #[error("A distribution of database {0} is in progress")]
     Running(String),
@@ -68,7 +69,7 @@ pub enum Objection {
     /// Database, and the number that was given.
     #[error("Database {0} has no replica set {1}")]
     NoSet(String, u32),
-    /// What is given up stays so.
+    /// A recovery cannot be undone.
     #[error("The recovery of database {0} cannot be paused or rolled back")]
     Final(String),
     /// Database, and the instance.
@@ -82,7 +83,7 @@ pub enum Objection {
     NoDataInstance,
 }
 
-impl Objection {
+impl DistributionError {
     pub(crate) fn number(&self) -> u32 {
         match self {
             Self::Running(_) => 44,
@@ -148,15 +149,17 @@ impl Objection {
 
 impl Database {
     /// The set that operators know by a number.
-    pub(crate) fn numbered(&self, number: u32) -> Result<&ReplicaSet, Objection> {
+    pub(crate) fn numbered(&self, number: u32) -> Result<&ReplicaSet, DistributionError> {
         let set = self.sets.get((number as usize).wrapping_sub(1));
-        set.ok_or_else(|| Objection::NoSet(self.name.clone(), number))
+        set.ok_or_else(|| DistributionError::NoSet(self.name.clone(), number))
     }
 }
 
-pub(super) fn check_count(sets: u32) -> Result<(), Objection> {
+pub(super) fn check_count(sets: u32) -> Result<(), DistributionError> {
     if sets == 0 || sets > SETS_MAX {
-        return Err(Objection::NoPlace(format!("the number of replica sets must be from 1 to {SETS_MAX}, not {sets}")));
+        return Err(DistributionError::NoPlace(format!(
+            "the number of replica sets must be from 1 to {SETS_MAX}, not {sets}"
+        )));
     }
     Ok(())
 }

@@ -19,11 +19,11 @@ pub enum Change {
     Insist,
 }
 
-/// Why that cannot be. Databases are named.
+/// The reason why durability cannot be changed. Strings are database names.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Objection {
-    /// What was asked for.
+pub enum DurabilityError {
+    /// The requested value.
     #[error("Durability must be 0 or 1, not {0}")]
     Unknown(u32),
     /// Rows are not moved between sets that may have to go back.
@@ -31,7 +31,7 @@ pub enum Objection {
     Relaxed(String),
 }
 
-impl Objection {
+impl DurabilityError {
     pub(crate) fn number(&self) -> u32 {
         match self {
             Self::Unknown(_) => 62,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::model::Millis;
-use crate::model::backup::{Origin, Wish};
+use crate::model::backup::{BackupRequest, Origin};
 use crate::model::descriptor::DatabaseSettings;
 use crate::model::roles::{Role, Secret};
 
@@ -13,7 +13,7 @@ use crate::model::roles::{Role, Secret};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
     /// The job that restores it.
-    pub wish: Wish,
+    pub wish: BackupRequest,
     /// The time of its epoch.
     pub time_ms: Millis,
     /// From its manifest.

@@ -3,23 +3,23 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::model::generation::ERAS_MAX;
+use crate::model::generation::GENERATIONS_MAX;
 use crate::model::managers::MANAGERS_MAX;
 
 /// Why the management group is not changed. Instances are named as `host.instance`.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Objection {
+pub enum ManagerError {
     /// One more would only slow it.
     #[error("Cannot add a management instance: the grid already has {MANAGERS_MAX} or more")]
     TooMany,
-    /// Another seat is changing.
+    /// Another membership is changing.
     #[error("Instance {0} is still joining or leaving the management instances")]
     UnderWay(String),
     /// It could not do what is wanted of it.
     #[error("Instance {0} is down")]
     Down(String),
-    /// Those that stay could decide nothing.
+    /// The remaining members would have no majority.
     #[error("Without {0} no majority of the management instances would be up")]
     Needed(String),
     /// Only standbys leave.
@@ -35,11 +35,11 @@ pub enum Objection {
     #[error("Nothing was changed without -force. {0}")]
     Unforced(String),
     /// Numbers have no room for another era.
-    #[error("Management has already been recovered by force {ERAS_MAX} times, which is the limit")]
+    #[error("Management has already been recovered by force {GENERATIONS_MAX} times, which is the limit")]
     LastEra,
 }
 
-impl Objection {
+impl ManagerError {
     pub(crate) fn number(&self) -> u32 {
         match self {
             Self::TooMany => 33,

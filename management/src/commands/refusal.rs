@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::managers::Objection;
+use super::managers::ManagerError;
 use super::{backup, distribution, durability, roles};
 use crate::model::level::FeatureLevel;
 use crate::model::{ElementNumber, InstanceNumber};
@@ -44,9 +44,9 @@ pub enum Refused {
     NoPlace {
         /// Database.
         name: String,
-        /// What is missing.
+        /// The unmet requirement.
         why: String,
-        /// What to do.
+        /// The remedy.
         hint: String,
     },
     /// `host[.instance]` is nobody.
@@ -131,7 +131,7 @@ pub enum Refused {
     #[error("Instance number {0} does not exist")]
     NoInstanceNumber(InstanceNumber),
     /// The sender was started anew since, or is recorded as down.
-    #[error("Instance number {instance} {}", stranger(*.known, *.given))]
+    #[error("Instance number {instance} {}", describe_stale_incarnation(*.known, *.given))]
     OldIncarnation {
         /// Which.
         instance: InstanceNumber,
@@ -175,9 +175,9 @@ pub enum Refused {
     /// Finalising an upgrade that has not reached every instance.
     #[error("The upgrade to feature level {level} cannot be finalized: {instances}")]
     NotUpgraded {
-        /// The level that some programs know.
+        /// The level that some binaries know.
         level: FeatureLevel,
-        /// Who does not, and what it runs.
+        /// The instances that do not, and their versions.
         instances: String,
     },
     /// Two processes claim to be the same start of an instance.
@@ -191,7 +191,7 @@ pub enum Refused {
         /// How many.
         elements: usize,
     },
-    /// Older programs, which may still take over, would not understand it.
+    /// Older binaries, which may still take over, would not understand it.
     #[error("{what} needs feature level {needed}, and this grid works at level {level} until its upgrade is finalized")]
     NeedsLevel {
         /// The command.
@@ -212,13 +212,13 @@ pub enum Refused {
     /// Hosts, disks or copies do not suffice for what is wanted of the instances.
     #[error("Cannot make this change to the instances: {0}")]
     Impossible(String),
-    /// What is to be written into the model does not fit the rest of it.
+    /// The change is inconsistent with the rest of the model.
     #[error("Cannot make this change to the model: {0}")]
     Model(String),
     /// It never was, or is not kept.
     #[error("The model has no version {version}: versions {oldest} to {latest} are kept")]
     NoVersion {
-        /// What was asked for.
+        /// The requested value.
         version: u64,
         /// The first that is kept.
         oldest: u64,
@@ -230,28 +230,28 @@ pub enum Refused {
     CannotLead {
         /// `host.instance`.
         instance: String,
-        /// What is wrong with it.
+        /// The reason.
         why: String,
     },
     /// The management group cannot be changed so.
     #[error(transparent)]
-    Managers(#[from] Objection),
+    Managers(#[from] ManagerError),
     /// The replica sets of a database cannot be changed so.
     #[error(transparent)]
-    Distribution(#[from] distribution::Objection),
+    Distribution(#[from] distribution::DistributionError),
     /// A backup cannot be taken or restored so.
     #[error(transparent)]
-    Backup(#[from] backup::Objection),
+    Backup(#[from] backup::BackupError),
     /// The durability of a database forbids it.
     #[error(transparent)]
-    Durability(#[from] durability::Objection),
+    Durability(#[from] durability::DurabilityError),
     /// About roles.
     #[error(transparent)]
-    Roles(#[from] roles::Objection),
+    Roles(#[from] roles::AccessError),
 }
 
-/// Why nothing is taken from this start of an instance.
-fn stranger(known: u64, given: u64) -> String {
+/// Explains why this incarnation of an instance is refused.
+fn describe_stale_incarnation(known: u64, given: u64) -> String {
     if known == given {
         format!("is recorded as down; it is asked to report again (incarnation {given})")
     } else {
@@ -309,7 +309,7 @@ impl Refused {
         }
     }
 
-    /// What to do next; empty when there is nothing to advise.
+    /// The next step; empty when there is nothing to advise.
     #[must_use]
     pub fn hint(&self) -> String {
         match self {

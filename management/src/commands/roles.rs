@@ -13,9 +13,9 @@ use crate::model::roles::{ROLES_MAX, Role, Secret};
 pub enum Change {
     /// Makes or replaces roles, and drops those without one.
     Replace {
-        /// The [`Roles::version`] that this was worked out from.
+        /// The [`Roles::version`](crate::model::roles::Roles::version) that this was computed from.
         version: u64,
-        /// What becomes of each.
+        /// The new definition of each role; `None` drops it.
         roles: BTreeMap<String, Option<Role>>,
         /// The user who wants it, for the events.
         by: String,
@@ -26,7 +26,7 @@ pub enum Change {
         superuser: String,
         /// See [`Role::verifier`].
         verifier: Secret,
-        /// Becomes [`Roles::seed`], if there is none.
+        /// Becomes [`Roles::seed`](crate::model::roles::Roles::seed), if there is none.
         seed: Secret,
     },
 }
@@ -34,7 +34,7 @@ pub enum Change {
 /// Why roles or keys are not changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Objection {
+pub enum AccessError {
     /// They have changed since they were looked at.
     #[error("The roles were changed concurrently")]
     Outdated,
@@ -46,12 +46,12 @@ pub enum Objection {
     KeyInUse(String),
 }
 
-impl Objection {
+impl AccessError {
     pub(crate) fn number(&self) -> u32 {
         match self {
-            Objection::Outdated => 70,
-            Objection::TooMany => 71,
-            Objection::KeyInUse(_) => 73,
+            AccessError::Outdated => 70,
+            AccessError::TooMany => 71,
+            AccessError::KeyInUse(_) => 73,
         }
     }
 }

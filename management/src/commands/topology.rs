@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::topology::Wishes;
+use crate::model::topology::DesiredTopology;
 use crate::model::{InstanceNumber, moves};
 
 /// A change of the topology: the first five are an operator's, the others the active manager's.
@@ -10,20 +10,20 @@ use crate::model::{InstanceNumber, moves};
 #[serde(rename_all = "snake_case")]
 pub enum Change {
     /// This is the draft now.
-    Draft(Wishes),
-    /// These wishes are carried out, beside those under way; the draft is empty.
-    Apply(Wishes),
+    Draft(DesiredTopology),
+    /// These requests are carried out, beside those in progress; the draft is empty.
+    Apply(DesiredTopology),
     /// Holds all moves, or lets them go on and spreads the work.
     Pause(bool),
     /// Bytes a second.
     Limit(u64),
-    /// Takes back all that can still be.
+    /// Rolls back every change that is not final yet.
     Cancel,
     /// A move begins.
     Move(moves::Step),
     /// It is given up.
     Abandon(moves::MoveId),
-    /// What the leader of a set says has become of its move.
+    /// The leader of a set reports the outcome of its move.
     Moved(moves::Outcome),
     /// Nobody waits any more for a leaving instance to remove the files of destroyed databases.
     WriteOff(InstanceNumber),

@@ -1,7 +1,7 @@
 //! Checks of the names, feature levels and declarations in commands.
 
 use super::refusal::Refused;
-use crate::model::blueprint::{Hosts, Placed};
+use crate::model::blueprint::{DeclaredInstance, Hosts};
 use crate::model::level::FeatureLevel;
 use crate::model::lifecycle::Target;
 use crate::model::{Database, Instance, Model, NAME_BYTES_MAX};
@@ -84,7 +84,7 @@ pub(super) fn check_hosts(hosts: &Hosts) -> Result<(), Refused> {
                 "each setting of host {name} must be one line of at most {TEXT_BYTES_MAX} bytes"
             )));
         }
-        let is_missing = |placed: &&Placed| {
+        let is_missing = |placed: &&DeclaredInstance| {
             !placed.installation.is_empty() && !host.installations.contains_key(&placed.installation)
         };
         if let Some(placed) = host.instances.values().find(is_missing) {

@@ -1,7 +1,8 @@
-//! Backups and restores as *jobs*: what operators want done with a database and a location, and what has come of it.
+//! Backup and restore jobs: the operator's request and its result.
 //!
-//! The active manager does the work, and reports. All that it needs to go on is in the location or in the database, so its successor takes over by itself.
-//! A database has one job of each sort for a location; the record of one that has ended stays until the next.
+//! The active manager runs the jobs. All their progress is in the location or the database, so a new active manager
+//! resumes them. A database has one job of each kind per location. A finished job's record stays until the next one
+//! starts.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +17,7 @@ const WARN_AFTER_CONTINUOUS: u64 = 5 * 60;
 
 /// Where backups are, and how they are read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct BackupLocation {
     /// A directory or a URL; it holds no secret.
     pub location: String,
     /// The name of the database there.
@@ -25,7 +26,7 @@ pub struct Place {
     pub key_file: Option<String>,
 }
 
-impl Place {
+impl BackupLocation {
     /// The command that restores the latest backup here beside the database `name`.
     pub(crate) fn restore_command(&self, name: &str) -> String {
         const SUFFIX: &str = "_restored";
@@ -51,10 +52,10 @@ pub struct Origin {
     pub replica_sets: u32,
 }
 
-/// What a job does.
+/// The kind of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Work {
+pub enum JobKind {
     /// One backup with all rows.
     Full,
     /// One with what has changed.
@@ -67,33 +68,33 @@ pub enum Work {
     Restore(String),
 }
 
-impl Work {
+impl JobKind {
     /// As operators know it.
     #[must_use]
     pub fn word(&self) -> &'static str {
         match self {
-            Work::Full => "full",
-            Work::Incremental => "incremental",
-            Work::Continuous => "continuous",
-            Work::Verify(_) => "verify",
-            Work::Restore(_) => "restore",
+            JobKind::Full => "full",
+            JobKind::Incremental => "incremental",
+            JobKind::Continuous => "continuous",
+            JobKind::Verify(_) => "verify",
+            JobKind::Restore(_) => "restore",
         }
     }
 
     /// Whether it takes backups.
     #[must_use]
     pub fn writes(&self) -> bool {
-        matches!(self, Work::Full | Work::Incremental | Work::Continuous)
+        matches!(self, JobKind::Full | JobKind::Incremental | JobKind::Continuous)
     }
 }
 
-/// What an operator wants.
+/// The parameters of a backup or restore job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wish {
+pub struct BackupRequest {
     /// Where.
-    pub place: Place,
-    /// What.
-    pub work: Work,
+    pub place: BackupLocation,
+    /// The requested operation.
+    pub work: JobKind,
     /// So many full backups are kept; without this and the next, all.
     pub keep: Option<u32>,
     /// And what it takes to go back so many seconds.
@@ -108,11 +109,19 @@ pub struct Wish {
     pub with_passwords: bool,
 }
 
-impl Wish {
+impl BackupRequest {
     /// A job with default options.
     #[must_use]
-    pub fn new(place: Place, work: Work) -> Wish {
-        Wish { place, work, keep: None, keep_seconds: None, bandwidth: 0, warn_after: None, with_passwords: false }
+    pub fn new(place: BackupLocation, work: JobKind) -> BackupRequest {
+        BackupRequest {
+            place,
+            work,
+            keep: None,
+            keep_seconds: None,
+            bandwidth: 0,
+            warn_after: None,
+            with_passwords: false,
+        }
     }
 }
 
@@ -124,7 +133,7 @@ pub enum State {
     Running,
     /// It stands still.
     Paused,
-    /// What it holds in the database is being released.
+    /// Its resources in the database are being released.
     Cancelling,
     /// The same, after which its record goes.
     Forgetting,
@@ -138,7 +147,7 @@ pub enum State {
 
 /// A backup that was written, read or restored whole.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Good {
+pub struct CompletedBackup {
     /// By which job.
     pub run: u64,
     /// Its epoch.
@@ -149,23 +158,23 @@ pub struct Good {
     pub is_full: bool,
     /// Its rows, entries of indexes and deletions.
     pub rows: u64,
-    /// What those take in the location.
+    /// Their size in the location.
     pub bytes: u64,
 }
 
-/// A wish, and what has come of it.
+/// A request and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
     /// Differs from that of any other job of the grid.
     pub run: u64,
-    /// What is wanted.
-    pub wish: Wish,
+    /// The request.
+    pub wish: BackupRequest,
     /// How far it is.
     pub state: State,
     /// When the first job of this sort for this location was wanted.
     pub since_ms: Millis,
     /// Of this job or one before it.
-    pub last_good: Option<Good>,
+    pub last_good: Option<CompletedBackup>,
     /// The error of an open job that keeps failing and retrying.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
@@ -181,15 +190,15 @@ impl Job {
         matches!(self.state, State::Running | State::Paused | State::Cancelling | State::Forgetting)
     }
 
-    /// Whether a wish would take its place.
-    pub(crate) fn is_like(&self, wish: &Wish) -> bool {
+    /// Whether a request would take its place.
+    pub(crate) fn is_like(&self, wish: &BackupRequest) -> bool {
         let (own, other) = (&self.wish.work, &wish.work);
         self.wish.place.location == wish.place.location
             && (own.word() == other.word() || (own.writes() && other.writes()))
     }
 }
 
-/// The part of a database's record that is about this.
+/// The state that each database records for this module.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Backups {
@@ -202,7 +211,7 @@ pub struct Backups {
 /// How far the active manager has come with a job. Not recorded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// What is waited for; empty while nothing is.
+    /// The reason for waiting; empty while the job runs.
     pub waiting: String,
     /// The epoch that is at hand; 0 before there is one.
     pub epoch: u64,
@@ -213,7 +222,7 @@ pub struct Progress {
     /// Bytes of the location that this manager has gone through.
     pub bytes_done: u64,
     /// Newer than what is recorded.
-    pub last_good: Option<Good>,
+    pub last_good: Option<CompletedBackup>,
 }
 
 impl Backups {
@@ -224,7 +233,7 @@ impl Backups {
     /// The restore that has not brought all rows yet.
     #[must_use]
     pub fn incomplete(&self) -> Option<&Job> {
-        self.jobs.iter().find(|job| matches!(job.wish.work, Work::Restore(_)) && job.state != State::Done)
+        self.jobs.iter().find(|job| matches!(job.wish.work, JobKind::Restore(_)) && job.state != State::Done)
     }
 
     /// The jobs that have written a backup, each with the time up to which that is known to be current.
@@ -234,20 +243,20 @@ impl Backups {
     }
 
     /// The backups at a place whose last verification has failed. No backup may build on them.
-    pub fn unverified(&self, place: &Place) -> impl Iterator<Item = &str> {
+    pub fn unverified(&self, place: &BackupLocation) -> impl Iterator<Item = &str> {
         self.jobs.iter().filter_map(move |job| match (&job.wish.work, &job.state) {
-            (Work::Verify(backup), State::Failed(_)) if job.wish.place.location == place.location => Some(&**backup),
+            (JobKind::Verify(backup), State::Failed(_)) if job.wish.place.location == place.location => Some(&**backup),
             _ => None,
         })
     }
 
-    /// What has failed, or is too old at `now`.
+    /// Warnings about failed jobs, and about backups that are too old at `now`.
     pub(crate) fn warnings(&self, now: Millis) -> Vec<String> {
         let good_at = |job: &Job| job.last_good.as_ref().map(|good| good.current_ms);
         let newest = self.jobs.iter().filter(|job| job.wish.work.writes()).filter_map(good_at).max();
         let mut warnings = Vec::new();
-        for job in self.jobs.iter().filter(|job| !matches!(job.wish.work, Work::Restore(_))) {
-            let Wish { place: Place { location, .. }, work, warn_after, .. } = &job.wish;
+        for job in self.jobs.iter().filter(|job| !matches!(job.wish.work, JobKind::Restore(_))) {
+            let BackupRequest { place: BackupLocation { location, .. }, work, warn_after, .. } = &job.wish;
             if let State::Failed(why) = &job.state {
                 let what = if work.writes() { "the last backup to" } else { "verification of the backup at" };
                 warnings.push(format!("{what} {location} has failed: {why}"));
@@ -258,7 +267,7 @@ impl Backups {
             // Unless more was asked of a location, a recent backup anywhere will do.
             let (limit, good) = match (warn_after, work) {
                 (Some(limit), _) => (*limit, good_at(job)),
-                (None, Work::Continuous) if job.is_open() => (WARN_AFTER_CONTINUOUS, good_at(job)),
+                (None, JobKind::Continuous) if job.is_open() => (WARN_AFTER_CONTINUOUS, good_at(job)),
                 (None, _) => (WARN_AFTER, newest),
             };
             let age = u64::try_from(now - good.unwrap_or(job.since_ms)).unwrap_or(0) / 1000;

@@ -1,7 +1,7 @@
-//! What a grid should look like, as operators write it down: hosts, their installations and their instances; and the versions that it has had.
+//! The declared layout of a grid (hosts, installations and instances), and its earlier versions.
 //!
-//! Which instances there are is never stored here: it follows from those that have joined, are expected or are leaving, so the two cannot differ. Stored
-//! is only what operators have said besides, in [`Topology::hosts`](super::Topology::hosts).
+//! The set of instances is derived from those that have joined, are expected or are leaving, so it cannot diverge. Only
+//! the operators' additional declarations are stored.
 
 use std::collections::BTreeMap;
 
@@ -24,16 +24,16 @@ pub struct Host {
     pub data_space_group: Option<u32>,
     /// For people.
     pub comment: String,
-    /// The directories of the programs, by name.
+    /// The directories of the binaries, by name.
     pub installations: BTreeMap<String, String>,
     /// By name.
-    pub instances: BTreeMap<String, Placed>,
+    pub instances: BTreeMap<String, DeclaredInstance>,
 }
 
 /// An instance on its host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Placed {
+pub struct DeclaredInstance {
     /// It holds elements.
     pub data: bool,
     /// It manages.
@@ -61,6 +61,6 @@ pub struct Version {
     pub number: u64,
     /// Until when.
     pub until_ms: Millis,
-    /// What it was.
+    /// Its content.
     pub blueprint: Blueprint,
 }

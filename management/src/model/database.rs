@@ -1,7 +1,4 @@
-//! The replicated state of the management group: the grid, its instances, its databases and their elements.
-//!
-//! Plain data. It changes only through [`Model::apply`](crate::Model::apply), the same way on every management instance,
-//! and therefore knows no clock, no network and no randomness. [`Model::check`] states what always holds.
+//! The records of a database, its replica sets and its elements.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use super::backup::Backups;
 use super::disconnect::Disconnect;
 use super::distribution::Distribution;
-use super::durability::{Durability, Recollection};
+use super::durability::{Durability, RecoveryState};
 use super::ids::{DatabaseNumber, ElementNumber, InstanceNumber, Millis, SLOTS, SetId};
 use super::lifecycle::{Status, Target};
-use super::moves::{Move, Post};
+use super::moves::{MemberSpec, Move};
 use super::options::{Creation, Isolation, Options, RequestId};
 
 /// The number of copies that needs a witness.
@@ -68,7 +65,7 @@ pub struct Database {
     pub number: DatabaseNumber,
     /// Name, unique while it exists.
     pub name: String,
-    /// What the operator wants.
+    /// The desired status.
     pub target: Target,
     /// Whether unloading may go through elements that are still closing.
     pub force: bool,
@@ -76,7 +73,7 @@ pub struct Database {
     pub sets: Vec<ReplicaSet>,
     /// Slots to sets, as they were when the last goal was reached.
     pub map: DistributionMap,
-    /// What is to become of that.
+    /// Pending and running changes of the map.
     #[serde(default, skip_serializing_if = "Distribution::is_untouched")]
     pub distribution: Distribution,
     /// Its backups, and the restore that it comes from.
@@ -99,7 +96,7 @@ pub struct Database {
     pub creation: Option<Creation>,
     /// When it was defined.
     pub created_ms: Millis,
-    /// The newest wish to disconnect its sessions.
+    /// The newest request to disconnect its sessions.
     #[serde(default)]
     pub disconnect: Option<Disconnect>,
 }
@@ -137,7 +134,8 @@ pub struct Element {
     pub witness: bool,
     /// The element that took its place, or one that goes on without it; its own files are to be destroyed.
     pub replaced_by: Option<ElementNumber>,
-    /// It has taken the place of another, and has never been loaded: no majority can count on it. Recorded from feature level 2 on.
+    /// It has taken the place of another, and has never been loaded: no majority can count on it. Recorded from feature
+    /// level 2 on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_joining: bool,
     /// It founds its set alone, from what this element of the generation before has on the same instance.
@@ -146,9 +144,9 @@ pub struct Element {
     /// With the rows as they were at the epoch with this timestamp.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub back_to: Option<u64>,
-    /// What it had when it last waited for seed, unless it has run since.
+    /// Its log position and epochs when it last waited for seed, unless it has run since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub recollection: Option<Recollection>,
+    pub recollection: Option<RecoveryState>,
 }
 
 impl Element {
@@ -173,8 +171,8 @@ impl Element {
         self.recollection.as_ref().is_some_and(|has| has.is_forgetful)
     }
 
-    pub(crate) fn post(&self) -> Post {
-        Post { instance: self.instance, witness: self.witness }
+    pub(crate) fn post(&self) -> MemberSpec {
+        MemberSpec { instance: self.instance, witness: self.witness }
     }
 }
 
@@ -186,7 +184,7 @@ impl Database {
     }
 
     /// Takes a name that no user can give, for the time until its files are destroyed.
-    pub(crate) fn give_up_name(&mut self) {
+    pub(crate) fn release_name(&mut self) {
         self.name = format!("{}~{}", self.name, self.number);
     }
 

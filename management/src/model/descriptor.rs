@@ -19,7 +19,7 @@ use super::state::Model;
 /// A stored description.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Description {
+pub struct GridDescriptor {
     /// When it was made. Orders the descriptions of different grids.
     pub saved_ms: Millis,
     /// The sequence of the model. Orders the descriptions of one grid.
@@ -78,7 +78,7 @@ impl DatabaseSettings {
     }
 }
 
-impl Description {
+impl GridDescriptor {
     /// Describes the grid for the backups of `database`. `None` below the feature level of descriptions.
     #[must_use]
     pub fn of(model: &Model, database: DatabaseNumber, has_passwords: bool, now: Millis) -> Option<Self> {
@@ -106,7 +106,7 @@ impl Description {
         encoding::encode(GRID_BACKUP_LEVEL, self)
     }
 
-    /// Reads the result of [`Description::encode`].
+    /// Reads the result of [`GridDescriptor::encode`].
     ///
     /// # Errors
     /// If the bytes are damaged or of a newer version.

@@ -1,8 +1,8 @@
-//! Disconnecting the sessions of a database: what the operator asked for, and which instances have done it.
+//! The state of a `dbDisconnect` request on each instance.
 //!
-//! The wish is recorded, so that it survives the active management instance. Every instance acts once on each wish and reports
-//! when none of the sessions concerned is left. A process that was started anew has none of them, so its start counts as done; one
-//! that is down is waited for by nobody, and acts when it turns out to have been cut off only. A newer wish replaces an older one.
+//! The request is replicated, so it survives a management failover. Each instance acts on it once and then reports. A
+//! restarted instance counts as done. An instance that is down is not waited for, and acts if it was only partitioned.
+//! A newer request replaces an older one.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::{InstanceNumber, Millis};
 
-/// How much regard is paid to the sessions.
+/// The way in which sessions are ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DisconnectMode {
@@ -34,20 +34,20 @@ impl DisconnectMode {
     }
 }
 
-/// A wish to disconnect.
+/// A request to disconnect sessions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disconnect {
-    /// Sequence of the change that recorded it: tells wishes apart.
+    /// Sequence of the change that recorded it: tells requests apart.
     pub number: u64,
     /// How.
     pub mode: DisconnectMode,
     /// When it was recorded.
     pub since_ms: Millis,
-    /// What became of it on each instance that the grid had then.
+    /// The progress on each instance that the grid had then.
     pub instances: BTreeMap<InstanceNumber, Progress>,
 }
 
-/// What became of a wish on one instance.
+/// The progress of a request on one instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Progress {

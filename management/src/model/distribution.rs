@@ -10,10 +10,10 @@ use super::ids::{InstanceNumber, Millis, SetId};
 /// Instances that go, each perhaps with one that takes its place.
 pub type Departures = BTreeMap<InstanceNumber, Option<InstanceNumber>>;
 
-/// What operators want of a database's replica sets.
+/// Requested changes of a database's replica sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Marks {
+pub struct PendingChanges {
     /// Every k of these make a new set.
     pub add: BTreeSet<InstanceNumber>,
     /// Their rows are kept.
@@ -26,20 +26,22 @@ pub struct Marks {
     pub sets: Option<u32>,
 }
 
-/// Sets that an operator has made go, in the words of the command. The same words may mean other sets afterwards, since those that are left move up.
+/// Sets that an operator has made go, in the words of the command. The same words may mean other sets afterwards, since
+/// those that are left move up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Dismissal {
-    /// As in [`Marks`].
+pub struct SetRemoval {
+    /// As in [`PendingChanges`].
     pub remove: Departures,
-    /// As in [`Marks`].
+    /// As in [`PendingChanges`].
     pub evict: Departures,
     /// The numbers that the sets had.
     pub only: BTreeSet<u32>,
 }
 
-impl Dismissal {
-    /// Whether it says something, and nothing that `earlier` has not said: that may have been put together from several commands.
-    pub(crate) fn repeats(&self, earlier: &Dismissal) -> bool {
+impl SetRemoval {
+    /// Whether it says something, and nothing that `earlier` has not said: that may have been put together from several
+    /// commands.
+    pub(crate) fn repeats(&self, earlier: &SetRemoval) -> bool {
         let within = |own: &Departures, all: &Departures| own.iter().all(|(old, new)| all.get(old) == Some(new));
         self.is_ambiguous()
             && within(&self.remove, &earlier.remove)
@@ -47,13 +49,14 @@ impl Dismissal {
             && self.only.is_subset(&earlier.only)
     }
 
-    /// Whether it could do harm the second time. Instances that are removed with all they have lose nothing, however often.
+    /// Whether it could do harm the second time. Instances that are removed with all they have lose nothing, however
+    /// often.
     pub(crate) fn is_ambiguous(&self) -> bool {
         !self.evict.is_empty() || !self.only.is_empty()
     }
 }
 
-/// What the stored map of a database is being brought to.
+/// The target of a database's stored distribution map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Goal {
     /// The version that the map has then.
@@ -66,7 +69,7 @@ pub struct Goal {
     pub purpose: Purpose,
 }
 
-/// What a goal is for.
+/// The purpose of a goal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Purpose {
@@ -93,23 +96,23 @@ pub struct Succession {
 
 /// How the last goal ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ending {
-    /// What it was for.
+pub struct GoalOutcome {
+    /// Its purpose.
     pub purpose: Purpose,
-    /// What the operator has to know, a line each.
+    /// Notes for the operator, one line each.
     pub notes: Vec<String>,
 }
 
-/// The part of a database's record that is about this.
+/// The state that each database records for this module.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Distribution {
     /// Not applied yet.
-    pub marks: Marks,
+    pub marks: PendingChanges,
     /// Applied since the last reset: a command that is repeated must not take further sets.
-    pub dismissals: Vec<Dismissal>,
-    /// What the goal was made of, if an operator's marks.
-    pub applied: Option<Marks>,
+    pub dismissals: Vec<SetRemoval>,
+    /// The pending changes that the goal was made from, if any.
+    pub applied: Option<PendingChanges>,
     /// For each set that was founded from a copy, when the last thing happened that this knew of.
     pub survivors: BTreeMap<SetId, Millis>,
     /// Being carried out.
@@ -123,7 +126,7 @@ pub struct Distribution {
     /// The most bytes of rows a second; 0: any.
     pub bandwidth: u64,
     /// Of the goal before.
-    pub ending: Option<Ending>,
+    pub ending: Option<GoalOutcome>,
     /// Its losses of rows.
     #[serde(skip_serializing_if = "History::is_empty")]
     pub history: History,
@@ -151,7 +154,7 @@ impl Distribution {
 /// How far the active manager has come with a goal. Not recorded: its successor counts what is left.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// What goes on, or is waited for.
+    /// The current step, or the reason for waiting.
     pub state: String,
     /// Rows and entries of indexes that were moved.
     pub rows_done: u64,

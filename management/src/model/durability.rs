@@ -1,11 +1,11 @@
-//! Durability 0: when replica sets may acknowledge what they have not synced, and how all go back to an epoch when a power cut has taken too much
-//! (rule 21 in `docs/internals/transactions.md`).
+//! The state of durability 0: rule 21 (rollback to an epoch) in `docs/internals/transactions.md`.
 //!
-//! Sets are *relaxed* only in [`Phase::Relaxed`], which is entered by an epoch through the very sets that there are, and left before those change. So
-//! there is always an epoch to go back to. A copy that was relaxed when its machine stopped is *forgetful*: it never runs again, and says what it has.
+//! Replica sets skip syncs only in [`Phase::Relaxed`]. That phase begins with an epoch across the current replica sets,
+//! and ends before they change. So there is always an epoch to roll back to. A copy that was skipping syncs when its
+//! machine stopped is *forgetful*: it never runs again, and only reports its log position and epochs.
 //!
-//! Going back is decided by one command, for all sets, when a majority of the copies of each have stopped: nothing can be committed any more that
-//! they have not told of.
+//! One command rolls back all replica sets, once a majority of each has stopped. After that nothing can commit that
+//! they have not reported.
 
 use serde::{Deserialize, Serialize};
 
@@ -41,7 +41,7 @@ pub struct Epoch {
     pub sets: Vec<SetId>,
 }
 
-/// The part of a database's record that is about this.
+/// The state that each database records for this module.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Durability {
@@ -51,7 +51,7 @@ pub struct Durability {
     pub phase: Phase,
     /// The model's sequence when either changed, or the sets did. An epoch counts only if its maker knew this.
     pub since: u64,
-    /// While it goes back: the copies that are missing are lost for good, as an operator has said.
+    /// While it goes back: the copies that are missing are lost permanently, as an operator has said.
     pub is_insisted: bool,
     /// Where the database has last gone back to.
     pub went_back: Option<Epoch>,
@@ -69,18 +69,18 @@ impl Durability {
     }
 }
 
-/// What a copy has that waits for seed.
+/// The log position and epochs of a copy that waits for a seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Recollection {
+pub struct RecoveryState {
     /// It may lack what it has acknowledged.
     pub is_forgetful: bool,
     /// Term and index of the last entry of its log.
     pub last: (u64, u64),
-    /// Those that it can go back to, ascending.
+    /// The epochs that it can roll back to, ascending.
     pub epochs: Vec<Epoch>,
 }
 
-/// What came of a gateway's last attempt at an epoch.
+/// The result of a gateway's last attempt to create an epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempt {
     /// [`Durability::since`] when it began.

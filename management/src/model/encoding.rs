@@ -1,7 +1,6 @@
-//! The model, and commands, as bytes: JSON with a version, since they are few, small and worth reading.
+//! The on-disk format of the model and of commands: JSON with a format version.
 //!
-//! The version is the feature level that it takes to understand them: 1 until an upgrade was finalised. One that is not known is an error, never
-//! a guess: the replica that meets it has to stop.
+//! The version is the feature level that a reader needs. An unknown version is an error, and the replica must stop.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

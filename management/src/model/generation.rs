@@ -1,10 +1,10 @@
-//! Eras: how management begins anew when the majority of its group is lost for good.
+//! Management generations, which operators see as *eras*: recovery after the group has permanently lost its majority.
 //!
-//! An era is one Raft group with one history. Its founder begins it with the newest model that it can find, as the only manager. Every instance
-//! follows the highest era that it has heard of, so managers of an older one give orders to nobody who has.
+//! A generation is one Raft group with one history. One instance bootstraps it from the newest model that it can find.
+//! Every instance follows the highest generation that it knows, and ignores the managers of older ones.
 //!
-//! What only the lost instances knew is not in the new era, and they may be cut off rather than lost. So an era gives out numbers from a range of
-//! its own, above those of all eras that it wins against: nothing that they made is taken for something of this one.
+//! The lost instances may only be partitioned. So each generation allocates numbers from its own range, above those of
+//! all lower generations.
 
 use std::fmt;
 
@@ -13,18 +13,18 @@ use serde::{Deserialize, Serialize};
 use super::ids::InstanceNumber;
 
 /// Numbers of databases have eight bits for the era, ten for its founder and thirteen to count.
-pub(crate) const ERAS_MAX: u32 = 255;
+pub(crate) const GENERATIONS_MAX: u32 = 255;
 
 /// One management group in the life of a grid. The higher one wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Era {
+pub struct Generation {
     /// 0 for the one that `gridCreate` began.
     pub number: u32,
     /// Tells two apart that were begun on both sides of a cut; 0 in the first.
     pub founder: InstanceNumber,
 }
 
-impl Era {
+impl Generation {
     /// Whether the grid began with it.
     #[must_use]
     pub fn is_first(&self) -> bool {
@@ -43,7 +43,7 @@ impl Era {
     }
 }
 
-impl fmt::Display for Era {
+impl fmt::Display for Generation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_first() { f.write_str("0") } else { write!(f, "{}.{}", self.number, self.founder) }
     }
@@ -53,7 +53,7 @@ impl fmt::Display for Era {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
     /// Counts first.
-    pub era: Era,
+    pub era: Generation,
     /// Counts within it.
     pub sequence: u64,
 }

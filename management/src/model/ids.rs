@@ -6,8 +6,8 @@ pub type InstanceNumber = u32;
 /// Number of a database in its grid, from 1. Never reused.
 pub type DatabaseNumber = u32;
 
-/// Names a replica set in its database, and with the database's number a Raft group: its id, from 1 and never reused, and above [`ID_BITS`] its
-/// generation, which rises when it is founded anew.
+/// Names a replica set in its database, and with the database's number a Raft group: its id, from 1 and never reused,
+/// and above [`ID_BITS`] its generation, which rises when it is bootstrapped again.
 pub type SetId = u32;
 
 /// Number of an element: a Raft node id, from 1. Never reused in its grid.
@@ -16,7 +16,7 @@ pub type ElementNumber = u64;
 /// Milliseconds since 1970-01-01 UTC, as the proposer's clock showed them. For people only: nothing is decided by it.
 pub type Millis = i64;
 
-/// Bits of a [`SetId`] that stay when a set is founded anew.
+/// Bits of a [`SetId`] that stay when a set is bootstrapped again.
 pub const ID_BITS: u32 = 20;
 
 /// The id of a set without its generation.

@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 use super::ids::{InstanceNumber, Millis};
 
-/// What an instance says of itself when it asks to be one of the grid's.
+/// The properties that an instance declares when it registers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstanceSpec {
     /// Name of the machine; copies of one replica set are placed on different ones.
@@ -22,7 +22,8 @@ pub struct InstanceSpec {
     pub data_space_group: Option<u32>,
     /// Holds elements.
     pub data: bool,
-    /// Is meant to manage. Founders of a grid do from the start; [`Model::seats`] says who does now.
+    /// Is meant to manage. Founders of a grid do from the start; [`Model::seats`](crate::model::Model::seats) says who
+    /// does now.
     pub management: bool,
     /// Counts as a machine of its own although others share its host.
     pub single_host: bool,
@@ -33,14 +34,15 @@ pub struct InstanceSpec {
 pub struct Instance {
     /// Number.
     pub number: InstanceNumber,
-    /// What it said of itself.
+    /// Its declared properties.
     #[serde(flatten)]
     pub spec: InstanceSpec,
     /// Placement class, from 1; above k only if it was told one for another k; 0 when it holds no data.
     pub group: u32,
     /// Newest start that is known; 0 when none is yet.
     pub incarnation: u64,
-    /// The random number of that start, which tells it from one on a copy of the data directory; recorded from feature level 2 on.
+    /// The random number of that start, which tells it from one on a copy of the data directory; recorded from feature
+    /// level 2 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start: Option<u64>,
     /// Whether it runs, as the management group knows it.
@@ -58,7 +60,8 @@ pub struct Instance {
 }
 
 impl Instance {
-    /// Whether both may hold copies of the same rows: on different machines and, where both were told one, in different data space groups.
+    /// Whether both may hold copies of the same rows: on different machines and, where both were told one, in different
+    /// data space groups.
     pub(crate) fn is_apart_from(&self, other: &Self) -> bool {
         let grouped = self.spec.data_space_group.is_some() && self.spec.data_space_group == other.spec.data_space_group;
         self.number != other.number && !self.spec.shares_machine(&other.spec) && !grouped
@@ -71,7 +74,7 @@ impl Instance {
     }
 }
 
-/// What can change of an instance.
+/// The host name and addresses of an instance, which may change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Location {
     /// Name of the machine.

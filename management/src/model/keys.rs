@@ -1,6 +1,6 @@
-//! Which keys of certificates count no more, although their authority is trusted: those of instances that have left, and those that were revoked.
+//! Certificate keys that are refused although their CA is trusted: revoked ones, and those of deleted instances.
 //!
-//! Only refusals are recorded, never permissions: an instance that is behind with its orders keeps no member out.
+//! This is a deny list, so an instance with an outdated copy never locks out a member.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,18 +12,18 @@ use super::ids::InstanceNumber;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Keys {
-    /// Those that each instance has used, the newest last; also after it has left.
+    /// The keys that each instance has used, the newest last; also after it has left.
     pub(crate) used: BTreeMap<InstanceNumber, Vec<String>>,
     pub(crate) revoked: BTreeSet<String>,
 }
 
-/// How a caller has shown who it is.
+/// The credential that authenticated a caller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Proof {
+pub enum Credential {
     /// By the certificate of this key.
     Key(String),
-    /// By the password of a role, at this [version](crate::roles::Roles::version) of the roles.
+    /// By the password of a role, at this version of the roles.
     Password(String, u64),
 }
 

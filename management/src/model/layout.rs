@@ -1,12 +1,10 @@
-//! Where the elements of a database go.
+//! Initial placement of a database's elements.
 //!
-//! Data instances form *columns*: one data space group each, k of them, all equally long. A *row* takes one instance
-//! from each column, so the copies of a replica set, which uses one row, are in k different groups and on k different
-//! machines. Sets are dealt to the rows in turn, and the sets of one row prefer different members as their leaders.
-//! Three instances with k = 3 and three sets: one row, three sets on it, each led by another instance. Six instances
-//! with k = 3 and two sets: two rows, the first set on instances 1 to 3, the second on 4 to 6.
+//! Data instances form k *columns* of equal length, one per data space group. A *row* has one instance of each column,
+//! so the copies of a replica set are in k groups and on k machines. Replica sets are assigned to rows round-robin, and
+//! those in one row prefer different leaders. With k = 3, three instances make one row, and six make two.
 //!
-//! From feature level 2 on, instances that make no such table are used as they are: [`free_layout`].
+//! From feature level 2 on, [`free_layout`] handles instances that form no such table.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,9 +26,9 @@ pub struct Placement {
 /// Why no layout exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NoLayout {
-    /// What is missing.
+    /// The unmet requirement.
     pub why: String,
-    /// What to do.
+    /// The remedy.
     pub hint: String,
 }
 
@@ -104,7 +102,8 @@ fn checked(sets: u32) -> Result<usize, NoLayout> {
     Ok(sets as usize)
 }
 
-/// A layout over any data instances: each copy goes where the fewest are. By default there are as many sets as instances, which makes it even.
+/// A layout over any data instances: each copy goes where the fewest are. By default there are as many sets as
+/// instances, which makes it even.
 ///
 /// # Errors
 /// When there are no k instances that are apart from each other, or the number of sets is out of bounds.

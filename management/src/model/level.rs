@@ -7,19 +7,20 @@
 /// Number of a feature level, from 1.
 pub type FeatureLevel = u32;
 
-/// The level of the first released programs, which know of no levels.
+/// The level of the first released binaries, which know of no levels.
 pub const FIRST_LEVEL: FeatureLevel = 1;
 
 /// The feature level from which managers can change, and orders carry the model.
-pub const ERAS_LEVEL: FeatureLevel = 2;
+pub const GENERATIONS_LEVEL: FeatureLevel = 2;
 
-/// The feature level of grid descriptions in backups, of `gridRestore`, and of the newer fields of [`Job`].
+/// The feature level of grid descriptions in backups, of `gridRestore`, and of the newer fields of
+/// [`Job`](crate::model::backup::Job).
 pub const GRID_BACKUP_LEVEL: FeatureLevel = 3;
 
-/// The feature level of these changes, of [`Options`] and of the CREATEDB attribute.
+/// The feature level of these changes, of [`Options`](crate::model::options::Options) and of the CREATEDB attribute.
 pub const DATABASES_LEVEL: FeatureLevel = 3;
 
-/// The feature level of [`History`].
+/// The feature level of [`History`](crate::model::history::History).
 pub(crate) const HISTORY_LEVEL: FeatureLevel = 3;
 
 pub(crate) fn first_level() -> FeatureLevel {

@@ -1,8 +1,8 @@
 //! The statuses of an element and the changes between them that are allowed.
 //!
-//! This is the operators' table as code: 21 words, and for each pair whether it may happen. Two kinds of change are kept
-//! apart. An instance *reports* what it did with an element; the management group *decides* that an element is down,
-//! up again, or to be destroyed. Reports are levels, not edges: an instance says what is, so a report may skip
+//! This is the operators' table as code: 21 words, and for each pair whether it may happen. Two kinds of change are
+//! kept apart. An instance *reports* what it did with an element; the management group *decides* that an element is
+//! down, up again, or to be destroyed. Reports are levels, not edges: an instance says what is, so a report may skip
 //! statuses that passed between two reports. [`path`] fills them in, so that the recorded history is always made of
 //! allowed changes only. A report that no path explains is refused.
 
@@ -113,7 +113,7 @@ pub enum Status {
     Destroyed,
 }
 
-/// What the operator wants of a database.
+/// The desired status of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Target {
@@ -206,7 +206,7 @@ impl Status {
         matches!(self, CreateFailed | LoadFailed | OpenFailed | CloseFailed | DestroyFailed)
     }
 
-    /// Something is under way.
+    /// Something is in progress.
     #[must_use]
     pub fn is_changing(self) -> bool {
         matches!(
@@ -235,7 +235,7 @@ impl Status {
         )
     }
 
-    /// Whether the element is out of the distribution map for ever.
+    /// Whether the element is out of the distribution map permanently.
     #[must_use]
     pub fn is_evicted(self) -> bool {
         matches!(self, EvictedLoaded | EvictedUnloading | Evicted)

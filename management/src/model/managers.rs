@@ -1,8 +1,8 @@
-//! Who is in the management group: seats, and how operators give and take them.
+//! Membership of the management group.
 //!
-//! A seat is a level like the rest. A command marks it as joining or leaving; the active manager brings the voters of its Raft group there and
-//! records that with [`Command::SeatsTaken`](crate::Command::SeatsTaken). An instance runs a member for as long as it has a seat of any kind, so
-//! every voter has one. One seat changes at a time. An instance that comes back is a new member: it has forgotten its votes.
+//! A command marks one membership at a time as joining or leaving. The active manager then changes the Raft voters, and
+//! records that with another command. An instance runs a Raft member as long as it has a membership in any stage. An
+//! instance that rejoins is a new member, because it has lost its votes.
 
 use std::collections::BTreeMap;
 
@@ -13,19 +13,19 @@ use super::ids::InstanceNumber;
 /// No manager is added to so many.
 pub const MANAGERS_MAX: usize = 5;
 
-/// The seats of a management group.
-pub type Seats = BTreeMap<InstanceNumber, Seat>;
+/// The members of a management group, by instance.
+pub type Memberships = BTreeMap<InstanceNumber, Membership>;
 
 /// An instance's place in the management group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seat {
+pub struct Membership {
     /// Raft node id; never given twice in an era.
     pub member: u64,
     /// How far it is.
     pub stage: Stage,
 }
 
-/// How far a seat is.
+/// The stage of a membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
@@ -37,7 +37,7 @@ pub enum Stage {
     Leaving,
 }
 
-impl Seat {
+impl Membership {
     /// That of an instance with which an era begins.
     #[must_use]
     pub fn of_founder(instance: InstanceNumber) -> Self {
@@ -45,8 +45,8 @@ impl Seat {
     }
 }
 
-/// What is to be said against so many managers.
-pub(crate) fn weakness(managers: usize) -> Option<&'static str> {
+/// A warning if this number of managers tolerates too few failures.
+pub(crate) fn manager_count_warning(managers: usize) -> Option<&'static str> {
     match managers {
         1 => Some(
             "With one management instance, management is unavailable while it is down; three survive the loss of one",

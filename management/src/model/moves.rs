@@ -1,9 +1,12 @@
-//! How the members of a set change: new elements are made, the set's leader changes the voters in one step, and those that lost their vote are destroyed.
+//! Membership changes of a replica set: new elements are created, the leader changes the voters, and old elements are
+//! destroyed.
 //!
-//! The set's own log decides. The model only asks for a move, or for giving it up, and keeps all elements until the leader has said which of them
-//! vote ([`Outcome`]). Once the voters have begun to change, a move is finished whatever is wished: who goes may be dead, and could never get its vote back.
+//! The replica set's own log decides. The model only requests or abandons a move, and keeps all elements until the
+//! leader reports the [`Outcome`]. Once the voters have begun to change, the move always completes, because the old
+//! member may be dead.
 //!
-//! A leader acts only on orders that management has confirmed since it leads. Older ones could undo what the leader before it has reported.
+//! A leader acts only on desired state that management has confirmed during its term. Older state could undo an outcome
+//! that the previous leader reported.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +24,7 @@ pub struct MemberPlace {
 /// Tells a move from all others of its grid: the sequence of the model at its beginning.
 pub type MoveId = u64;
 
-/// The move that is under way in a replica set. As many come as go, unless k changes.
+/// The move that is in progress in a replica set. As many come as go, unless k changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
     /// Which.
@@ -36,7 +39,7 @@ pub struct Move {
 
 /// Where a member is, or is to be made, and of which kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Post {
+pub struct MemberSpec {
     /// Its instance.
     pub instance: InstanceNumber,
     /// It keeps no rows.
@@ -48,17 +51,17 @@ pub struct Post {
 pub struct Step {
     /// The members of the set, as the planner saw them.
     pub members: Vec<ElementNumber>,
-    /// Those of them that go.
+    /// The members that leave.
     pub from: Vec<ElementNumber>,
-    /// What comes.
-    pub to: Vec<Post>,
+    /// The members to add.
+    pub to: Vec<MemberSpec>,
 }
 
-/// What became of a move, by a committed membership.
+/// The outcome of a move, according to a committed membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     /// The move.
     pub id: MoveId,
-    /// Those that were to come vote, and those that were to go are no members; else the other way round.
+    /// True if the new members vote and the old ones have left. False if the move was rolled back.
     pub arrived: bool,
 }

@@ -1,7 +1,7 @@
-//! The roles of SQL, which belong to the grid, and whether sessions have to prove theirs.
+//! SQL roles, which belong to the grid, and whether sessions must authenticate.
 //!
-//! What a role may do to another is for SQL to decide: it works a change out from the roles that it knows, and the change is made only if those are still
-//! the newest. Privileges are no matter of the grid; they lie in each database.
+//! The SQL layer checks privileges and computes a change from one version of the roles. The change applies only if that
+//! version is still current. Privileges are stored in each database.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +43,7 @@ pub struct Role {
     pub login: bool,
     /// INHERIT.
     pub inherits: bool,
-    /// What its password is checked by: `SCRAM-SHA-256$…`.
+    /// The password verifier: `SCRAM-SHA-256$…`.
     pub verifier: Option<Secret>,
     /// When that ends, in microseconds since 2000-01-01 UTC.
     pub valid_until: Option<i64>,
@@ -61,7 +61,8 @@ pub struct Roles {
     pub all: BTreeMap<String, Role>,
     /// How many there ever were.
     pub(crate) made: u32,
-    /// Once the grid is secured: random, so that all instances can make up the same salt for a role that does not exist.
+    /// Once the grid is secured: random, so that all instances can make up the same salt for a role that does not
+    /// exist.
     pub seed: Option<Secret>,
     /// The console asks for a password on localhost too. Set in grids that are first secured at level 3 or later.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

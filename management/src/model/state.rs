@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::database::{Database, Element, ReplicaSet, WITNESSED};
-use super::generation::{Era, Position};
+use super::generation::{Generation, Position};
 use super::ids::{DatabaseNumber, ElementNumber, InstanceNumber, Millis, SLOTS, SetId};
 use super::instance::Instance;
 use super::level::{FIRST_LEVEL, FeatureLevel, first_level, is_first_level};
 use super::lifecycle::Target;
-use super::managers::{Seat, Seats};
+use super::managers::{Membership, Memberships};
 use super::options::Failures;
 use super::topology::Topology;
 
@@ -19,11 +19,11 @@ use super::topology::Topology;
 pub const EVENTS_MAX: usize = 1000;
 
 impl Model {
-    /// Who manages.
+    /// The members of the management group.
     #[must_use]
-    pub fn seats(&self) -> Seats {
+    pub fn seats(&self) -> Memberships {
         let founders =
-            || self.management().map(|instance| (instance.number, Seat::of_founder(instance.number))).collect();
+            || self.management().map(|instance| (instance.number, Membership::of_founder(instance.number))).collect();
         self.seats.clone().unwrap_or_else(founders)
     }
 
@@ -54,7 +54,7 @@ impl Model {
         set.members.iter().map(|member| &self.elements[member])
     }
 
-    /// Those of them that hold its rows.
+    /// The members of a set that hold its rows, without the witness.
     pub fn copies<'m>(&'m self, set: &'m ReplicaSet) -> impl Iterator<Item = &'m Element> {
         self.members(set).filter(|member| !member.witness)
     }
@@ -87,10 +87,10 @@ impl Model {
         exact
     }
 
-    /// What always holds.
+    /// Asserts the invariants.
     ///
     /// # Panics
-    /// When it does not: the state is damaged or `apply` is wrong, and no replica may go on with it.
+    /// If one is violated: the state is damaged or `apply` is wrong, and no replica may go on with it.
     pub fn check(&self) {
         let mut members = BTreeSet::new();
         for (number, database) in &self.databases {
@@ -209,18 +209,18 @@ pub struct Model {
     #[serde(default = "first_level", skip_serializing_if = "is_first_level")]
     pub level: FeatureLevel,
     /// Which management group this is the state of.
-    #[serde(default, skip_serializing_if = "Era::is_first")]
-    pub era: Era,
-    /// Who manages; `None` as long as the roles of the instances tell.
+    #[serde(default, skip_serializing_if = "Generation::is_first")]
+    pub era: Generation,
+    /// The members of the management group; `None` as long as the roles of the instances tell.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) seats: Option<Seats>,
+    pub(crate) seats: Option<Memberships>,
     /// Instances that come and go.
     #[serde(default, skip_serializing_if = "Topology::is_untouched")]
     pub topology: Topology,
-    /// Those of SQL.
+    /// The SQL roles.
     #[serde(default, skip_serializing_if = "crate::model::roles::Roles::is_untouched")]
     pub roles: crate::model::roles::Roles,
-    /// Those of certificates.
+    /// The used and revoked certificate keys.
     #[serde(default, skip_serializing_if = "crate::model::keys::Keys::is_empty")]
     pub keys: crate::model::keys::Keys,
     /// Rises with every accepted change, and leaps with a new era.
@@ -249,7 +249,7 @@ impl Default for Model {
         Self {
             grid: None,
             level: FIRST_LEVEL,
-            era: Era::default(),
+            era: Generation::default(),
             seats: None,
             topology: Topology::default(),
             roles: Default::default(),

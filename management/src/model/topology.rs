@@ -10,10 +10,10 @@ use super::instance::InstanceSpec;
 
 /// Instances that are to come and to go, and another k.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wishes {
+pub struct DesiredTopology {
     /// By `host.instance`, with what is assumed of them until they say it themselves.
     pub expected: BTreeMap<String, InstanceSpec>,
-    /// Their elements and seats go to others.
+    /// Their elements and memberships go to others.
     pub leaving: BTreeSet<InstanceNumber>,
     /// Copies of every row.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -23,17 +23,17 @@ pub struct Wishes {
     pub hosts: Option<blueprint::Hosts>,
 }
 
-/// The part of the model that is about this.
+/// The topology as the model records it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Topology {
     /// Not applied yet.
-    pub draft: Wishes,
+    pub draft: DesiredTopology,
     /// Being carried out.
-    pub wanted: Wishes,
+    pub wanted: DesiredTopology,
     /// Leaving instances that are to end.
     pub released: BTreeSet<InstanceNumber>,
-    /// Those that were instances, with their names.
+    /// Deleted instances, with their names.
     pub departed: BTreeMap<InstanceNumber, String>,
     /// How many managers there were before some began to leave; 0 when none did.
     pub managers: usize,
@@ -46,7 +46,7 @@ pub struct Topology {
     pub paused: bool,
     /// The most bytes a second of a copy that moves an element; 0: any.
     pub bandwidth: u64,
-    /// What operators have said of hosts.
+    /// The hosts that operators have declared.
     pub hosts: blueprint::Hosts,
     /// The last ones before the current one, the oldest first.
     pub versions: VecDeque<blueprint::Version>,

@@ -1,8 +1,7 @@
-//! What a data instance should do, and what a gateway must know: the model, seen by one instance.
+//! The desired state of one instance: its elements, and the routing information for its gateway.
 //!
-//! Orders are levels: "this element should be open", not "open it now". An instance compares them with what it has, takes
-//! the next step, and reports. So orders may be lost, repeated or come late without harm, and an instance that keeps the
-//! newest [`Orders`] on its disk can start and serve while no management instance answers.
+//! An instance compares the desired state with its actual state, takes one step, and reports. So messages may be lost,
+//! repeated or delayed. An instance stores the newest [`DesiredState`], and can start and serve without management.
 
 use std::collections::VecDeque;
 
@@ -12,8 +11,8 @@ use uuid::Uuid;
 use crate::model::disconnect::DisconnectMode;
 use crate::model::distribution::Succession;
 use crate::model::durability::Phase;
-use crate::model::generation::{Era, Position};
-use crate::model::level::{DATABASES_LEVEL, ERAS_LEVEL, FeatureLevel, first_level};
+use crate::model::generation::{Generation, Position};
+use crate::model::level::{DATABASES_LEVEL, FeatureLevel, GENERATIONS_LEVEL, first_level};
 use crate::model::lifecycle::{Status, Target};
 use crate::model::moves::{MemberPlace, Move, Outcome};
 use crate::model::options::Options;
@@ -26,10 +25,10 @@ const TOLERATED_FULL_DISKS_LEVEL: u32 = 3;
 
 /// Everything that one instance is told.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Orders {
+pub struct DesiredState {
     /// The grid they come from.
     pub grid: Uuid,
-    /// Sequence of the model they were made from. See [`Orders::position`].
+    /// Sequence of the model they were made from. See [`DesiredState::position`].
     pub sequence: u64,
     /// Version of the model's shape.
     pub version: u64,
@@ -41,17 +40,21 @@ pub struct Orders {
     /// Every database, for gateways.
     pub databases: Vec<DatabaseDirectory>,
     /// The elements of the instance that is told.
-    pub elements: Vec<ElementOrder>,
-    /// From feature level 2 on the model itself, without its events: so any instance can pass orders on, and begin a new era.
+    pub elements: Vec<DesiredElement>,
+    /// From feature level 2 on the model itself, without its events: so any instance can pass orders on, and begin a
+    /// new era.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<Box<Model>>,
 }
 
-impl Orders {
+impl DesiredState {
     /// Orders with a lower one than those at hand are late, or come from managers whose time is over: ignore them.
     #[must_use]
     pub fn position(&self) -> Position {
-        Position { era: self.model.as_ref().map_or_else(Era::default, |model| model.era), sequence: self.sequence }
+        Position {
+            era: self.model.as_ref().map_or_else(Generation::default, |model| model.era),
+            sequence: self.sequence,
+        }
     }
 }
 
@@ -77,7 +80,7 @@ pub struct PeerInstance {
     pub start: Option<u64>,
 }
 
-/// What a gateway needs to use a database.
+/// The routing information and options of a database, for gateways.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseDirectory {
     /// Number.
@@ -88,12 +91,13 @@ pub struct DatabaseDirectory {
     pub open: bool,
     /// Whether it is wanted in memory; sessions that are left when it is not are ended.
     pub loaded: bool,
-    /// A wish to disconnect sessions on which the instance that is told has still to act: its number, and how.
+    /// A request to disconnect sessions on which the instance that is told has still to act: its number, and how.
     #[serde(default)]
     pub disconnect: Option<(u64, DisconnectMode)>,
     /// Its replica sets, in the operators' order.
     pub sets: Vec<SetDirectory>,
-    /// Slots to sets, as management has recorded them. Transactions go by the map that is stored in the database, which has this version at least.
+    /// Slots to sets, as management has recorded them. Transactions go by the map that is stored in the database, which
+    /// has this version at least.
     pub map: DistributionMap,
     /// How many sets it was made with, if those are not the ones above.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -109,7 +113,7 @@ pub struct DatabaseDirectory {
     pub lineage: u16,
     /// Unless it is 1, and has always been.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub durability: Option<DurabilityOrder>,
+    pub durability: Option<DesiredDurability>,
     /// The level that its sessions begin with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub isolation: Option<crate::model::Isolation>,
@@ -121,12 +125,12 @@ pub struct DatabaseDirectory {
     pub is_hidden: bool,
 }
 
-/// What a gateway must know of the durability of a database.
+/// The durability of a database, as its gateways need it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DurabilityOrder {
+pub struct DesiredDurability {
     /// How commits are acknowledged.
     pub phase: Phase,
-    /// See [`Durability::since`](crate::durability::Durability::since).
+    /// See [`Durability::since`](crate::model::durability::Durability::since).
     pub since: u64,
     /// A set has no majority, perhaps the one whose leader makes the epochs.
     pub has_lost_set: bool,
@@ -155,7 +159,7 @@ pub struct SetDirectory {
     pub tolerated_full_disks: Vec<InstanceNumber>,
 }
 
-/// What should become of an element.
+/// The target of an element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Goal {
@@ -169,9 +173,9 @@ pub enum Goal {
     Destroyed,
 }
 
-/// What one element should be.
+/// The desired state of one element.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ElementOrder {
+pub struct DesiredElement {
     /// Which.
     pub element: ElementNumber,
     /// Its database.
@@ -180,11 +184,12 @@ pub struct ElementOrder {
     pub database_name: String,
     /// Its replica set.
     pub set: SetId,
-    /// What to bring it to.
+    /// The target.
     pub goal: Goal,
-    /// What failed is tried again only when this rises, or after a start of the instance.
+    /// A failed step is retried only when this rises, or after a start of the instance.
     pub attempt: u32,
-    /// Its files were made once: if they are missing they are lost, and it reports `load failed` instead of making them.
+    /// Its files were made once: if they are missing they are lost, and it reports `load failed` instead of making
+    /// them.
     pub created: bool,
     /// Founds the group, together with the other members, when it is made; otherwise it is made empty and its leader
     /// lets it in.
@@ -193,14 +198,14 @@ pub struct ElementOrder {
     pub members: Vec<MemberPlace>,
     /// Which member should lead. A leader that is not this one hands over once that one has caught up.
     pub preferred_leader: ElementNumber,
-    /// What management has recorded: tells an instance which reports got through.
+    /// The recorded status: tells an instance which reports got through.
     pub recorded: Status,
     /// The feature level at which the log of its replica set should be applied.
     #[serde(default = "first_level")]
     pub level: FeatureLevel,
-    /// What else a leader needs to know about the members.
+    /// The membership changes for the leader to make.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub steering: Option<Steering>,
+    pub steering: Option<MembershipPlan>,
     /// It is not made empty, but from what this element of the generation before has here: its number, and its set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seed: Option<(ElementNumber, SetId)>,
@@ -218,9 +223,9 @@ pub struct ElementOrder {
     pub is_short_of_room: bool,
 }
 
-/// What a data instance should have.
+/// The desired elements of a data instance.
 #[must_use]
-pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<ElementOrder> {
+pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<DesiredElement> {
     let hosted = model.elements.values().filter(|element| element.instance == instance);
     hosted
         .filter(|element| element.status != Status::Destroyed)
@@ -235,7 +240,7 @@ pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<ElementOrder> {
                 Target::Loaded => Goal::Loaded,
                 Target::Open => Goal::Open,
             };
-            ElementOrder {
+            DesiredElement {
                 element: element.number,
                 database: database.number,
                 database_name: database.name.clone(),
@@ -243,13 +248,14 @@ pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<ElementOrder> {
                 goal,
                 attempt: element.attempt,
                 created: element.created,
-                // Once one of the founders was replaced, the group is long founded, with another membership than the one here.
+                // Once one of the founders was replaced, the group is long founded, with another membership than the
+                // one here.
                 founder: element.founder
                     && set.is_some_and(|set| set.members.iter().all(|member| model.elements[member].founder)),
                 members: set.map_or_else(Vec::new, |set| places(model, &set.members)),
                 preferred_leader: set.map_or(0, |set| set.preferred_leader),
                 recorded: element.status,
-                steering: (model.level >= ERAS_LEVEL).then(|| Steering {
+                steering: (model.level >= GENERATIONS_LEVEL).then(|| MembershipPlan {
                     moving: set.and_then(|set| set.moving.clone()),
                     paused: model.topology.paused,
                     bandwidth: match &database.distribution {
@@ -279,9 +285,9 @@ pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<ElementOrder> {
 
 /// Everything to tell an instance; `None` before the grid exists.
 #[must_use]
-pub fn orders(model: &Model, instance: InstanceNumber) -> Option<Orders> {
+pub fn orders(model: &Model, instance: InstanceNumber) -> Option<DesiredState> {
     let grid = model.grid.as_ref()?;
-    Some(Orders {
+    Some(DesiredState {
         grid: grid.uuid,
         sequence: model.sequence,
         version: model.version,
@@ -289,7 +295,7 @@ pub fn orders(model: &Model, instance: InstanceNumber) -> Option<Orders> {
         instances: model.instances.values().map(|instance| peer(model, instance)).collect(),
         databases: directory(model, instance),
         elements: reconcile(model, instance),
-        model: (model.level >= ERAS_LEVEL).then(|| Box::new(Model { events: VecDeque::new(), ..model.clone() })),
+        model: (model.level >= GENERATIONS_LEVEL).then(|| Box::new(Model { events: VecDeque::new(), ..model.clone() })),
     })
 }
 
@@ -341,7 +347,7 @@ pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirecto
             isolation: database.isolation,
             options: database.options.clone(),
             is_hidden: model.level >= DATABASES_LEVEL && database.is_hidden(),
-            durability: (!database.durability.is_untouched()).then(|| DurabilityOrder {
+            durability: (!database.durability.is_untouched()).then(|| DesiredDurability {
                 phase: database.durability.phase,
                 since: database.durability.since,
                 has_lost_set: model.has_lost_set(database),
@@ -385,16 +391,16 @@ fn places(model: &Model, members: &[ElementNumber]) -> Vec<MemberPlace> {
         .collect()
 }
 
-/// What a leader is told about the members of its set, from feature level 2 on.
+/// The desired membership of a replica set, for its leader, from feature level 2 on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Steering {
-    /// The move under way.
+pub struct MembershipPlan {
+    /// The move in progress.
     pub moving: Option<Move>,
     /// It is to wait.
     pub paused: bool,
     /// The most bytes a second of its copy; 0: any.
     pub bandwidth: u64,
-    /// Instances whose transactions have ended for ever.
+    /// Instances whose transactions have ended permanently.
     pub departed: Vec<InstanceNumber>,
     /// The elements of the set that keep no rows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -404,8 +410,8 @@ pub struct Steering {
     pub is_pinned: bool,
 }
 
-impl ElementOrder {
-    /// The move under way in its set.
+impl DesiredElement {
+    /// The move in progress in its set.
     #[must_use]
     pub fn moving(&self) -> Option<&Move> {
         self.steering.as_ref()?.moving.as_ref()
@@ -417,7 +423,8 @@ impl ElementOrder {
         self.steering.as_ref().map_or(&[], |steering| &steering.witnesses)
     }
 
-    /// Whether the lead of its set may go where the load comes from. Not at feature level 1, whose programs would hand it back.
+    /// Whether the lead of its set may go where the load comes from. Not at feature level 1, whose binaries would hand
+    /// it back.
     #[must_use]
     pub fn may_follow_load(&self) -> bool {
         self.steering.as_ref().is_some_and(|steering| !steering.is_pinned)
@@ -429,10 +436,11 @@ impl ElementOrder {
         element != self.element && !self.witnesses().contains(&element)
     }
 
-    /// The voters that a leader is to bring about, and what it reports when it has. During a joint change, `votes` speaks of where that leads.
+    /// The voters that a leader is to bring about, and what it reports when it has. During a joint change, `votes`
+    /// speaks of where that leads.
     pub fn aim(&self, votes: impl Fn(ElementNumber) -> bool) -> (Vec<MemberPlace>, Option<Outcome>) {
         let mut members = self.members.clone();
-        let Some(Steering { moving: Some(Move { id, ref from, ref to, abandoned }), paused, .. }) = self.steering
+        let Some(MembershipPlan { moving: Some(Move { id, ref from, ref to, abandoned }), paused, .. }) = self.steering
         else {
             return (members, None);
         };

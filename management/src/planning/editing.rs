@@ -1,19 +1,19 @@
-//! What the commands for hosts, installations and whole models write into the draft.
+//! Edits of the draft topology by the commands for hosts, installations and whole models.
 //!
-//! Each may be repeated: what is there already as it is asked for is no mistake, and neither is the deletion of what was there lately.
+//! All are idempotent: creating an identical entry succeeds, and so does deleting a recently deleted one.
 
 use quorate_proto::admin as pb;
 use uuid::Uuid;
 
 use crate::commands::Refused;
-use crate::model::blueprint::{Blueprint, Host, Placed};
-use crate::model::topology::Wishes;
+use crate::model::blueprint::{Blueprint, DeclaredInstance, Host};
+use crate::model::topology::DesiredTopology;
 use crate::model::{InstanceSpec, Model};
 
 /// A draft that is being changed, and what is said of that.
 pub(crate) struct Editor<'a> {
     pub model: &'a Model,
-    pub draft: Wishes,
+    pub draft: DesiredTopology,
     pub written: Vec<String>,
 }
 
@@ -36,14 +36,16 @@ impl Editor<'_> {
 
     /// Whether a version that is kept has a host like this.
     fn had(&self, host: &str, is: impl Fn(&Host) -> bool) -> bool {
-        let current = self.model.blueprint(&Wishes::default());
+        let current = self.model.blueprint(&DesiredTopology::default());
         let kept = self.model.topology.versions.iter().map(|version| &version.blueprint);
         kept.chain([&current]).filter_map(|blueprint| blueprint.hosts.get(host)).any(is)
     }
 
     /// The draft, which is empty if it leaves all as it is.
-    pub(crate) fn finish(mut self) -> (Wishes, Vec<String>) {
-        if self.draft == (Wishes { hosts: Some(self.model.topology.hosts.clone()), ..Wishes::default() }) {
+    pub(crate) fn finish(mut self) -> (DesiredTopology, Vec<String>) {
+        if self.draft
+            == (DesiredTopology { hosts: Some(self.model.topology.hosts.clone()), ..DesiredTopology::default() })
+        {
             self.draft.hosts = None;
         }
         (self.draft, self.written)
@@ -136,13 +138,17 @@ impl Editor<'_> {
         let only =
             declared.filter(|host| host.installations.len() == 1).and_then(|host| host.installations.keys().next());
         let installation = wish.installation.as_ref().or(only).cloned().unwrap_or_default();
-        let placed = Placed { location: wish.location.clone().unwrap_or_default(), installation, ..Placed::default() };
-        if placed != Placed::default() {
+        let placed = DeclaredInstance {
+            location: wish.location.clone().unwrap_or_default(),
+            installation,
+            ..DeclaredInstance::default()
+        };
+        if placed != DeclaredInstance::default() {
             self.declared(&spec.host).instances.insert(spec.name.clone(), placed);
         }
     }
 
-    fn expect(&mut self, host: &str, name: &str, placed: Placed) {
+    fn expect(&mut self, host: &str, name: &str, placed: DeclaredInstance) {
         let spec = InstanceSpec {
             host: host.to_owned(),
             name: name.to_owned(),
@@ -180,7 +186,7 @@ impl Editor<'_> {
     pub(crate) fn import(&mut self, json: &str) -> Result<(), Refused> {
         let wanted: Blueprint = serde_json::from_str(json)
             .or_else(|error| refused(format!("the file is not in the format that modelExport writes: {error}")))?;
-        self.draft = Wishes::default();
+        self.draft = DesiredTopology::default();
         let current = self.latest();
         if wanted == current {
             return Ok(());

@@ -1,10 +1,7 @@
-//! `gridRestore`: plans the restore of a whole grid from the backups at a location, and applies it to the model.
-//!
-//! Roles, revocations and all databases are created by one log entry, and only in a grid without databases. So a
-//! restore cannot bring a dropped role back into a grid that is in use.
+//! Plans `gridRestore`: selects a backup for each database, and the latest roles and revocations.
 
 use crate::commands::grid_restore::{GridRestore, Source};
-use crate::model::descriptor::{DatabaseSettings, Description, GridState};
+use crate::model::descriptor::{DatabaseSettings, GridDescriptor, GridState};
 use crate::model::roles::{Role, Secret};
 use crate::model::{DatabaseNumber, Model};
 
@@ -12,7 +9,7 @@ use crate::model::{DatabaseNumber, Model};
 #[derive(Clone, Debug)]
 pub(crate) struct Folder {
     pub(crate) source: Option<Source>,
-    pub(crate) description: Option<Description>,
+    pub(crate) description: Option<GridDescriptor>,
 }
 
 /// A restore, with the remarks for the operator.

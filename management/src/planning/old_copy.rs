@@ -1,18 +1,18 @@
-//! Whether an instance may go on with an old copy of its data directory.
+//! Decides whether an instance may start from an old copy of its data directory.
 //!
-//! Such a copy has forgotten votes and acknowledged entries. That harms no consensus only where it votes alone, so every other part that the instance has
-//! in the grid is an obstacle.
+//! Such a copy lacks votes and acknowledged entries. That is safe only in Raft groups where the instance is the sole
+//! voter.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use uuid::Uuid;
 
-use super::desired_state::ElementOrder;
+use super::desired_state::DesiredElement;
 use crate::model::{InstanceNumber, Model};
 
 /// Why it may not. Instances are named as `host.instance`.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
-pub enum Obstacle {
+pub enum OldCopyError {
     /// No instance has this directory.
     #[error("the grid no longer knows this data directory; see: quorate-admin gridDisplay")]
     Unknown,
@@ -47,22 +47,22 @@ impl Model {
     /// The instance of a data directory, if it may go on with an old copy of that.
     ///
     /// # Errors
-    /// What has to be done first, or instead.
-    pub fn may_go_back(&self, directory: Uuid) -> Result<InstanceNumber, Obstacle> {
+    /// If the copy is unsafe. The error names the remedy.
+    pub fn may_go_back(&self, directory: Uuid) -> Result<InstanceNumber, OldCopyError> {
         let instance =
-            self.instances.values().find(|known| known.spec.identity == directory).ok_or(Obstacle::Unknown)?;
+            self.instances.values().find(|known| known.spec.identity == directory).ok_or(OldCopyError::Unknown)?;
         let mut hosted = self
             .elements
             .values()
             .filter(|element| element.instance == instance.number && element.replaced_by.is_none());
         if hosted.clone().any(|element| self.set_of(element).is_none_or(|set| set.members.len() > 1)) {
-            Err(Obstacle::Shares(instance.full_name()))
+            Err(OldCopyError::Shares(instance.full_name()))
         } else if hosted.any(|element| self.set_of(element).is_some_and(|set| set.moving.is_some())) {
-            Err(Obstacle::Moving(instance.full_name()))
+            Err(OldCopyError::Moving(instance.full_name()))
         } else if self.manages(instance) {
-            Err(Obstacle::Manages(instance.full_name()))
+            Err(OldCopyError::Manages(instance.full_name()))
         } else if instance.up {
-            Err(Obstacle::Up(instance.full_name()))
+            Err(OldCopyError::Up(instance.full_name()))
         } else {
             Ok(instance.number)
         }
@@ -72,10 +72,10 @@ impl Model {
 /// Whether the elements that a copy had `then`, and is to run `now`, voted alone then too.
 ///
 /// # Errors
-/// [`Obstacle::OtherMembers`].
-pub fn voted_alone(then: &[ElementOrder], now: &[ElementOrder]) -> Result<(), Obstacle> {
+/// [`OldCopyError::OtherMembers`].
+pub fn voted_alone(then: &[DesiredElement], now: &[DesiredElement]) -> Result<(), OldCopyError> {
     let mut kept = then.iter().filter(|old| now.iter().any(|order| order.element == old.element));
-    kept.all(|old| old.members.len() == 1 && old.moving().is_none()).then_some(()).ok_or(Obstacle::OtherMembers)
+    kept.all(|old| old.members.len() == 1 && old.moving().is_none()).then_some(()).ok_or(OldCopyError::OtherMembers)
 }
 
 #[cfg(test)]
@@ -86,17 +86,20 @@ mod tests {
     #[test]
     fn a_copy_from_before_k_fell_is_refused() {
         let [shared, alone] = [3, 1].map(|k| crate::planning::desired_state::reconcile(&loaded(3, k, Some(1)), 1));
-        assert_eq!((voted_alone(&shared, &alone), voted_alone(&alone, &alone)), (Err(Obstacle::OtherMembers), Ok(())));
+        assert_eq!(
+            (voted_alone(&shared, &alone), voted_alone(&alone, &alone)),
+            (Err(OldCopyError::OtherMembers), Ok(()))
+        );
     }
 
     #[test]
     fn only_who_votes_alone_and_is_down_may_go_back() {
         let ask = |model: &Model, instance| model.may_go_back(spec(instance).identity);
-        assert!(matches!(ask(&loaded(6, 3, None), 4), Err(Obstacle::Shares(_))));
+        assert!(matches!(ask(&loaded(6, 3, None), 4), Err(OldCopyError::Shares(_))));
         let mut model = loaded(4, 1, None);
-        assert!(matches!(ask(&model, 3), Err(Obstacle::Manages(_))));
-        assert!(matches!(ask(&model, 4), Err(Obstacle::Up(_))));
+        assert!(matches!(ask(&model, 3), Err(OldCopyError::Manages(_))));
+        assert!(matches!(ask(&model, 4), Err(OldCopyError::Up(_))));
         instance_down(&mut model, 4);
-        assert_eq!((ask(&model, 4), ask(&model, 5)), (Ok(4), Err(Obstacle::Unknown)));
+        assert_eq!((ask(&model, 4), ask(&model, 5)), (Ok(4), Err(OldCopyError::Unknown)));
     }
 }

@@ -1,9 +1,9 @@
-//! What is to be done next about the topology, and all that will be: pure functions of the model.
+//! Plans the next change of the topology.
 //!
-//! No plan is stored. [`next`] looks at what is, so a new active manager goes on by itself and a failure merely changes the answer; [`foresee`] asks it
-//! again and again on a copy. One set changes at a time in the whole grid, which leaves the machines to the clients.
+//! [`next`] depends only on the model, so a failure merely changes its result. `simulation` calls it repeatedly on a
+//! copy to predict all steps. Only one replica set in the grid changes at a time, which limits the load.
 //!
-//! Balancing ends: each move makes a database more even, or leaves it as even and makes the whole grid more so.
+//! Balancing terminates: each move makes a database more even, or keeps it as even and makes the grid more even.
 
 mod reshaping;
 pub mod simulation;
@@ -14,10 +14,10 @@ use crate::commands::Command;
 use crate::commands::topology::Change;
 use crate::model::lifecycle::Target;
 use crate::model::managers::{MANAGERS_MAX, Stage};
-use crate::model::moves::{Move, Post, Step};
+use crate::model::moves::{MemberSpec, Move, Step};
 use crate::model::{Database, Element, ElementNumber, Instance, InstanceNumber, Millis, Model, ReplicaSet};
 
-/// What the active manager does about the topology.
+/// The next step of the active manager.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "one exists at a time, and it is matched by its command")]
 pub enum Next {
@@ -62,7 +62,8 @@ pub fn next(model: &Model, now: Millis) -> Next {
     first_possible(elements.into_iter().chain(instances)).unwrap_or(Next::Done)
 }
 
-/// Whether all that operators have applied is carried out, and the work is spread as far as it can be without what is down or has failed.
+/// Whether all that operators have applied is carried out, and the work is spread as far as it can be without what is
+/// down or has failed.
 #[must_use]
 pub fn is_applied(model: &Model) -> bool {
     let planner = Planner { model, now: 0 };
@@ -135,7 +136,7 @@ impl Planner<'_> {
     }
 
     /// Why a set cannot change its members.
-    fn hindrance(&self, set: &ReplicaSet) -> Option<Next> {
+    fn blocker(&self, set: &ReplicaSet) -> Option<Next> {
         let element = &self.model.elements[&set.preferred_leader];
         let Database { name, target, .. } = &self.model.databases[&element.database];
         Some(Next::Wait(match target {
@@ -170,9 +171,9 @@ impl Planner<'_> {
         self.model.set_name(&self.model.elements[&set.preferred_leader])
     }
 
-    /// A move under way that can go on, or one that cannot; that is in the way of no other set's repair.
+    /// A move in progress that can go on, or one that cannot; that is in the way of no other set's repair.
     fn moving(&self, going_on: bool) -> Option<Next> {
-        let (set, moving) = self.model.moves().find(|(set, _)| self.hindrance(set).is_none() == going_on)?;
+        let (set, moving) = self.model.moves().find(|(set, _)| self.blocker(set).is_none() == going_on)?;
         let to: Vec<_> = moving.to.iter().map(|to| self.model.instances[&to.instance].full_name()).collect();
         let what = match (moving.abandoned, &to[..]) {
             (true, _) => "is abandoning its move".to_owned(),
@@ -180,10 +181,10 @@ impl Planner<'_> {
             (false, [to]) => format!("is moving an element to {to}"),
             (false, _) => format!("is adding elements on {}", to.join(" and ")),
         };
-        self.hindrance(set).or_else(|| Some(Next::Wait(format!("{} {what}", self.name(set)))))
+        self.blocker(set).or_else(|| Some(Next::Wait(format!("{} {what}", self.name(set)))))
     }
 
-    fn begin(&self, set: &ReplicaSet, from: Vec<ElementNumber>, to: Vec<Post>) -> Next {
+    fn begin(&self, set: &ReplicaSet, from: Vec<ElementNumber>, to: Vec<MemberSpec>) -> Next {
         let (model, name) = (self.model, self.name(set));
         if let Some(busy) = to.iter().find(|to| model.has_any_of(to.instance, &model.elements[&set.preferred_leader])) {
             return Next::Wait(format!(
@@ -191,7 +192,7 @@ impl Planner<'_> {
                 model.instances[&busy.instance].full_name()
             ));
         }
-        // Those that go may hold what a copy that is away lacks, and a new witness begins at the end of the log.
+        // Leaving members may hold entries that an absent copy lacks, and a new witness begins at the end of the log.
         if to.iter().all(|to| to.witness) && !self.others_are_loaded(set, &from) {
             return Next::Wait(format!("not all elements of {name} are loaded"));
         }
@@ -199,18 +200,18 @@ impl Planner<'_> {
     }
 
     fn shift(&self, set: &ReplicaSet, element: &Element, target: &Instance) -> Next {
-        self.begin(set, vec![element.number], vec![Post { instance: target.number, ..element.post() }])
+        self.begin(set, vec![element.number], vec![MemberSpec { instance: target.number, ..element.post() }])
     }
 
     /// The best instance for one more member beside `others`, or what is waited for.
-    fn target(&self, set: &ReplicaSet, others: &[Post], witness: bool) -> Result<&Instance, String> {
+    fn target(&self, set: &ReplicaSet, others: &[MemberSpec], witness: bool) -> Result<&Instance, String> {
         let model = self.model;
         let database = model.elements[&set.preferred_leader].database;
         let (own, all) = (Load::of(model.elements_of(database)), Load::of(model.elements.values()));
         let free = model
             .staying()
             .filter(|target| target.up && model.members(set).all(|member| member.instance != target.number));
-        let targets = free.filter(|target| model.suits(Post { instance: target.number, witness }, others));
+        let targets = free.filter(|target| model.suits(MemberSpec { instance: target.number, witness }, others));
         targets.min_by_key(|target| (target.spec.data, own.on(target.number), all.on(target.number))).ok_or_else(|| {
             let what = match witness {
                 true => "instance for its witness, on a different host than its remaining copies",
@@ -227,7 +228,7 @@ impl Planner<'_> {
         let mut leaving: Vec<_> = all.filter(|(_, element)| model.is_leaving(element.instance)).collect();
         leaving.sort_by_key(|(_, element)| element.status.is_loaded());
         first_possible(
-            leaving.into_iter().map(|(set, element)| self.hindrance(set).unwrap_or_else(|| self.place(set, element))),
+            leaving.into_iter().map(|(set, element)| self.blocker(set).unwrap_or_else(|| self.place(set, element))),
         )
     }
 
@@ -235,7 +236,7 @@ impl Planner<'_> {
     fn replace(&self) -> Option<Next> {
         let going_on = self.loaded_databases().filter(|database| !database.distribution.paused);
         first_possible(going_on.flat_map(|database| self.model.replacements(database)).map(|(set, element, target)| {
-            self.hindrance(set).unwrap_or_else(|| match (target.up, self.model.fits(set, element, target)) {
+            self.blocker(set).unwrap_or_else(|| match (target.up, self.model.fits(set, element, target)) {
                 (true, true) => self.shift(set, element, target),
                 (false, _) => Next::Wait(format!("instance {} is down", target.full_name())),
                 (_, false) => Next::Wait(format!(
@@ -306,7 +307,8 @@ impl Planner<'_> {
         Some(Next::Do(Command::PreferLeader { element: better.number, at_ms: self.now }))
     }
 
-    /// Gives the seats of leaving managers to others. One that is down goes first, one that is up last: so the majority is never thinner than before.
+    /// Gives the memberships of leaving managers to others. One that is down goes first, one that is up last: so the
+    /// majority is never thinner than before.
     fn reseat(&self) -> Option<Next> {
         let (model, seats, at_ms) = (self.model, self.model.seats(), self.now);
         if model.topology.managers == 0 {

@@ -1,7 +1,7 @@
-//! What the active management instance does without being asked.
+//! Automatic repairs by the active manager.
 //!
-//! A pure function of the model: the active one calls [`due`] after every change and proposes what it returns. Doing so twice
-//! does no harm, so it may die between any two steps.
+//! The active manager calls [`due`] after every change and proposes the result. The commands are idempotent, so it may
+//! fail between any two steps.
 
 use super::planner::{self, Next};
 use crate::commands::Command;
@@ -25,7 +25,8 @@ impl Element {
 #[must_use]
 pub fn due(model: &Model, now: Millis, is_current: impl Fn(InstanceNumber) -> bool) -> Vec<Command> {
     let replaceable = model.elements.values().filter(|element| {
-        // A forgetful copy has rows that may be needed. What is recorded of the others may be from before they lost their power too.
+        // A forgetful copy has rows that may be needed. What is recorded of the others may be from before they lost
+        // their power too.
         let helps =
             |other: &Element| other.status.is_loaded() && (!element.is_forgetful() || is_current(other.instance));
         is_replaceable(model, element, helps)

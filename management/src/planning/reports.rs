@@ -6,15 +6,15 @@ use crate::commands::durability::Change;
 use crate::commands::keys;
 use crate::commands::{Command, ElementReport};
 use crate::model::durability::Attempt;
-use crate::model::level::ERAS_LEVEL;
+use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::{DatabaseNumber, InstanceNumber, Millis, Model};
 
 impl Model {
-    /// What is to be recorded when an instance says that it uses this key.
+    /// The change to propose when an instance says that it uses this key.
     #[must_use]
     pub fn news_of_key(&self, instance: InstanceNumber, key: &str) -> Option<keys::Change> {
         let is_news = self.instances.contains_key(&instance) && self.keys.present(instance) != Some(key);
-        (is_news && self.level >= ERAS_LEVEL && !self.refused_keys().contains(key))
+        (is_news && self.level >= GENERATIONS_LEVEL && !self.refused_keys().contains(key))
             .then(|| keys::Change::Used(instance, key.to_owned()))
     }
 
@@ -50,7 +50,7 @@ impl Model {
         commands
     }
 
-    /// What has to be recorded when an instance names this supervisor.
+    /// The command to propose when an instance names this supervisor.
     #[must_use]
     pub fn news_of_supervisor(
         &self,
@@ -62,7 +62,8 @@ impl Model {
         is_news.then(|| Command::InstanceSupervisor { instance, address: address.cloned(), at_ms: now })
     }
 
-    /// The command that a gateway's attempt calls for. `heard` is the newest sequence that all instances act on that are up.
+    /// The command that a gateway's attempt calls for. `heard` is the newest sequence that all instances act on that
+    /// are up.
     #[must_use]
     pub fn news_of_epoch(&self, number: DatabaseNumber, attempt: Attempt, heard: u64, now: Millis) -> Option<Command> {
         let database = self.databases.get(&number).filter(|_| !attempt.is_made || heard >= attempt.since)?;
@@ -72,14 +73,14 @@ impl Model {
     }
 }
 
-/// What a data instance sends to the active management instance: when something changed, and as its heartbeat.
+/// The report of a data instance to the active manager, sent after each change and as a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstanceReport {
     /// Sender.
     pub instance: InstanceNumber,
     /// Which of its starts.
     pub incarnation: u64,
-    /// The random number of that start; released programs have none.
+    /// The random number of that start; released binaries have none.
     #[serde(default)]
     pub start: Option<u64>,
     /// Every element it knows of, with what is the case now.

@@ -1,4 +1,5 @@
-//! `gridSecure` and `gridRevoke`. Both return once the instances that are up have heard: the operator's next step is to try the door.
+//! `gridSecure` and `gridRevoke`. Both return once the instances that are up have heard: the operator's next step is to
+//! try the door.
 
 use quorate_proto::admin::{self as pb, AdminClient};
 use tokio::time::Instant;

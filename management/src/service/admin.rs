@@ -1,11 +1,10 @@
-//! The operators' gRPC service, over whatever runs the management group.
+//! Forwarding, proposing and stale reads, which all calls of the service share.
 //!
-//! Any instance takes any request. The server implements [`Port`]; this file decides, forwards to the active management
-//! instance when that is another one, turns refusals into statuses, and answers with the last known state, marked stale, when
-//! no majority of the management instances can be reached.
+//! Any instance accepts any request, and forwards it to the active manager. Without a management majority, reads return
+//! the last known state, marked as stale.
 //!
-//! What a failed request means is exact, since tools act on it: UNAVAILABLE: nothing was decided, ask again; ABORTED: the outcome
-//! is unknown, look at the status first; every other code is a refusal.
+//! Clients rely on the error codes. UNAVAILABLE: nothing was decided, so retry. ABORTED: the outcome is unknown, so
+//! check the status first. Every other code is a refusal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,8 +30,8 @@ pub const ACTIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a connection to another instance may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often another instance that owes an answer is asked for a sign of life, and how long it may take to give one: a process that hangs, or a
-/// network that swallows everything, is no reason to wait for ever.
+/// How often another instance that owes an answer is asked for a sign of life, and how long it may take to give one: a
+/// process that hangs, or a network that swallows everything, is no reason to wait permanently.
 const LIFE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(2));
 
 /// Between two looks for the active instance.
@@ -184,8 +183,8 @@ impl<P: Port> AdminService<P> {
         }
     }
 
-    /// The model once every instance of a new grid is up, so that nobody is shown as missing who is about to appear; or as it is after
-    /// [`ACTIVE_TIMEOUT`].
+    /// The model once every instance of a new grid is up, so that nobody is shown as missing who is about to appear; or
+    /// as it is after [`ACTIVE_TIMEOUT`].
     pub(super) async fn all_up(&self, made: Arc<Model>) -> Arc<Model> {
         let until = Instant::now() + ACTIVE_TIMEOUT;
         let mut model = made;
@@ -216,7 +215,7 @@ impl<P: Port> AdminService<P> {
         let gone = |answer: &Result<Answer<T>, PortError>| matches!(answer, Ok(Answer::There(Err(status))) if status.details().is_empty());
         let mut asked = self.ask(&request, &read, &there).await;
         if gone(&asked) {
-            // By now another one may be active. What changes nothing may be asked twice.
+            // By now another one may be active. A read-only request is safe to retry.
             asked = self.ask(&request, &read, &there).await;
         }
         let reason = match asked {
@@ -254,11 +253,11 @@ async fn connect(port: &impl Port, address: &str) -> Result<AdminClient<Channel>
 /// How often a request was forwarded until it came here.
 fn hops<Q>(request: &Request<Q>) -> u32 {
     let count = request.metadata().get(FORWARDED).and_then(|count| count.to_str().ok());
-    // What cannot be read is not ours: better to answer than to send it round in circles.
+    // An unreadable count is treated as the limit, so that the request cannot loop.
     count.map_or(0, |count| count.parse().unwrap_or(FORWARDED_MAX))
 }
 
-/// What it means when a change fails that was perhaps forwarded, and that older programs do not know.
+/// Translates the error of a forwarded change that older binaries do not implement.
 pub(super) fn forwarded_change(status: GrpcStatus) -> GrpcStatus {
     match status.code() {
         Code::Unimplemented => refusal(PortError::Failed(

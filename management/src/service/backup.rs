@@ -9,11 +9,11 @@ use quorate_proto::admin as pb;
 
 use super::admin::AdminService;
 use super::port::{Port, PortError};
-use crate::commands::backup::{Change, Objection, Order};
+use crate::commands::backup::{BackupError, Change, JobControl};
 use crate::commands::validation::require;
 use crate::commands::{Command, Refused, Reply};
-use crate::model::backup::{Good, Job, Place, Progress, State, Wish, Work};
-use crate::model::level::{ERAS_LEVEL, GRID_BACKUP_LEVEL};
+use crate::model::backup::{BackupLocation, BackupRequest, CompletedBackup, Job, JobKind, Progress, State};
+use crate::model::level::{GENERATIONS_LEVEL, GRID_BACKUP_LEVEL};
 use crate::model::lifecycle::Target;
 use crate::model::{Database, Model};
 
@@ -24,21 +24,25 @@ const LOCATION_BYTES_MAX: usize = 2048;
 const ADVICE_TIME: Duration = Duration::from_secs(10);
 
 pub(super) fn unusable(why: String) -> Refused {
-    Objection::Unusable(why).into()
+    BackupError::Unusable(why).into()
 }
 
-pub(super) fn place(location: &str, database: &str, key_file: Option<&String>) -> Result<Place, Refused> {
+pub(super) fn place(location: &str, database: &str, key_file: Option<&String>) -> Result<BackupLocation, Refused> {
     crate::commands::validation::check_name("Database", database)?;
     if [location].into_iter().chain(key_file.map(String::as_str)).any(|text| text.len() > LOCATION_BYTES_MAX) {
         return Err(unusable(format!(
             "a location or key file path must not be longer than {LOCATION_BYTES_MAX} bytes"
         )));
     }
-    Ok(Place { location: spelt(location).to_owned(), database: database.to_owned(), key_file: key_file.cloned() })
+    Ok(BackupLocation {
+        location: normalize_location(location).to_owned(),
+        database: database.to_owned(),
+        key_file: key_file.cloned(),
+    })
 }
 
 /// So that two spellings are one location.
-pub(super) fn spelt(location: &str) -> &str {
+pub(super) fn normalize_location(location: &str) -> &str {
     Some(location.trim_end_matches('/')).filter(|trimmed| !trimmed.is_empty()).unwrap_or(location)
 }
 
@@ -52,20 +56,20 @@ impl<P: Port> AdminService<P> {
         model.existing(name)?;
         let order = match asked.action.as_str() {
             "" => None,
-            "pause" => Some(Order::Pause),
-            "resume" => Some(Order::Resume),
-            "cancel" => Some(Order::Cancel),
+            "pause" => Some(JobControl::Pause),
+            "resume" => Some(JobControl::Resume),
+            "cancel" => Some(JobControl::Cancel),
             _ => return self.start(&model, asked).await,
         };
-        for order in asked.bandwidth.map(|mib| Order::Limit(per_second(Some(mib)))).into_iter().chain(order) {
-            let location = asked.location.as_deref().map(|location| spelt(location).to_owned());
+        for order in asked.bandwidth.map(|mib| JobControl::Limit(per_second(Some(mib)))).into_iter().chain(order) {
+            let location = asked.location.as_deref().map(|location| normalize_location(location).to_owned());
             self.record(name, Change::Steer { location, order }).await?;
         }
         self.jobs(name, None).await
     }
 
     async fn start(&self, model: &Model, asked: &pb::DbBackupRequest) -> Result<pb::DbBackupReply, PortError> {
-        require("A backup", ERAS_LEVEL, model.level)?;
+        require("A backup", GENERATIONS_LEVEL, model.level)?;
         if asked.with_passwords {
             require("Saving passwords in a backup", GRID_BACKUP_LEVEL, model.level)?;
         }
@@ -74,25 +78,25 @@ impl<P: Port> AdminService<P> {
         let is_there = |job: &&Job| job.is_open() && job.wish.place.location == place.location;
         let under_way = model.existing(name)?.backups.jobs.iter().find(is_there);
         if let Some((job, mib)) = under_way.zip(asked.bandwidth) {
-            let (location, order) = (Some(place.location.clone()), Order::Limit(per_second(Some(mib))));
+            let (location, order) = (Some(place.location.clone()), JobControl::Limit(per_second(Some(mib))));
             self.record(name, Change::Steer { location, order }).await?;
             // Nothing but the location and the limit was named.
-            if asked.action == "full" && job.wish.work != Work::Full {
+            if asked.action == "full" && job.wish.work != JobKind::Full {
                 return self.jobs(name, None).await;
             }
         }
         let work = match asked.action.as_str() {
-            "full" => Work::Full,
-            "incremental" => Work::Incremental,
-            "continuous" => Work::Continuous,
-            "verify" => Work::Verify(self.choose(&place, asked.epoch, None).await?.0.name),
+            "full" => JobKind::Full,
+            "incremental" => JobKind::Incremental,
+            "continuous" => JobKind::Continuous,
+            "verify" => JobKind::Verify(self.choose(&place, asked.epoch, None).await?.0.name),
             other => return Err(PortError::Failed(format!("unknown dbBackup action {other:?}"))),
         };
         if work.writes() {
             self.port.probe(&place, asked.keep.is_some() || asked.keep_seconds.is_some()).await.map_err(unusable)?;
         }
         let (keep, bandwidth) = (asked.keep.map(|keep| keep.max(1)), per_second(asked.bandwidth));
-        let wish = Wish {
+        let wish = BackupRequest {
             place,
             work,
             keep,
@@ -103,9 +107,9 @@ impl<P: Port> AdminService<P> {
         };
         let already = self.record(name, Change::Start(wish.clone())).await?;
         let mut notes = Vec::new();
-        if wish.work == Work::Full && under_way.is_some_and(|job| job.wish.work == Work::Continuous) {
+        if wish.work == JobKind::Full && under_way.is_some_and(|job| job.wish.work == JobKind::Continuous) {
             notes.push("The continuous job takes this full backup, and keeps its own options".to_owned());
-        } else if wish.work == Work::Continuous && wish.keep.is_some() && wish.keep_seconds.is_none() {
+        } else if wish.work == JobKind::Continuous && wish.keep.is_some() && wish.keep_seconds.is_none() {
             notes.push(
                 "A continuous job takes full backups at unpredictable times, so -keep may leave only seconds of \
                  history. Prefer -keepHours"
@@ -134,7 +138,7 @@ impl<P: Port> AdminService<P> {
             jobs.iter().find(|(_, job)| job.is_open() && (asked.all || !job.wish.work.writes()))
         {
             return Err(
-                Refused::from(Objection::Running(database.name.clone(), job.wish.work.word().to_owned())).into()
+                Refused::from(BackupError::Running(database.name.clone(), job.wish.work.word().to_owned())).into()
             );
         }
         let stored = self.port.delete(&place, asked.before_ms, asked.dry_run).await.map_err(unusable)?;
@@ -142,7 +146,7 @@ impl<P: Port> AdminService<P> {
             // Otherwise the status would still show a good backup there.
             for (database, _) in jobs.iter().filter(|(_, job)| job.wish.work.writes()) {
                 let location = Some(place.location.clone());
-                self.record(&database.name, Change::Steer { location, order: Order::Cancel }).await?;
+                self.record(&database.name, Change::Steer { location, order: JobControl::Cancel }).await?;
             }
         }
         Ok(pb::DbBackupReply { database: asked.database.clone(), stored, ..Default::default() })
@@ -176,13 +180,13 @@ impl<P: Port> AdminService<P> {
     /// Whether it was so already.
     pub(super) async fn record(&self, name: &str, change: Change) -> Result<bool, PortError> {
         let command = Command::Backup { name: name.to_owned(), change, at_ms: self.port.now_ms() };
-        // An older program, which may manage beside this one, must not find it in the log.
+        // An older binary, which may manage beside this one, must not find it in the log.
         Model::clone(&*self.port.read().await?).apply(&command)?;
         Ok(matches!(self.port.propose(command).await??, Reply::Already { .. }))
     }
 
     /// The jobs of a database, and which of them is for `wish`.
-    pub(super) async fn jobs(&self, name: &str, wish: Option<&Wish>) -> Result<pb::DbBackupReply, PortError> {
+    pub(super) async fn jobs(&self, name: &str, wish: Option<&BackupRequest>) -> Result<pb::DbBackupReply, PortError> {
         let model = self.port.read().await?;
         let database = model.existing(name)?;
         let jobs = &database.backups.jobs;
@@ -209,7 +213,7 @@ fn shown(database: &Database, job: &Job, progress: Progress) -> pb::BackupJob {
         State::Cancelled => ("cancelled", String::new()),
         State::Failed(why) => ("failed", why.clone()),
     };
-    let good = |Good { run, epoch, current_ms, is_full, rows, bytes }| pb::GoodBackup {
+    let good = |CompletedBackup { run, epoch, current_ms, is_full, rows, bytes }| pb::GoodBackup {
         run,
         epoch,
         current_ms,

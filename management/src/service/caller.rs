@@ -4,17 +4,17 @@ use serde_json::json;
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 
-use crate::model::keys::Proof;
+use crate::model::keys::Credential;
 
 /// In a forwarded request: who gave it, and its proof. The instance that was asked may be behind with what counts.
 pub(super) const ON_BEHALF_OF: &str = "quorate-caller-bin";
 
-/// What a caller may do.
+/// The access level of a caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Clearance {
+pub enum AccessLevel {
     /// Nothing.
     None,
-    /// What changes nothing.
+    /// Read-only calls.
     Viewer,
     /// Everything.
     Operator,
@@ -22,15 +22,15 @@ pub enum Clearance {
     Instance,
 }
 
-/// Who is at the other end of a connection.
+/// The caller at the other end of a connection.
 #[derive(Clone, Debug)]
 pub struct Caller {
     /// For people: who, and from where.
     pub name: String,
-    /// What it may do.
-    pub clearance: Clearance,
+    /// Its access level.
+    pub clearance: AccessLevel,
     /// How it has shown that, if at all.
-    pub proof: Option<Proof>,
+    pub proof: Option<Credential>,
 }
 
 /// Has a request that is passed on say who gave it.

@@ -242,7 +242,7 @@ impl<P: Port> pb::Admin for AdminService<P> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_durability(request).await };
         let change = durability::Change::Set(durability);
         let command = |at_ms| Command::Durability { name: database.clone(), change, at_ms };
-        // An older program, which may manage beside this one, must not find it in the log.
+        // An older binary, which may manage beside this one, must not find it in the log.
         let allowed = || async { Ok(Model::clone(&*self.port.read().await?).apply(&command(0)).map(drop)?) };
         self.change_if(request, (database.clone(), None), allowed, command, there).await
     }

@@ -1,4 +1,4 @@
-//! `dbDistribute`: from an operator's words to marks, and from the model to what the operator is shown.
+//! `dbDistribute`: turns a request into pending changes, and shows the distribution map.
 //!
 //! Every change is tried on a copy of the model first, which tells what it would do.
 
@@ -10,10 +10,11 @@ use tokio::time::Instant;
 
 use super::admin::{AdminService, LOOK_AGAIN};
 use super::inquiry;
+use super::map_summary::{plan, slots_of};
 use super::port::{Port, PortError};
-use crate::commands::distribution::{Change, Objection};
+use crate::commands::distribution::{Change, DistributionError};
 use crate::commands::{Command, Refused};
-use crate::model::distribution::{Departures, Dismissal, Distribution, Marks, Purpose};
+use crate::model::distribution::{Departures, Distribution, PendingChanges, Purpose, SetRemoval};
 use crate::model::layout::SETS_MAX;
 use crate::model::{Database, ElementNumber, Instance, InstanceNumber, Model, ReplicaSet, SetId};
 
@@ -38,7 +39,7 @@ impl<P: Port> AdminService<P> {
         }
         let messages = match wish.action.as_str() {
             "reset" => {
-                self.steer(name, Change::Mark(Marks::default())).await?;
+                self.steer(name, Change::Mark(PendingChanges::default())).await?;
                 vec!["Distribution settings discarded".to_owned()]
             }
             "resync" => vec![self.resync(name).await?.to_owned()],
@@ -59,7 +60,7 @@ impl<P: Port> AdminService<P> {
 
     pub(super) async fn steer(&self, name: &str, change: Change) -> Result<(), PortError> {
         let command = Command::Distribute { name: name.to_owned(), change, at_ms: self.port.now_ms() };
-        // An older program, which may manage beside this one, must not find it in the log.
+        // An older binary, which may manage beside this one, must not find it in the log.
         Model::clone(&*self.port.read().await?).apply(&command)?;
         self.port.propose(command).await??;
         Ok(())
@@ -104,7 +105,7 @@ impl<P: Port> AdminService<P> {
         let distribution = &model.existing(name)?.distribution;
         let Some(goal) = &distribution.goal else { return Ok("No DbDistribute is currently in progress") };
         if !model.instances.values().any(|instance| instance.spec.data && instance.up) {
-            return Err(Refused::from(Objection::NoDataInstance).into());
+            return Err(Refused::from(DistributionError::NoDataInstance).into());
         }
         if distribution.paused {
             self.steer(name, Change::Cancel).await?;
@@ -169,8 +170,8 @@ impl<P: Port> AdminService<P> {
 
 type Details = BTreeMap<ElementNumber, pb::ElementDetails>;
 
-/// Enough that every instance has a copy, and none is too large; for a busy database one for every instance to lead. Never fewer than there are:
-/// that is for an operator to want.
+/// Enough that every instance has a copy, and none is too large; for a busy database one for every instance to lead.
+/// Never fewer than there are: that is for an operator to want.
 fn sets_for(model: &Model, database: &Database, first: &Details, second: &Details) -> u32 {
     let most = |set: &ReplicaSet, of: &dyn Fn(&ElementNumber) -> Option<u64>| set.members.iter().filter_map(of).max();
     let bytes: u64 = database.sets.iter().filter_map(|set| most(set, &|copy| Some(second.get(copy)?.bytes))).sum();
@@ -183,7 +184,7 @@ fn sets_for(model: &Model, database: &Database, first: &Details, second: &Detail
 }
 
 /// The marks after a request.
-fn edit(model: &Model, database: &Database, wish: &pb::DbDistributeRequest) -> Result<Marks, Refused> {
+fn edit(model: &Model, database: &Database, wish: &pb::DbDistributeRequest) -> Result<PendingChanges, Refused> {
     let mut marks = database.distribution.marks.clone();
     for name in &wish.add {
         if name == "all" {
@@ -207,25 +208,28 @@ fn departures(model: &Model, named: &[pb::Departure]) -> Result<Departures, Refu
     named.iter().map(|one| Ok((number(&one.instance)?, one.replacement.as_ref().map(number).transpose()?))).collect()
 }
 
-/// Whether a request repeats the one that is being carried out, so that it only follows that. One that repeats an earlier dismissal is refused.
+/// Whether a request repeats the one that is being carried out, so that it only follows that. One that repeats an
+/// earlier dismissal is refused.
 fn is_under_way(model: &Model, database: &Database, wish: &pb::DbDistributeRequest) -> Result<bool, Refused> {
     let Distribution { dismissals, applied, .. } = &database.distribution;
     let (remove, evict) = (departures(model, &wish.remove)?, departures(model, &wish.evict)?);
-    let words = Dismissal { remove, evict, only: wish.only.iter().copied().collect() };
+    let words = SetRemoval { remove, evict, only: wish.only.iter().copied().collect() };
     let applied = applied.as_ref().filter(|_| wish.action == "apply");
     let Some(repeated) = dismissals.iter().rposition(|earlier| words.repeats(earlier)) else {
         return Ok(applied.is_some_and(|applied| edit(model, database, wish).as_ref() == Ok(applied)));
     };
-    let is_that =
-        |marks: &Marks| (&marks.remove, &marks.evict) == (&dismissals[repeated].remove, &dismissals[repeated].evict);
+    let is_that = |marks: &PendingChanges| {
+        (&marks.remove, &marks.evict) == (&dismissals[repeated].remove, &dismissals[repeated].evict)
+    };
     if repeated + 1 == dismissals.len() && applied.is_some_and(is_that) {
         return Ok(true);
     }
-    Err(Objection::Repeated(database.name.clone()).into())
+    Err(DistributionError::Repeated(database.name.clone()).into())
 }
 
-/// The specification's lines for what was applied: first in the order and the words of the request, then what was marked before.
-fn done(model: &Model, wish: &pb::DbDistributeRequest, marks: &Marks) -> Vec<String> {
+/// The specification's lines for what was applied: first in the order and the words of the request, then what was
+/// marked before.
+fn done(model: &Model, wish: &pb::DbDistributeRequest, marks: &PendingChanges) -> Vec<String> {
     let name = |number: &InstanceNumber| model.instances.get(number).map(Instance::full_name).unwrap_or_default();
     let number = |name: &String| model.named_instance(name).ok().map(|instance| instance.number);
     let mut evicted: Vec<_> = wish.evict.iter().filter_map(|one| number(&one.instance)).collect();
@@ -238,41 +242,6 @@ fn done(model: &Model, wish: &pb::DbDistributeRequest, marks: &Marks) -> Vec<Str
     });
     let evicted = evicted.iter().map(|old| format!("Element {} evicted", name(old)));
     evicted.chain(removed).chain(added.map(|added| format!("Element {added} is added"))).collect()
-}
-
-/// What a change does to the sets, for people.
-pub(super) fn plan(before: &Model, after: &Model, name: &str) -> Result<Vec<String>, Refused> {
-    let (old, new) = (before.existing(name)?, after.existing(name)?);
-    let Some(goal) = new.distribution.goal.as_ref().filter(|goal| Some(*goal) != old.distribution.goal.as_ref()) else {
-        return Ok(Vec::new());
-    };
-    let mut steps = Vec::new();
-    if old.distribution.goal.as_ref().is_some_and(|goal| goal.slots != old.map.slots) {
-        steps.push("roll back the distribution in progress".to_owned());
-    }
-    for (set, number) in new.sets.iter().zip(1..) {
-        if old.number_of(set.id).is_none() {
-            steps.push(format!("create replica set {number} on {}", hosts(after, set).join(", ")));
-        } else if !goal.slots.contains(&set.id) {
-            steps.push(format!("empty and remove replica set {number}"));
-        }
-    }
-    let moved = new.map.slots.iter().zip(&goal.slots).filter(|(from, to)| from != to).count();
-    steps.extend((moved > 0).then(|| format!("move the rows of {moved} of {} slots", goal.slots.len())));
-    for (set, element, to) in after.replacements(new) {
-        let (number, from) = (new.number_of(set.id).unwrap_or(0), after.instances[&element.instance].full_name());
-        steps.push(format!("move the element of replica set {number} from {from} to {}", to.full_name()));
-    }
-    Ok(steps)
-}
-
-/// Where the copies of a set are.
-pub(super) fn hosts(model: &Model, set: &ReplicaSet) -> Vec<String> {
-    model.copies(set).map(|copy| model.instances[&copy.instance].full_name()).collect()
-}
-
-pub(super) fn slots_of(database: &Database, set: SetId) -> u32 {
-    database.map.slots.iter().map(|owner| u32::from(*owner == set)).sum()
 }
 
 fn entries(model: &Model, database: &Database) -> Vec<pb::MapEntry> {

@@ -1,14 +1,15 @@
-//! What `mgmtStatus` and `mgmtExamine` say: a [`Survey`] as rows, the situation in a line or two, and the commands that repair it.
+//! The output of `mgmtStatus` and `mgmtExamine`: a [`Survey`] as rows, a summary, and the commands that repair
+//! management.
 //!
-//! The commands can be pasted into a shell as they are, and lead to a group of which all members are up. No command starts a process on another
-//! machine, so where that is the better cure a comment says so first.
+//! The commands can be pasted into a shell, and lead to a group whose members are all up. None starts a process on
+//! another machine; a comment says so where that is the better remedy.
 
 use quorate_proto::admin as pb;
 
-use super::survey::{Heard, Survey, Surveyed};
+use super::survey::{Survey, SurveyResponse, SurveyedInstance};
 use crate::model::Millis;
-use crate::model::level::ERAS_LEVEL;
-use crate::model::managers::{MANAGERS_MAX, Stage, weakness};
+use crate::model::level::GENERATIONS_LEVEL;
+use crate::model::managers::{MANAGERS_MAX, Stage, manager_count_warning};
 
 const STANDBY_DOWN: &str = "Active management instance is up, but standby is down";
 
@@ -18,7 +19,7 @@ pub fn examine(survey: &Survey, now: Millis) -> pb::MgmtStatusReply {
     let mut managers: Vec<pb::Manager> = survey.managers().map(|manager| row(survey, manager)).collect();
     managers.sort_by_key(|manager| !manager.deciding);
     let mut advice = Advice { survey, headline: Vec::new(), commands: Vec::new() };
-    match (survey.active(), survey.sign_of_life()) {
+    match (survey.active(), survey.evidence_of_majority()) {
         (Some(active), _) => advice.managed(active),
         (None, Some(sign)) => advice.undecided(&sign),
         (None, None) => advice.lost(),
@@ -34,7 +35,7 @@ pub fn examine(survey: &Survey, now: Millis) -> pb::MgmtStatusReply {
 }
 
 /// An instance's part in consensus, and the part that its orders give it.
-fn roles(survey: &Survey, manager: &Surveyed) -> (&'static str, &'static str) {
+fn roles(survey: &Survey, manager: &SurveyedInstance) -> (&'static str, &'static str) {
     let Some(standing) = manager.standing() else { return ("Unknown", "Unknown") };
     let (actual, seated) = match survey.member(manager) {
         Some(member) if member.leads => ("Active", "Active"),
@@ -47,13 +48,13 @@ fn roles(survey: &Survey, manager: &Surveyed) -> (&'static str, &'static str) {
     (actual, if standing.seated { seated } else { "None" })
 }
 
-fn row(survey: &Survey, manager: &Surveyed) -> pb::Manager {
+fn row(survey: &Survey, manager: &SurveyedInstance) -> pb::Manager {
     let ((host, instance), (replication_role, role)) = (manager.names(), roles(survey, manager));
     let member = survey.member(manager);
     let furthest = survey.managers().filter_map(|other| Some(survey.member(other)?.applied)).max().unwrap_or(0);
     let message = match (&manager.heard, manager.seat) {
-        (Heard::Silent, _) => "Management database is not available",
-        (Heard::Alive, _) => "It is starting, or runs an older version",
+        (SurveyResponse::Silent, _) => "Management database is not available",
+        (SurveyResponse::Alive, _) => "It is starting, or runs an older version",
         (_, Some(Stage::Joining)) => "It is joining",
         (_, Some(Stage::Leaving)) => "It is leaving",
         _ => "",
@@ -86,18 +87,18 @@ impl<'a> Advice<'a> {
         self.headline.push(line.to_owned());
     }
 
-    fn run(&mut self, at: &Surveyed, command: &str) {
+    fn run(&mut self, at: &SurveyedInstance, command: &str) {
         self.commands.push(format!("quorate-admin --at {} {command}", at.address));
     }
 
     /// Somebody decides.
-    fn managed(&mut self, active: &'a Surveyed) {
+    fn managed(&mut self, active: &'a SurveyedInstance) {
         let survey = self.survey;
-        let differs = |manager: &&Surveyed| {
+        let differs = |manager: &&SurveyedInstance| {
             let (actual, recorded) = roles(survey, manager);
             manager.seat != Some(Stage::Voting) || actual != recorded || actual == "None"
         };
-        if survey.managers().any(Surveyed::is_silent) {
+        if survey.managers().any(SurveyedInstance::is_silent) {
             self.say(STANDBY_DOWN);
             if !self.start_or_give_up() {
                 return;
@@ -107,8 +108,8 @@ impl<'a> Advice<'a> {
         } else {
             return self.all_up(active);
         }
-        // A change that is under way is in the way of all others.
-        let mut managers: Vec<&Surveyed> = survey.managers().collect();
+        // A change that is in progress is in the way of all others.
+        let mut managers: Vec<&SurveyedInstance> = survey.managers().collect();
         managers.sort_by_key(|manager| manager.seat == Some(Stage::Voting));
         managers.retain(|manager| {
             let goes =
@@ -122,8 +123,8 @@ impl<'a> Advice<'a> {
         self.fill(active, managers, wanted, |instance| instance.seat != Some(Stage::Leaving));
     }
 
-    fn all_up(&mut self, active: &'a Surveyed) {
-        let managers: Vec<&Surveyed> = self.survey.managers().collect();
+    fn all_up(&mut self, active: &'a SurveyedInstance) {
+        let managers: Vec<&SurveyedInstance> = self.survey.managers().collect();
         let count = managers.len();
         self.fill(active, managers, count.max(3) | 1, |instance| instance.meant_to_manage);
         let up = match count {
@@ -131,7 +132,7 @@ impl<'a> Advice<'a> {
             _ => "Both active and standby management instances are up.",
         };
         self.say(&format!("{up}{}", if self.commands.is_empty() { " No action required." } else { "" }));
-        self.headline.extend(weakness(count).map(str::to_owned));
+        self.headline.extend(manager_count_warning(count).map(str::to_owned));
     }
 
     /// Nobody is seen to decide, though somebody could, or does out of sight.
@@ -154,7 +155,7 @@ impl<'a> Advice<'a> {
         let survey = self.survey;
         let count = survey.managers().count();
         let led = survey.managers().any(|manager| survey.member(manager).is_some_and(|member| member.leads));
-        let lines = match (survey.managers().all(Surveyed::is_silent), led) {
+        let lines = match (survey.managers().all(SurveyedInstance::is_silent), led) {
             (true, _) if count == 1 => [
                 "The only defined management instance is down. Start it.",
                 "Recommendation: define three management instances",
@@ -172,8 +173,9 @@ impl<'a> Advice<'a> {
         }
     }
 
-    /// One that stays, and a manager if there is one, for it has the events too; the newest state is fetched from wherever it is.
-    fn best_informed(&self) -> Option<&'a Surveyed> {
+    /// One that stays, and a manager if there is one, for it has the events too; the newest state is fetched from
+    /// wherever it is.
+    fn best_informed(&self) -> Option<&'a SurveyedInstance> {
         let answering =
             self.survey.instances.iter().rev().filter_map(|instance| Some((instance, instance.standing()?)));
         answering
@@ -190,7 +192,7 @@ impl<'a> Advice<'a> {
                 down.names().0
             ));
         }
-        let possible = self.survey.level >= ERAS_LEVEL;
+        let possible = self.survey.level >= GENERATIONS_LEVEL;
         self.commands.push(match possible {
             true => "# Nothing else is needed then. Run the following only if they are permanently lost:".to_owned(),
             false => "# There is no other way until the upgrade of this grid is finalized".to_owned(),
@@ -198,20 +200,22 @@ impl<'a> Advice<'a> {
         possible
     }
 
-    /// Adds standbys until there are `wanted` managers, or else an odd number: on hosts that have none, and those meant for it, first.
+    /// Adds standbys until there are `wanted` managers, or else an odd number: on hosts that have none, and those meant
+    /// for it, first.
     fn fill(
         &mut self,
-        at: &Surveyed,
-        mut managers: Vec<&'a Surveyed>,
+        at: &SurveyedInstance,
+        mut managers: Vec<&'a SurveyedInstance>,
         wanted: usize,
-        fits: impl Fn(&Surveyed) -> bool,
+        fits: impl Fn(&SurveyedInstance) -> bool,
     ) {
         let before = managers.len();
         while managers.len() < wanted.min(MANAGERS_MAX) {
             let free = self.survey.instances.iter().filter(|other| {
                 other.standing().is_some() && !other.leaving && fits(other) && !managers.contains(other)
             });
-            let shares_host = |other: &Surveyed| managers.iter().any(|manager| manager.names().0 == other.names().0);
+            let shares_host =
+                |other: &SurveyedInstance| managers.iter().any(|manager| manager.names().0 == other.names().0);
             let Some(next) =
                 free.min_by_key(|other| (other.seat.is_none(), shares_host(other), !other.meant_to_manage))
             else {

@@ -1,21 +1,22 @@
-//! The log of failovers, put together from what each instance has seen.
+//! The failover log, merged from the records of all instances.
 //!
-//! Every member of a group keeps its own record of a change of leaders, so it can be read while any of them runs, and without management.
+//! Every member of a group records its changes of leader, so the log is readable while any member runs, even without
+//! management.
 
 use std::collections::BTreeMap;
 
 use quorate_proto::admin as pb;
 
 use super::inquiry::ask_all;
-use super::messages::{Answer, Question};
+use super::messages::{InstanceRequest, InstanceResponse};
 use super::port::Port;
 use crate::model::Model;
 
 /// The `last` newest; 0: all.
 pub async fn log(port: &impl Port, model: &Model, last: u32) -> pb::FailoverLogReply {
-    let (answers, silent) = ask_all(port, model, &Question::Failovers).await;
+    let (answers, silent) = ask_all(port, model, &InstanceRequest::Failovers).await;
     let seen = answers.into_iter().flat_map(|(_, answer)| match answer {
-        Answer::Failovers(seen) => seen,
+        InstanceResponse::Failovers(seen) => seen,
         _ => Vec::new(),
     });
     let mut failovers = merge(seen);
@@ -34,7 +35,7 @@ fn merge(seen: impl Iterator<Item = pb::Failover>) -> Vec<pb::Failover> {
             *known = failover;
         }
     }
-    // Who still misses a leader may be the only one that has not heard of the next.
+    // An instance without a leader may be the only one that has not heard of the next.
     let is_over =
         |open: &pb::Failover| best.range((open.group, false, open.term + 1)..(open.group, true, 0)).next().is_some();
     let mut all: Vec<_> = best.values().filter(|it| !it.new_leader.is_empty() || !is_over(it)).cloned().collect();

@@ -1,7 +1,8 @@
-//! Who may give which command, and the audit log.
+//! Authorization of admin commands, and the audit log.
 //!
-//! Every request passes here before the service sees it. The list below has to name every call of the contract, or this does not compile. The
-//! server says who calls by a [`Caller`] in the request's extensions; a request without one is refused.
+//! Every request passes here before the service sees it. The list below has to name every call of the contract, or this
+//! does not compile. The server says who calls by a [`Caller`] in the request's extensions; a request without one is
+//! refused.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use serde_json::json;
 use tonic::{Code, Request, Response, Status as GrpcStatus};
 
 use super::admin::AdminService;
-use super::caller::{Caller, Clearance, ON_BEHALF_OF};
+use super::caller::{AccessLevel, Caller, ON_BEHALF_OF};
 use super::port::Port;
 
 /// The number of the refusal for want of rights.
@@ -36,18 +37,18 @@ impl<P: Port> Guarded<P> {
         mut request: Request<Q>,
         serve: impl FnOnce(Request<Q>) -> F,
     ) -> Result<Response<T>, GrpcStatus> {
-        let nobody = || Caller { name: "nobody".to_owned(), clearance: Clearance::None, proof: None };
+        let nobody = || Caller { name: "nobody".to_owned(), clearance: AccessLevel::None, proof: None };
         let mut caller = request.extensions().get::<Caller>().cloned().unwrap_or_else(nobody);
         let named = request.metadata().get_bin(ON_BEHALF_OF).and_then(|name| name.to_bytes().ok());
-        let named = named.filter(|_| caller.clearance == Clearance::Instance);
+        let named = named.filter(|_| caller.clearance == AccessLevel::Instance);
         let holds = |caller: &Caller| caller.proof.as_ref().is_none_or(|proof| self.0.port.takes(proof));
         let (mut still_holds, mut via) = (holds(&caller), None);
         if let Some((name, proof)) = named.and_then(|named| serde_json::from_slice(&named).ok()) {
-            via = Some(std::mem::replace(&mut caller, Caller { name, clearance: Clearance::Operator, proof }).name);
+            via = Some(std::mem::replace(&mut caller, Caller { name, clearance: AccessLevel::Operator, proof }).name);
             still_holds &= holds(&caller);
         }
         let is_allowed =
-            still_holds && caller.clearance >= if only_looks { Clearance::Viewer } else { Clearance::Operator };
+            still_holds && caller.clearance >= if only_looks { AccessLevel::Viewer } else { AccessLevel::Operator };
         if is_allowed && only_looks {
             request.extensions_mut().insert(caller);
             return serve(request).await;
@@ -55,7 +56,7 @@ impl<P: Port> Guarded<P> {
         let mut said = json!(request.get_ref());
         if let Some(fields) = said.as_object_mut() {
             fields.remove("verifier");
-            // What is refused may have credentials anywhere in it.
+            // A refused location may have credentials anywhere in it.
             if let Some(location) =
                 fields.get_mut("location").filter(|url| url.as_str().is_some_and(|url| url.contains(['@', '?'])))
             {

@@ -1,8 +1,8 @@
 //! Questions that only the instances themselves can answer: their sessions, and what their elements are doing.
 //!
-//! Unlike the status, which is what the management group has recorded, these are asked for when an operator wants to know. The
-//! active management instance asks all instances at once; one that is down or does not answer in time is named as silent, and
-//! the others' answers count all the same.
+//! Unlike the status, which is what the management group has recorded, these are asked for when an operator wants to
+//! know. The active management instance asks all instances at once; one that is down or does not answer in time is
+//! named as silent, and the others' answers count all the same.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_proto::{Message as _, admin as pb};
 
-use super::messages::{Answer, Holding, Question};
+use super::messages::{InstanceRequest, InstanceResponse, TransactionLocks};
 use super::port::{Port, PortError};
 use crate::commands::Refused;
 use crate::model::disconnect::Progress;
@@ -20,17 +20,18 @@ use crate::model::{Database, Instance, InstanceNumber, Model};
 /// How long an instance may take for its answer.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// How long it may take to end a session: that waits for a commit under way, and then 2 s for a client that does not take its last message.
-/// Going through the end of a log takes no longer.
+/// How long it may take to end a session: that waits for a commit in progress, and then 2 s for a client that does not
+/// take its last message. Going through the end of a log takes no longer.
 const ENDING_MAX: Duration = Duration::from_secs(10);
 
-/// A transaction that is prepared for so long, and has no session, is shown as in doubt. Outcomes usually arrive within a few milliseconds.
+/// A transaction that is prepared for so long, and has no session, is shown as in doubt. Outcomes usually arrive within
+/// a few milliseconds.
 const IN_DOUBT_MS: u64 = 1000;
 
-/// What a client takes that does not say how much it takes.
+/// The response size limit of a client that states none.
 const ANSWER_BYTES_DEFAULT: u32 = 4 << 20;
 
-/// What saying of one instance that sessions are left out may take.
+/// The size reserved for one instance's note that sessions are omitted.
 const NOTE_BYTES: usize = 512;
 
 fn existing<'a>(model: &'a Model, name: &str) -> Result<&'a Database, PortError> {
@@ -45,19 +46,24 @@ fn silence(instance: &Instance, reason: String) -> pb::Silence {
 }
 
 /// Asks an instance, unless it is down.
-pub(crate) async fn ask<P: Port>(port: &P, instance: &Instance, question: Question) -> Result<Answer, String> {
+pub(crate) async fn ask<P: Port>(
+    port: &P,
+    instance: &Instance,
+    question: InstanceRequest,
+) -> Result<InstanceResponse, String> {
     if !instance.up {
         return Err(format!("down: {}", instance.message));
     }
     ask_anyway(port, instance, question).await
 }
 
-/// Asks all instances, also those that a model which may be old takes to be down. Gives their answers, and those that gave none.
+/// Asks all instances, also those that a model which may be old takes to be down. Gives their answers, and those that
+/// gave none.
 pub async fn ask_all<'m>(
     port: &impl Port,
     model: &'m Model,
-    question: &Question,
-) -> (Vec<(&'m Instance, Answer)>, Vec<pb::Silence>) {
+    question: &InstanceRequest,
+) -> (Vec<(&'m Instance, InstanceResponse)>, Vec<pb::Silence>) {
     let asked = model
         .instances
         .values()
@@ -72,8 +78,12 @@ pub async fn ask_all<'m>(
     (answers, silent)
 }
 
-async fn ask_anyway(port: &impl Port, instance: &Instance, question: Question) -> Result<Answer, String> {
-    let limit = if matches!(question, Question::EndTransaction { .. } | Question::Remains { .. }) {
+async fn ask_anyway(
+    port: &impl Port,
+    instance: &Instance,
+    question: InstanceRequest,
+) -> Result<InstanceResponse, String> {
+    let limit = if matches!(question, InstanceRequest::EndTransaction { .. } | InstanceRequest::Remains { .. }) {
         ENDING_MAX
     } else {
         ANSWER_MAX
@@ -88,12 +98,12 @@ async fn ask_anyway(port: &impl Port, instance: &Instance, question: Question) -
 pub async fn connections<P: Port>(port: &P, model: &Model, name: &str) -> Result<pb::DbConnectionsReply, PortError> {
     existing(model, name)?;
     let asked = model.instances.values().map(|instance| async move {
-        (instance, ask(port, instance, Question::Sessions { database: name.to_owned() }).await)
+        (instance, ask(port, instance, InstanceRequest::Sessions { database: name.to_owned() }).await)
     });
     let mut reply = pb::DbConnectionsReply { database: name.to_owned(), as_of_ms: port.now_ms(), ..Default::default() };
     for (instance, answer) in join_all(asked).await {
         match answer {
-            Ok(Answer::Sessions(sessions)) => reply.connections.extend(sessions.into_iter().map(|session| {
+            Ok(InstanceResponse::Sessions(sessions)) => reply.connections.extend(sessions.into_iter().map(|session| {
                 let transaction = match session.transaction.as_str() {
                     "" => String::new(),
                     here => format!("{}.{here}", instance.number),
@@ -108,7 +118,8 @@ pub async fn connections<P: Port>(port: &P, model: &Model, name: &str) -> Result
     Ok(reply)
 }
 
-/// Adds to the sessions of a database what the leaders say of their transactions, and those that have no session any more.
+/// Adds to the sessions of a database what the leaders say of their transactions, and those that have no session any
+/// more.
 pub async fn with_holdings<P: Port>(
     port: &P,
     model: &Model,
@@ -116,12 +127,12 @@ pub async fn with_holdings<P: Port>(
 ) -> Result<pb::DbConnectionsReply, PortError> {
     let database = existing(model, &reply.database)?.number;
     let data = model.instances.values().filter(|instance| instance.spec.data);
-    let asked =
-        data.map(|instance| async move { (instance, ask(port, instance, Question::Holdings { database }).await) });
+    let asked = data
+        .map(|instance| async move { (instance, ask(port, instance, InstanceRequest::Holdings { database }).await) });
     let mut holdings = Vec::new();
     for (instance, answer) in join_all(asked).await {
         match answer {
-            Ok(Answer::Holdings(told)) => holdings.extend(told),
+            Ok(InstanceResponse::Holdings(told)) => holdings.extend(told),
             Ok(other) => reply.silent.push(silence(instance, format!("unexpected answer {other:?}"))),
             // Named already if it did not answer for its sessions either.
             Err(reason) => {
@@ -138,14 +149,15 @@ pub async fn with_holdings<P: Port>(
 }
 
 /// See [`with_holdings`].
-fn merge(sessions: &mut Vec<pb::Connection>, holdings: &[Holding], model: &Model) {
+fn merge(sessions: &mut Vec<pb::Connection>, holdings: &[TransactionLocks], model: &Model) {
     let mut names: BTreeMap<u64, String> = BTreeMap::new();
     for session in sessions.iter().filter(|session| session.transaction_id != 0) {
         names.insert(session.transaction_id, session.transaction.clone());
     }
-    // What waits has a session: it would not wait otherwise. One that only waits and is not known is just beginning or ending.
-    // What is prepared without a session is no news at first: leaders are asked after the sessions, and hear of outcomes after the clients.
-    let in_doubt = |holding: &&Holding| holding.prepared_ms.is_some_and(|ms| ms >= IN_DOUBT_MS);
+    // A waiting transaction always has a session. One that only waits and is not known is just beginning or ending. A
+    // prepared transaction without a session is normal at first: leaders are asked after the sessions, and hear of
+    // outcomes after the clients.
+    let in_doubt = |holding: &&TransactionLocks| holding.prepared_ms.is_some_and(|ms| ms >= IN_DOUBT_MS);
     for holding in holdings.iter().filter(in_doubt) {
         if let Entry::Vacant(name) = names.entry(holding.transaction) {
             name.insert(holding.transaction.to_string());
@@ -161,7 +173,7 @@ fn merge(sessions: &mut Vec<pb::Connection>, holdings: &[Holding], model: &Model
     }
     let name = |txn: &u64| names.get(txn).cloned().unwrap_or_else(|| txn.to_string());
     // There may be tens of thousands of both.
-    let mut own: HashMap<u64, Vec<&Holding>> = HashMap::new();
+    let mut own: HashMap<u64, Vec<&TransactionLocks>> = HashMap::new();
     let mut blocks: HashMap<u64, BTreeSet<u64>> = HashMap::new();
     for holding in holdings {
         own.entry(holding.transaction).or_default().push(holding);
@@ -186,8 +198,8 @@ fn merge(sessions: &mut Vec<pb::Connection>, holdings: &[Holding], model: &Model
     }
 }
 
-/// Leaves sessions out of an answer that has more than `most` bytes (0: as many as any client takes), and says of which instances and how many. Those in a
-/// transaction stay as long as there is room.
+/// Leaves sessions out of an answer that has more than `most` bytes (0: as many as any client takes), and says of which
+/// instances and how many. Those in a transaction stay as long as there is room.
 pub(crate) fn within(mut reply: pb::DbConnectionsReply, most: u32) -> pb::DbConnectionsReply {
     let most = if most == 0 { ANSWER_BYTES_DEFAULT } else { most } as usize;
     if reply.encoded_len() <= most {
@@ -222,18 +234,18 @@ pub(crate) fn within(mut reply: pb::DbConnectionsReply, most: u32) -> pb::DbConn
     reply
 }
 
-/// What all instances say of their elements of a database, beside what is recorded.
+/// The live details of a database's elements, with their recorded state.
 pub(crate) async fn details<P: Port>(port: &P, model: &Model, name: &str) -> Result<pb::DbDetailsReply, PortError> {
     let database = existing(model, name)?.number;
     let witnesses = |number| model.elements_of(database).any(|element| element.instance == number);
     let hosts = model.instances.values().filter(|instance| instance.spec.data || witnesses(instance.number));
-    let asked =
-        hosts.map(|instance| async move { (instance, ask(port, instance, Question::Elements { database }).await) });
+    let asked = hosts
+        .map(|instance| async move { (instance, ask(port, instance, InstanceRequest::Elements { database }).await) });
     let mut reply = pb::DbDetailsReply { database: name.to_owned(), as_of_ms: port.now_ms(), ..Default::default() };
     let mut told: BTreeMap<u64, pb::ElementDetails> = BTreeMap::new();
     for (instance, answer) in join_all(asked).await {
         match answer {
-            Ok(Answer::Elements(elements)) => {
+            Ok(InstanceResponse::Elements(elements)) => {
                 told.extend(elements.into_iter().map(|element| (element.number, element)));
             }
             Ok(other) => reply.silent.push(silence(instance, format!("unexpected answer {other:?}"))),
@@ -256,7 +268,8 @@ pub(crate) async fn details<P: Port>(port: &P, model: &Model, name: &str) -> Res
     Ok(reply)
 }
 
-/// Rolls a transaction back by ending its session. It is named as in `Connection.transaction`, or by its id, as errors and `txid_current()` give it.
+/// Rolls a transaction back by ending its session. It is named as in `Connection.transaction`, or by its id, as errors
+/// and `txid_current()` give it.
 pub(crate) async fn roll_back<P: Port>(
     port: &P,
     model: &Model,
@@ -280,18 +293,19 @@ pub(crate) async fn roll_back<P: Port>(
     else {
         return Err(absent());
     };
-    let question = Question::EndTransaction { database: name.to_owned(), incarnation, process_id, transaction: *count };
+    let question =
+        InstanceRequest::EndTransaction { database: name.to_owned(), incarnation, process_id, transaction: *count };
     match ask(port, instance, question).await {
-        Ok(Answer::Ended(true)) => {
+        Ok(InstanceResponse::Ended(true)) => {
             Ok(pb::XactRollbackReply { database: name.to_owned(), transaction: transaction.to_owned() })
         }
-        Ok(Answer::Ended(false)) => Err(absent()),
+        Ok(InstanceResponse::Ended(false)) => Err(absent()),
         Ok(other) => Err(PortError::Failed(format!("unexpected answer {other:?}"))),
         Err(reason) => Err(PortError::Failed(format!("instance {} was not reached: {reason}", instance.full_name()))),
     }
 }
 
-/// How far the newest wish to disconnect a database's sessions has come.
+/// How far the newest request to disconnect a database's sessions has come.
 pub(crate) fn disconnect_status(model: &Model, name: &str, now: i64) -> Result<pb::DbDisconnectStatusReply, PortError> {
     let database = existing(model, name)?;
     let reply = pb::DbDisconnectStatusReply {
@@ -374,6 +388,9 @@ mod tests {
     fn an_answer_without_the_newest_fields_is_understood() {
         let old = r#"{"sessions":[{"process_id":7,"user":"ann"}]}"#;
         let session = pb::Connection { process_id: 7, user: "ann".to_owned(), ..Default::default() };
-        assert_eq!(serde_json::from_str::<Answer>(old).expect("understood"), Answer::Sessions(vec![session]));
+        assert_eq!(
+            serde_json::from_str::<InstanceResponse>(old).expect("understood"),
+            InstanceResponse::Sessions(vec![session])
+        );
     }
 }

@@ -8,7 +8,7 @@ use crate::model::{DatabaseNumber, ElementNumber, InstanceNumber, Millis, SetId}
 /// Why an instance counts as gone although its process is there.
 pub const SILENT: &str = "the instance does not answer";
 
-/// What the instance that answers sees at this moment.
+/// The current observations of the responding instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LiveView {
     /// Its clock.
@@ -25,7 +25,7 @@ pub struct LiveView {
     pub sessions: BTreeMap<String, u32>,
     /// The newest state that every instance that is up has heard of, and acts on.
     pub heard_sequence: u64,
-    /// The newest feature level that each instance's program knows, as far as it has said.
+    /// The newest feature level that each instance's binary knows, as far as it has said.
     pub levels: BTreeMap<InstanceNumber, FeatureLevel>,
     /// Instances that answer, and say that their disk does not.
     pub hanging_disks: BTreeSet<InstanceNumber>,

@@ -1,6 +1,6 @@
-//! What an operator is told before rows are given up, and the choice of the copies from which `dbRevive` founds replica sets anew.
+//! Describes the loss of rows before an eviction or revival, and selects the surviving copies for `dbRevive`.
 //!
-//! A request that would give something up does nothing but say so, unless it names exactly those sets as confirmed.
+//! Such a request only describes the loss, unless it names exactly those replica sets as confirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,15 +8,15 @@ use futures::future::{join_all, try_join_all};
 use quorate_proto::admin as pb;
 
 use super::admin::{AdminService, loaded};
-use super::distribution::{hosts, plan, slots_of};
 use super::inquiry;
-use super::messages::{Answer, Question, Remains};
+use super::map_summary::{hosts, plan, slots_of};
+use super::messages::{InstanceRequest, InstanceResponse, SurvivingCopy};
 use super::port::{Port, PortError};
-use crate::commands::distribution::{Change, Objection};
+use crate::commands::distribution::{Change, DistributionError};
 use crate::commands::validation::require;
 use crate::commands::{Command, Refused, durability};
 use crate::model::durability::Phase;
-use crate::model::level::ERAS_LEVEL;
+use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::{Database, DistributionMap, ElementNumber, Model, ReplicaSet, SetId, id_of};
 
 /// How long the copies are waited for when a database goes back: so many looks, each after this.
@@ -32,7 +32,7 @@ pub(super) fn is_confirmed(database: &Database, sets: &[SetId], confirmed: &[u64
     sets.iter().map(|set| group(database, *set)).collect::<BTreeSet<_>>() == confirmed.iter().copied().collect()
 }
 
-/// Those of a goal that is under way may have moved there already.
+/// Elements of a goal in progress may have moved there already.
 fn slots_at_stake(database: &Database, set: SetId) -> u32 {
     let wanted = database.distribution.goal.as_ref().map_or(&database.map.slots, |goal| &goal.slots);
     database.map.slots.iter().zip(wanted).map(|(is, will)| u32::from(*is == set || *will == set)).sum()
@@ -78,7 +78,7 @@ impl<P: Port> AdminService<P> {
         let working: Vec<SetId> =
             database.sets.iter().filter(|set| model.is_available(set)).map(|set| set.id).collect();
         let holder = working.iter().find(|set| slots_of(database, **set) > 0).ok_or("no replica set is available")?;
-        // The recorded map is behind while a distribution is under way, or being taken back.
+        // The recorded map is behind while a distribution is in progress, or being rolled back.
         let owners = self.port.owners(database, *holder).await?;
         let owned = |set: SetId| owners.iter().map(|owner| u32::from(*owner == set)).sum::<u32>();
         for (set, lost) in database.sets.iter().filter(|set| evicted.contains(&set.id)).zip(&mut loss.replica_sets) {
@@ -112,7 +112,7 @@ impl<P: Port> AdminService<P> {
     pub(super) async fn revive(&self, wish: &pb::DbReviveRequest) -> Result<pb::DbDistributeReply, PortError> {
         let _one_at_a_time = self.sparing.lock().await;
         let (name, (model, _)) = (&wish.database, self.as_it_is().await?);
-        require("dbRevive", ERAS_LEVEL, model.level)?;
+        require("dbRevive", GENERATIONS_LEVEL, model.level)?;
         let database = loaded(&model, name)?;
         if model.can_go_back_to_epoch(database) {
             return self.go_back(&model, database, &wish.confirmed).await;
@@ -124,7 +124,7 @@ impl<P: Port> AdminService<P> {
         match (&sets[..], database.distribution.is_recovering()) {
             // Its repetition follows the recovery that it began.
             ([], true) => return Ok(self.shown(&model, name)?),
-            ([], false) => return Err(Refused::from(Objection::NothingLost(name.clone())).into()),
+            ([], false) => return Err(Refused::from(DistributionError::NothingLost(name.clone())).into()),
             _ => {}
         }
         let lost: Vec<SetId> = sets.iter().map(|set| set.id).collect();
@@ -149,7 +149,8 @@ impl<P: Port> AdminService<P> {
         Ok(pb::DbDistributeReply { messages, plan, ..self.shown(&*self.port.read().await?, name)? })
     }
 
-    /// After a power cut at durability 0 no set is revived alone. Answers once the sets are founded anew, if that does not take long.
+    /// After a power cut at durability 0 no set is revived alone. Answers once the sets are bootstrapped again, if that
+    /// does not take long.
     async fn go_back(
         &self,
         model: &Model,
@@ -160,7 +161,12 @@ impl<P: Port> AdminService<P> {
         let is_lost = |set: &&ReplicaSet| model.has_lost_majority(set);
         let has_copy = |set| model.copies(set).any(|copy| model.instances[&copy.instance].up && copy.created);
         if let Some((_, number)) = database.sets.iter().zip(1..).find(|(set, _)| is_lost(set) && !has_copy(set)) {
-            return Err(Refused::from(Objection::NoSurvivor(name.clone(), number, "none is running".to_owned())).into());
+            return Err(Refused::from(DistributionError::NoSurvivor(
+                name.clone(),
+                number,
+                "none is running".to_owned(),
+            ))
+            .into());
         }
         let lost = Vec::from_iter(database.sets.iter().filter(is_lost).map(|set| set.id));
         if !is_confirmed(database, &lost, confirmed) {
@@ -188,13 +194,18 @@ impl<P: Port> AdminService<P> {
         ))
     }
 
-    /// What all copies of a database have that are in memory and answer.
-    async fn remains(&self, model: &Model, database: &Database, lost: &[SetId]) -> BTreeMap<ElementNumber, Remains> {
+    /// The state of all loaded and reachable copies of a database.
+    async fn remains(
+        &self,
+        model: &Model,
+        database: &Database,
+        lost: &[SetId],
+    ) -> BTreeMap<ElementNumber, SurvivingCopy> {
         let hosts = model.instances.values().filter(|host| model.is_in_map(database.number, host.number));
-        let question = Question::Remains { database: database.number, lost: lost.to_vec() };
+        let question = InstanceRequest::Remains { database: database.number, lost: lost.to_vec() };
         let answers = join_all(hosts.map(|host| inquiry::ask(&*self.port, host, question.clone()))).await;
         let told = answers.into_iter().filter_map(|answer| match answer {
-            Ok(Answer::Remains(remains)) => Some(remains),
+            Ok(InstanceResponse::Remains(remains)) => Some(remains),
             _ => None,
         });
         told.flatten().map(|copy| (copy.element, copy)).collect()
@@ -206,11 +217,12 @@ fn survivor(
     model: &Model,
     database: &Database,
     set: &ReplicaSet,
-    remains: &BTreeMap<ElementNumber, Remains>,
+    remains: &BTreeMap<ElementNumber, SurvivingCopy>,
     force: bool,
-) -> Result<Remains, Objection> {
-    let refuse =
-        |why: String| Objection::NoSurvivor(database.name.clone(), database.number_of(set.id).unwrap_or(0), why);
+) -> Result<SurvivingCopy, DistributionError> {
+    let refuse = |why: String| {
+        DistributionError::NoSurvivor(database.name.clone(), database.number_of(set.id).unwrap_or(0), why)
+    };
     let name = |copy: ElementNumber| model.instances[&model.elements[&copy].instance].full_name();
     // One that runs may be the best, and is not passed over because it is slow.
     let runs = |copy: &&crate::model::Element| model.instances[&copy.instance].up && !copy.status.is_failed();
@@ -236,7 +248,12 @@ fn survivor(
 }
 
 /// The rows, however old, that the survivor of a set lacks because it has missed that they were put elsewhere.
-fn gaps(database: &Database, set: SetId, survivor: &Remains, all: &BTreeMap<ElementNumber, Remains>) -> Vec<String> {
+fn gaps(
+    database: &Database,
+    set: SetId,
+    survivor: &SurvivingCopy,
+    all: &BTreeMap<ElementNumber, SurvivingCopy>,
+) -> Vec<String> {
     let mut gaps = Vec::new();
     for (id, own) in &survivor.tables {
         let newest = all.values().filter_map(|copy| copy.tables.get(id)).max_by_key(|table| table.version);
@@ -263,17 +280,17 @@ mod tests {
         let mut model = loaded(5, 5, Some(2));
         (3..=5).for_each(|instance| instance_down(&mut model, instance));
         let database = &model.databases[&1];
-        let choose = |copies: &[Remains], force| {
+        let choose = |copies: &[SurvivingCopy], force| {
             let remains = copies.iter().map(|copy| (copy.element, copy.clone())).collect();
             survivor(&model, database, &database.sets[0], &remains, force)
                 .map(|copy| copy.element)
                 .map_err(|why| why.to_string())
         };
-        let copy = |element, last| Remains { element, last, undecided_ms: Some(50), ..Remains::default() };
+        let copy = |element, last| SurvivingCopy { element, last, undecided_ms: Some(50), ..SurvivingCopy::default() };
         assert_eq!(choose(&[copy(1, (3, 900)), copy(2, (4, 800))], false), Ok(2));
         assert!(choose(&[copy(1, (3, 900))], false).unwrap_err().contains("host2.instance1 has not reported"));
         let behind = |forgotten_ms| {
-            [copy(1, (3, 9)), copy(2, (3, 8)), Remains { element: 6, forgotten_ms, ..Remains::default() }]
+            [copy(1, (3, 9)), copy(2, (3, 8)), SurvivingCopy { element: 6, forgotten_ms, ..SurvivingCopy::default() }]
         };
         assert_eq!(choose(&behind(49), false), Ok(1));
         assert!(choose(&behind(50), false).unwrap_err().contains("outcome_retention"));
@@ -284,7 +301,8 @@ mod tests {
     fn slots_that_came_to_a_set_after_its_survivor_fell_behind_are_named() {
         let mut model = loaded(3, 3, Some(2));
         model.database_mut(1).distribution.first_sets = Some(2);
-        let (behind, ahead) = (Remains::default(), Remains { map: Some((2, vec![1; 4096])), ..Remains::default() });
+        let (behind, ahead) =
+            (SurvivingCopy::default(), SurvivingCopy { map: Some((2, vec![1; 4096])), ..SurvivingCopy::default() });
         let all = [(1, behind.clone()), (4, ahead.clone())].into();
         assert_eq!(gaps(&model.databases[&1], 1, &behind, &all), ["rows of 2048 slots, which moved to it later"]);
         assert!(gaps(&model.databases[&1], 1, &ahead, &all).is_empty());

@@ -1,6 +1,7 @@
 //! The operators' commands for the management group itself.
 //!
-//! Each says what is to be, so it may be repeated after any failure. All but `mgmtActiveStart` are carried out by the active manager.
+//! Each says what is to be, so it may be repeated after any failure. All but `mgmtActiveStart` are carried out by the
+//! active manager.
 
 use std::time::Duration;
 
@@ -11,21 +12,21 @@ use tonic::{Request, Response, Status as GrpcStatus};
 
 use super::admin::{ACTIVE_TIMEOUT, AdminService, LOOK_AGAIN, forwarded_change};
 use super::port::{Port, PortError};
-use super::survey::{Survey, Surveyed};
-use crate::commands::managers::Objection;
+use super::survey::{Survey, SurveyedInstance};
+use crate::commands::managers::ManagerError;
 use crate::commands::validation::require;
 use crate::commands::{Command, Refused, Reply};
-use crate::model::level::ERAS_LEVEL;
-use crate::model::managers::{Stage, weakness};
+use crate::model::level::GENERATIONS_LEVEL;
+use crate::model::managers::{Stage, manager_count_warning};
 use crate::model::{Instance, Model};
 
-/// How long a command waits for a seat to be taken or left, before it says that this goes on.
+/// How long a command waits for a membership to be taken or left, before it says that this goes on.
 const SEATING_MAX: Duration = Duration::from_secs(10);
 
 type Outcome = Result<pb::MgmtChangeReply, PortError>;
 
-impl From<Objection> for PortError {
-    fn from(objection: Objection) -> Self {
+impl From<ManagerError> for PortError {
+    fn from(objection: ManagerError) -> Self {
         Self::Refused(objection.into())
     }
 }
@@ -62,7 +63,7 @@ impl<P: Port> AdminService<P> {
         let until = Instant::now() + ACTIVE_TIMEOUT;
         loop {
             let survey = self.port.survey().await?;
-            if survey.active().is_some() || survey.sign_of_life().is_none() || Instant::now() >= until {
+            if survey.active().is_some() || survey.evidence_of_majority().is_none() || Instant::now() >= until {
                 return Ok(survey);
             }
             tokio::time::sleep(4 * LOOK_AGAIN).await;
@@ -73,7 +74,7 @@ impl<P: Port> AdminService<P> {
         let model = self.port.read().await?;
         let next = subject(&model, &wish)?;
         let seat = model.seats().remove(&next.number).filter(|seat| seat.stage == Stage::Voting);
-        let seat = seat.ok_or_else(|| Objection::NoStandby(next.full_name()))?;
+        let seat = seat.ok_or_else(|| ManagerError::NoStandby(next.full_name()))?;
         let already = next.number == self.port.instance();
         if !already {
             self.await_up(next).await?;
@@ -97,41 +98,45 @@ impl<P: Port> AdminService<P> {
             let others: Vec<&Instance> = model.management().filter(|other| other.number != standby.number).collect();
             match others[..] {
                 [only] if wish.instance.is_none() => standby = only,
-                _ => return Err(Objection::Active(standby.full_name()).into()),
+                _ => return Err(ManagerError::Active(standby.full_name()).into()),
             }
         }
         // The model looks at who is recorded as up, which one that has just died still is.
         let survey = self.port.survey().await?;
         let staying = || survey.managers().filter(|other| other.number != standby.number);
         if staying().filter(|other| other.is_silent()).count() * 2 >= staying().count() {
-            return Err(Objection::Needed(standby.full_name()).into());
+            return Err(ManagerError::Needed(standby.full_name()).into());
         }
         let command = Command::RemoveManager { instance: standby.number, at_ms: self.port.now_ms() };
         self.reseat(standby, command, None).await
     }
 
-    /// Records a change of a seat, and waits until it has reached `goal`.
+    /// Records a change of a membership, and waits until it has reached `goal`.
     async fn reseat(&self, instance: &Instance, command: Command, goal: Option<Stage>) -> Outcome {
         let model = &*self.port.read().await?;
         let is_reached = |model: &Model| model.seats().get(&instance.number).map(|seat| seat.stage) == goal;
-        // Tried on a copy: an older program would end at the command in its log, even at one that is refused.
+        // Tried on a copy: an older binary would end at the command in its log, even at one that is refused.
         let needed = !matches!(model.clone().apply(&command)?, Reply::Already { .. });
         if needed {
             self.port.propose(command).await??;
         }
         let done = self.await_model(SEATING_MAX, is_reached).await;
         let others = model.management().filter(|other| other.number != instance.number).count();
-        let warnings = weakness(others + usize::from(goal.is_some())).map(str::to_owned).into_iter().collect();
+        let warnings =
+            manager_count_warning(others + usize::from(goal.is_some())).map(str::to_owned).into_iter().collect();
         Ok(pb::MgmtChangeReply { instance: instance.full_name(), already: is_reached(model), done, warnings })
     }
 
     /// An instance that was started a moment ago has not reported yet.
-    async fn await_up(&self, instance: &Instance) -> Result<(), Objection> {
+    async fn await_up(&self, instance: &Instance) -> Result<(), ManagerError> {
         let is_up = |model: &Model| {
             model.instances.get(&instance.number).is_some_and(|known| known.up)
                 && !self.port.live().unreachable.contains_key(&instance.number)
         };
-        self.await_model(ACTIVE_TIMEOUT, is_up).await.then_some(()).ok_or_else(|| Objection::Down(instance.full_name()))
+        self.await_model(ACTIVE_TIMEOUT, is_up)
+            .await
+            .then_some(())
+            .ok_or_else(|| ManagerError::Down(instance.full_name()))
     }
 
     async fn await_model(&self, limit: Duration, holds: impl Fn(&Model) -> bool) -> bool {
@@ -154,16 +159,17 @@ impl<P: Port> AdminService<P> {
         if survey.active() == Some(founder) {
             return Ok(pb::MgmtChangeReply { already: true, ..reply });
         }
-        if let Some(sign) = survey.sign_of_life() {
-            return Err(Objection::NotLost(sign).into());
+        if let Some(sign) = survey.evidence_of_majority() {
+            return Err(ManagerError::NotLost(sign).into());
         }
-        require("mgmtActiveStart", ERAS_LEVEL, survey.level)?;
+        require("mgmtActiveStart", GENERATIONS_LEVEL, survey.level)?;
         if !force {
-            return Err(Objection::Unforced(survey.stakes()).into());
+            return Err(ManagerError::Unforced(survey.stakes()).into());
         }
-        let positions = survey.instances.iter().filter_map(Surveyed::standing).map(|standing| standing.position);
+        let positions =
+            survey.instances.iter().filter_map(SurveyedInstance::standing).map(|standing| standing.position);
         self.port.begin_era(positions.fold(survey.position, Ord::max)).await?;
-        let warnings = [survey.stakes()].into_iter().chain(weakness(1).map(str::to_owned)).collect();
+        let warnings = [survey.stakes()].into_iter().chain(manager_count_warning(1).map(str::to_owned)).collect();
         Ok(pb::MgmtChangeReply { warnings, ..reply })
     }
 }

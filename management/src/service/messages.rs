@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::{DatabaseNumber, ElementNumber, InstanceNumber, Millis, SetId};
 
-/// What an instance is asked.
+/// A request to one instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Question {
+pub enum InstanceRequest {
     /// The sessions of a database.
     Sessions {
         /// Name of the database.
@@ -21,12 +21,12 @@ pub enum Question {
         /// Number of the database.
         database: DatabaseNumber,
     },
-    /// What transactions hold in the sets of a database that its elements lead.
+    /// The locks of transactions in the sets of a database that its elements lead.
     Holdings {
         /// Number of the database.
         database: DatabaseNumber,
     },
-    /// What its copies of a database would bring to a revival.
+    /// The state of its copies of a database, for a revival.
     Remains {
         /// Number of the database.
         database: DatabaseNumber,
@@ -55,19 +55,19 @@ pub enum Question {
     },
 }
 
-/// What it says. Host and instance are left empty: the asker knows them.
+/// The response of an instance. Host and instance are left empty, because the caller knows them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Answer {
+pub enum InstanceResponse {
     /// Its sessions.
     Sessions(Vec<pb::Connection>),
     /// Its elements.
     Elements(Vec<pb::ElementDetails>),
-    /// What transactions hold where its elements lead.
-    Holdings(Vec<Holding>),
+    /// The locks of transactions where its elements lead.
+    Holdings(Vec<TransactionLocks>),
     /// Its copies.
-    Remains(Vec<Remains>),
-    /// What it has seen.
+    Remains(Vec<SurvivingCopy>),
+    /// The changes of leader that it has seen.
     Failovers(Vec<pb::Failover>),
     /// Its keys as TOML, or why they cannot be read.
     Configuration(Result<String, String>),
@@ -77,9 +77,9 @@ pub enum Answer {
     Stopping,
 }
 
-/// What a copy has, with all that is in its log. Times are those of its set's timestamps.
+/// The state of a copy, including its whole log. Times are those of its set's timestamps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Remains {
+pub struct SurvivingCopy {
     /// The copy.
     pub element: ElementNumber,
     /// Term and index of its last entry.
@@ -107,9 +107,9 @@ pub struct StoredTable {
     pub storage_id: u32,
 }
 
-/// What one transaction has in one replica set, as the set's leader knows it.
+/// The locks and waits of one transaction in one replica set, as the set's leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Holding {
+pub struct TransactionLocks {
     /// The set.
     pub replica_set: u32,
     /// As `txid_current()` gives it.

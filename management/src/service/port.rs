@@ -8,11 +8,11 @@ use thiserror::Error;
 use tonic::transport::{Channel, Endpoint};
 
 use super::live::LiveView;
-use super::messages::{Answer, Question};
+use super::messages::{InstanceRequest, InstanceResponse};
 use super::survey::Survey;
 use crate::commands::{Command, Refused, Reply};
-use crate::model::backup::{Origin, Place, Progress};
-use crate::model::descriptor::Description;
+use crate::model::backup::{BackupLocation, Origin, Progress};
+use crate::model::descriptor::GridDescriptor;
 use crate::model::distribution;
 use crate::model::generation::Position;
 use crate::model::{Database, ElementNumber, InstanceNumber, Millis, Model, SetId};
@@ -70,7 +70,7 @@ pub trait Port: BackupPort + Send + Sync + 'static {
     /// Judges the configurations of all instances, each by itself and together.
     fn check_configurations(&self, model: &Model) -> impl Future<Output = pb::ConfigCheckReply> + Send;
 
-    /// What this instance sees at this moment.
+    /// The current observations of this instance.
     fn live(&self) -> LiveView;
 
     /// Milliseconds since 1970-01-01 UTC.
@@ -89,15 +89,16 @@ pub trait Port: BackupPort + Send + Sync + 'static {
     /// Hands the active role to this member of the management group, and waits until it has it.
     fn hand_over(&self, member: u64) -> impl Future<Output = Result<(), PortError>> + Send;
 
-    /// Begins the era after that of `newest`, from a state that is no older, and waits until this instance is active in it.
+    /// Begins the era after that of `newest`, from a state that is no older, and waits until this instance is active in
+    /// it.
     fn begin_era(&self, newest: Position) -> impl Future<Output = Result<(), PortError>> + Send;
 
     /// Asks an instance for what only it knows.
     fn ask_instance(
         &self,
         instance: InstanceNumber,
-        question: Question,
-    ) -> impl Future<Output = Result<Answer, String>> + Send;
+        question: InstanceRequest,
+    ) -> impl Future<Output = Result<InstanceResponse, String>> + Send;
 
     /// Sessions of a database on all instances that are up, once each of them has said how many it has.
     fn sessions(&self, database: &str) -> impl Future<Output = Result<u32, PortError>> + Send;
@@ -143,31 +144,34 @@ pub trait Port: BackupPort + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Channel, tonic::transport::Error>> + Send;
 
     /// [`Model::takes`], by the newest model at hand.
-    fn takes(&self, proof: &crate::model::keys::Proof) -> bool;
+    fn takes(&self, proof: &crate::model::keys::Credential) -> bool;
 
     /// Adds a line to the audit log.
     fn audit(&self, entry: &str);
 }
 
-/// What the service needs for epochs and backups. Errors are for operators.
+/// The service's access to epochs and backups. Errors are for operators.
 pub trait BackupPort {
     /// The epochs of a database that is loaded.
     fn epochs(&self, database: &Database) -> impl Future<Output = Result<pb::DbEpochsReply, String>> + Send;
 
     /// Finds out whether backups can be written to a place, and deleted if `must_delete`.
-    fn probe(&self, place: &Place, must_delete: bool) -> impl Future<Output = Result<(), String>> + Send;
+    fn probe(&self, place: &BackupLocation, must_delete: bool) -> impl Future<Output = Result<(), String>> + Send;
 
     /// The backups at a place, the oldest first.
-    fn stored(&self, place: &Place) -> impl Future<Output = Result<Vec<pb::StoredBackup>, String>> + Send;
+    fn stored(&self, place: &BackupLocation) -> impl Future<Output = Result<Vec<pb::StoredBackup>, String>> + Send;
 
     /// The latest backup at a place.
-    fn latest(&self, place: &Place) -> impl Future<Output = Result<Option<pb::StoredBackup>, String>> + Send;
+    fn latest(&self, place: &BackupLocation) -> impl Future<Output = Result<Option<pb::StoredBackup>, String>> + Send;
 
     /// Reads the manifest of a backup.
-    fn origin(&self, place: &Place, backup: &str) -> impl Future<Output = Result<Origin, String>> + Send;
+    fn origin(&self, place: &BackupLocation, backup: &str) -> impl Future<Output = Result<Origin, String>> + Send;
 
     /// The description of the grid that is stored at a place.
-    fn description(&self, place: &Place) -> impl Future<Output = Result<Option<Description>, String>> + Send;
+    fn description(
+        &self,
+        place: &BackupLocation,
+    ) -> impl Future<Output = Result<Option<GridDescriptor>, String>> + Send;
 
     /// The names of the folders at a location.
     fn folders(&self, location: &str) -> impl Future<Output = Result<Vec<String>, String>> + Send;
@@ -175,7 +179,7 @@ pub trait BackupPort {
     /// Deletes the backups before a time, or all, and returns them.
     fn delete(
         &self,
-        place: &Place,
+        place: &BackupLocation,
         before: Option<Millis>,
         is_dry_run: bool,
     ) -> impl Future<Output = Result<Vec<pb::StoredBackup>, String>> + Send;

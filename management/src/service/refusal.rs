@@ -1,4 +1,4 @@
-//! What operators' tools are told of a failure: the gRPC status, with number, text and advice.
+//! Converts errors into gRPC statuses with a number, a message and a hint.
 
 use quorate_proto as proto;
 use tonic::{Code, Status as GrpcStatus};

@@ -4,15 +4,15 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use quorate_proto::admin as pb;
 
 use super::admin::AdminService;
-use super::backup::{per_second, place, spelt, unusable};
+use super::backup::{normalize_location, per_second, place, unusable};
 use super::port::{Port, PortError};
-use crate::commands::backup::{Change, Objection};
+use crate::commands::backup::{BackupError, Change};
 use crate::commands::grid_restore::{GridRestore, Source};
 use crate::commands::validation::{check_name, require};
 use crate::commands::{Command, Refused, databases};
-use crate::model::backup::{Origin, Place, Wish, Work};
-use crate::model::descriptor::Description;
-use crate::model::level::{ERAS_LEVEL, GRID_BACKUP_LEVEL};
+use crate::model::backup::{BackupLocation, BackupRequest, JobKind, Origin};
+use crate::model::descriptor::GridDescriptor;
+use crate::model::level::{GENERATIONS_LEVEL, GRID_BACKUP_LEVEL};
 use crate::model::roles::Secret;
 use crate::model::{Database, Millis, Model};
 use crate::planning::grid_restore::{Folder, Plan};
@@ -38,7 +38,7 @@ fn check_placement(model: &Model, command: &Command) -> Result<(), Refused> {
 }
 
 /// Names the roles of the backed-up grid that this grid lacks.
-fn missing_roles(model: &Model, description: &Description) -> Option<String> {
+fn missing_roles(model: &Model, description: &GridDescriptor) -> Option<String> {
     let missing = Vec::from_iter(description.grid.roles.keys().filter(|name| !model.roles.all.contains_key(*name)));
     let mut names = Vec::from_iter(missing.iter().take(ROLES_NAMED_MAX).map(|name| format!("{name:?}")));
     names.extend((missing.len() > names.len()).then(|| format!("and {} more", missing.len() - ROLES_NAMED_MAX)));
@@ -53,19 +53,22 @@ fn missing_roles(model: &Model, description: &Description) -> Option<String> {
 
 /// Whether a database was created by a restore from the same folder as `source`.
 fn is_restored_from(database: &Database, source: &Source) -> bool {
-    let is_restore = |wish: &Wish| matches!(wish.work, Work::Restore(_)) && wish.place == source.wish.place;
+    let is_restore = |wish: &BackupRequest| matches!(wish.work, JobKind::Restore(_)) && wish.place == source.wish.place;
     database.backups.jobs.iter().any(|job| is_restore(&job.wish))
 }
 
 impl<P: Port> AdminService<P> {
     pub(super) async fn restore(&self, asked: &pb::DbRestoreRequest) -> Result<pb::DbBackupReply, PortError> {
         let model = self.port.read().await?;
+        if asked.list && asked.database.is_empty() {
+            return Ok(pb::DbBackupReply { databases: self.list_databases(asked).await?, ..Default::default() });
+        }
         let place = place(&asked.location, &asked.database, asked.key_file.as_ref())?;
         if asked.list {
             let stored = self.port.stored(&place).await.map_err(unusable)?;
             return Ok(pb::DbBackupReply { database: asked.database.clone(), stored, ..Default::default() });
         }
-        require("A restore", ERAS_LEVEL, model.level)?;
+        require("A restore", GENERATIONS_LEVEL, model.level)?;
         let name = asked.new_name.as_ref().unwrap_or(&asked.database);
         let begun = model.database(name).and_then(|database| database.backups.incomplete());
         // A repetition continues with the backup that was the latest then.
@@ -73,10 +76,10 @@ impl<P: Port> AdminService<P> {
             Some(job) => (job.wish.work.clone(), Origin::default()),
             None => {
                 let (backup, origin) = self.choose(&place, asked.epoch, asked.time_ms).await?;
-                (Work::Restore(backup.name), origin)
+                (JobKind::Restore(backup.name), origin)
             }
         };
-        let wish = Wish { bandwidth: per_second(asked.bandwidth), ..Wish::new(place, work) };
+        let wish = BackupRequest { bandwidth: per_second(asked.bandwidth), ..BackupRequest::new(place, work) };
         let (mut change, mut notes) = (Change::Start(wish.clone()), Vec::new());
         if begun.is_none() {
             // The rows matter more than the description.
@@ -100,23 +103,44 @@ impl<P: Port> AdminService<P> {
         Ok(pb::DbBackupReply { already, notes, ..self.jobs(name, Some(&wish)).await? })
     }
 
+    /// The backups of every database at a location.
+    async fn list_databases(&self, asked: &pb::DbRestoreRequest) -> Result<Vec<pb::DatabaseBackups>, Refused> {
+        let names = self.database_folders(&asked.location).await?;
+        let lists = futures::stream::iter(names).map(|database| async move {
+            let place = place(&asked.location, &database, asked.key_file.as_ref())?;
+            let stored = self.port.stored(&place).await.map_err(unusable)?;
+            Ok::<_, Refused>(pb::DatabaseBackups { database, stored })
+        });
+        let mut databases: Vec<_> = lists.buffered(FOLDERS_AT_ONCE).try_collect().await?;
+        databases.retain(|database| !database.stored.is_empty());
+        Ok(databases)
+    }
+
+    /// The sorted folders of a location whose names are valid database names.
+    async fn database_folders(&self, location: &str) -> Result<Vec<String>, Refused> {
+        let mut names = self.port.folders(normalize_location(location)).await.map_err(unusable)?;
+        names.retain(|name| check_name("Database", name).is_ok());
+        names.sort_unstable();
+        Ok(names)
+    }
+
     /// The backup of an epoch, the last one at or before a time, or the latest.
     pub(super) async fn choose(
         &self,
-        place: &Place,
+        place: &BackupLocation,
         epoch: Option<u64>,
         time: Option<Millis>,
     ) -> Result<(pb::StoredBackup, Origin), Refused> {
         self.find(place, epoch, time).await.map_err(unusable)?.ok_or_else(|| {
             let which =
                 epoch.map(|epoch| format!(" for epoch {epoch}")).or(time.map(|_| " from before that time".to_owned()));
-            Objection::NoBackup(place.database.clone(), which.unwrap_or_default()).into()
+            BackupError::NoBackup(place.database.clone(), which.unwrap_or_default()).into()
         })
     }
 
     async fn find(
         &self,
-        place: &Place,
+        place: &BackupLocation,
         epoch: Option<u64>,
         time: Option<Millis>,
     ) -> Result<Option<(pb::StoredBackup, Origin)>, String> {
@@ -139,9 +163,8 @@ impl<P: Port> AdminService<P> {
 
     pub(super) async fn restore_grid(&self, asked: &pb::GridRestoreRequest) -> Result<pb::GridRestoreReply, PortError> {
         require("gridRestore", GRID_BACKUP_LEVEL, self.port.read().await?.level)?;
-        let mut names = self.port.folders(spelt(&asked.location)).await.map_err(unusable)?;
-        names.retain(|name| check_name("Database", name).is_ok() && !asked.skip.contains(name));
-        names.sort_unstable();
+        let mut names = self.database_folders(&asked.location).await?;
+        names.retain(|name| !asked.skip.contains(name));
         let reads = futures::stream::iter(names).map(|name| self.read_folder(asked, name));
         let folders: Vec<Folder> = reads.buffered(FOLDERS_AT_ONCE).try_collect().await?;
         let model = self.port.read().await?;
@@ -181,7 +204,10 @@ impl<P: Port> AdminService<P> {
         let found = self.find(&place, None, asked.time_ms).await.map_err(failed)?;
         let description = self.port.description(&place).await.map_err(failed)?;
         let source = found.map(|(backup, origin)| {
-            let wish = Wish { bandwidth: per_second(asked.bandwidth), ..Wish::new(place, Work::Restore(backup.name)) };
+            let wish = BackupRequest {
+                bandwidth: per_second(asked.bandwidth),
+                ..BackupRequest::new(place, JobKind::Restore(backup.name))
+            };
             Source { wish, time_ms: backup.time_ms, origin }
         });
         Ok(Folder { source, description })

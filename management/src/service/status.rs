@@ -1,20 +1,19 @@
-//! What `dbStatus` and `gridDisplay` say: the model, corrected by what the active management instance sees at this moment.
+//! The output of `dbStatus` and `gridDisplay`: the model, corrected by the [`LiveView`].
 //!
-//! The model is what was agreed on; it lags behind by one round. The [`LiveView`] is what the transport knows right now:
-//! an element on an instance that does not answer is shown as `down` at once. The view only ever makes a status worse.
-//! The structures are those of the wire; rendering is the tool's affair.
+//! The model lags by one Raft round. An element on an unreachable instance is shown as `down` at once. The live view
+//! only ever makes a status worse. The client does the rendering.
 
 mod verdict;
 mod view;
 
 use quorate_proto::admin as pb;
 
-use self::view::{Seen, View};
+use self::view::{DatabaseView, ObservedElement};
 use super::live::LiveView;
 use crate::commands::Refused;
 use crate::model::{Database, Event, Instance, Millis, Model};
 
-/// What needs attention in the grid as a whole.
+/// The warnings about the grid as a whole.
 #[must_use]
 pub fn warnings(model: &Model, live: &LiveView) -> Vec<String> {
     const DAY: Millis = 86_400_000;
@@ -55,7 +54,7 @@ pub fn database_status(model: &Model, name: &str, live: &LiveView) -> Result<pb:
         return Err(Refused::NoGrid);
     }
     let database = model.database(name).ok_or_else(|| Refused::NoDatabase(name.to_owned()))?;
-    Ok(View { model, live, database }.status())
+    Ok(DatabaseView { model, live, database }.status())
 }
 
 /// The status of every database, by name.
@@ -68,7 +67,7 @@ pub fn all_statuses(model: &Model, live: &LiveView) -> Result<Vec<pb::DatabaseSt
     }
     let mut databases: Vec<&Database> = model.databases.values().collect();
     databases.sort_by(|left, right| left.name.cmp(&right.name));
-    Ok(databases.into_iter().map(|database| View { model, live, database }.status()).collect())
+    Ok(databases.into_iter().map(|database| DatabaseView { model, live, database }.status()).collect())
 }
 
 /// The grid and its instances.
@@ -143,9 +142,9 @@ pub fn instance_row(model: &Model, instance: &Instance, live: &LiveView) -> pb::
     }
 }
 
-impl<'a> View<'a> {
+impl<'a> DatabaseView<'a> {
     fn status(&self) -> pb::DatabaseStatus {
-        let seen: Vec<Seen<'a>> =
+        let seen: Vec<ObservedElement<'a>> =
             self.model.elements_of(self.database.number).map(|element| self.see(element)).collect();
         let sets = self.sets(&seen);
         let counters = self.counters(&seen);

@@ -1,15 +1,16 @@
 //! `instanceStop`: ends a process, unless a majority depends on it.
 //!
-//! Nothing is recorded: an instance that is started again runs. Instances that are draining count as gone, so two operators cannot stop two of three.
+//! Nothing is recorded: an instance that is started again runs. Instances that are draining count as gone, so two
+//! operators cannot stop two of three.
 
 use quorate_proto::admin as pb;
 
 use super::admin::AdminService;
 use super::inquiry::ask;
-use super::messages::Question;
+use super::messages::InstanceRequest;
 use super::port::{Port, PortError};
 use super::status::instance_row;
-use super::survey::{Heard, Standing};
+use super::survey::{ManagementState, SurveyResponse};
 use crate::commands::Refused;
 use crate::model::{InstanceNumber, Model};
 
@@ -21,18 +22,27 @@ impl<P: Port> AdminService<P> {
         let model = self.port.read().await?;
         let instance = model.named_instance(&wish.instance)?;
         let heard = |number| {
-            survey.instances.iter().find(|known| known.number == number).map_or(&Heard::Silent, |known| &known.heard)
+            survey
+                .instances
+                .iter()
+                .find(|known| known.number == number)
+                .map_or(&SurveyResponse::Silent, |known| &known.heard)
         };
-        let stays = |number| !matches!(heard(number), Heard::Silent | Heard::Standing(Standing { stopping: true, .. }));
+        let stays = |number| {
+            !matches!(
+                heard(number),
+                SurveyResponse::Silent | SurveyResponse::Standing(ManagementState { stopping: true, .. })
+            )
+        };
         let name = instance.full_name();
         if let Some(group) = dependent(&model, instance.number, stays).filter(|_| !wish.force) {
             return Err(Refused::Indispensable { instance: name, group }.into());
         }
         let mut row = instance_row(&model, instance, &self.port.live());
         match heard(instance.number) {
-            Heard::Silent => row.up = false,
-            Heard::Standing(_) if row.up => {
-                let told = ask(&*self.port, instance, Question::Stop { drain: wish.drain }).await;
+            SurveyResponse::Silent => row.up = false,
+            SurveyResponse::Standing(_) if row.up => {
+                let told = ask(&*self.port, instance, InstanceRequest::Stop { drain: wish.drain }).await;
                 // It may be gone before its answer has left.
                 if let Err(why) = told
                     && self.port.survey().await?.instances.iter().any(|known| known.name == name && !known.is_silent())

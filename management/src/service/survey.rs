@@ -1,6 +1,7 @@
-//! What all instances say of management at one moment, each from what it knows itself, and whether that means that management is lost.
+//! Each instance's local view of management, and whether management is lost.
 //!
-//! No majority is needed for a survey, so nothing in it is agreed on. An instance that is silent may be dead or cut off: only an operator can tell.
+//! A survey needs no majority, so its results may disagree. Only an operator can tell a dead instance from a
+//! partitioned one.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +12,10 @@ use crate::model::level::FeatureLevel;
 use crate::model::managers::Stage;
 use crate::model::{InstanceNumber, Millis};
 
-/// What an instance says.
+/// An instance's local view of management.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Standing {
+pub struct ManagementState {
     /// The newest state that it has, as orders or as a manager.
     pub position: Position,
     /// Its orders make it a manager.
@@ -26,13 +27,13 @@ pub struct Standing {
     /// The manager that took its last report.
     pub reports_to: Option<InstanceNumber>,
     /// Its member of the management group, if one runs.
-    pub member: Option<MemberStanding>,
+    pub member: Option<MemberState>,
 }
 
-/// What a member of the management group says.
+/// The Raft state of a member of the management group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct MemberStanding {
+pub struct MemberState {
     /// It was elected and has heard of no successor.
     pub leads: bool,
     /// A majority has confirmed that just now.
@@ -45,16 +46,16 @@ pub struct MemberStanding {
     pub last: u64,
     /// Since when it leads, or does not.
     pub since_ms: Millis,
-    /// Who votes by its log: one set, or two during a change.
+    /// The voters in its log: one set, or two during a change.
     pub electorates: Vec<BTreeSet<InstanceNumber>>,
 }
 
-/// What came of asking an instance.
+/// The result of surveying one instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum SurveyResponse {
     /// Its answer.
-    Standing(Standing),
-    /// It lives and cannot tell: it is starting, or runs an older program.
+    Standing(ManagementState),
+    /// It lives and cannot tell: it is starting, or runs an older binary.
     Alive,
     /// Nothing.
     Silent,
@@ -62,35 +63,35 @@ pub enum Heard {
 
 /// One instance in a survey.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Surveyed {
+pub struct SurveyedInstance {
     /// Number.
     pub number: InstanceNumber,
     /// `host.instance`.
     pub name: String,
     /// Where operators reach it.
     pub address: String,
-    /// Its seat by the newest orders.
+    /// Its membership by the newest orders.
     pub seat: Option<Stage>,
     /// Its configuration has the management role.
     pub meant_to_manage: bool,
     /// It is being deleted from the grid.
     pub leaving: bool,
-    /// What it said.
-    pub heard: Heard,
+    /// Its response.
+    pub heard: SurveyResponse,
 }
 
-impl Surveyed {
+impl SurveyedInstance {
     /// Its answer, if it gave one.
     #[must_use]
-    pub fn standing(&self) -> Option<&Standing> {
+    pub fn standing(&self) -> Option<&ManagementState> {
         match &self.heard {
-            Heard::Standing(standing) => Some(standing),
-            Heard::Alive | Heard::Silent => None,
+            SurveyResponse::Standing(standing) => Some(standing),
+            SurveyResponse::Alive | SurveyResponse::Silent => None,
         }
     }
 
     pub(crate) fn is_silent(&self) -> bool {
-        self.heard == Heard::Silent
+        self.heard == SurveyResponse::Silent
     }
 
     /// Host and instance; only the former may have dots.
@@ -107,40 +108,40 @@ pub struct Survey {
     /// The grid's feature level.
     pub level: FeatureLevel,
     /// By number.
-    pub instances: Vec<Surveyed>,
+    pub instances: Vec<SurveyedInstance>,
 }
 
 impl Survey {
-    pub(crate) fn managers(&self) -> impl Iterator<Item = &Surveyed> {
+    pub(crate) fn managers(&self) -> impl Iterator<Item = &SurveyedInstance> {
         self.instances.iter().filter(|instance| instance.seat.is_some())
     }
 
-    /// What an instance says, unless it speaks of an era that is over.
-    fn current<'a>(&self, instance: &'a Surveyed) -> Option<&'a Standing> {
+    /// The state of an instance, unless it belongs to an older generation.
+    fn current<'a>(&self, instance: &'a SurveyedInstance) -> Option<&'a ManagementState> {
         instance.standing().filter(|standing| standing.position.era >= self.position.era)
     }
 
-    pub(crate) fn member<'a>(&self, instance: &'a Surveyed) -> Option<&'a MemberStanding> {
+    pub(crate) fn member<'a>(&self, instance: &'a SurveyedInstance) -> Option<&'a MemberState> {
         self.current(instance)?.member.as_ref()
     }
 
     /// Somebody whose last report this manager took.
-    fn witness(&self, manager: &Surveyed) -> Option<&Surveyed> {
+    fn witness(&self, manager: &SurveyedInstance) -> Option<&SurveyedInstance> {
         self.instances
             .iter()
             .find(|other| self.current(other).is_some_and(|said| said.reports_to == Some(manager.number)))
     }
 
-    /// The manager that decides. For an older program those speak who report to it.
-    pub(crate) fn active(&self) -> Option<&Surveyed> {
+    /// The manager that decides. For an older binary those speak who report to it.
+    pub(crate) fn active(&self) -> Option<&SurveyedInstance> {
         let proved = self.managers().find(|manager| self.member(manager).is_some_and(|member| member.decides));
         proved.or_else(|| {
-            self.managers().find(|manager| manager.heard == Heard::Alive && self.witness(manager).is_some())
+            self.managers().find(|manager| manager.heard == SurveyResponse::Alive && self.witness(manager).is_some())
         })
     }
 
     /// Why management is not lost; `None` if it is, for all that can be seen from here.
-    pub(crate) fn sign_of_life(&self) -> Option<String> {
+    pub(crate) fn evidence_of_majority(&self) -> Option<String> {
         if let Some(active) = self.active() {
             return Some(format!("{} is active", active.name));
         }
@@ -151,7 +152,7 @@ impl Survey {
             .find_map(|manager| Some(format!("{} still reports to {}", self.witness(manager)?.name, manager.name)))
     }
 
-    /// The log counts before the seats: a newcomer may have got its vote without that being recorded.
+    /// The log counts before the memberships: a newcomer may have got its vote without that being recorded.
     fn could_elect(&self) -> bool {
         let members = self.managers().filter_map(|manager| self.member(manager));
         let longest = members.filter(|member| !member.electorates.is_empty()).max_by_key(|member| member.last);
@@ -162,7 +163,7 @@ impl Survey {
         })
     }
 
-    /// What a new era puts at stake, with what each instance knows.
+    /// Describes the changes that a new generation may lose, with each instance's sequence.
     pub(crate) fn stakes(&self) -> String {
         let known = self.instances.iter().map(|instance| match instance.standing() {
             Some(standing) => format!("{} {}", instance.name, standing.position.sequence),

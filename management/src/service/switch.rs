@@ -1,6 +1,7 @@
 //! `dbSwitch`: an instance is to lead replica sets, if it is fit for that.
 //!
-//! Only the preferred leader is recorded. The set's leader hands over when it sees that, after it has looked once more whether the other one can take it.
+//! Only the preferred leader is recorded. The set's leader hands over when it sees that, after it has looked once more
+//! whether the other one can take it.
 
 use quorate_proto::admin as pb;
 
@@ -11,7 +12,8 @@ use super::port::{Port, PortError};
 use crate::commands::{Command, Refused};
 use crate::model::{Element, Instance, Model};
 
-/// So many entries an element may be behind its set. The copies are not asked at the same moment, and a busy set goes on meanwhile.
+/// So many entries an element may be behind its set. The copies are not asked at the same moment, and a busy set goes
+/// on meanwhile.
 const BEHIND_MAX: u64 = 1000;
 
 /// Why an instance should not lead with this element.

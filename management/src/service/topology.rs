@@ -1,6 +1,7 @@
 //! The operators' commands for instances that come and go.
 //!
-//! Every change is tried on a copy of the model first, to its end: what could not be finished with the hosts and disks that there are is not begun.
+//! Every change is tried on a copy of the model first, to its end: what could not be finished with the hosts and disks
+//! that there are is not begun.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,15 +14,15 @@ use super::live::LiveView;
 use super::port::{Port, PortError};
 use crate::commands::topology::Change;
 use crate::commands::{Command, Refused};
-use crate::model::topology::Wishes;
+use crate::model::topology::DesiredTopology;
 use crate::model::{ElementNumber, Instance, InstanceNumber, InstanceSpec, Model};
 use crate::planning::editing::Editor;
 use crate::planning::planner::simulation::Plan;
 use crate::planning::planner::{self, Next};
 
 impl<P: Port> AdminService<P> {
-    /// A copy of the newest model, after instances that do not answer were recorded as down: a command is decided by what is recorded, so it is
-    /// planned by nothing else.
+    /// A copy of the newest model, after instances that do not answer were recorded as down: a command is decided by
+    /// what is recorded, so it is planned by nothing else.
     pub(super) async fn as_it_is(&self) -> Result<(Model, LiveView), PortError> {
         let known = self.port.read().await?;
         known.grid.as_ref().ok_or(Refused::NoGrid)?;
@@ -43,13 +44,13 @@ impl<P: Port> AdminService<P> {
         let applies = wish.apply || wish.dry_run;
         let steps = if applies { super::versions::steps(&model, &draft) } else { Vec::new() };
         // The commands for single instances and for k say what they mean, and are taken at their word.
-        let has_to_survive = draft.hosts.is_some() && model.frailty().is_none();
+        let has_to_survive = draft.hosts.is_some() && model.single_point_of_failure().is_none();
         let command = Command::Topology {
             change: if applies { Change::Apply(draft) } else { Change::Draft(draft) },
             at_ms: live.now_ms,
         };
         model.apply(&command)?;
-        let plan = if applies { foresee(model.clone()).await? } else { Plan::default() };
+        let plan = if applies { simulate(model.clone()).await? } else { Plan::default() };
         if let Some(advice) = joint_replacement(&model, wish, &plan) {
             return Err(Refused::Impossible(advice).into());
         }
@@ -64,7 +65,7 @@ impl<P: Port> AdminService<P> {
     }
 
     pub(super) async fn balance(&self, wish: &pb::GridBalanceRequest) -> Result<pb::TopologyReply, PortError> {
-        // A cancel takes back wishes on which another operator's plan is being checked.
+        // A cancel takes back requests on which another operator's plan is being checked.
         let _one_at_a_time = if wish.cancel { Some(self.sparing.lock().await) } else { None };
         let mut model = Model::clone(&*self.port.read().await?);
         model.grid.as_ref().ok_or(Refused::NoGrid)?;
@@ -78,14 +79,15 @@ impl<P: Port> AdminService<P> {
         }
         let mut reply = progress(&model, &self.port.live());
         if wish.plan {
-            // What a start would do. An older grid can do nothing, and is shown all the same.
+            // Simulates a start. An older grid can do nothing, and is shown all the same.
             model.topology.balancing = true;
-            reply.plan = foresee(model).await.map(|plan| plan.steps).unwrap_or_default();
+            reply.plan = simulate(model).await.map(|plan| plan.steps).unwrap_or_default();
         }
         Ok(reply)
     }
 
-    /// Refuses a plan that gets stuck, or fills a disk. That of an instance which does not run yet is looked at with each copy.
+    /// Refuses a plan that gets stuck, or fills a disk. That of an instance which does not run yet is looked at with
+    /// each copy.
     async fn check(&self, model: &Model, plan: &Plan) -> Result<(), PortError> {
         if let Some(obstacle) = &plan.obstacle {
             return Err(Refused::Impossible(obstacle.clone()).into());
@@ -109,8 +111,8 @@ impl<P: Port> AdminService<P> {
 }
 
 /// With a thousand sets it takes seconds, which a thread that serves clients does not have.
-async fn foresee(model: Model) -> Result<Plan, PortError> {
-    let plan = tokio::task::spawn_blocking(move || crate::planning::planner::simulation::foresee(&model)).await;
+async fn simulate(model: Model) -> Result<Plan, PortError> {
+    let plan = tokio::task::spawn_blocking(move || crate::planning::planner::simulation::simulate(&model)).await;
     Ok(plan.map_err(|error| PortError::Failed(format!("cannot compute the plan: {error}")))??)
 }
 
@@ -152,8 +154,8 @@ fn has_room(
 }
 
 /// The draft after a request, and what was written into it.
-fn edit(model: &Model, wish: &pb::ModelChangeRequest) -> Result<(Wishes, Vec<String>), Refused> {
-    let draft = if wish.discard { Wishes::default() } else { model.topology.draft.clone() };
+fn edit(model: &Model, wish: &pb::ModelChangeRequest) -> Result<(DesiredTopology, Vec<String>), Refused> {
+    let draft = if wish.discard { DesiredTopology::default() } else { model.topology.draft.clone() };
     let mut editor = Editor { model, draft, written: Vec::new() };
     wish.import.iter().try_for_each(|json| editor.import(json))?;
     wish.create_host.iter().try_for_each(|host| editor.create_host(host))?;
@@ -262,7 +264,11 @@ fn progress(model: &Model, live: &LiveView) -> pb::TopologyReply {
         failure.or_else(|| live.notes.get(&new.number).cloned())
     });
     pb::TopologyReply {
-        draft: if topology.draft == Wishes::default() { String::new() } else { model.describe(&topology.draft) },
+        draft: if topology.draft == DesiredTopology::default() {
+            String::new()
+        } else {
+            model.describe(&topology.draft)
+        },
         done: next == Next::Done,
         applied: planner::is_applied(model),
         state: match next {
@@ -328,9 +334,9 @@ mod tests {
         assert_eq!(model.topology.wanted.leaving, [3].into());
 
         // The way out that the refusal names.
-        let change = Change::Apply(Wishes { leaving: [4].into(), ..Wishes::default() });
+        let change = Change::Apply(DesiredTopology { leaving: [4].into(), ..DesiredTopology::default() });
         accept(&mut model, Command::Topology { change, at_ms: THEN });
-        assert_eq!(simulation::foresee(&model).unwrap().obstacle, None);
+        assert_eq!(simulation::simulate(&model).unwrap().obstacle, None);
         register_successor(&mut model, 34);
     }
 
@@ -339,7 +345,7 @@ mod tests {
         let mut model = ailing();
         replace(&mut model).unwrap();
         register_successor(&mut model, 33);
-        let plan = simulation::foresee(&model).unwrap();
+        let plan = simulation::simulate(&model).unwrap();
         let answering = model.elements.values().filter(|element| element.status.is_loaded());
         let sizes = answering.map(|element| (element.number, 40 << 20)).collect();
         assert_eq!(has_room(&plan, &sizes, (1, "a"), 0), Ok(()));

@@ -1,10 +1,7 @@
-//! Feature levels: how programs of neighbouring versions work in one grid, and how an upgrade ends.
+//! The status of a rolling upgrade.
 //!
-//! A *feature level* names forms that are stored and sent, and what is done with them. The grid works at one level, which the model holds and
-//! [`Orders`](crate::orders::Orders) tell to every instance; a program can work at every level up to its own newest. While instances are
-//! given a newer program one after the other, all of them write and do what the grid's level says, so an older program can still take over
-//! what a newer one has written: there is a way back. Once every instance that is up runs a program that knows a higher level, an operator
-//! finalises the upgrade. From then on programs that do not know the new level are refused by their peers.
+//! An upgrade can be finalized once every running instance supports a higher feature level. After that, peers refuse
+//! binaries that do not.
 
 use quorate_proto::admin as pb;
 
@@ -16,7 +13,7 @@ use crate::model::{Instance, Model};
 /// The level to which the grid can be raised now; `None` if it works at the newest one that any instance knows.
 ///
 /// # Errors
-/// When some instance that is up runs a program that does not know the next level, or has not said yet what it runs.
+/// When some instance that is up runs a binary that does not know the next level, or has not said yet what it runs.
 pub fn next_level(model: &Model, live: &LiveView) -> Result<Option<FeatureLevel>, Refused> {
     if model.grid.is_none() {
         return Err(Refused::NoGrid);
@@ -99,7 +96,7 @@ mod tests {
         let refused = next_level(&model, &live(&[(1, 2), (2, 1)])).expect_err("two are missing").to_string();
         let two = "host2.instance1 supports only feature level 1, host3.instance1 has not reported its version";
         assert!(refused.ends_with(two), "{refused}");
-        // One that is down for good must not be in the way.
+        // One that is down permanently must not be in the way.
         let mut without_third = live(&[(1, 3), (2, 2), (3, 1)]);
         without_third.unreachable.insert(3, Unreachable { reason: String::new(), since_ms: THEN });
         assert_eq!(next_level(&model, &without_third), Ok(Some(2)), "the highest that all know");
@@ -112,7 +109,7 @@ mod tests {
         assert_eq!(next_level(&model, &live(&[(1, 2), (2, 2), (3, 2)])), Ok(None));
     }
 
-    /// What a released program reads must look to it as if it had written that itself.
+    /// A released binary must find only its own format.
     #[test]
     fn nothing_new_is_written_before_the_upgrade_is_finalised() {
         let mut model = testing::a1_open();

@@ -1,11 +1,12 @@
-//! The answer of `dbVerify`, from the hashes that were gathered. A copy without one counts as different; a witness has no rows to compare.
+//! The answer of `dbVerify`, from the hashes that were gathered. A copy without one counts as different; a witness has
+//! no rows to compare.
 
 use quorate_proto::admin as pb;
 
 use super::port::SetHashes;
 use crate::model::{Database, Millis, Model};
 
-/// What the hashes of a database's replicas mean.
+/// Interprets the hashes of a database's replicas.
 pub(super) fn verification(model: &Model, database: &Database, hashes: &[SetHashes], now: Millis) -> pb::DbVerifyReply {
     let replica_sets: Vec<pb::SetVerification> = database
         .sets
@@ -21,7 +22,7 @@ pub(super) fn verification(model: &Model, database: &Database, hashes: &[SetHash
                     let (hash, message) = match result {
                         Some(Ok(hash)) => (hash.clone(), String::new()),
                         Some(Err(why)) => (String::new(), why.clone()),
-                        // What is said of the whole set is said once.
+                        // A message about the whole set appears once.
                         None => (String::new(), String::new()),
                     };
                     pb::ElementVerification {

@@ -4,7 +4,7 @@ use quorate_proto::admin as pb;
 
 use super::live::LiveView;
 use crate::commands::Refused;
-use crate::model::topology::Wishes;
+use crate::model::topology::DesiredTopology;
 use crate::model::{InstanceSpec, Model};
 
 /// One version, and which there are.
@@ -14,7 +14,7 @@ pub(super) fn show(model: &Model, wish: &pb::ModelShowRequest, live: &LiveView) 
     let version = wish.version.unwrap_or(current + u64::from(!wish.current));
     let blueprint = match kept.iter().find(|kept| kept.number == version) {
         Some(kept) => kept.blueprint.clone(),
-        None if version == current => model.blueprint(&Wishes::default()),
+        None if version == current => model.blueprint(&DesiredTopology::default()),
         None if version == current + 1 => model.blueprint(&model.topology.draft),
         None => {
             let oldest = kept.front().map_or(current, |oldest| oldest.number);
@@ -38,12 +38,13 @@ pub(super) fn show(model: &Model, wish: &pb::ModelShowRequest, live: &LiveView) 
     })
 }
 
-/// What applying `draft` consists of. What is not done with its record goes on in the grid.
-pub(super) fn steps(before: &Model, draft: &Wishes) -> Vec<pb::ApplyStep> {
-    if *draft == Wishes::default() {
+/// The steps that applying `draft` takes. The grid performs the remaining ones after it is recorded.
+pub(super) fn steps(before: &Model, draft: &DesiredTopology) -> Vec<pb::ApplyStep> {
+    if *draft == DesiredTopology::default() {
         return Vec::new();
     }
-    let (n, was, is) = (before.current_version() + 1, before.blueprint(&Wishes::default()), before.blueprint(draft));
+    let (n, was, is) =
+        (before.current_version() + 1, before.blueprint(&DesiredTopology::default()), before.blueprint(draft));
     let leaves = !draft.leaving.is_empty();
     let loses_manager = before.management().any(|manager| draft.leaving.contains(&manager.number));
     let loses_host = was.hosts.keys().any(|host| !is.hosts.contains_key(host));

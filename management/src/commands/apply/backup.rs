@@ -1,11 +1,11 @@
 //! Starts, controls and finishes backup and restore jobs.
 
-use crate::commands::backup::{Change, Objection, Order};
+use crate::commands::backup::{BackupError, Change, JobControl};
 use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
 use crate::commands::validation::require;
-use crate::model::backup::{Backups, Good, Job, State, Wish, Work};
-use crate::model::level::{DATABASES_LEVEL, ERAS_LEVEL, GRID_BACKUP_LEVEL};
+use crate::model::backup::{BackupRequest, Backups, CompletedBackup, Job, JobKind, State};
+use crate::model::level::{DATABASES_LEVEL, GENERATIONS_LEVEL, GRID_BACKUP_LEVEL};
 use crate::model::lifecycle::Target;
 use crate::model::{Database, Millis, Model};
 
@@ -14,7 +14,7 @@ const JOBS_MAX: usize = 16;
 
 impl Model {
     pub(crate) fn change_backups(&mut self, name: &str, change: &Change, at: Millis) -> Result<Reply, Refused> {
-        require("A backup", ERAS_LEVEL, self.level)?;
+        require("A backup", GENERATIONS_LEVEL, self.level)?;
         if let Change::Create { lineage, replica_sets, locale, isolation, .. } = change {
             if !locale.is_default() {
                 require("A database with a locale of its own", DATABASES_LEVEL, self.level)?;
@@ -66,18 +66,18 @@ impl Model {
 }
 
 /// The continuous job that takes the full backup of `wish`, since a location has one writer.
-fn continuous_job<'a>(database: &'a mut Database, wish: &Wish) -> Option<&'a mut Job> {
-    let is_shipping = |job: &Job| job.wish.work == Work::Continuous && job.state == State::Running;
+fn continuous_job<'a>(database: &'a mut Database, wish: &BackupRequest) -> Option<&'a mut Job> {
+    let is_shipping = |job: &Job| job.wish.work == JobKind::Continuous && job.state == State::Running;
     let mut jobs = database.backups.jobs.iter_mut();
-    jobs.find(|job| wish.work == Work::Full && is_shipping(job) && job.wish.place == wish.place)
+    jobs.find(|job| wish.work == JobKind::Full && is_shipping(job) && job.wish.place == wish.place)
 }
 
-/// `false` if the same is under way.
-fn may_start(database: &Database, wish: &Wish) -> Result<bool, Refused> {
+/// `false` if the same is in progress.
+fn may_start(database: &Database, wish: &BackupRequest) -> Result<bool, Refused> {
     if database.target < Target::Loaded {
         return Err(Refused::NotLoaded(database.name.clone()));
     }
-    if !matches!(wish.work, Work::Restore(_)) {
+    if !matches!(wish.work, JobKind::Restore(_)) {
         database.check_complete()?;
     } else if database.backups.incomplete().is_none_or(|job| job.wish.work != wish.work || !job.is_like(wish)) {
         return Err(Refused::DatabaseExists(database.name.clone()));
@@ -90,11 +90,11 @@ fn may_start(database: &Database, wish: &Wish) -> Result<bool, Refused> {
     match open().find(|job| job.is_like(wish)).or_else(|| open().nth(JOBS_MAX - 1)) {
         None => Ok(true),
         Some(job) if is_same(job) => Ok(false),
-        Some(job) => Err(Objection::Running(database.name.clone(), job.wish.work.word().to_owned()).into()),
+        Some(job) => Err(BackupError::Running(database.name.clone(), job.wish.work.word().to_owned()).into()),
     }
 }
 
-fn start(database: &mut Database, wish: &Wish, run: u64, at: Millis) -> String {
+fn start(database: &mut Database, wish: &BackupRequest, run: u64, at: Millis) -> String {
     let jobs = &mut database.backups.jobs;
     let before = jobs.iter().position(|job| job.is_like(wish)).map(|place| jobs.remove(place));
     if jobs.len() >= JOBS_MAX {
@@ -113,35 +113,35 @@ fn start(database: &mut Database, wish: &Wish, run: u64, at: Millis) -> String {
     format!("job started: {}, {}", wish.work.word(), wish.place.location)
 }
 
-fn steer(database: &mut Database, location: Option<&str>, order: Order) -> Result<String, Objection> {
+fn steer(database: &mut Database, location: Option<&str>, order: JobControl) -> Result<String, BackupError> {
     let jobs = database.backups.jobs.iter_mut();
     let jobs = jobs.filter(|job| location.is_none_or(|location| location == job.wish.place.location));
     let (open, ended): (Vec<_>, Vec<_>) = jobs.partition(|job| job.is_open());
     if open.is_empty() {
-        let is_kept = |job: &Job| matches!(job.wish.work, Work::Restore(_)) && job.state != State::Done;
-        if order != Order::Cancel || location.is_none() || ended.iter().all(|job| is_kept(job)) {
-            return Err(Objection::NoJob(database.name.clone()));
+        let is_kept = |job: &Job| matches!(job.wish.work, JobKind::Restore(_)) && job.state != State::Done;
+        if order != JobControl::Cancel || location.is_none() || ended.iter().all(|job| is_kept(job)) {
+            return Err(BackupError::NoJob(database.name.clone()));
         }
         ended.into_iter().for_each(|job| job.state = State::Forgetting);
         return Ok("a backup location is no longer tracked".to_owned());
     }
     for job in open.into_iter().filter(|job| matches!(job.state, State::Running | State::Paused)) {
         match order {
-            Order::Pause => job.state = State::Paused,
-            Order::Resume => job.state = State::Running,
-            Order::Cancel => job.state = State::Cancelling,
-            Order::Limit(bandwidth) => job.wish.bandwidth = bandwidth,
+            JobControl::Pause => job.state = State::Paused,
+            JobControl::Resume => job.state = State::Running,
+            JobControl::Cancel => job.state = State::Cancelling,
+            JobControl::Limit(bandwidth) => job.wish.bandwidth = bandwidth,
         }
     }
     Ok(match order {
-        Order::Pause => "its backups are paused".to_owned(),
-        Order::Resume => "its backups are resumed".to_owned(),
-        Order::Cancel => "its backups are cancelled".to_owned(),
-        Order::Limit(bandwidth) => format!("the bandwidth of its backups is set to {} MiB/s", bandwidth >> 20),
+        JobControl::Pause => "its backups are paused".to_owned(),
+        JobControl::Resume => "its backups are resumed".to_owned(),
+        JobControl::Cancel => "its backups are cancelled".to_owned(),
+        JobControl::Limit(bandwidth) => format!("the bandwidth of its backups is set to {} MiB/s", bandwidth >> 20),
     })
 }
 
-fn end(backups: &mut Backups, run: u64, result: &Result<Good, String>) -> Option<String> {
+fn end(backups: &mut Backups, run: u64, result: &Result<CompletedBackup, String>) -> Option<String> {
     let place = backups.jobs.iter().position(|job| job.run == run && job.is_open())?;
     let job = &mut backups.jobs[place];
     let what = format!("{}, {}", job.wish.work.word(), job.wish.place.location);

@@ -3,7 +3,7 @@
 use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
 use crate::model::lifecycle::{Status, allowed};
-use crate::model::moves::Post;
+use crate::model::moves::MemberSpec;
 use crate::model::{
     Database, DatabaseNumber, EVENTS_MAX, Element, ElementNumber, Event, Instance, Millis, Model, SetId,
 };
@@ -37,7 +37,7 @@ impl Model {
         &mut self,
         database: DatabaseNumber,
         set: SetId,
-        Post { instance, witness }: Post,
+        MemberSpec { instance, witness }: MemberSpec,
         founder: bool,
         at: Millis,
     ) -> ElementNumber {

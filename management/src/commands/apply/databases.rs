@@ -118,7 +118,7 @@ impl Model {
     fn discard(&mut self, number: DatabaseNumber) {
         let database = self.database_mut(number);
         database.target = Target::Destroyed;
-        database.give_up_name();
+        database.release_name();
         self.version += 1;
     }
 
@@ -132,7 +132,7 @@ impl Model {
             if other.target != Target::Destroyed {
                 return Err(Refused::DatabaseExists(name.to_owned()));
             }
-            other.give_up_name();
+            other.release_name();
         }
         name.clone_into(&mut self.database_mut(number).name);
         self.version += 1;

@@ -15,7 +15,7 @@ impl Model {
         Ok(reply)
     }
 
-    /// An instance has no session left that a wish concerns.
+    /// An instance has no session left that a request concerns.
     pub(crate) fn disconnected(
         &mut self,
         number: InstanceNumber,
@@ -31,7 +31,7 @@ impl Model {
         }
         let name = instance.full_name();
         let pending = self.databases.get_mut(&database).and_then(|database| database.disconnect.as_mut());
-        // An older wish was replaced, or the database is gone.
+        // An older request was replaced, or the database is gone.
         let Some(pending) = pending.filter(|pending| pending.number == wish && pending.is_pending(number)) else {
             return Ok(Reply::Already { sequence: self.sequence });
         };

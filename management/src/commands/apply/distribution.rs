@@ -1,10 +1,11 @@
-//! Other replica sets for a database: more, fewer, and new ones for those that are lost for good.
+//! Adds, removes and replaces the replica sets of a database.
 //!
-//! Operators write [`Marks`] and apply them, which makes a [`Goal`]: the set that each slot is to have. The map by which transactions go is stored
-//! in the database itself; the active manager brings it to the goal and then says so ([`Change::Reached`]). Only then do sets without slots leave the
-//! model. Whatever is wished meanwhile is another goal with a higher version, so nothing has to be undone and anybody can go on.
+//! Applying pending changes makes a [`Goal`], which assigns each slot to a replica set. The map that transactions use
+//! is stored in the database. The active manager moves it to the goal and then proposes [`Change::Reached`]. Only then
+//! do replica sets without slots leave the model. A later request is a new goal with a higher version, so nothing has
+//! to be undone.
 //!
-//! `resize` makes the goals that keep all rows, `loss` those that give some up.
+//! `resize` makes the goals that keep all rows, and `loss` those that give up rows.
 
 mod loss;
 mod resize;
@@ -12,32 +13,32 @@ mod resize;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::commands::command::Reply;
-use crate::commands::distribution::{Change, Objection, check_count};
+use crate::commands::distribution::{Change, DistributionError, check_count};
 use crate::commands::durability;
 use crate::commands::refusal::Refused;
 use crate::commands::validation::require;
-use crate::model::distribution::{Dismissal, Ending, Goal, Marks, Purpose, Succession};
+use crate::model::distribution::{Goal, GoalOutcome, PendingChanges, Purpose, SetRemoval, Succession};
 use crate::model::durability::Phase;
 use crate::model::history::Orphans;
-use crate::model::level::{ERAS_LEVEL, HISTORY_LEVEL};
+use crate::model::level::{GENERATIONS_LEVEL, HISTORY_LEVEL};
 use crate::model::lifecycle::{Status, Target};
 use crate::model::{Database, DatabaseNumber, ElementNumber, InstanceNumber, Millis, Model, ReplicaSet, SetId};
 
 impl Database {
-    fn note_dismissal(&mut self, marks: &Marks) {
+    fn record_removal(&mut self, marks: &PendingChanges) {
         let only = marks.only.iter().filter_map(|set| self.number_of(*set)).collect();
-        let dismissal = Dismissal { remove: marks.remove.clone(), evict: marks.evict.clone(), only };
-        self.distribution.dismissals.extend(Some(dismissal).filter(Dismissal::is_ambiguous));
+        let dismissal = SetRemoval { remove: marks.remove.clone(), evict: marks.evict.clone(), only };
+        self.distribution.dismissals.extend(Some(dismissal).filter(SetRemoval::is_ambiguous));
     }
 
-    fn aim_at(&mut self, slots: Vec<SetId>, purpose: Purpose, replace: BTreeMap<InstanceNumber, InstanceNumber>) {
+    fn set_goal(&mut self, slots: Vec<SetId>, purpose: Purpose, replace: BTreeMap<InstanceNumber, InstanceNumber>) {
         let version = self.distribution.goal.as_ref().map_or(self.map.version, |goal| goal.version) + 1;
         self.distribution.goal = Some(Goal { version, slots, replace, purpose });
         (self.distribution.paused, self.distribution.applied) = (false, None);
     }
 
     /// The goal is given up for another. If it was to remove sets, the repetition of its command is meant.
-    fn take_back(&mut self) {
+    fn abandon_goal(&mut self) {
         if self.distribution.goal.as_ref().is_some_and(|goal| goal.purpose == Purpose::Remove)
             && self.distribution.applied.as_ref().is_some_and(|marks| !marks.only.is_empty())
         {
@@ -49,7 +50,7 @@ impl Database {
 
 impl Model {
     pub(crate) fn distribute(&mut self, name: &str, change: &Change, at: Millis) -> Result<Reply, Refused> {
-        require("Changing the replica sets of a database", ERAS_LEVEL, self.level)?;
+        require("Changing the replica sets of a database", GENERATIONS_LEVEL, self.level)?;
         let number = self.existing(name)?.number;
         // On a copy, so that a refusal half way changes nothing.
         let mut next = self.clone();
@@ -67,7 +68,7 @@ impl Model {
     fn change_distribution(&mut self, number: DatabaseNumber, change: &Change, at: Millis) -> Result<String, Refused> {
         let database = self.database_mut(number);
         let (name, running) = (database.name.clone(), database.distribution.goal.is_some());
-        let applies = matches!(change, Change::Apply(marks) if *marks != Marks::default());
+        let applies = matches!(change, Change::Apply(marks) if *marks != PendingChanges::default());
         if applies || matches!(change, Change::Revive(_)) {
             if database.target < Target::Loaded {
                 return Err(Refused::NotLoaded(name));
@@ -78,13 +79,13 @@ impl Model {
         }
         Ok(match change {
             Change::Mark(marks)
-                if *marks == Marks::default() && (!running || database.distribution.is_recovering()) =>
+                if *marks == PendingChanges::default() && (!running || database.distribution.is_recovering()) =>
             {
                 (database.distribution.marks, database.distribution.dismissals) = Default::default();
                 "pending changes to its distribution map are discarded".to_owned()
             }
             Change::Mark(marks) | Change::Apply(marks) if running && marks.evict.is_empty() => {
-                return Err(Objection::Running(name).into());
+                return Err(DistributionError::Running(name).into());
             }
             Change::Mark(marks) => {
                 self.evicted_by(number, marks)?;
@@ -95,10 +96,10 @@ impl Model {
             }
             Change::Apply(marks) => {
                 if marks.evict.is_empty() && database.durability.phase != Phase::Synced {
-                    return Err(durability::Objection::Relaxed(name).into());
+                    return Err(durability::DurabilityError::Relaxed(name).into());
                 }
-                database.distribution.marks = Marks::default();
-                database.note_dismissal(marks);
+                database.distribution.marks = PendingChanges::default();
+                database.record_removal(marks);
                 let text = match marks.evict.is_empty() {
                     true => self.resize(number, marks, at)?,
                     false => self.evict(number, marks, at)?,
@@ -109,7 +110,7 @@ impl Model {
             }
             Change::Revive(seeds) => self.revive(number, seeds, at)?,
             Change::Pause(_) | Change::Cancel if database.distribution.is_recovering() => {
-                return Err(Objection::Final(name).into());
+                return Err(DistributionError::Final(name).into());
             }
             Change::Pause(paused) => {
                 database.distribution.paused = *paused && running;
@@ -121,8 +122,8 @@ impl Model {
             }
             Change::Cancel => {
                 if database.distribution.goal.as_ref().is_some_and(|goal| goal.purpose != Purpose::RollBack) {
-                    database.take_back();
-                    database.aim_at(database.map.slots.clone(), Purpose::RollBack, BTreeMap::new());
+                    database.abandon_goal();
+                    database.set_goal(database.map.slots.clone(), Purpose::RollBack, BTreeMap::new());
                 }
                 "its distribution is rolled back".to_owned()
             }
@@ -145,7 +146,7 @@ impl Model {
         // They are about what a loss has torn.
         let notes = if goal.purpose == Purpose::GoBack { &[] } else { notes };
         (database.map.version, database.map.slots) = (version, goal.slots);
-        database.distribution.ending = Some(Ending { purpose: goal.purpose, notes: notes.to_vec() });
+        database.distribution.ending = Some(GoalOutcome { purpose: goal.purpose, notes: notes.to_vec() });
         (database.distribution.paused, database.distribution.applied) = (false, None);
         database.distribution.survivors.clear();
         let holders = database.holders();
@@ -191,7 +192,8 @@ impl Model {
         }
     }
 
-    /// The sets, among the `only` ones, of which all copies are on instances that are `going`. Each of those has to have one.
+    /// The sets, among the `only` ones, of which all copies are on instances that are `going`. Each of those has to
+    /// have one.
     fn sets_on(
         &self,
         database: &Database,
@@ -209,7 +211,7 @@ impl Model {
             if !own.any(|set| whole(&set)) {
                 let others = self.copies(first).filter(|copy| !going.contains(&copy.instance));
                 let others: Vec<_> = others.map(|copy| self.instances[&copy.instance].full_name()).collect();
-                return Err(Objection::PartOfSet(name, others.join(", ")).into());
+                return Err(DistributionError::PartOfSet(name, others.join(", ")).into());
             }
         }
         Ok(chosen().filter(whole).map(|set| set.id).collect())

@@ -1,11 +1,11 @@
 //! Changes the durability phase of a database, and rolls it back to an epoch.
 
 use crate::commands::command::Reply;
-use crate::commands::durability::{Change, Objection};
+use crate::commands::durability::{Change, DurabilityError};
 use crate::commands::refusal::Refused;
 use crate::commands::validation::require;
 use crate::model::durability::{Durability, Phase};
-use crate::model::level::ERAS_LEVEL;
+use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::lifecycle::Target;
 use crate::model::{Database, DatabaseNumber, Millis, Model};
 
@@ -19,11 +19,11 @@ impl Model {
     }
 
     pub(crate) fn change_durability(&mut self, name: &str, change: Change, at: Millis) -> Result<Reply, Refused> {
-        require("Durability 0", ERAS_LEVEL, self.level)?;
+        require("Durability 0", GENERATIONS_LEVEL, self.level)?;
         let database = self.existing(name)?;
         let (number, Durability { is_zero, phase, .. }) = (database.number, database.durability.clone());
         let text = match change {
-            Change::Set(unknown @ 2..) => return Err(Objection::Unknown(unknown).into()),
+            Change::Set(unknown @ 2..) => return Err(DurabilityError::Unknown(unknown).into()),
             Change::Set(wanted) if is_zero == (wanted == 0) => return Ok(self.already()),
             Change::Set(wanted) => {
                 if phase == Phase::Synced {
@@ -48,7 +48,7 @@ impl Model {
                 }
             }
             Change::Insist if !self.can_go_back_to_epoch(database) || database.target < Target::Loaded => {
-                return Err(crate::commands::distribution::Objection::NothingLost(name.to_owned()).into());
+                return Err(crate::commands::distribution::DistributionError::NothingLost(name.to_owned()).into());
             }
             Change::Insist => {
                 self.enter(number, Phase::GoingBack);
@@ -75,7 +75,7 @@ impl Model {
     }
 
     fn check_relaxable(&self, database: &Database) -> Result<(), Refused> {
-        use crate::commands::distribution::Objection::{Running, Unavailable};
+        use crate::commands::distribution::DistributionError::{Running, Unavailable};
         let name = || database.name.clone();
         if database.target < Target::Loaded {
             return Err(Refused::NotLoaded(name()));

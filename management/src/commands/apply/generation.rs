@@ -1,12 +1,12 @@
 //! Bootstraps a new management generation from an existing model.
 
 use crate::commands::command::Reply;
-use crate::commands::managers::Objection;
+use crate::commands::managers::ManagerError;
 use crate::commands::refusal::Refused;
 use crate::commands::validation::require;
-use crate::model::generation::{ERAS_MAX, Era};
-use crate::model::level::ERAS_LEVEL;
-use crate::model::managers::Seat;
+use crate::model::generation::{GENERATIONS_MAX, Generation};
+use crate::model::level::GENERATIONS_LEVEL;
+use crate::model::managers::Membership;
 use crate::model::{INSTANCES_MAX, InstanceNumber, Millis, Model};
 
 /// Numbers of instances are too short to carry an era; so many are left out for those that joined unseen.
@@ -16,15 +16,15 @@ impl Model {
     /// The model with which `founder` begins the next era.
     ///
     /// # Errors
-    /// When older programs may still be in the grid, the founder is none of its instances, or eras are used up.
+    /// When older binaries may still be in the grid, the founder is none of its instances, or eras are used up.
     pub fn succession(&self, founder: InstanceNumber, at: Millis) -> Result<Self, Refused> {
-        require("mgmtActiveStart", ERAS_LEVEL, self.level)?;
+        require("mgmtActiveStart", GENERATIONS_LEVEL, self.level)?;
         let name = self.instances.get(&founder).ok_or(Refused::NoInstanceNumber(founder))?.full_name();
-        if self.era.number >= ERAS_MAX {
-            return Err(Objection::LastEra.into());
+        if self.era.number >= GENERATIONS_MAX {
+            return Err(ManagerError::LastEra.into());
         }
-        let era = Era { number: self.era.number + 1, founder };
-        let mut model = Self { era, seats: Some([(founder, Seat::of_founder(founder))].into()), ..self.clone() };
+        let era = Generation { number: self.era.number + 1, founder };
+        let mut model = Self { era, seats: Some([(founder, Membership::of_founder(founder))].into()), ..self.clone() };
         // The founder has to stay, and it is for the operator to say who else manages.
         model.topology.wanted.leaving.remove(&founder);
         model.topology.managers = 0;
@@ -98,7 +98,7 @@ mod tests {
         let old = testing::a1_open();
         assert_eq!(orders(&old, 1).unwrap().model, None);
         assert_eq!(old.succession(1, THEN).unwrap_err().number(), 32);
-        let last = Model { level: 2, era: Era { number: ERAS_MAX, founder: 1 }, ..old };
-        assert_eq!(last.succession(1, THEN), Err(Objection::LastEra.into()));
+        let last = Model { level: 2, era: Generation { number: GENERATIONS_MAX, founder: 1 }, ..old };
+        assert_eq!(last.succession(1, THEN), Err(ManagerError::LastEra.into()));
     }
 }

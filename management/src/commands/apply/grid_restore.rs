@@ -1,7 +1,7 @@
 //! Applies `gridRestore` as one log entry. The grid must have no databases, so no dropped role can return to a grid in
 //! use.
 
-use crate::commands::backup::Objection;
+use crate::commands::backup::BackupError;
 use crate::commands::command::Reply;
 use crate::commands::grid_restore::{GridRestore, Source};
 use crate::commands::refusal::Refused;
@@ -14,7 +14,7 @@ use crate::model::{Millis, Model};
 impl Model {
     pub(crate) fn restore_grid(&mut self, restore: &GridRestore, at: Millis) -> Result<Reply, Refused> {
         if let Some(database) = self.databases.values().find(|database| database.target != Target::Destroyed) {
-            return Err(Objection::GridInUse(database.name.clone()).into());
+            return Err(BackupError::GridInUse(database.name.clone()).into());
         }
         // On a copy, so that a refusal changes nothing.
         let mut next = self.clone();

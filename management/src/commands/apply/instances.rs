@@ -4,7 +4,7 @@ use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
 use crate::commands::validation::{check_grid, check_name, require};
 use crate::model::database::WITNESSED;
-use crate::model::level::{ERAS_LEVEL, FeatureLevel};
+use crate::model::level::{FeatureLevel, GENERATIONS_LEVEL};
 use crate::model::{Grid, INSTANCES_MAX, Instance, InstanceNumber, InstanceSpec, Millis, Model};
 
 impl Model {
@@ -27,7 +27,7 @@ impl Model {
         }
         check_grid(&grid.name, grid.k)?;
         if grid.k as usize == WITNESSED {
-            require("k = 2", ERAS_LEVEL, level)?;
+            require("k = 2", GENERATIONS_LEVEL, level)?;
         }
         let at = grid.created_ms;
         // On a copy, so that a refusal half way changes nothing.
@@ -46,12 +46,12 @@ impl Model {
 
     /// Lets an instance into a grid that exists. Whatever its roles, only an operator makes it a manager.
     pub(super) fn admit(&mut self, spec: &InstanceSpec, at: Millis) -> Result<Reply, Refused> {
-        if self.level < ERAS_LEVEL {
+        if self.level < GENERATIONS_LEVEL {
             return self.register(spec, at);
         }
         // On a copy, so that a refusal half way changes nothing.
         let mut next = Self { seats: Some(self.seats()), ..self.clone() };
-        next.make_room(spec)?;
+        next.release_name_and_address(spec)?;
         let reply = next.register(spec, at)?;
         let is_expected = self.topology.wanted.expected.contains_key(&format!("{}.{}", spec.host, spec.name));
         if next.instances.len() > self.instances.len() && !is_expected {

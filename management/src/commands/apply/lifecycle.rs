@@ -1,17 +1,14 @@
-//! The one function that changes the model.
-//!
-//! Deterministic: the same commands in the same order give the same model and the same replies on every management
-//! instance. A refused command changes nothing, not even the sequence. What an instance reports is in `report`.
+//! Creates, loads, opens, closes, unloads and destroys databases, and replaces their elements.
 
 use crate::commands::command::Reply;
-use crate::commands::distribution::Objection;
+use crate::commands::distribution::DistributionError;
 use crate::commands::refusal::Refused;
 use crate::commands::validation::check_name;
 use crate::model::backup::Backups;
 use crate::model::distribution::Distribution;
 use crate::model::durability::{Durability, Phase};
 use crate::model::layout::{default_layout, free_layout};
-use crate::model::level::{ERAS_LEVEL, FIRST_LEVEL};
+use crate::model::level::{FIRST_LEVEL, GENERATIONS_LEVEL};
 use crate::model::lifecycle::{Status, Target};
 use crate::model::options::Options;
 use crate::model::{
@@ -37,7 +34,7 @@ impl Model {
         at: Millis,
     ) -> Result<Reply, Refused> {
         check_name("Database", name)?;
-        if let Some(known) = self.database(name).filter(|known| !self.gives_up_name(known)) {
+        if let Some(known) = self.database(name).filter(|known| !self.can_reuse_name(known)) {
             return Err(match known.target {
                 Target::Destroyed => Refused::BeingDestroyed(name.to_owned()),
                 _ => Refused::DatabaseExists(name.to_owned()),
@@ -51,7 +48,7 @@ impl Model {
             });
         let layout = layout.and_then(|layout| {
             let sets = layout.iter().enumerate();
-            sets.map(|(index, set)| Ok((self.first_posts(&set.instances, index)?, set.preferred)))
+            sets.map(|(index, set)| Ok((self.initial_members(&set.instances, index)?, set.preferred)))
                 .collect::<Result<Vec<_>, _>>()
         });
         let layout = layout.map_err(|missing| Refused::NoPlace {
@@ -60,7 +57,7 @@ impl Model {
             hint: missing.hint,
         })?;
         if let Some(old) = self.databases.values_mut().find(|old| old.name == name) {
-            old.give_up_name();
+            old.release_name();
         }
         let number = self.next.database;
         self.next.database += 1;
@@ -98,8 +95,9 @@ impl Model {
         Ok(self.changed(at, text))
     }
 
-    /// Whether all that is left of a destroyed database waits for instances that are down. Programs of the first level keep its name taken.
-    fn gives_up_name(&self, database: &Database) -> bool {
+    /// Whether all that is left of a destroyed database waits for instances that are down. Binaries of the first level
+    /// keep its name taken.
+    fn can_reuse_name(&self, database: &Database) -> bool {
         let mut left = self.elements_of(database.number).filter(|element| element.status != Status::Destroyed);
         self.level > FIRST_LEVEL
             && database.target == Target::Destroyed
@@ -256,7 +254,7 @@ impl Model {
             (Some(_), false) => {}
         }
         if here.iter().any(|new| new.seed.is_some() && !new.status.is_loaded() && self.set_of(new).is_some()) {
-            return Err(Objection::Seed(name.to_owned(), full_name).into());
+            return Err(DistributionError::Seed(name.to_owned(), full_name).into());
         }
         let failed = outside.iter().filter(|(_, status)| *status == Status::DestroyFailed);
         let failed: Vec<ElementNumber> = failed.map(|(element, _)| *element).collect();
@@ -292,7 +290,7 @@ impl Model {
         }
         let (database, set, post) = (old.database, old.set, old.post());
         let new = self.new_element(database, set, post, false, at);
-        self.elements.get_mut(&new).expect("it was just made").is_joining = self.level >= ERAS_LEVEL;
+        self.elements.get_mut(&new).expect("it was just made").is_joining = self.level >= GENERATIONS_LEVEL;
         let database = self.databases.get_mut(&database).expect("elements belong to databases");
         let set = database.sets.iter_mut().find(|known| known.id == set).expect("the element is in a set");
         set.substitute(number, new);
@@ -311,7 +309,7 @@ impl Model {
         }
         let database = self.databases.get_mut(&database).expect("elements belong to databases");
         let set = database.sets.iter_mut().find(|known| known.id == set).expect("the element is in a set");
-        let pins = self.level >= ERAS_LEVEL && self.topology.pinned.insert(number);
+        let pins = self.level >= GENERATIONS_LEVEL && self.topology.pinned.insert(number);
         if set.preferred_leader == number && !pins {
             return Ok(self.already());
         }

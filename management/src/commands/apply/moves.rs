@@ -66,7 +66,7 @@ impl Model {
             set.members.extend(to.iter().skip(from.len()));
             let copies = set.members.iter().filter(|member| !self.elements[member].witness);
             set.preferred_leader = *copies.min_by_key(|copy| **copy != set.preferred_leader)?;
-            // What is left of the founders must not found the set again among themselves.
+            // The remaining bootstrap members must not bootstrap the set again.
             for member in &set.members {
                 self.elements.get_mut(member)?.founder = false;
             }

@@ -1,11 +1,11 @@
 //! An instance that runs under another host name or at other addresses than before, with the same data directory.
 //!
-//! It says so in its reports until the model has it. Number, elements and seat stay.
+//! It says so in its reports until the model has it. Number, elements and membership stay.
 
 use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
 use crate::commands::validation::{check_name, require};
-use crate::model::level::ERAS_LEVEL;
+use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::{InstanceNumber, Location, Millis, Model};
 
 impl Model {
@@ -19,7 +19,7 @@ impl Model {
         if spec == known.spec {
             return Ok(false);
         }
-        require("Moving an instance", ERAS_LEVEL, self.level)?;
+        require("Moving an instance", GENERATIONS_LEVEL, self.level)?;
         check_name("Host", &spec.host)?;
         let sets = |instance| {
             self.elements

@@ -1,7 +1,7 @@
-//! What instances tell the management group: that they run, that they stopped, and how their elements are.
+//! Records the liveness of instances and the status of their elements.
 //!
-//! A report comes from one start of an instance, its incarnation. Reports of an older one are refused, so a message
-//! that was on its way while the instance died and returned cannot undo what is known of the new process.
+//! A report names the incarnation of its sender. Reports of an older incarnation are refused, so a delayed message
+//! cannot overwrite the state of a restarted instance.
 
 use crate::commands::command::{ElementReport, Reply};
 use crate::commands::refusal::Refused;
@@ -21,7 +21,8 @@ impl Model {
     /// Whether the instance has merely not acted yet on what the management group decided about the element.
     fn has_not_begun(&self, element: &Element, reported: Status) -> bool {
         match element.status {
-            // Where it is not to be loaded any more, it has begun, and been taken back: after a restart by orders of before.
+            // Where it is not to be loaded any more, it has begun, and been rolled back: after a restart by orders of
+            // before.
             Status::Loading => {
                 matches!(reported, Status::Unloaded | Status::Uncreated) && self.is_to_be_loaded(element)
             }
@@ -75,7 +76,7 @@ impl Model {
             self.take_down(number, at, "the instance was restarted");
         }
         if known == 0 {
-            self.welcome(number);
+            self.record_first_start(number);
         }
         if incarnation > known {
             self.sessions_ended_with_process(number, at);

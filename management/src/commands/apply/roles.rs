@@ -2,9 +2,9 @@
 
 use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
-use crate::commands::roles::{Change, Objection};
+use crate::commands::roles::{AccessError, Change};
 use crate::commands::validation::require;
-use crate::model::level::ERAS_LEVEL;
+use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::roles::{ROLES_MAX, Role, Roles};
 use crate::model::{Millis, Model, NAME_BYTES_MAX};
 
@@ -13,10 +13,10 @@ const LOCAL_CONSOLE_LOGIN_LEVEL: u32 = 3;
 
 impl Model {
     pub(crate) fn change_roles(&mut self, change: &Change, at: Millis) -> Result<Reply, Refused> {
-        require("A role", ERAS_LEVEL, self.level)?;
+        require("A role", GENERATIONS_LEVEL, self.level)?;
         let mut roles = self.roles.clone();
         let text = match change {
-            Change::Replace { version, .. } if *version != roles.version => return Err(Objection::Outdated.into()),
+            Change::Replace { version, .. } if *version != roles.version => return Err(AccessError::Outdated.into()),
             Change::Replace { roles: changed, by, .. } => {
                 for (name, role) in changed {
                     match role {
@@ -42,7 +42,7 @@ impl Model {
         };
         // An operator can always get in.
         if roles.all.len() > ROLES_MAX.max(self.roles.all.len()) && matches!(change, Change::Replace { .. }) {
-            return Err(Objection::TooMany.into());
+            return Err(AccessError::TooMany.into());
         }
         let reply = self.changed(at, text);
         self.roles = Roles { version: self.sequence, ..roles };

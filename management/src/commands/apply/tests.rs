@@ -1,4 +1,4 @@
-//! What commands change, and what is refused. Every accepted command is followed by `Model::check`.
+//! Tests of accepted and refused commands. Every accepted command is followed by `Model::check`.
 
 use uuid::Uuid;
 

@@ -1,17 +1,17 @@
-//! Instances come and go while the grid works: what operators want of that, and the changes that bring it about.
+//! Applies changes of the topology.
 //!
-//! Wishes are written into a draft and then applied. From there on they are levels: an instance is *expected*, or *leaving*. [`planner`] says what is to
-//! be done next, [`moves`] how an element gets elsewhere. An instance that has nothing left is *released*, at which it drains and ends, and once it is
-//! down it has *departed*. Neither is taken back, and its number is never given again.
+//! Operators edit a draft and then apply it. An instance is then *expected* or *leaving*. A leaving instance without
+//! elements is *released*: it drains and stops. Once it is down, it has *departed*. Both steps are final, and its
+//! number is never reused.
 
 use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
 use crate::commands::topology::Change;
 use crate::commands::validation::{check_hosts, check_k, check_name, require};
 use crate::model::blueprint::{Blueprint, Version};
-use crate::model::level::ERAS_LEVEL;
+use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::lifecycle::Status;
-use crate::model::topology::Wishes;
+use crate::model::topology::DesiredTopology;
 use crate::model::{Instance, InstanceNumber, InstanceSpec, Millis, Model};
 
 /// Versions that are kept beside the current one.
@@ -19,14 +19,14 @@ const VERSIONS_KEPT: usize = 10;
 
 impl Model {
     pub(crate) fn change_topology(&mut self, change: &Change, at: Millis) -> Result<Reply, Refused> {
-        require("Adding, removing and balancing instances", ERAS_LEVEL, self.level)?;
+        require("Adding, removing and balancing instances", GENERATIONS_LEVEL, self.level)?;
         let text = match change {
             Change::Draft(wishes) => {
-                self.check_wishes(wishes)?;
+                self.check_topology(wishes)?;
                 self.topology.draft = wishes.clone();
                 Some(format!("the draft of the model is: {}", self.describe(wishes)))
             }
-            Change::Apply(wishes) => Some(self.apply_wishes(wishes, at)?),
+            Change::Apply(wishes) => Some(self.apply_topology(wishes, at)?),
             Change::Pause(paused) => {
                 self.topology.paused = *paused;
                 self.topology.balancing |= !paused;
@@ -41,12 +41,13 @@ impl Model {
                 // A grid has one k: sets that have the new one go back.
                 let k = self.topology.wanted.k.map(|_| self.k());
                 let topology = &mut self.topology;
-                topology.wanted = Wishes { k, leaving: topology.released.clone(), ..Wishes::default() };
+                topology.wanted =
+                    DesiredTopology { k, leaving: topology.released.clone(), ..DesiredTopology::default() };
                 (topology.balancing, topology.managers) = (false, 0);
                 Some("moves and pending additions and removals of instances are cancelled".to_owned())
             }
             Change::Move(step) => self.begin_move(step, at),
-            Change::Reshaped => self.settle_k(),
+            Change::Reshaped => self.finish_k_change(),
             Change::Abandon(id) => self.abandon_moves(|known| known == *id).then(|| format!("move {id} is abandoned")),
             Change::Moved(outcome) => self.end_move(*outcome),
             Change::WriteOff(instance) => self.write_off(*instance, at),
@@ -61,7 +62,7 @@ impl Model {
         Ok(self.changed(at, text))
     }
 
-    fn check_wishes(&self, wishes: &Wishes) -> Result<(), Refused> {
+    fn check_topology(&self, wishes: &DesiredTopology) -> Result<(), Refused> {
         wishes.k.map_or(Ok(()), check_k)?;
         wishes.hosts.as_ref().map_or(Ok(()), check_hosts)?;
         for spec in wishes.expected.values() {
@@ -72,11 +73,11 @@ impl Model {
         unknown.map_or(Ok(()), |number| Err(Refused::NoInstanceNumber(*number)))
     }
 
-    fn apply_wishes(&mut self, wishes: &Wishes, at: Millis) -> Result<String, Refused> {
-        self.check_wishes(wishes)?;
+    fn apply_topology(&mut self, wishes: &DesiredTopology, at: Millis) -> Result<String, Refused> {
+        self.check_topology(wishes)?;
         let text = format!("the model is applied: {}", self.describe(wishes));
-        if *wishes != Wishes::default() {
-            self.supersede(self.blueprint(&Wishes::default()), at);
+        if *wishes != DesiredTopology::default() {
+            self.supersede(self.blueprint(&DesiredTopology::default()), at);
         }
         wishes.hosts.iter().for_each(|hosts| self.topology.hosts.clone_from(hosts));
         let seats = self.seats();
@@ -90,12 +91,12 @@ impl Model {
             !self.staying().any(|instance| instance.full_name() == *name && instance.incarnation > 0)
         });
         self.topology.wanted.expected.extend(expected);
-        (self.topology.draft, self.topology.balancing) = (Wishes::default(), true);
+        (self.topology.draft, self.topology.balancing) = (DesiredTopology::default(), true);
         Ok(text)
     }
 
     /// Lets a newcomer have name and address of an instance that is leaving and down, and of no other.
-    pub(crate) fn make_room(&mut self, spec: &InstanceSpec) -> Result<(), Refused> {
+    pub(crate) fn release_name_and_address(&mut self, spec: &InstanceSpec) -> Result<(), Refused> {
         for old in self.instances.values_mut().filter(|old| old.spec.identity != spec.identity) {
             let named = (&old.spec.host, &old.spec.name) == (&spec.host, &spec.name);
             let gives_way = !old.up && self.topology.wanted.leaving.contains(&old.number);
@@ -110,10 +111,10 @@ impl Model {
     }
 
     /// An instance is up for the first time.
-    pub(crate) fn welcome(&mut self, number: InstanceNumber) {
+    pub(crate) fn record_first_start(&mut self, number: InstanceNumber) {
         let instance = &self.instances[&number];
         self.topology.wanted.expected.remove(&instance.full_name());
-        self.topology.balancing |= self.level >= ERAS_LEVEL && instance.spec.data && !self.databases.is_empty();
+        self.topology.balancing |= self.level >= GENERATIONS_LEVEL && instance.spec.data && !self.databases.is_empty();
     }
 
     fn write_off(&mut self, instance: InstanceNumber, at: Millis) -> Option<String> {
@@ -148,8 +149,9 @@ impl Model {
         Some(format!("instance {name} is deleted"))
     }
 
-    /// Makes the wanted k that of the grid if all sets have it, and deals out the data space groups that were the grid's choice anew.
-    pub(super) fn settle_k(&mut self) -> Option<String> {
+    /// Makes the wanted k that of the grid if all sets have it, and deals out the data space groups that were the
+    /// grid's choice anew.
+    pub(super) fn finish_k_change(&mut self) -> Option<String> {
         let mut sets = self.databases.values().flat_map(|database| &database.sets);
         if sets.any(|set| set.moving.is_some() || self.next_shape(set).is_some()) {
             return None;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::model::keys::Proof;
+use crate::model::keys::Credential;
 use crate::model::state::Model;
 
 impl Model {
-    /// The keys that open no door. One that instances share counts as long as one of them is there.
+    /// The refused keys. One that instances share counts as long as one of them is there.
     #[must_use]
     pub fn refused_keys(&self) -> BTreeSet<String> {
         let of_gone = self.keys.used.iter().filter(|(instance, _)| !self.instances.contains_key(instance));
@@ -14,12 +14,14 @@ impl Model {
         of_gone.chain(&self.keys.revoked).cloned().collect()
     }
 
-    /// Whether a proof that was good still is.
+    /// Whether an accepted credential is still valid.
     #[must_use]
-    pub fn takes(&self, proof: &Proof) -> bool {
+    pub fn takes(&self, proof: &Credential) -> bool {
         match proof {
-            Proof::Key(key) => !self.refused_keys().contains(key),
-            Proof::Password(role, version) => self.roles.all.get(role).is_some_and(|role| role.changed <= *version),
+            Credential::Key(key) => !self.refused_keys().contains(key),
+            Credential::Password(role, version) => {
+                self.roles.all.get(role).is_some_and(|role| role.changed <= *version)
+            }
         }
     }
 

@@ -1,16 +1,17 @@
 //! Queries on durability 0: whether a replica set may skip syncs, and whether a database can roll back to an epoch.
 
 use crate::model::database::{Database, Element, ReplicaSet};
-use crate::model::durability::{Attempt, Durability, Epoch, Phase, Recollection};
+use crate::model::durability::{Attempt, Durability, Epoch, Phase, RecoveryState};
 use crate::model::ids::ElementNumber;
 use crate::model::lifecycle::{Status, Target};
 use crate::model::state::Model;
 
-/// The copy from which each set is founded anew, and the epoch; without one they keep what they have.
+/// The copy from which each set is bootstrapped again, and the epoch; without one they keep what they have.
 type Plan = (Vec<ElementNumber>, Option<Epoch>);
 
 impl Model {
-    /// Whether the elements of a set may acknowledge what they have not synced. Those that are left when one fails do not, nor those of a set that is short of copies.
+    /// Whether the elements of a set may acknowledge what they have not synced. Those that are left when one fails do
+    /// not, nor those of a set that is short of copies.
     pub(crate) fn is_relaxed(&self, database: &Database, set: &ReplicaSet) -> bool {
         database.durability.phase == Phase::Relaxed
             && database.target >= Target::Loaded
@@ -23,7 +24,8 @@ impl Model {
         database.sets.iter().any(|set| self.has_lost_majority(set))
     }
 
-    /// Whether forgetful copies leave a set without a majority of those that run, so that going back is the way to do without the others.
+    /// Whether forgetful copies leave a set without a majority of those that run, so that going back is the way to do
+    /// without the others.
     pub(crate) fn can_go_back_to_epoch(&self, database: &Database) -> bool {
         let is_lost = |set| self.members(set).any(Element::is_forgetful) && self.has_lost_majority(set);
         let phase = database.durability.phase;
@@ -61,9 +63,9 @@ impl Model {
         }
     }
 
-    /// The copy of a set with the highest last log id, which has all that a majority has synced. There is none before all that can have said what they
-    /// have; and they have to be most, unless it is `insisted` on.
-    fn seed<'m>(&'m self, set: &'m ReplicaSet, insisted: bool) -> Option<(&'m Element, &'m Recollection)> {
+    /// The copy of a set with the highest last log id, which has all that a majority has synced. There is none before
+    /// all that can have said what they have; and they have to be most, unless it is `insisted` on.
+    fn seed<'m>(&'m self, set: &'m ReplicaSet, insisted: bool) -> Option<(&'m Element, &'m RecoveryState)> {
         let is_up = |copy: &Element| self.instances[&copy.instance].up && !copy.status.is_failed();
         let has = |copy: &'m Element| {
             copy.recollection.as_ref().filter(|_| copy.status == Status::WaitingForSeed).map(|has| (copy, has))

@@ -3,7 +3,7 @@
 use crate::model::database::{Database, Element, ReplicaSet};
 use crate::model::ids::{DatabaseNumber, ElementNumber, InstanceNumber};
 use crate::model::instance::{Instance, InstanceSpec};
-use crate::model::moves::{Move, Post, Step};
+use crate::model::moves::{MemberSpec, Move, Step};
 use crate::model::state::Model;
 
 impl Model {
@@ -27,7 +27,7 @@ impl Model {
         (1..=k).min_by_key(|group| data().filter(|instance| instance.group == *group).count()).expect("k is at least 1")
     }
 
-    /// The moves under way, with their sets.
+    /// The moves in progress, with their sets.
     pub fn moves(&self) -> impl Iterator<Item = (&ReplicaSet, &Move)> {
         self.databases.values().flat_map(|database| &database.sets).filter_map(|set| Some((set, set.moving.as_ref()?)))
     }
@@ -40,14 +40,15 @@ impl Model {
     }
 
     /// The members of a set but those that go.
-    pub(crate) fn posts(&self, set: &ReplicaSet, going: &[ElementNumber]) -> Vec<Post> {
+    pub(crate) fn posts(&self, set: &ReplicaSet, going: &[ElementNumber]) -> Vec<MemberSpec> {
         self.members(set).filter(|member| !going.contains(&member.number)).map(Element::post).collect()
     }
 
-    /// Whether a member may be there beside the others. Data space groups are for copies: with two of them, a witness has none of its own.
-    pub(crate) fn suits(&self, post: Post, others: &[Post]) -> bool {
+    /// Whether a member may be there beside the others. Data space groups are for copies: with two of them, a witness
+    /// has none of its own.
+    pub(crate) fn suits(&self, post: MemberSpec, others: &[MemberSpec]) -> bool {
         let target = &self.instances[&post.instance];
-        let apart = |other: &Post| match (&self.instances[&other.instance], post.witness || other.witness) {
+        let apart = |other: &MemberSpec| match (&self.instances[&other.instance], post.witness || other.witness) {
             (other, true) => other.number != target.number && !other.spec.shares_machine(&target.spec),
             (other, false) => other.is_apart_from(target),
         };
@@ -57,7 +58,7 @@ impl Model {
     /// Whether the members of a set would be far enough apart with `element` on `target`.
     pub(crate) fn fits(&self, set: &ReplicaSet, element: &Element, target: &Instance) -> bool {
         target.number != element.instance
-            && self.suits(Post { instance: target.number, ..element.post() }, &self.posts(set, &[element.number]))
+            && self.suits(MemberSpec { instance: target.number, ..element.post() }, &self.posts(set, &[element.number]))
     }
 
     /// Whether an instance has anything of an element's set: there is one log for a set on an instance.
@@ -72,15 +73,17 @@ impl Model {
 
     /// A step for people.
     pub(crate) fn describe_step(&self, step: &Step) -> String {
-        let (set, name) =
-            (self.set_name(&self.elements[&step.members[0]]), |post: Post| self.instances[&post.instance].full_name());
-        let from: Vec<Post> = step.from.iter().map(|old| self.elements[old].post()).collect();
+        let (set, name) = (self.set_name(&self.elements[&step.members[0]]), |post: MemberSpec| {
+            self.instances[&post.instance].full_name()
+        });
+        let from: Vec<MemberSpec> = step.from.iter().map(|old| self.elements[old].post()).collect();
         if self.keeps_shape(step) {
             let kind = if from[0].witness { "the witness of " } else { "" };
             return format!("move {kind}{set} from {} to {}", name(from[0]), name(step.to[0]));
         }
-        let part =
-            |verb, post: &Post| format!("{verb} {} on {}", if post.witness { "witness" } else { "copy" }, name(*post));
+        let part = |verb, post: &MemberSpec| {
+            format!("{verb} {} on {}", if post.witness { "witness" } else { "copy" }, name(*post))
+        };
         let parts: Vec<_> = step
             .to
             .iter()

@@ -1,30 +1,32 @@
 //! The shape of replica sets: k copies, and with k = 2 a witness, so that the voters are always one, three or five.
 //!
-//! While k changes, sets differ. The grid keeps its old k, which new databases get too, until all sets have the new one.
+//! While k changes, sets differ. The grid keeps its old k, which new databases get too, until all sets have the new
+//! one.
 
 use crate::model::database::{ReplicaSet, WITNESSED};
 use crate::model::ids::InstanceNumber;
 use crate::model::instance::Instance;
 use crate::model::layout::NoLayout;
 use crate::model::lifecycle::Target;
-use crate::model::moves::Post;
+use crate::model::moves::MemberSpec;
 use crate::model::state::Model;
 
 impl Model {
-    /// How many copies a set is to have next, if not those that it has. The way from and to five leads through three, which frees an instance for or
-    /// from a witness.
+    /// How many copies a set is to have next, if not those that it has. The way from and to five leads through three,
+    /// which frees an instance for or from a witness.
     pub(crate) fn next_shape(&self, set: &ReplicaSet) -> Option<usize> {
         let (has, k) = (self.copies(set).count(), self.topology.wanted.k? as usize);
         let database = &self.databases[&self.elements[&set.preferred_leader].database];
         (has != k && database.target != Target::Destroyed).then_some(if has != 3 && has.max(k) == 5 { 3 } else { k })
     }
 
-    /// The members of the `index`th set of a new database, whose copies are on these instances. Witnesses are dealt out in turn, to instances without
-    /// data if there are any.
-    pub(crate) fn first_posts(&self, copies: &[InstanceNumber], index: usize) -> Result<Vec<Post>, NoLayout> {
-        let mut posts: Vec<Post> = copies.iter().map(|&instance| Post { instance, witness: false }).collect();
+    /// The members of the `index`th set of a new database, whose copies are on these instances. Witnesses are dealt out
+    /// in turn, to instances without data if there are any.
+    pub(crate) fn initial_members(&self, copies: &[InstanceNumber], index: usize) -> Result<Vec<MemberSpec>, NoLayout> {
+        let mut posts: Vec<MemberSpec> =
+            copies.iter().map(|&instance| MemberSpec { instance, witness: false }).collect();
         if copies.len() == WITNESSED {
-            let post = |host: &Instance| Post { instance: host.number, witness: true };
+            let post = |host: &Instance| MemberSpec { instance: host.number, witness: true };
             let (large, small): (Vec<_>, Vec<_>) =
                 self.staying().filter(|host| self.suits(post(host), &posts)).partition(|host| host.spec.data);
             let hosts = if small.is_empty() { large } else { small };

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use crate::model::blueprint::{Blueprint, Placed};
+use crate::model::blueprint::{Blueprint, DeclaredInstance};
 use crate::model::database::Element;
 use crate::model::ids::InstanceNumber;
 use crate::model::instance::{Instance, InstanceSpec};
 use crate::model::lifecycle::{Status, Target};
 use crate::model::state::Model;
-use crate::model::topology::Wishes;
+use crate::model::topology::DesiredTopology;
 
 impl Model {
-    /// Wishes in a line.
-    pub(crate) fn describe(&self, wishes: &Wishes) -> String {
+    /// Requests in a line.
+    pub(crate) fn describe(&self, wishes: &DesiredTopology) -> String {
         let leaving = wishes.leaving.iter().map(|number| format!("delete {}", self.instances[number].full_name()));
         let (was, is) = (&self.topology.hosts, wishes.hosts.as_ref().unwrap_or(&self.topology.hosts));
         let changed: BTreeSet<_> = was.keys().chain(is.keys()).filter(|host| was.get(*host) != is.get(*host)).collect();
@@ -27,7 +27,7 @@ impl Model {
         if parts.is_empty() { "no change".to_owned() } else { parts.join(", ") }
     }
 
-    /// What an instance has not removed yet of destroyed databases.
+    /// The elements of destroyed databases that an instance has not removed yet.
     pub(crate) fn remains(&self, instance: InstanceNumber) -> impl Iterator<Item = &Element> {
         let left = self
             .elements
@@ -46,9 +46,9 @@ impl Model {
         !self.manages(instance) && hosted.all(is_done_with)
     }
 
-    /// What the grid is to look like once all that was applied is done, and `draft` too.
+    /// The layout of the grid after all applied changes and `draft` are complete.
     #[must_use]
-    pub fn blueprint(&self, draft: &Wishes) -> Blueprint {
+    pub fn blueprint(&self, draft: &DesiredTopology) -> Blueprint {
         let declared = draft.hosts.as_ref().unwrap_or(&self.topology.hosts);
         let mut hosts = declared.clone();
         hosts.values_mut().for_each(|host| host.instances.clear());
@@ -58,8 +58,10 @@ impl Model {
         for (spec, management) in all {
             let said = declared.get(&spec.host).and_then(|host| host.instances.get(&spec.name));
             let host = hosts.entry(spec.host.clone()).or_default();
-            host.instances
-                .insert(spec.name.clone(), Placed { data: spec.data, management, ..said.cloned().unwrap_or_default() });
+            host.instances.insert(
+                spec.name.clone(),
+                DeclaredInstance { data: spec.data, management, ..said.cloned().unwrap_or_default() },
+            );
             host.data_space_group = host.data_space_group.or(spec.data_space_group);
             for (address, known) in
                 [(&mut host.internal_address, &spec.peer_address), (&mut host.external_address, &spec.sql_address)]
@@ -79,7 +81,7 @@ impl Model {
     }
 
     /// Why the grid would not go on after the loss of some host, if it would not.
-    pub(crate) fn frailty(&self) -> Option<String> {
+    pub(crate) fn single_point_of_failure(&self) -> Option<String> {
         let k = self.k() as usize;
         if k == 1 {
             return Some("with k = 1 every row is on one host only".to_owned());

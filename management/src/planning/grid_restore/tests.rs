@@ -3,7 +3,7 @@
 use super::*;
 use crate::commands::{Command, databases, keys, roles};
 use crate::model::Isolation;
-use crate::model::backup::{Origin, Place, Wish, Work};
+use crate::model::backup::{BackupLocation, BackupRequest, JobKind, Origin};
 use crate::testing::{self, THEN, accept};
 
 fn empty() -> Model {
@@ -42,12 +42,12 @@ fn lost() -> Model {
 }
 
 fn back_up(model: &Model, name: &str, has_passwords: bool) -> Folder {
-    let stored = Description::of(model, model.database(name).unwrap().number, has_passwords, THEN).unwrap().encode();
+    let stored = GridDescriptor::of(model, model.database(name).unwrap().number, has_passwords, THEN).unwrap().encode();
     assert_eq!(String::from_utf8_lossy(&stored).contains("hush"), has_passwords);
-    let place = Place { location: "/b".into(), database: name.into(), key_file: None };
+    let place = BackupLocation { location: "/b".into(), database: name.into(), key_file: None };
     let origin = Origin { replica_sets: 5, ..Origin::default() };
-    let source = Source { wish: Wish::new(place, Work::Restore("1".into())), time_ms: THEN, origin };
-    Folder { source: Some(source), description: Some(Description::decode(&stored).unwrap()) }
+    let source = Source { wish: BackupRequest::new(place, JobKind::Restore("1".into())), time_ms: THEN, origin };
+    Folder { source: Some(source), description: Some(GridDescriptor::decode(&stored).unwrap()) }
 }
 
 fn restore(model: &mut Model, folders: &[Folder]) -> Result<Plan, u32> {
@@ -69,7 +69,7 @@ fn a_secured_grid_comes_back_with_its_roles_revocations_and_settings() {
     assert!(plan.missing.is_empty() && plan.notes.is_empty(), "{plan:?}");
     assert_eq!(passwords(&new), passwords(&old));
     assert!(new.roles.seed.is_some() && new.roles.all["root"].superuser);
-    assert!(!new.takes(&crate::model::keys::Proof::Key("stolen".into())));
+    assert!(!new.takes(&crate::model::keys::Credential::Key("stolen".into())));
     let shop = new.database("shop").unwrap();
     assert_eq!(
         (shop.sets.len(), shop.isolation, shop.options.connection_limit),
@@ -115,7 +115,7 @@ fn renamed_dropped_and_unsaved_databases_are_told_apart() {
 #[test]
 fn backups_without_descriptions_restore_their_databases() {
     let (old, mut new) = (lost(), empty());
-    assert_eq!(Description::of(&Model { level: 2, ..lost() }, 1, true, THEN), None);
+    assert_eq!(GridDescriptor::of(&Model { level: 2, ..lost() }, 1, true, THEN), None);
     let plan = restore(&mut new, &[Folder { description: None, ..back_up(&old, "shop", true) }]).unwrap();
     assert!(new.database("shop").is_some() && new.roles.all.is_empty() && plan.notes[0].contains("no roles"));
 }

@@ -1,9 +1,10 @@
-//! The planner's steps towards another k, and for witnesses. Each is one move, after which a set has one, three or five members.
+//! The planner's steps towards another k, and for witnesses. Each is one move, after which a set has one, three or five
+//! members.
 
 use super::{Next, Planner, first_possible};
 use crate::commands::topology::Change;
 use crate::model::database::WITNESSED;
-use crate::model::moves::Post;
+use crate::model::moves::MemberSpec;
 use crate::model::{Element, ReplicaSet};
 
 impl Planner<'_> {
@@ -13,12 +14,13 @@ impl Planner<'_> {
         model.topology.wanted.k?;
         let steps = model.databases.values().flat_map(|database| &database.sets).filter_map(|set| {
             let copies = model.next_shape(set)?;
-            Some(self.hindrance(set).unwrap_or_else(|| self.give_shape(set, copies)))
+            Some(self.blocker(set).unwrap_or_else(|| self.give_shape(set, copies)))
         });
         first_possible(steps).or_else(|| model.moves().next().is_none().then(|| self.change(Change::Reshaped)))
     }
 
-    /// The healthiest copies stay, and the preferred leader among equals, unless only another choice leaves a host for the witness.
+    /// The healthiest copies stay, and the preferred leader among equals, unless only another choice leaves a host for
+    /// the witness.
     fn give_shape(&self, set: &ReplicaSet, copies: usize) -> Next {
         let ailments = |copy: &Element| (!copy.status.is_loaded(), self.model.is_leaving(copy.instance));
         let mut best: Vec<&Element> = self.model.copies(set).collect();
@@ -41,19 +43,21 @@ impl Planner<'_> {
         let mut posts = model.posts(set, &from);
         for witness in (kept.len()..copies).map(|_| false).chain((copies == WITNESSED).then_some(true)) {
             match self.target(set, &posts, witness) {
-                Ok(target) => posts.push(Post { instance: target.number, witness }),
+                Ok(target) => posts.push(MemberSpec { instance: target.number, witness }),
                 Err(why) => return self.make_way(set, &posts, why),
             }
         }
         self.begin(set, from, posts.split_off(kept.len()))
     }
 
-    /// Moves the set's witness if only that keeps a new copy from a place beside `others`. Else the set waits, for the reason `why`.
-    pub(super) fn make_way(&self, set: &ReplicaSet, others: &[Post], why: String) -> Next {
+    /// Moves the set's witness if only that keeps a new copy from a place beside `others`. Else the set waits, for the
+    /// reason `why`.
+    pub(super) fn make_way(&self, set: &ReplicaSet, others: &[MemberSpec], why: String) -> Next {
         let model = self.model;
         let Some(witness) = model.members(set).find(|member| member.witness) else { return Next::Wait(why) };
-        let staying: Vec<Post> = others.iter().copied().filter(|post| !post.witness).collect();
-        let places = model.staying().filter(|host| host.up).map(|host| Post { instance: host.number, witness: false });
+        let staying: Vec<MemberSpec> = others.iter().copied().filter(|post| !post.witness).collect();
+        let places =
+            model.staying().filter(|host| host.up).map(|host| MemberSpec { instance: host.number, witness: false });
         let refuge = places.filter(|place| model.suits(*place, &staying)).find_map(|place| {
             self.target(set, &[model.posts(set, &[witness.number]), vec![place]].concat(), true).ok()
         });
@@ -69,13 +73,14 @@ impl Planner<'_> {
         }
     }
 
-    /// Moves a witness from a data instance, where it may be in the way of a copy, to one without data. Nothing waits for that.
+    /// Moves a witness from a data instance, where it may be in the way of a copy, to one without data. Nothing waits
+    /// for that.
     pub(super) fn relieve(&self) -> Option<Next> {
         let model = self.model;
         let small = model.topology.balancing && model.staying().any(|instance| !instance.spec.data);
         let all = model.databases.values().filter(|_| small).flat_map(|database| self.members(database));
         all.filter(|(set, member)| {
-            member.witness && model.instances[&member.instance].spec.data && self.hindrance(set).is_none()
+            member.witness && model.instances[&member.instance].spec.data && self.blocker(set).is_none()
         })
         // It may just have made way.
         .filter(|(set, _)| !model.copies(set).any(|copy| model.is_leaving(copy.instance)))

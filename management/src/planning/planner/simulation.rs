@@ -1,4 +1,4 @@
-//! All that the planner will do, found by asking it again and again on a copy of the model in which every step succeeds.
+//! Predicts all steps of the planner, by running it on a copy of the model in which every step succeeds.
 
 use uuid::Uuid;
 
@@ -7,10 +7,10 @@ use crate::commands::topology::Change;
 use crate::commands::{Command, Refused};
 use crate::model::lifecycle::{Status, Target};
 use crate::model::moves::{Move, Outcome};
-use crate::model::topology::Wishes;
+use crate::model::topology::DesiredTopology;
 use crate::model::{Element, ElementNumber, InstanceNumber, InstanceSpec, Model, ReplicaSet};
 
-/// What will be done if the expected instances come and nothing fails.
+/// The steps that follow if the expected instances come and nothing fails.
 #[derive(Debug, Default)]
 pub struct Plan {
     /// For people, in order.
@@ -27,7 +27,7 @@ pub struct Plan {
 ///
 /// # Errors
 /// When an expected instance could not join.
-pub fn foresee(today: &Model) -> Result<Plan, Refused> {
+pub fn simulate(today: &Model) -> Result<Plan, Refused> {
     if let Some(Next::Wait(why)) = stranded(today) {
         return Ok(Plan { obstacle: Some(why), ..Plan::default() });
     }
@@ -51,10 +51,10 @@ pub fn foresee(today: &Model) -> Result<Plan, Refused> {
         assume_success(&mut model)?;
         let command = match next(&model, 0) {
             Next::Do(command) => command,
-            Next::Wait(why) if model.topology.wanted != Wishes::default() => {
+            Next::Wait(why) if model.topology.wanted != DesiredTopology::default() => {
                 return Ok(Plan { obstacle: Some(why), ..plan });
             }
-            Next::Wait(_) | Next::Done => return Ok(Plan { frailty: model.frailty(), ..plan }),
+            Next::Wait(_) | Next::Done => return Ok(Plan { frailty: model.single_point_of_failure(), ..plan }),
         };
         let name = |instance| model.instances[instance].full_name();
         plan.steps.extend(match &command {
@@ -79,18 +79,19 @@ pub fn foresee(today: &Model) -> Result<Plan, Refused> {
     }
 }
 
-/// A set that cannot do without a leaving instance which is down. No success is assumed for it: operators empty the directory of an instance whose
-/// replacement was accepted.
+/// A set that cannot do without a leaving instance which is down. No success is assumed for it: operators empty the
+/// directory of an instance whose replacement was accepted.
 fn stranded(model: &Model) -> Option<Next> {
     let planner = Planner { model, now: 0 };
     let kept = model.databases.values().filter(|database| database.target != Target::Destroyed);
     kept.flat_map(|database| planner.members(database))
         .filter(|(_, member)| model.is_leaving(member.instance) && !model.instances[&member.instance].up)
-        .find_map(|(set, _)| planner.hindrance(set))
+        .find_map(|(set, _)| planner.blocker(set))
         .or_else(|| model.moves().find_map(|(set, moving)| stranded_after(model, set, moving)))
 }
 
-/// The same for the voters that a move leads to. Until its outcome is recorded they may be the voters already, even if it is being given up.
+/// The same for the voters that a move leads to. Until its outcome is recorded they may be the voters already, even if
+/// it is being given up.
 fn stranded_after(model: &Model, set: &ReplicaSet, moving: &Move) -> Option<Next> {
     let stay = model.members(set).filter(|member| !moving.from.contains(&member.number));
     let voters: Vec<&Element> = stay.chain(moving.to.iter().map(|to| &model.elements[&to.element])).collect();
@@ -107,7 +108,7 @@ fn stranded_after(model: &Model, set: &ReplicaSet, moving: &Move) -> Option<Next
     })
 }
 
-/// Ends what is under way as instances would.
+/// Ends what is in progress as instances would.
 fn assume_success(model: &mut Model) -> Result<(), Refused> {
     for moving in model.moves().map(|(_, moving)| moving.clone()).collect::<Vec<_>>() {
         model.end_move(Outcome { id: moving.id, arrived: !moving.abandoned });

@@ -1,10 +1,11 @@
 //! Situations that real processes do not stay in for long enough to be examined.
 
 use super::*;
-use crate::model::generation::{Era, Position};
-use crate::service::survey::{MemberStanding, Standing};
+use crate::model::generation::{Generation, Position};
+use crate::service::survey::{ManagementState, MemberState};
 
-/// One letter an instance: `A`ctive, `S`tandby, `J`oining, a manager that is `D`own or runs an `O`lder program, `-` none.
+/// One letter an instance: `A`ctive, `S`tandby, `J`oining, a manager that is `D`own or runs an `O`lder binary, `-`
+/// none.
 fn survey(letters: &str) -> Survey {
     let numbered = || (1..).zip(letters.chars());
     let electorates =
@@ -13,8 +14,8 @@ fn survey(letters: &str) -> Survey {
         let (leads, seated) = (letter == 'A', letter != '-');
         let applied = 10 - u64::from(number);
         let member =
-            MemberStanding { leads, decides: leads, applied, electorates: electorates.clone(), ..Default::default() };
-        Surveyed {
+            MemberState { leads, decides: leads, applied, electorates: electorates.clone(), ..Default::default() };
+        SurveyedInstance {
             number,
             name: format!("h{number}.i"),
             address: format!("h{number}:1"),
@@ -22,17 +23,23 @@ fn survey(letters: &str) -> Survey {
             meant_to_manage: seated,
             leaving: false,
             heard: match letter {
-                'D' => Heard::Silent,
-                'O' => Heard::Alive,
-                _ => Heard::Standing(Standing { seated, member: seated.then_some(member), ..Default::default() }),
+                'D' => SurveyResponse::Silent,
+                'O' => SurveyResponse::Alive,
+                _ => SurveyResponse::Standing(ManagementState {
+                    seated,
+                    member: seated.then_some(member),
+                    ..Default::default()
+                }),
             },
         }
     });
     Survey { position: Position::default(), level: 2, instances: instances.collect() }
 }
 
-fn said(survey: &mut Survey, number: usize) -> &mut Standing {
-    let Heard::Standing(standing) = &mut survey.instances[number - 1].heard else { panic!("{number} says nothing") };
+fn said(survey: &mut Survey, number: usize) -> &mut ManagementState {
+    let SurveyResponse::Standing(standing) = &mut survey.instances[number - 1].heard else {
+        panic!("{number} says nothing")
+    };
     standing
 }
 
@@ -71,13 +78,13 @@ fn the_votes_in_the_log_say_whether_the_majority_is_lost() {
     for number in [1, 3] {
         said(&mut changing, number).member.as_mut().unwrap().electorates = vec![[1, 2].into(), [1, 2, 3].into()];
     }
-    assert_eq!(changing.sign_of_life(), None, "two of three answer, but only one of the two that voted before");
+    assert_eq!(changing.evidence_of_majority(), None, "two of three answer, but only one of the two that voted before");
 }
 
 #[test]
 fn a_manager_of_an_era_that_is_over_is_not_active() {
     let mut survey = survey("ADD");
-    survey.position.era = Era { number: 1, founder: 2 };
+    survey.position.era = Generation { number: 1, founder: 2 };
     assert!(!examine(&survey, 0).managed);
 }
 

@@ -1,4 +1,4 @@
-//! What operators are told in each situation: state words, counters, verdicts.
+//! Tests of the state words, counters and verdicts in each situation.
 
 use super::*;
 use crate::commands::Command;

@@ -1,17 +1,17 @@
-//! The verdict: how a database is in one sentence and one word, and what to do about it.
+//! The health of a database in one sentence and one word, with the next steps.
 //!
-//! The sentence names the worst that is the case. Something that goes on by itself is called by its name (`is being created`), not by
-//! what is still missing; a step is advised only where something waits for an operator.
+//! The sentence names the worst problem. An operation in progress is named as such (`is being created`). A step is
+//! advised only if an operator must act.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::admin as pb;
 
-use super::view::{Seen, View};
+use super::view::{DatabaseView, ObservedElement};
 use crate::model::backup::State;
 use crate::model::distribution::Purpose;
 use crate::model::durability::Phase;
-use crate::model::level::ERAS_LEVEL;
+use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::lifecycle::{Status, Target};
 use crate::model::{Instance, Model};
 use crate::planning::desired_state::{short_of_room, tolerated_full_disks};
@@ -25,8 +25,8 @@ pub(super) struct Verdict {
     pub(super) next_steps: Vec<String>,
 }
 
-impl View<'_> {
-    pub(super) fn verdict(&self, seen: &[Seen], sets: &[pb::ReplicaSet]) -> Verdict {
+impl DatabaseView<'_> {
+    pub(super) fn verdict(&self, seen: &[ObservedElement], sets: &[pb::ReplicaSet]) -> Verdict {
         let name = &self.database.name;
         let mut next_steps = self.next_steps(seen, sets);
         let open_it = format!("quorate-admin dbOpen {name}");
@@ -98,8 +98,8 @@ impl View<'_> {
         }
     }
 
-    /// What there is to know about sets of which one of two copies is loaded.
-    fn of_pairs(&self, seen: &[Seen]) -> String {
+    /// A note on the sets in which one of two copies is loaded.
+    fn of_pairs(&self, seen: &[ObservedElement]) -> String {
         let mut notes: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for witness in
             seen.iter().filter(|seen| seen.element.witness && seen.set != 0 && self.database.target >= Target::Loaded)
@@ -120,14 +120,14 @@ impl View<'_> {
         notes.iter().map(|(note, sets)| format!("; replica set {} {note}", sets.join(", "))).collect()
     }
 
-    /// What is wrong with a database that should be in memory, apart from being open or not.
-    fn trouble(&self, seen: &[Seen], sets: &[pb::ReplicaSet]) -> Option<(&'static str, String)> {
+    /// The worst problem of a database that should be loaded, whether or not it is open.
+    fn trouble(&self, seen: &[ObservedElement], sets: &[pb::ReplicaSet]) -> Option<(&'static str, String)> {
         let numbers = |sets: &mut dyn Iterator<Item = &pb::ReplicaSet>| {
             sets.map(|set| set.number.to_string()).collect::<Vec<_>>().join(", ")
         };
         let lost = sets.iter().filter(|set| !set.available).count();
         if lost > 0 {
-            let in_lost = |seen: &&Seen| sets.iter().any(|set| !set.available && set.number == seen.set);
+            let in_lost = |seen: &&ObservedElement| sets.iter().any(|set| !set.available && set.number == seen.set);
             let under_way = seen.iter().any(|seen| {
                 seen.status.is_changing() || matches!(seen.status, Status::Uncreated | Status::WaitingForSeed)
             }) && !self.model.can_go_back_to_epoch(self.database);
@@ -196,7 +196,7 @@ impl View<'_> {
         Some(("DatabaseImpeded", format!("{data}{idle} of {mapped} elements {verb} not loaded{rebuilt}")))
     }
 
-    /// What is still to be done although all elements are loaded.
+    /// The work that remains although all elements are loaded.
     fn unfinished(&self) -> Option<String> {
         match (&self.database.distribution.goal, self.short_of_copies()) {
             (Some(_), _) if self.database.distribution.paused => Some("its distribution is paused".to_owned()),
@@ -206,7 +206,7 @@ impl View<'_> {
         }
     }
 
-    /// The sets that were founded anew and are not back at k, for people.
+    /// The sets that were bootstrapped again and are not back at k, for people.
     fn short_of_copies(&self) -> Option<String> {
         let k = self.model.k().min(self.model.topology.wanted.k?) as usize;
         let short = self.database.sets.iter().zip(1..).filter(|(set, _)| self.model.copies(set).count() < k);
@@ -214,14 +214,14 @@ impl View<'_> {
         (!numbers.is_empty()).then(|| numbers.join(", "))
     }
 
-    /// If sets have lost their majority for good: the command that loses least.
-    fn last_resort(&self, seen: &[Seen], sets: &[pb::ReplicaSet]) -> Option<String> {
+    /// If sets have lost their majority permanently: the command that loses least.
+    fn last_resort(&self, seen: &[ObservedElement], sets: &[pb::ReplicaSet]) -> Option<String> {
         let name = &self.database.name;
         let members = |set: &pb::ReplicaSet| {
             let number = set.number;
             seen.iter().filter(move |seen| seen.set == number)
         };
-        let votes = |seen: &&Seen| !self.waits(seen) && seen.element.can_vote();
+        let votes = |seen: &&ObservedElement| !self.waits(seen) && seen.element.can_vote();
         let is_lost = |set: &&pb::ReplicaSet| members(set).filter(votes).count() * 2 <= set.elements.len();
         let has_survivor = |set: &&pb::ReplicaSet| {
             members(set).any(|seen| {
@@ -229,28 +229,30 @@ impl View<'_> {
             })
         };
         let (revivable, gone): (Vec<_>, Vec<_>) = sets.iter().filter(is_lost).partition(has_survivor);
-        let command =
-            if self.model.level < ERAS_LEVEL || self.database.target < Target::Loaded || gone.len() == sets.len() {
-                return None;
-            } else if !gone.is_empty() {
-                let copies = gone.iter().flat_map(|set| members(set)).filter(|seen| !seen.element.witness);
-                let hosts: BTreeSet<_> =
-                    copies.map(|seen| self.model.instances[&seen.element.instance].full_name()).collect();
-                let hosts: String = hosts.iter().map(|host| format!(" -evict {host}")).collect();
-                let only: String = gone.iter().map(|set| format!(" -only {}", set.number)).collect();
-                format!("dbDistribute {name}{hosts}{only} -apply")
-            } else if self.model.needs_insisting(self.database)
-                || (!revivable.is_empty() && !self.model.can_go_back_to_epoch(self.database))
-            {
-                format!("dbRevive {name}")
-            } else {
-                return None;
-            };
+        let command = if self.model.level < GENERATIONS_LEVEL
+            || self.database.target < Target::Loaded
+            || gone.len() == sets.len()
+        {
+            return None;
+        } else if !gone.is_empty() {
+            let copies = gone.iter().flat_map(|set| members(set)).filter(|seen| !seen.element.witness);
+            let hosts: BTreeSet<_> =
+                copies.map(|seen| self.model.instances[&seen.element.instance].full_name()).collect();
+            let hosts: String = hosts.iter().map(|host| format!(" -evict {host}")).collect();
+            let only: String = gone.iter().map(|set| format!(" -only {}", set.number)).collect();
+            format!("dbDistribute {name}{hosts}{only} -apply")
+        } else if self.model.needs_insisting(self.database)
+            || (!revivable.is_empty() && !self.model.can_go_back_to_epoch(self.database))
+        {
+            format!("dbRevive {name}")
+        } else {
+            return None;
+        };
         Some(format!("if the missing copies are permanently lost: quorate-admin {command}"))
     }
 
     /// Instances with elements of the database whose disks hang.
-    fn hanging_disks(&self, seen: &[Seen]) -> impl Iterator<Item = String> {
+    fn hanging_disks(&self, seen: &[ObservedElement]) -> impl Iterator<Item = String> {
         let hosting =
             self.live.hanging_disks.iter().filter(|number| seen.iter().any(|seen| seen.element.instance == **number));
         hosting.filter_map(|number| self.model.instances.get(number)).map(Instance::full_name)
@@ -262,7 +264,7 @@ impl View<'_> {
     }
 
     /// Whether an element goes no further until somebody acts.
-    fn waits(&self, seen: &Seen) -> bool {
+    fn waits(&self, seen: &ObservedElement) -> bool {
         seen.status == Status::Down || seen.status.is_failed() || self.needs_instance(seen.status, seen.element)
     }
 
@@ -275,7 +277,7 @@ impl View<'_> {
     }
 
     /// For each element that waits for an operator, what to do; each advice once.
-    fn next_steps(&self, seen: &[Seen], sets: &[pb::ReplicaSet]) -> Vec<String> {
+    fn next_steps(&self, seen: &[ObservedElement], sets: &[pb::ReplicaSet]) -> Vec<String> {
         let name = &self.database.name;
         let mut steps: Vec<String> = self
             .hanging_disks(seen)
@@ -321,7 +323,7 @@ impl View<'_> {
                 Status::LoadFailed => repair(format!("quorate-admin dbLoad {name}")),
                 Status::OpenFailed => repair(format!("quorate-admin dbOpen {name}")),
                 Status::CloseFailed => repair(format!("quorate-admin dbClose {name}")),
-                // What another element replaced is outside the map, and the database is not to be destroyed for it.
+                // A replaced element is outside the map, and the database is not to be destroyed for it.
                 Status::DestroyFailed if seen.set == 0 => {
                     repair(format!("quorate-admin dbDestroy {name} -instance {instance}"))
                 }
@@ -386,7 +388,7 @@ pub(super) fn of_grid(model: &Model, live: &LiveView) -> (String, Vec<String>) {
     (text, steps)
 }
 
-/// What brings an instance back.
+/// The advice for restarting an instance.
 fn start(instance: Option<&Instance>, live: &LiveView) -> String {
     let Some(instance) = instance else { return "start the instance".to_owned() };
     let (name, host) = (instance.full_name(), &instance.spec.host);
@@ -404,6 +406,6 @@ fn start(instance: Option<&Instance>, live: &LiveView) -> String {
     format!("{what} (on {host}: quorate start --config FILE)")
 }
 
-fn has_lost_files(seen: &Seen) -> bool {
+fn has_lost_files(seen: &ObservedElement) -> bool {
     seen.status == Status::LoadFailed && seen.message.starts_with(LOST_FILES)
 }

@@ -9,14 +9,14 @@ use crate::planning::repair::{LOST_FILES, will_be_replaced};
 use crate::service::live::LiveView;
 
 /// One database, seen now.
-pub(super) struct View<'a> {
+pub(super) struct DatabaseView<'a> {
     pub(super) model: &'a Model,
     pub(super) live: &'a LiveView,
     pub(super) database: &'a Database,
 }
 
 /// One element, seen now.
-pub(super) struct Seen<'a> {
+pub(super) struct ObservedElement<'a> {
     pub(super) element: &'a Element,
     pub(super) status: Status,
     /// When it reached that status; 0 when nobody knows.
@@ -26,7 +26,7 @@ pub(super) struct Seen<'a> {
     pub(super) message: String,
 }
 
-impl<'a> View<'a> {
+impl<'a> DatabaseView<'a> {
     /// Names the latest backup if a replica set has lost its majority.
     pub(super) fn restore_advice(&self) -> Option<String> {
         let (job, _) = self.database.backups.sources().max_by_key(|(_, current_ms)| *current_ms)?;
@@ -63,7 +63,7 @@ impl<'a> View<'a> {
         })
     }
 
-    pub(super) fn see(&self, element: &'a Element) -> Seen<'a> {
+    pub(super) fn see(&self, element: &'a Element) -> ObservedElement<'a> {
         let unreachable = self.live.unreachable.get(&element.instance);
         let set = self.database.sets.iter().position(|set| set.members.contains(&element.number));
         let mut status = element.status;
@@ -85,10 +85,11 @@ impl<'a> View<'a> {
         {
             message.clone_from(note);
         }
-        Seen { element, status, since_ms, set: set.map_or(0, |index| index as u32 + 1), message }
+        ObservedElement { element, status, since_ms, set: set.map_or(0, |index| index as u32 + 1), message }
     }
 
-    /// Whether an element cannot learn what its set has committed, since too few of the others run. Each of those may have more than it has.
+    /// Whether an element cannot learn what its set has committed, since too few of the others run. Each of those may
+    /// have more than it has.
     pub(super) fn lacks_seed(&self, element: &Element) -> bool {
         self.model.set_of(element).is_some_and(|set| {
             let running = self.model.members(set).filter(|member| self.is_up(member.instance) && member.can_vote());
@@ -96,7 +97,8 @@ impl<'a> View<'a> {
         })
     }
 
-    /// Whether an element without files, or with the rest of them, goes no further until its instance is up. It is not `down`: nobody misses it.
+    /// Whether an element without files, or with the rest of them, goes no further until its instance is up. It is not
+    /// `down`: nobody misses it.
     pub(super) fn needs_instance(&self, status: Status, element: &Element) -> bool {
         matches!(status, Status::Uncreated | Status::Destroying | Status::DestroyFailed)
             && !self.is_up(element.instance)
@@ -108,7 +110,7 @@ impl<'a> View<'a> {
             && !self.live.unreachable.contains_key(&instance)
     }
 
-    pub(super) fn row(&self, seen: &Seen) -> pb::Element {
+    pub(super) fn row(&self, seen: &ObservedElement) -> pb::Element {
         let element = seen.element;
         let instance = self.model.instances.get(&element.instance);
         let set = self.model.set_of(element);
@@ -142,7 +144,7 @@ impl<'a> View<'a> {
         (!self.live.unreachable.contains_key(&element.instance)).then_some(leader)
     }
 
-    pub(super) fn sets(&self, seen: &[Seen]) -> Vec<pb::ReplicaSet> {
+    pub(super) fn sets(&self, seen: &[ObservedElement]) -> Vec<pb::ReplicaSet> {
         let sets = self.database.sets.iter().zip(1..);
         sets.map(|(set, number)| {
             let loaded = seen.iter().filter(|seen| seen.set == number && seen.status.is_loaded()).count();
@@ -158,9 +160,9 @@ impl<'a> View<'a> {
         .collect()
     }
 
-    pub(super) fn counters(&self, seen: &[Seen]) -> pb::Counters {
-        let count = |counts: &dyn Fn(&Seen) -> bool| seen.iter().filter(|seen| counts(seen)).count() as u32;
-        let sets = |counts: &dyn Fn(&Seen) -> bool| {
+    pub(super) fn counters(&self, seen: &[ObservedElement]) -> pb::Counters {
+        let count = |counts: &dyn Fn(&ObservedElement) -> bool| seen.iter().filter(|seen| counts(seen)).count() as u32;
+        let sets = |counts: &dyn Fn(&ObservedElement) -> bool| {
             let complete = (1..=self.database.sets.len() as u32)
                 .filter(|number| seen.iter().filter(|seen| seen.set == *number).all(counts));
             complete.count() as u32
@@ -179,7 +181,7 @@ impl<'a> View<'a> {
         }
     }
 
-    pub(super) fn create_word(&self, seen: &[Seen]) -> &'static str {
+    pub(super) fn create_word(&self, seen: &[ObservedElement]) -> &'static str {
         let mut mapped = seen.iter().filter(|seen| seen.set != 0);
         if self.database.target == Target::Destroyed {
             "destroying"
@@ -191,7 +193,7 @@ impl<'a> View<'a> {
     }
 
     /// One word that answers whether all data can be reached.
-    pub(super) fn load_word(&self, seen: &[Seen], sets: &[pb::ReplicaSet]) -> &'static str {
+    pub(super) fn load_word(&self, seen: &[ObservedElement], sets: &[pb::ReplicaSet]) -> &'static str {
         let mapped = || seen.iter().filter(|seen| seen.set != 0);
         let loaded = mapped().filter(|seen| seen.status.is_loaded()).count();
         if matches!(self.database.target, Target::Unloaded | Target::Destroyed) {
@@ -215,7 +217,7 @@ impl<'a> View<'a> {
         }
     }
 
-    pub(super) fn open_word(&self, seen: &[Seen]) -> &'static str {
+    pub(super) fn open_word(&self, seen: &[ObservedElement]) -> &'static str {
         let opened = seen.iter().any(|seen| seen.status == Status::Opened);
         let closing = seen.iter().any(|seen| matches!(seen.status, Status::Closing | Status::CloseFailed));
         match (self.database.target, opened, closing) {
@@ -226,7 +228,7 @@ impl<'a> View<'a> {
         }
     }
 
-    pub(super) fn settled(&self, seen: &[Seen]) -> bool {
+    pub(super) fn settled(&self, seen: &[ObservedElement]) -> bool {
         let is_distributing = self.database.distribution.goal.is_some() && self.database.target >= Target::Loaded;
         !is_distributing
             && seen.iter().all(|seen| {

@@ -1,8 +1,8 @@
-//! Jobs, from the wishes that begin them to what is said when they are overdue.
+//! Jobs, from the requests that begin them to what is said when they are overdue.
 
 use super::*;
 use crate::commands::command::Command;
-use crate::model::backup::Place;
+use crate::model::backup::BackupLocation;
 use crate::model::options::Locale;
 use crate::testing::{self, THEN};
 
@@ -12,9 +12,9 @@ fn loaded() -> Model {
     Model { level: 2, ..testing::loaded(3, 3, None) }
 }
 
-fn wish(location: &str, work: Work) -> Wish {
-    let place = Place { location: location.into(), database: "demo".into(), key_file: None };
-    Wish::new(place, work)
+fn wish(location: &str, work: JobKind) -> BackupRequest {
+    let place = BackupLocation { location: location.into(), database: "demo".into(), key_file: None };
+    BackupRequest::new(place, work)
 }
 
 fn change(model: &mut Model, name: &str, change: Change) -> Result<bool, u32> {
@@ -24,7 +24,7 @@ fn change(model: &mut Model, name: &str, change: Change) -> Result<bool, u32> {
 
 fn finish(model: &mut Model, name: &str, result: Result<Millis, &str>) {
     let run = model.database(name).unwrap().backups.jobs.iter().find(|job| job.is_open()).unwrap().run;
-    let good = |current_ms| Good { run, epoch: 1, current_ms, is_full: true, rows: 0, bytes: 0 };
+    let good = |current_ms| CompletedBackup { run, epoch: 1, current_ms, is_full: true, rows: 0, bytes: 0 };
     change(model, name, Change::Ended { run, result: result.map(good).map_err(str::to_owned) }).unwrap();
 }
 
@@ -32,15 +32,18 @@ fn finish(model: &mut Model, name: &str, result: Result<Millis, &str>) {
 fn a_location_has_one_writer_and_a_repeated_wish_follows_it() {
     let mut model = loaded();
     let mut start = |location, work| change(&mut model, "demo", Change::Start(wish(location, work)));
-    assert_eq!([start("/a", Work::Continuous), start("/a", Work::Continuous)], [Ok(true), Ok(false)]);
-    assert_eq!([start("/a", Work::Full), start("/b", Work::Full)], [Err(57), Ok(true)]);
-    assert_eq!([start("/a", Work::Verify("1".into())), start("/a", Work::Restore("1".into()))], [Ok(true), Err(6)]);
-    assert_eq!(change(&mut testing::loaded(3, 3, None), "demo", Change::Start(wish("/a", Work::Full))), Err(32));
+    assert_eq!([start("/a", JobKind::Continuous), start("/a", JobKind::Continuous)], [Ok(true), Ok(false)]);
+    assert_eq!([start("/a", JobKind::Full), start("/b", JobKind::Full)], [Err(57), Ok(true)]);
+    assert_eq!(
+        [start("/a", JobKind::Verify("1".into())), start("/a", JobKind::Restore("1".into()))],
+        [Ok(true), Err(6)]
+    );
+    assert_eq!(change(&mut testing::loaded(3, 3, None), "demo", Change::Start(wish("/a", JobKind::Full))), Err(32));
 }
 
 #[test]
 fn a_database_is_of_no_use_until_its_restore_has_ended_well() {
-    let (mut model, restore) = (loaded(), wish("/a", Work::Restore("1".into())));
+    let (mut model, restore) = (loaded(), wish("/a", JobKind::Restore("1".into())));
     let create = || Change::Create {
         wish: restore.clone(),
         lineage: 4,
@@ -54,14 +57,14 @@ fn a_database_is_of_no_use_until_its_restore_has_ended_well() {
     };
     finish(&mut model, "copy", Err("it is damaged"));
     assert_eq!(
-        change(&mut model, "copy", Change::Steer { location: Some("/a".into()), order: Order::Cancel }),
+        change(&mut model, "copy", Change::Steer { location: Some("/a".into()), order: JobControl::Cancel }),
         Err(61)
     );
     assert_eq!(
-        (open(&mut model), change(&mut model, "copy", Change::Start(wish("/b", Work::Full)))),
+        (open(&mut model), change(&mut model, "copy", Change::Start(wish("/b", JobKind::Full)))),
         (Err(58), Err(58))
     );
-    assert_eq!(change(&mut model, "copy", Change::Start(wish("/a", Work::Restore("2".into())))), Err(6));
+    assert_eq!(change(&mut model, "copy", Change::Start(wish("/a", JobKind::Restore("2".into())))), Err(6));
     assert_eq!(change(&mut model, "copy", Change::Start(restore.clone())), Ok(true));
     finish(&mut model, "copy", Ok(THEN));
     assert_eq!((open(&mut model), model.database("copy").unwrap().backups.lineage), (Ok(()), 5));
@@ -71,17 +74,17 @@ fn a_database_is_of_no_use_until_its_restore_has_ended_well() {
 fn what_is_too_old_or_has_failed_is_warned_of_until_it_is_forgotten() {
     let mut model = loaded();
     for (location, taken) in [("/once", THEN), ("/daily", THEN + 20 * HOUR)] {
-        change(&mut model, "demo", Change::Start(wish(location, Work::Full))).unwrap();
+        change(&mut model, "demo", Change::Start(wish(location, JobKind::Full))).unwrap();
         finish(&mut model, "demo", Ok(taken));
     }
     let warnings = |model: &Model, hours: Millis| model.databases[&1].backups.warnings(THEN + hours * HOUR);
     assert!(warnings(&model, 44).is_empty());
     assert_eq!(warnings(&model, 46), ["there has been no successful backup at /daily for 26 h"]);
-    change(&mut model, "demo", Change::Start(wish("/daily", Work::Continuous))).unwrap();
+    change(&mut model, "demo", Change::Start(wish("/daily", JobKind::Continuous))).unwrap();
     assert_eq!(warnings(&model, 21), ["there has been no successful backup at /daily for 60 min"]);
     finish(&mut model, "demo", Err("the key is gone"));
     assert_eq!(warnings(&model, 21), ["the last backup to /daily has failed: the key is gone"]);
-    change(&mut model, "demo", Change::Steer { location: Some("/daily".into()), order: Order::Cancel }).unwrap();
+    change(&mut model, "demo", Change::Steer { location: Some("/daily".into()), order: JobControl::Cancel }).unwrap();
     finish(&mut model, "demo", Err(""));
     assert!(warnings(&model, 21).is_empty());
 }
@@ -89,7 +92,7 @@ fn what_is_too_old_or_has_failed_is_warned_of_until_it_is_forgotten() {
 #[test]
 fn a_job_that_keeps_failing_is_a_warning_until_it_works_again() {
     let mut model = Model { level: 3, ..loaded() };
-    change(&mut model, "demo", Change::Start(wish("/a", Work::Full))).unwrap();
+    change(&mut model, "demo", Change::Start(wish("/a", JobKind::Full))).unwrap();
     let run = model.databases[&1].backups.jobs[0].run;
     let mut warnings = |failure: Option<&str>| {
         change(&mut model, "demo", Change::Failing { run, failure: failure.map(str::to_owned) }).unwrap();
@@ -102,13 +105,13 @@ fn a_job_that_keeps_failing_is_a_warning_until_it_works_again() {
 #[test]
 fn a_continuous_job_takes_the_full_backup_that_is_requested_for_its_location() {
     let mut model = Model { level: 3, ..loaded() };
-    let continuous = Wish { keep_seconds: Some(60), ..wish("/a", Work::Continuous) };
+    let continuous = BackupRequest { keep_seconds: Some(60), ..wish("/a", JobKind::Continuous) };
     change(&mut model, "demo", Change::Start(continuous.clone())).unwrap();
     let run = model.databases[&1].backups.jobs[0].run;
-    let mut other_key = wish("/a", Work::Full);
+    let mut other_key = wish("/a", JobKind::Full);
     other_key.place.key_file = Some("/key".into());
     assert_eq!(change(&mut model, "demo", Change::Start(other_key)), Err(57));
-    assert_eq!(change(&mut model, "demo", Change::Start(wish("/a", Work::Full))), Ok(true));
+    assert_eq!(change(&mut model, "demo", Change::Start(wish("/a", JobKind::Full))), Ok(true));
     let [job] = &model.databases[&1].backups.jobs[..] else { panic!("a location has one writer") };
     assert!(job.run > run && job.begins_full && job.wish == continuous, "{job:?}");
 }
@@ -117,7 +120,7 @@ fn a_continuous_job_takes_the_full_backup_that_is_requested_for_its_location() {
 fn status_names_the_backup_when_a_replica_set_is_lost_and_its_restore_avoids_the_lost_instance() {
     let mut model = Model { level: 3, ..testing::loaded(3, 1, Some(3)) };
     let location = "s3://b/x?region=eu";
-    change(&mut model, "demo", Change::Start(wish(location, Work::Full))).unwrap();
+    change(&mut model, "demo", Change::Start(wish(location, JobKind::Full))).unwrap();
     finish(&mut model, "demo", Ok(THEN));
     let advice = |model: &Model| {
         let steps = crate::service::status::database_status(model, "demo", &Default::default()).unwrap().next_steps;
@@ -127,7 +130,7 @@ fn status_names_the_backup_when_a_replica_set_is_lost_and_its_restore_avoids_the
     testing::instance_down(&mut model, 3);
     assert!(advice(&model).unwrap().ends_with("dbRestore demo -from 's3://b/x?region=eu' -as demo_restored"));
 
-    let (wish, locale) = (wish(location, Work::Restore("1".into())), Locale::default());
+    let (wish, locale) = (wish(location, JobKind::Restore("1".into())), Locale::default());
     let create = Change::Create { wish, lineage: 0, replica_sets: Some(3), locale, isolation: None };
     change(&mut model, "demo_restored", create).unwrap();
     assert!(!model.has_lost_set(model.database("demo_restored").unwrap()));

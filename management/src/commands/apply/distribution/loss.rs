@@ -1,42 +1,50 @@
-//! Goals that give rows up: a replica set whose majority is lost for good is evicted, or founded anew from a copy that is left.
+//! Goals that give up rows: a replica set without a majority is evicted, or bootstrapped again from a surviving copy.
 //!
-//! Either way it leaves the model at once, and for ever. What takes its place has the same id in the next *generation*: another Raft group with other
-//! elements, so that those which come back find nobody to talk to. A distribution that was under way is taken back.
+//! The old replica set leaves the model at once and permanently. Its successor has the same id in the next generation.
+//! That is another Raft group, so returning elements cannot rejoin it. A distribution in progress is rolled back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::deal;
-use crate::commands::distribution::Objection;
+use crate::commands::distribution::DistributionError;
 use crate::commands::refusal::Refused;
-use crate::model::distribution::{Marks, Purpose};
+use crate::model::distribution::{PendingChanges, Purpose};
 use crate::model::durability::{Epoch, Phase};
 use crate::model::level::HISTORY_LEVEL;
 use crate::model::{DatabaseNumber, ElementNumber, ID_BITS, Millis, Model, ReplicaSet, SetId};
 
-fn next_generation(set: SetId) -> Result<SetId, Objection> {
-    let why =
-        || Objection::NoPlace("the replica set has been rebuilt too many times; evict it without a replacement".into());
+fn next_generation(set: SetId) -> Result<SetId, DistributionError> {
+    let why = || {
+        DistributionError::NoPlace(
+            "the replica set has been rebuilt too many times; evict it without a replacement".into(),
+        )
+    };
     set.checked_add(1 << ID_BITS).ok_or_else(why)
 }
 
 impl Model {
-    /// The sets that these marks evict.
-    pub(crate) fn evicted_by(&self, number: DatabaseNumber, marks: &Marks) -> Result<Vec<SetId>, Refused> {
+    /// The sets that these pending changes evict.
+    pub(crate) fn evicted_by(&self, number: DatabaseNumber, marks: &PendingChanges) -> Result<Vec<SetId>, Refused> {
         let database = &self.databases[&number];
         if marks.evict.is_empty() {
             return Ok(Vec::new());
         }
         if !marks.add.is_empty() || !marks.remove.is_empty() || marks.sets.is_some() {
-            return Err(Objection::Pending(database.name.clone()).into());
+            return Err(DistributionError::Pending(database.name.clone()).into());
         }
         let evicted = self.sets_on(database, &marks.evict.keys().copied().collect(), &marks.only)?;
         if database.holders().iter().all(|set| evicted.contains(set)) {
-            return Err(Objection::LastSet(database.name.clone()).into());
+            return Err(DistributionError::LastSet(database.name.clone()).into());
         }
         Ok(evicted)
     }
 
-    pub(super) fn evict(&mut self, number: DatabaseNumber, marks: &Marks, at: Millis) -> Result<String, Refused> {
+    pub(super) fn evict(
+        &mut self,
+        number: DatabaseNumber,
+        marks: &PendingChanges,
+        at: Millis,
+    ) -> Result<String, Refused> {
         let evicted = self.evicted_by(number, marks)?;
         let text = format!("replica set {} is evicted", self.numbers(number, &evicted));
         for id in evicted {
@@ -45,15 +53,15 @@ impl Model {
             let new = match places.iter().copied().collect::<Option<Vec<_>>>() {
                 Some(copies) => {
                     copies.iter().try_for_each(|copy| self.newcomer(*copy).map(drop))?;
-                    Some(self.found_set(number, next_generation(id)?, &copies, at)?)
+                    Some(self.bootstrap_set(number, next_generation(id)?, &copies, at)?)
                 }
                 None if places.iter().all(Option::is_none) => None,
                 None => {
                     let why = "specify a replacement for every copy of an evicted replica set, or for none";
-                    return Err(Objection::NoPlace(why.to_owned()).into());
+                    return Err(DistributionError::NoPlace(why.to_owned()).into());
                 }
             };
-            self.supplant(number, id, new, None, at);
+            self.replace_set(number, id, new, None, at);
         }
         self.recover(number);
         Ok(text)
@@ -71,9 +79,9 @@ impl Model {
             let (copy, set) =
                 copy.and_then(|copy| Some((copy, self.set_of(copy)?))).ok_or(Refused::NoElementNumber(*seed))?;
             if !self.has_lost_majority(set) {
-                return Err(Objection::NothingLost(self.databases[&number].name.clone()).into());
+                return Err(DistributionError::NothingLost(self.databases[&number].name.clone()).into());
             }
-            let id = self.found_from(copy.number, None, at)?;
+            let id = self.bootstrap_from(copy.number, None, at)?;
             self.database_mut(number).distribution.survivors.insert(id, *until);
             revived.push(id);
         }
@@ -94,7 +102,7 @@ impl Model {
         let sets = u32::try_from(database.sets.len()).unwrap_or(u32::MAX);
         database.distribution.first_sets.get_or_insert(sets);
         for seed in seeds {
-            self.found_from(*seed, epoch.map(|epoch| epoch.at), at)?;
+            self.bootstrap_from(*seed, epoch.map(|epoch| epoch.at), at)?;
         }
         self.recover(number);
         if let Some(goal) = self.database_mut(number).distribution.goal.as_mut().filter(|_| is_whole) {
@@ -104,14 +112,19 @@ impl Model {
     }
 
     /// Puts the next generation in the place of a copy's set.
-    fn found_from(&mut self, seed: ElementNumber, back_to: Option<u64>, at: Millis) -> Result<SetId, Objection> {
+    fn bootstrap_from(
+        &mut self,
+        seed: ElementNumber,
+        back_to: Option<u64>,
+        at: Millis,
+    ) -> Result<SetId, DistributionError> {
         let copy = &self.elements[&seed];
         let (number, old, id, post) = (copy.database, copy.set, next_generation(copy.set)?, copy.post());
         let first = self.new_element(number, id, post, false, at);
         let element = self.elements.get_mut(&first).expect("it was just made");
         (element.seed, element.back_to) = (Some(seed), back_to);
         let new = ReplicaSet { id, members: vec![first], preferred_leader: first, moving: None };
-        self.supplant(number, old, Some(new), Some(id), at);
+        self.replace_set(number, old, Some(new), Some(id), at);
         Ok(id)
     }
 
@@ -121,7 +134,7 @@ impl Model {
     }
 
     /// Takes a set out. A `new` one gets its number and its slots.
-    fn supplant(
+    fn replace_set(
         &mut self,
         number: DatabaseNumber,
         id: SetId,
@@ -148,8 +161,8 @@ impl Model {
     fn recover(&mut self, number: DatabaseNumber) {
         let database = self.database_mut(number);
         database.map.slots = deal(&database.map.slots, &database.holders());
-        database.take_back();
-        database.aim_at(database.map.slots.clone(), Purpose::Recover, BTreeMap::new());
+        database.abandon_goal();
+        database.set_goal(database.map.slots.clone(), Purpose::Recover, BTreeMap::new());
         // There is no epoch to go back to with these sets. The sequence is that of this change already.
         let (since, durability) = (self.sequence, &mut self.database_mut(number).durability);
         if !matches!(durability.phase, Phase::Synced | Phase::GoingBack) {

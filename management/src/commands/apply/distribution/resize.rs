@@ -5,22 +5,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::deal;
-use crate::commands::distribution::{Objection, check_count};
+use crate::commands::distribution::{DistributionError, check_count};
 use crate::commands::refusal::Refused;
-use crate::model::distribution::{Marks, Purpose};
+use crate::model::distribution::{PendingChanges, Purpose};
 use crate::model::layout::SETS_MAX;
-use crate::model::moves::Post;
+use crate::model::moves::MemberSpec;
 use crate::model::{
     Database, DatabaseNumber, Element, ID_BITS, Instance, InstanceNumber, Millis, Model, ReplicaSet, SetId, id_of,
 };
 
 impl Model {
-    pub(super) fn resize(&mut self, number: DatabaseNumber, marks: &Marks, at: Millis) -> Result<String, Refused> {
+    pub(super) fn resize(
+        &mut self,
+        number: DatabaseNumber,
+        marks: &PendingChanges,
+        at: Millis,
+    ) -> Result<String, Refused> {
         let database = &self.databases[&number];
         let before = database.holders();
         let replace: BTreeMap<_, _> = marks.remove.iter().filter_map(|(old, new)| Some((*old, (*new)?))).collect();
         if !replace.is_empty() && !marks.only.is_empty() {
-            return Err(Objection::NoPlace(
+            return Err(DistributionError::NoPlace(
                 "-remove with -replaceWith moves all elements, and cannot be combined with -only".into(),
             )
             .into());
@@ -41,7 +46,7 @@ impl Model {
         }
         let database = &self.databases[&number];
         if sets.is_empty() {
-            return Err(Objection::LastSet(database.name.clone()).into());
+            return Err(DistributionError::LastSet(database.name.clone()).into());
         }
         if sets == before && replace.is_empty() {
             return Ok("its distribution map stays as it is".to_owned());
@@ -49,11 +54,11 @@ impl Model {
         if let Some((_, down)) =
             database.sets.iter().zip(1..).take(before.len()).find(|(set, _)| !self.is_available(set))
         {
-            return Err(Objection::Unavailable(database.name.clone(), down).into());
+            return Err(DistributionError::Unavailable(database.name.clone(), down).into());
         }
         let purpose = if removed.is_empty() { Purpose::Resize } else { Purpose::Remove };
         let slots = deal(&database.map.slots, &sets);
-        self.database_mut(number).aim_at(slots, purpose, replace);
+        self.database_mut(number).set_goal(slots, purpose, replace);
         Ok(format!("its rows are distributed over {} replica sets instead of {}", sets.len(), before.len()))
     }
 
@@ -70,14 +75,14 @@ impl Model {
             }
             let target = self.newcomer(*new)?;
             if sets.clone().any(|set| self.members(set).any(|member| member.instance == *new)) {
-                return Err(Objection::InMap(database.name.clone(), target.full_name()).into());
+                return Err(DistributionError::InMap(database.name.clone(), target.full_name()).into());
             }
             // One after the other, so each has to fit beside those that are still there, too.
             let fits = |set| self.members(set).all(|member| member.instance != *old || self.fits(set, member, target));
             sets.try_for_each(|set| {
                 let moved = |member: &Element| replace.get(&member.instance).copied().unwrap_or(member.instance);
                 let posts: Vec<_> =
-                    self.members(set).map(|member| Post { instance: moved(member), ..member.post() }).collect();
+                    self.members(set).map(|member| MemberSpec { instance: moved(member), ..member.post() }).collect();
                 if fits(set) { self.check_apart(&posts) } else { Err(too_close(target)) }
             })?;
         }
@@ -93,10 +98,10 @@ impl Model {
             _ if self.is_leaving(number) => "is being deleted",
             _ => return Ok(instance),
         };
-        Err(Objection::NoPlace(format!("{} {why}", instance.full_name())).into())
+        Err(DistributionError::NoPlace(format!("{} {why}", instance.full_name())).into())
     }
 
-    fn check_apart(&self, posts: &[Post]) -> Result<(), Objection> {
+    fn check_apart(&self, posts: &[MemberSpec]) -> Result<(), DistributionError> {
         let unfit = (0..posts.len()).find(|at| !self.suits(posts[*at], &posts[..*at]));
         unfit.map_or(Ok(()), |at| Err(too_close(&self.instances[&posts[at].instance])))
     }
@@ -104,7 +109,7 @@ impl Model {
     pub(super) fn check_addition(&self, database: DatabaseNumber, instance: InstanceNumber) -> Result<(), Refused> {
         let name = self.newcomer(instance)?.full_name();
         if self.is_in_map(database, instance) {
-            return Err(Objection::InMap(self.databases[&database].name.clone(), name).into());
+            return Err(DistributionError::InMap(self.databases[&database].name.clone(), name).into());
         }
         Ok(())
     }
@@ -127,7 +132,11 @@ impl Model {
     }
 
     /// k of `hosts` that are apart from each other: those with the fewest copies of a database.
-    fn emptiest(&self, database: DatabaseNumber, mut hosts: Vec<&Instance>) -> Result<Vec<InstanceNumber>, Objection> {
+    fn emptiest(
+        &self,
+        database: DatabaseNumber,
+        mut hosts: Vec<&Instance>,
+    ) -> Result<Vec<InstanceNumber>, DistributionError> {
         let copies = || self.databases[&database].sets.iter().flat_map(|set| self.copies(set));
         hosts.sort_by_cached_key(|host| copies().filter(|copy| copy.instance == host.number).count());
         let (k, mut chosen) = (self.k() as usize, Vec::<&Instance>::new());
@@ -138,7 +147,7 @@ impl Model {
         }
         if chosen.len() < k {
             let names: Vec<String> = hosts.iter().map(|host| host.full_name()).collect();
-            return Err(Objection::NoPlace(format!(
+            return Err(DistributionError::NoPlace(format!(
                 "a replica set needs {k} running data instances on different hosts and in different data space groups; \
                  available: {}",
                 if names.is_empty() { "none".to_owned() } else { format!("only {}", names.join(", ")) }
@@ -148,27 +157,34 @@ impl Model {
         Ok(chosen.iter().map(|host| host.number).collect())
     }
 
-    fn add_set(&mut self, number: DatabaseNumber, copies: &[InstanceNumber], at: Millis) -> Result<SetId, Objection> {
+    fn add_set(
+        &mut self,
+        number: DatabaseNumber,
+        copies: &[InstanceNumber],
+        at: Millis,
+    ) -> Result<SetId, DistributionError> {
         let Database { sets, distribution, .. } = &self.databases[&number];
         let used = sets.iter().map(|set| set.id).chain(distribution.successions.iter().map(|ended| ended.set));
         let id = used.map(id_of).max().unwrap_or(0) + 1;
         if id >> ID_BITS != 0 || sets.len() >= SETS_MAX as usize {
-            return Err(Objection::NoPlace(format!("a database has at most {SETS_MAX} replica sets")));
+            return Err(DistributionError::NoPlace(format!("a database has at most {SETS_MAX} replica sets")));
         }
-        let set = self.found_set(number, id, copies, at)?;
+        let set = self.bootstrap_set(number, id, copies, at)?;
         self.database_mut(number).sets.push(set);
         Ok(id)
     }
 
     /// An empty set with its elements, led by the instance that leads the fewest of the database.
-    pub(super) fn found_set(
+    pub(super) fn bootstrap_set(
         &mut self,
         number: DatabaseNumber,
         id: SetId,
         copies: &[InstanceNumber],
         at: Millis,
-    ) -> Result<ReplicaSet, Objection> {
-        let posts = self.first_posts(copies, id_of(id) as usize).map_err(|missing| Objection::NoPlace(missing.why))?;
+    ) -> Result<ReplicaSet, DistributionError> {
+        let posts = self
+            .initial_members(copies, id_of(id) as usize)
+            .map_err(|missing| DistributionError::NoPlace(missing.why))?;
         self.check_apart(&posts)?;
         let leaders = || self.databases[&number].sets.iter().map(|set| self.elements[&set.preferred_leader].instance);
         let led = |place: &usize| leaders().filter(|leader| *leader == copies[*place]).count();
@@ -180,8 +196,8 @@ impl Model {
     }
 }
 
-fn too_close(instance: &Instance) -> Objection {
-    Objection::NoPlace(format!(
+fn too_close(instance: &Instance) -> DistributionError {
+    DistributionError::NoPlace(format!(
         "{} shares a host or a data space group with another element of the replica set",
         instance.full_name()
     ))

@@ -1,4 +1,4 @@
-//! Goals, from the marks that make them to the sets that leave when they are reached.
+//! Goals, from the pending changes that make them to the sets that leave when they are reached.
 
 use super::*;
 use crate::commands::command::Command;
@@ -22,23 +22,23 @@ fn change(model: &mut Model, change: Change) -> Result<Reply, u32> {
     model.apply(&Command::Distribute { name: "demo".into(), change, at_ms: THEN }).map_err(|refused| refused.number())
 }
 
-fn apply(model: &mut Model, marks: Marks) -> Result<(), u32> {
+fn apply(model: &mut Model, marks: PendingChanges) -> Result<(), u32> {
     let before = model.clone();
     change(model, Change::Apply(marks))
         .map(drop)
         .inspect_err(|_| assert_eq!(*model, before, "a refusal changes nothing"))
 }
 
-fn sets(number: u32) -> Marks {
-    Marks { sets: Some(number), ..Marks::default() }
+fn sets(number: u32) -> PendingChanges {
+    PendingChanges { sets: Some(number), ..PendingChanges::default() }
 }
 
 fn going(instances: &[InstanceNumber]) -> Departures {
     instances.iter().map(|instance| (*instance, None)).collect()
 }
 
-fn evict(instances: &[InstanceNumber]) -> Marks {
-    Marks { evict: going(instances), ..Marks::default() }
+fn evict(instances: &[InstanceNumber]) -> PendingChanges {
+    PendingChanges { evict: going(instances), ..PendingChanges::default() }
 }
 
 fn demo(model: &Model) -> &Database {
@@ -94,15 +94,15 @@ fn t29_sets_come_and_go_one_distribution_at_a_time() {
     assert_eq!(places(&model), [[1, 2, 3], [4, 5, 6], [1, 2, 3]]);
     assert_eq!((demo(&model).holders(), demo(&model).map.version), (vec![1], 1), "they have no slots yet");
     assert_eq!(apply(&mut model, sets(4)), Err(44));
-    assert_eq!(change(&mut model, Change::Mark(Marks::default())), Err(44));
+    assert_eq!(change(&mut model, Change::Mark(PendingChanges::default())), Err(44));
     carry_out(&mut model);
     assert_eq!((demo(&model).holders(), demo(&model).map.version), (vec![1, 2, 3], 2));
 
-    apply(&mut model, Marks { remove: going(&[4, 5, 6]), ..Marks::default() }).unwrap();
+    apply(&mut model, PendingChanges { remove: going(&[4, 5, 6]), ..PendingChanges::default() }).unwrap();
     assert_eq!(model.elements[&4].status, Loaded, "it serves until its rows have gone");
     carry_out(&mut model);
     assert_eq!((demo(&model).holders(), model.elements[&4].status), (vec![1, 3], EvictedLoaded));
-    apply(&mut model, Marks { add: [4, 5, 6].into(), ..Marks::default() }).unwrap();
+    apply(&mut model, PendingChanges { add: [4, 5, 6].into(), ..PendingChanges::default() }).unwrap();
     assert_eq!(demo(&model).sets[2].id, 4, "no id is given twice");
     assert_eq!(demo(&model).distribution.first_sets, Some(1));
 }
@@ -125,17 +125,32 @@ fn t96_t97_what_cannot_be_is_refused() {
     let mut model = loaded(6, 3, 2);
     assert_eq!(apply(&mut model, evict(&[4, 5])), Err(47));
     assert_eq!(apply(&mut model, evict(&[1, 2, 3, 4, 5, 6])), Err(48));
-    assert_eq!(apply(&mut model, Marks { sets: Some(3), ..evict(&[4, 5, 6]) }), Err(45));
-    assert_eq!(apply(&mut model, Marks { remove: going(&[1, 2, 3, 4, 5, 6]), ..Marks::default() }), Err(48));
-    assert_eq!(apply(&mut model, Marks { add: [1, 2, 3].into(), ..Marks::default() }), Err(46));
-    assert_eq!(change(&mut model, Change::Mark(Marks { add: [1].into(), ..Marks::default() })).map(drop), Err(46));
-    assert_eq!(apply(&mut model, Marks { remove: [(1, Some(2))].into(), ..Marks::default() }), Err(46));
+    assert_eq!(apply(&mut model, PendingChanges { sets: Some(3), ..evict(&[4, 5, 6]) }), Err(45));
     assert_eq!(
-        apply(&mut model, Marks { evict: [(4, Some(1)), (5, None), (6, None)].into(), ..Marks::default() }),
+        apply(&mut model, PendingChanges { remove: going(&[1, 2, 3, 4, 5, 6]), ..PendingChanges::default() }),
+        Err(48)
+    );
+    assert_eq!(apply(&mut model, PendingChanges { add: [1, 2, 3].into(), ..PendingChanges::default() }), Err(46));
+    assert_eq!(
+        change(&mut model, Change::Mark(PendingChanges { add: [1].into(), ..PendingChanges::default() })).map(drop),
+        Err(46)
+    );
+    assert_eq!(
+        apply(&mut model, PendingChanges { remove: [(1, Some(2))].into(), ..PendingChanges::default() }),
+        Err(46)
+    );
+    assert_eq!(
+        apply(
+            &mut model,
+            PendingChanges { evict: [(4, Some(1)), (5, None), (6, None)].into(), ..PendingChanges::default() }
+        ),
         Err(49)
     );
     assert_eq!(
-        apply(&mut model, Marks { remove: [(1, Some(4))].into(), only: [1].into(), ..Marks::default() }),
+        apply(
+            &mut model,
+            PendingChanges { remove: [(1, Some(4))].into(), only: [1].into(), ..PendingChanges::default() }
+        ),
         Err(49)
     );
     assert_eq!([0, 1025].map(|number| apply(&mut model, sets(number))), [Err(49); 2]);
@@ -143,7 +158,10 @@ fn t96_t97_what_cannot_be_is_refused() {
     assert_eq!(change(&mut model, Change::Revive(vec![(4, THEN)])), Err(51));
     (5..=6).for_each(|instance| instance_down(&mut model, instance));
     assert_eq!(apply(&mut model, sets(1)), Err(50));
-    assert_eq!(apply(&mut loaded(6, 3, 1), Marks { add: [4, 5].into(), ..Marks::default() }), Err(49));
+    assert_eq!(
+        apply(&mut loaded(6, 3, 1), PendingChanges { add: [4, 5].into(), ..PendingChanges::default() }),
+        Err(49)
+    );
     assert_eq!(apply(&mut testing::loaded(3, 3, None), sets(2)), Err(32));
 }
 
@@ -172,7 +190,7 @@ fn t10_t51_evicted_elements_leave_memory_and_the_map_and_stay_on_record() {
     assert_eq!(model.elements[&2].status, Destroying);
     report(&mut model, 2, &[(2, Destroyed, "")]);
     accept(&mut model, Command::CreateElements { name: "demo".into(), instance: "host2".into(), at_ms: THEN });
-    apply(&mut model, Marks { add: [2].into(), ..Marks::default() }).unwrap();
+    apply(&mut model, PendingChanges { add: [2].into(), ..PendingChanges::default() }).unwrap();
     assert_eq!(model.elements.keys().copied().collect::<Vec<_>>(), [1, 3, 4]);
 }
 
@@ -182,7 +200,7 @@ fn t93_a_replacement_has_the_number_and_the_slots_of_the_evicted_set() {
     let before = demo(&model).map.slots.clone();
     instance_down(&mut model, 2);
     assert!(next_steps(&model)[1].ends_with("quorate-admin dbDistribute demo -evict host2.instance1 -only 2 -apply"));
-    apply(&mut model, Marks { evict: [(2, Some(4))].into(), ..Marks::default() }).unwrap();
+    apply(&mut model, PendingChanges { evict: [(2, Some(4))].into(), ..PendingChanges::default() }).unwrap();
     carry_out(&mut model);
     assert_eq!((places(&model), model.elements[&2].status), (vec![vec![1], vec![4], vec![3]], Evicted));
     assert!(demo(&model).map.slots.iter().copied().map(id_of).eq(before));
@@ -206,14 +224,14 @@ fn a_revived_set_serves_with_one_copy_and_gets_the_others_when_there_are_hosts()
     for instance in 2..=3 {
         accept(&mut model, Command::InstanceUp { instance, incarnation: 2, start: None, at_ms: THEN });
     }
-    assert_eq!(crate::planning::planner::simulation::foresee(&model).unwrap().copies.len(), 2);
+    assert_eq!(crate::planning::planner::simulation::simulate(&model).unwrap().copies.len(), 2);
     assert_eq!(reconcile(&model, 2)[0].goal, desired_state::Goal::Unloaded, "what comes back is not loaded again");
 }
 
 #[test]
 fn a_loss_takes_back_the_distribution_that_is_under_way() {
     let mut model = loaded(3, 1, 2);
-    apply(&mut model, Marks { add: [3].into(), ..Marks::default() }).unwrap();
+    apply(&mut model, PendingChanges { add: [3].into(), ..PendingChanges::default() }).unwrap();
     apply(&mut model, evict(&[2])).unwrap();
     carry_out(&mut model);
     assert_eq!((places(&model), demo(&model).map.version), (vec![vec![1]], 3));
@@ -222,7 +240,7 @@ fn a_loss_takes_back_the_distribution_that_is_under_way() {
 #[test]
 fn a_goal_is_not_reached_before_the_named_instance_has_its_replacement() {
     let mut model = loaded(6, 3, 1);
-    apply(&mut model, Marks { remove: [(2, Some(5))].into(), ..Marks::default() }).unwrap();
+    apply(&mut model, PendingChanges { remove: [(2, Some(5))].into(), ..PendingChanges::default() }).unwrap();
     carry_out(&mut model);
     assert!(demo(&model).distribution.goal.is_some());
     let Next::Do(step) = planner::next(&model, THEN) else { panic!("nothing moves") };
@@ -243,10 +261,10 @@ fn an_eviction_is_recorded_and_warned_of_until_no_orphans_are_left() {
         change(model, Change::Reached { version, notes: Vec::new() }).unwrap();
     };
     let warnings = |model: &Model| database_status(model, "demo", &LiveView::default()).unwrap().warnings;
-    apply(&mut model, Marks { remove: [(3, None)].into(), ..Marks::default() });
+    apply(&mut model, PendingChanges { remove: [(3, None)].into(), ..PendingChanges::default() });
     assert!(model.databases[&1].distribution.lost_sets().is_empty() && warnings(&model).is_empty());
 
-    apply(&mut model, Marks { evict: [(2, None)].into(), ..Marks::default() });
+    apply(&mut model, PendingChanges { evict: [(2, None)].into(), ..PendingChanges::default() });
     let distribution = &model.databases[&1].distribution;
     assert_eq!((distribution.lost_sets(), &distribution.history.loss_times[..]), (vec![2], &[THEN][..]));
     assert!(warnings(&model)[0].ends_with("check: quorate-admin dbVerify demo -orphans"));

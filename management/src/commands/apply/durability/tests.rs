@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::commands::command::{Command, ElementReport};
-use crate::model::durability::{Attempt, Epoch, Recollection};
+use crate::model::durability::{Attempt, Epoch, RecoveryState};
 use crate::model::lifecycle::Status;
 use crate::model::{ElementNumber, ID_BITS, InstanceNumber, ReplicaSet};
 use crate::planning::desired_state::reconcile;
@@ -26,7 +26,7 @@ fn attempt(model: &mut Model, is_made: bool) -> Phase {
 /// Three instances with the elements 1 to 3 of set 1, and 4 to 6 of set 2.
 fn relaxed() -> Model {
     let mut model = testing::loaded(3, 3, Some(2));
-    model.level = ERAS_LEVEL;
+    model.level = GENERATIONS_LEVEL;
     assert_eq!(change(&mut model, Change::Set(0)), Ok(Phase::Changing));
     assert_eq!((relaxed_on(&model, 1), attempt(&mut model, true), relaxed_on(&model, 1)), (0, Phase::Relaxed, 2));
     model
@@ -38,7 +38,8 @@ fn relaxed_on(model: &Model, instance: InstanceNumber) -> usize {
 
 fn waits(model: &mut Model, element: ElementNumber, is_forgetful: bool, last: u64, epochs: &[u64]) {
     let epoch = |number: &u64| Epoch { number: *number, at: number * 10, time_ms: THEN, sets: vec![1, 2] };
-    let recollection = Some(Recollection { is_forgetful, last: (1, last), epochs: epochs.iter().map(epoch).collect() });
+    let recollection =
+        Some(RecoveryState { is_forgetful, last: (1, last), epochs: epochs.iter().map(epoch).collect() });
     let report = ElementReport {
         element,
         status: Status::WaitingForSeed,
@@ -134,9 +135,9 @@ fn a_minority_of_copies_is_taken_only_if_the_operator_insists() {
 #[test]
 fn rows_are_not_moved_at_durability_0() {
     use crate::commands::distribution::Change::Apply;
-    use crate::model::distribution::Marks;
+    use crate::model::distribution::PendingChanges;
     let mut model = relaxed();
-    let change_sets = Apply(Marks { sets: Some(3), ..Marks::default() });
+    let change_sets = Apply(PendingChanges { sets: Some(3), ..PendingChanges::default() });
     let resize = Command::Distribute { name: "demo".to_owned(), change: change_sets, at_ms: THEN };
     assert_eq!(model.apply(&resize).map_err(|refused| refused.number()), Err(63));
     assert_eq!(

@@ -19,7 +19,7 @@ fn remove(instance: InstanceNumber) -> Command {
     Command::RemoveManager { instance, at_ms: THEN }
 }
 
-fn taken(seats: Seats) -> Command {
+fn taken(seats: Memberships) -> Command {
     Command::SeatsTaken { seats, at_ms: THEN }
 }
 
@@ -30,19 +30,19 @@ fn t116_managers_are_added_one_at_a_time_up_to_five() {
         accept(&mut model, add(instance));
         assert!(matches!(accept(&mut model, add(instance)), Reply::Already { .. }));
         for other in [add(6), remove(1)] {
-            assert_eq!(model.apply(&other), Err(Objection::UnderWay(format!("host{instance}.instance1")).into()));
+            assert_eq!(model.apply(&other), Err(ManagerError::UnderWay(format!("host{instance}.instance1")).into()));
         }
         model.apply(&taken(model.seats())).unwrap();
     }
-    assert_eq!(model.apply(&add(6)), Err(Objection::TooMany.into()));
+    assert_eq!(model.apply(&add(6)), Err(ManagerError::TooMany.into()));
 }
 
 #[test]
 fn no_change_costs_the_majority() {
     let mut model = grid();
     [3, 4].into_iter().for_each(|instance| testing::instance_down(&mut model, instance));
-    assert_eq!(model.apply(&add(4)), Err(Objection::Down("host4.instance1".into()).into()));
-    assert_eq!(model.apply(&remove(2)), Err(Objection::Needed("host2.instance1".into()).into()));
+    assert_eq!(model.apply(&add(4)), Err(ManagerError::Down("host4.instance1".into()).into()));
+    assert_eq!(model.apply(&remove(2)), Err(ManagerError::Needed("host2.instance1".into()).into()));
     accept(&mut model, remove(3));
 }
 
@@ -60,11 +60,11 @@ fn seats_stay_until_the_upgrade_is_finalised() {
     assert_eq!([add(4), remove(3)].map(|command| model.apply(&command).unwrap_err().number()), [32, 32]);
 }
 
-/// Operators give and take seats while instances die and return, and the active manager dies between changing the voters and recording that, or
-/// records it late and twice.
+/// Operators give and take memberships while instances die and return, and the active manager dies between changing the
+/// voters and recording that, or records it late and twice.
 #[test]
 fn every_voter_has_a_seat_whatever_is_interrupted() {
-    let members = |seats: &Seats, stages: &[Stage]| -> BTreeSet<u64> {
+    let members = |seats: &Memberships, stages: &[Stage]| -> BTreeSet<u64> {
         seats.values().filter(|seat| stages.contains(&seat.stage)).map(|seat| seat.member).collect()
     };
     for seed in 1..=300_u64 {
@@ -97,6 +97,10 @@ fn every_voter_has_a_seat_whatever_is_interrupted() {
             seated = now;
         }
         model.apply(&taken(model.seats())).unwrap();
-        assert_eq!(model.at_rest(&model.seats()), Ok(()), "seed {seed}: one undisturbed round ends any change");
+        assert_eq!(
+            model.check_no_membership_change(&model.seats()),
+            Ok(()),
+            "seed {seed}: one undisturbed round ends any change"
+        );
     }
 }

@@ -7,8 +7,8 @@ use crate::commands::command::Command;
 use crate::model::ElementNumber;
 use crate::model::lifecycle::Target;
 use crate::model::moves::Outcome;
-use crate::planning::desired_state::{ElementOrder, Goal, reconcile};
-use crate::planning::planner::simulation::foresee;
+use crate::planning::desired_state::{DesiredElement, Goal, reconcile};
+use crate::planning::planner::simulation::simulate;
 use crate::planning::planner::{Next, is_applied, next};
 use crate::testing::{self, THEN, accept, dice, instance_down, spec};
 
@@ -32,7 +32,7 @@ fn join(model: &mut Model, spec: InstanceSpec) {
 }
 
 fn delete(model: &mut Model, instance: InstanceNumber) {
-    change(model, Change::Apply(Wishes { leaving: [instance].into(), ..Wishes::default() }));
+    change(model, Change::Apply(DesiredTopology { leaving: [instance].into(), ..DesiredTopology::default() }));
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn t64_no_plan_puts_two_copies_on_one_host_or_into_one_group() {
     join(&mut model, InstanceSpec { host: "host1".into(), name: "other".into(), ..spec(4) });
     join(&mut model, InstanceSpec { data_space_group: Some(2), ..spec(5) });
     delete(&mut model, 3);
-    assert!(foresee(&model).unwrap().obstacle.unwrap().contains("needs one more running data instance"));
+    assert!(simulate(&model).unwrap().obstacle.unwrap().contains("needs one more running data instance"));
     let other = Command::CreateDatabase { name: "other".into(), replica_sets: None, isolation: None, at_ms: THEN };
     assert_eq!(model.apply(&other).unwrap_err().number(), 7);
     join(&mut model, spec(6));
@@ -52,7 +52,7 @@ fn t64_no_plan_puts_two_copies_on_one_host_or_into_one_group() {
         "remove host3.instance1 from the management instances",
         "delete instance host3.instance1",
     ];
-    assert_eq!(foresee(&model).unwrap().steps, steps);
+    assert_eq!(simulate(&model).unwrap().steps, steps);
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn a_fourth_and_a_fifth_host_get_their_share_with_the_fewest_moves() {
     let mut model = grid(3, 20);
     for (instance, moves) in [(4, 15), (5, 24)] {
         join(&mut model, spec(instance));
-        assert_eq!(foresee(&model).unwrap().copies.len(), moves);
+        assert_eq!(simulate(&model).unwrap().copies.len(), moves);
     }
     accept(
         &mut model,
@@ -74,9 +74,9 @@ fn the_only_copy_is_not_deleted_with_its_instance_unless_its_database_is_destroy
     let mut model = grid(1, 3);
     instance_down(&mut model, 3);
     delete(&mut model, 3);
-    assert_eq!(foresee(&model).unwrap().obstacle.unwrap(), "replica set 3 of database demo has no majority");
+    assert_eq!(simulate(&model).unwrap().obstacle.unwrap(), "replica set 3 of database demo has no majority");
     model.databases.get_mut(&1).unwrap().target = Target::Destroyed;
-    assert_eq!(foresee(&model).unwrap().obstacle, None);
+    assert_eq!(simulate(&model).unwrap().obstacle, None);
 }
 
 #[test]
@@ -87,16 +87,16 @@ fn copies_that_are_still_on_their_way_replace_no_instance() {
     world.manage();
     let model = &mut world.model;
     instance_down(model, 1);
-    assert!(matches!(model.may_go_back(spec(1).identity), Err(crate::planning::old_copy::Obstacle::Moving(_))));
+    assert!(matches!(model.may_go_back(spec(1).identity), Err(crate::planning::old_copy::OldCopyError::Moving(_))));
     delete(model, 1);
-    assert_eq!(foresee(model).unwrap().obstacle.unwrap(), "replica set 1 of database demo has no majority");
+    assert_eq!(simulate(model).unwrap().obstacle.unwrap(), "replica set 1 of database demo has no majority");
 }
 
 /// Why `instanceReplace` would be refused.
 fn objection_to_replacing(model: &Model, instance: InstanceNumber) -> Option<String> {
     let (mut model, expected) = (model.clone(), [("host99.instance1".to_owned(), spec(99))].into());
-    change(&mut model, Change::Apply(Wishes { expected, leaving: [instance].into(), k: None, hosts: None }));
-    foresee(&model).unwrap().obstacle
+    change(&mut model, Change::Apply(DesiredTopology { expected, leaving: [instance].into(), k: None, hosts: None }));
+    simulate(&model).unwrap().obstacle
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn the_copy_that_stays_when_k_falls_is_not_replaced_while_the_others_may_have_lo
 }
 
 fn set_k(model: &mut Model, k: u32) {
-    change(model, Change::Apply(Wishes { k: Some(k), ..Wishes::default() }));
+    change(model, Change::Apply(DesiredTopology { k: Some(k), ..DesiredTopology::default() }));
 }
 
 #[test]
@@ -137,14 +137,14 @@ fn two_copies_come_at_once_and_only_where_hosts_suffice() {
     let mut model = grid(1, 1);
     set_k(&mut model, 3);
     assert_eq!(
-        foresee(&model).unwrap().steps,
+        simulate(&model).unwrap().steps,
         ["change replica set 1 of database demo: add a copy on host2.instance1, add a copy on host3.instance1"]
     );
     set_k(&mut model, 5);
-    assert!(foresee(&model).unwrap().obstacle.unwrap().contains("one more running data instance"));
+    assert!(simulate(&model).unwrap().obstacle.unwrap().contains("one more running data instance"));
     join(&mut model, InstanceSpec { data_space_group: Some(5), ..spec(4) });
     change(&mut model, Change::Cancel);
-    assert!(foresee(&model).unwrap().steps.is_empty());
+    assert!(simulate(&model).unwrap().steps.is_empty());
     accept(
         &mut model,
         Command::CreateDatabase { name: "other".into(), replica_sets: None, isolation: None, at_ms: THEN },
@@ -155,12 +155,12 @@ fn two_copies_come_at_once_and_only_where_hosts_suffice() {
 fn a_witness_takes_the_place_of_a_copy_on_an_instance_of_its_own() {
     let mut model = grid(3, 3);
     set_k(&mut model, 2);
-    assert!(foresee(&model).unwrap().obstacle.unwrap().contains("for its witness"));
+    assert!(simulate(&model).unwrap().obstacle.unwrap().contains("for its witness"));
     join(
         &mut model,
         InstanceSpec { host: "host3".into(), name: "small".into(), data: false, management: true, ..spec(4) },
     );
-    let plan = foresee(&model).unwrap();
+    let plan = simulate(&model).unwrap();
     assert_eq!(
         plan.steps,
         [1, 2, 3].map(|set| format!(
@@ -196,7 +196,7 @@ fn a_witness_makes_way_for_a_copy_while_both_copies_are_there() {
         let mut model = model.clone();
         model.instances.values_mut().zip(groups).for_each(|(known, group)| known.spec.data_space_group = Some(group));
         wish(&mut model);
-        foresee(&model).unwrap()
+        simulate(&model).unwrap()
     };
     for plan in [planned([1, 2, 1, 2], &|model| delete(model, 1)), planned([1, 2, 3, 2], &|model| set_k(model, 3))] {
         assert_eq!(plan.obstacle, None);
@@ -230,8 +230,8 @@ fn an_instance_of_a_group_that_is_left_from_a_higher_k_is_replaced() {
     world.heal();
     let successor = InstanceSpec { data_space_group: Some(3), ..spec(6) };
     let expected = [("host6.instance1".to_owned(), successor.clone())].into();
-    change(&mut world.model, Change::Apply(Wishes { expected, leaving: [3].into(), k: None, hosts: None }));
-    assert_eq!(foresee(&world.model).unwrap().obstacle, None);
+    change(&mut world.model, Change::Apply(DesiredTopology { expected, leaving: [3].into(), k: None, hosts: None }));
+    assert_eq!(simulate(&world.model).unwrap().obstacle, None);
     join(&mut world.model, successor);
     world.heal();
     assert!(world.model.topology.is_over(3));
@@ -250,7 +250,8 @@ fn a_change_beside_a_dead_host_is_applied_although_the_work_is_not_even() {
         instance_down(&mut world.model, 1);
         wish(&mut world.model);
         for _ in 0..50 {
-            let at_rest = world.model.topology.wanted == Wishes::default() && world.model.moves().next().is_none();
+            let at_rest =
+                world.model.topology.wanted == DesiredTopology::default() && world.model.moves().next().is_none();
             assert!(at_rest || !is_applied(&world.model));
             world.round();
         }
@@ -273,7 +274,7 @@ fn a_witness_stands_in_for_no_copy() {
 fn t142_a_host_goes_with_its_last_instance() {
     let mut model = grid(3, 1);
     delete(&mut model, 3);
-    assert!(foresee(&model).unwrap().obstacle.is_some(), "its copy has nowhere to go");
+    assert!(simulate(&model).unwrap().obstacle.is_some(), "its copy has nowhere to go");
     let mut world = World::new(model);
     world.heal();
     assert!(world.model.instances_named("host3").is_empty());
@@ -282,7 +283,7 @@ fn t142_a_host_goes_with_its_last_instance() {
 /// The model, and what it only hears of: the orders that each instance has, and the voters in each set's own log.
 struct World {
     model: Model,
-    orders: BTreeMap<InstanceNumber, Vec<ElementOrder>>,
+    orders: BTreeMap<InstanceNumber, Vec<DesiredElement>>,
     /// Two sets of them during a joint change.
     voters: BTreeMap<u32, Vec<BTreeSet<ElementNumber>>>,
     /// Where each set is led, and whether that instance has had orders since.
@@ -373,8 +374,9 @@ impl World {
         self.hear();
     }
 
-    /// Operators empty the directory of an instance whose replacement was accepted, so it must be refused for all that are down and needed for a majority of
-    /// those who really vote. Answers for how many of them the members in the model do not show that.
+    /// Operators empty the directory of an instance whose replacement was accepted, so it must be refused for all that
+    /// are down and needed for a majority of those who really vote. Answers for how many of them the members in the
+    /// model do not show that.
     fn check_replacements(&self, seed: u64) -> usize {
         let model = &self.model;
         let host = |voter: &ElementNumber| &model.instances[&model.elements[voter].instance];
