@@ -16,7 +16,7 @@ use crate::commands::distribution::{Change, DistributionError};
 use crate::commands::{Command, Refused};
 use crate::model::distribution::{Departures, Distribution, PendingChanges, Purpose, SetRemoval};
 use crate::model::layout::SETS_MAX;
-use crate::model::{Database, ElementNumber, Instance, InstanceNumber, Model, ReplicaSet, SetId};
+use crate::model::{Database, ElementNumber, Instance, InstanceNumber, Model, ReplicaSet};
 
 /// How long `-resync` waits for a distribution that is about to end.
 const RESYNC_MAX: Duration = Duration::from_secs(5);
