@@ -384,9 +384,13 @@ async fn clients_prove_their_roles_and_no_secret_is_shown() {
         (&prompt, url("localhost", "ann") + "&channel_binding=require", PASSWORD, "ann\n"),
         (&prompt, url("localhost", "ann") + "&channel_binding=require&sslmode=disable", PASSWORD, ""),
         (&prompt, url("127.0.0.1", "ann"), PASSWORD, ""),
+        (&prompt, url("localhost", "ann") + "&sslnegotiation=direct&channel_binding=require", PASSWORD, "ann\n"),
+        (&prompt, format!("postgres://ann@localhost:{port}/{DATABASE}?sslrootcert=system"), PASSWORD, "ann\n"),
+        (&prompt, format!("postgres://ann@127.0.0.1:{port}/{DATABASE}?sslrootcert=system"), PASSWORD, ""),
     ] {
         let mut command = tokio::process::Command::new::<&std::path::PathBuf>(&program[0]);
         command.args(&program[1..]).args(["-At", &url, "-c", "SELECT current_user"]).env("PGPASSWORD", password);
+        command.env("SSL_CERT_FILE", ann.join("ca.crt"));
         let output = command.stdin(Stdio::null()).output().await.unwrap();
         assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{url}: {output:?}");
     }
