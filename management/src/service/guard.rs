@@ -1,57 +1,25 @@
-//! Who may give which command, and the audit log.
+//! Authorization of admin commands, and the audit log.
 //!
-//! Every request passes here before the service sees it. The list below has to name every call of the contract, or this does not compile. The
-//! server says who calls by a [`Caller`] in the request's extensions; a request without one is refused.
+//! Every request passes here before the service sees it. The list below has to name every call of the contract, or this
+//! does not compile. The server says who calls by a [`Caller`] in the request's extensions; a request without one is
+//! refused.
 
 use std::sync::Arc;
 
 use quorate_proto::{self as proto, admin as pb};
 use serde::Serialize;
 use serde_json::json;
-use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response, Status as GrpcStatus};
 
-use super::{AdminService, Port};
-use crate::keys::Proof;
+use super::admin::AdminService;
+use super::caller::{AccessLevel, Caller, ON_BEHALF_OF};
+use super::port::Port;
 
-/// In a forwarded request: who gave it, and its proof. The instance that was asked may be behind with what counts.
-const ON_BEHALF_OF: &str = "quorate-caller-bin";
 /// The number of the refusal for want of rights.
 const NOT_PERMITTED: u32 = 72;
+
 /// Bytes of a request that the audit log shows.
 const AUDITED_BYTES_MAX: usize = 16 << 10;
-
-/// What a caller may do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Clearance {
-    /// Nothing.
-    None,
-    /// What changes nothing.
-    Viewer,
-    /// Everything.
-    Operator,
-    /// Everything, also in the name of an operator.
-    Instance,
-}
-
-/// Who is at the other end of a connection.
-#[derive(Clone, Debug)]
-pub struct Caller {
-    /// For people: who, and from where.
-    pub name: String,
-    /// What it may do.
-    pub clearance: Clearance,
-    /// How it has shown that, if at all.
-    pub proof: Option<Proof>,
-}
-
-/// Has a request that is passed on say who gave it.
-pub(super) fn on_behalf_of<Q>(original: &Request<Q>, copy: &mut Request<Q>) {
-    if let Some(caller) = original.extensions().get::<Caller>() {
-        let named = json!([caller.name, caller.proof]).to_string();
-        copy.metadata_mut().insert_bin(ON_BEHALF_OF, MetadataValue::from_bytes(named.as_bytes()));
-    }
-}
 
 /// The operators' service behind its guard.
 #[derive(Debug)]
@@ -69,18 +37,18 @@ impl<P: Port> Guarded<P> {
         mut request: Request<Q>,
         serve: impl FnOnce(Request<Q>) -> F,
     ) -> Result<Response<T>, GrpcStatus> {
-        let nobody = || Caller { name: "nobody".to_owned(), clearance: Clearance::None, proof: None };
+        let nobody = || Caller { name: "nobody".to_owned(), clearance: AccessLevel::None, proof: None };
         let mut caller = request.extensions().get::<Caller>().cloned().unwrap_or_else(nobody);
         let named = request.metadata().get_bin(ON_BEHALF_OF).and_then(|name| name.to_bytes().ok());
-        let named = named.filter(|_| caller.clearance == Clearance::Instance);
+        let named = named.filter(|_| caller.clearance == AccessLevel::Instance);
         let holds = |caller: &Caller| caller.proof.as_ref().is_none_or(|proof| self.0.port.takes(proof));
         let (mut still_holds, mut via) = (holds(&caller), None);
         if let Some((name, proof)) = named.and_then(|named| serde_json::from_slice(&named).ok()) {
-            via = Some(std::mem::replace(&mut caller, Caller { name, clearance: Clearance::Operator, proof }).name);
+            via = Some(std::mem::replace(&mut caller, Caller { name, clearance: AccessLevel::Operator, proof }).name);
             still_holds &= holds(&caller);
         }
         let is_allowed =
-            still_holds && caller.clearance >= if only_looks { Clearance::Viewer } else { Clearance::Operator };
+            still_holds && caller.clearance >= if only_looks { AccessLevel::Viewer } else { AccessLevel::Operator };
         if is_allowed && only_looks {
             request.extensions_mut().insert(caller);
             return serve(request).await;
@@ -88,7 +56,7 @@ impl<P: Port> Guarded<P> {
         let mut said = json!(request.get_ref());
         if let Some(fields) = said.as_object_mut() {
             fields.remove("verifier");
-            // What is refused may have credentials anywhere in it.
+            // A refused location may have credentials anywhere in it.
             if let Some(location) =
                 fields.get_mut("location").filter(|url| url.as_str().is_some_and(|url| url.contains(['@', '?'])))
             {

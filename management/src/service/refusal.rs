@@ -1,10 +1,10 @@
-//! What operators' tools are told of a failure: the gRPC status, with number, text and advice.
+//! Converts errors into gRPC statuses with a number, a message and a hint.
 
 use quorate_proto as proto;
 use tonic::{Code, Status as GrpcStatus};
 
-use super::PortError;
-use crate::command::Refused;
+use super::port::PortError;
+use crate::commands::Refused;
 
 /// The gRPC status of a failure.
 pub(super) fn refusal(error: PortError) -> GrpcStatus {

@@ -1,16 +1,19 @@
 //! `dbSwitch`: an instance is to lead replica sets, if it is fit for that.
 //!
-//! Only the preferred leader is recorded. The set's leader hands over when it sees that, after it has looked once more whether the other one can take it.
+//! Only the preferred leader is recorded. The set's leader hands over when it sees that, after it has looked once more
+//! whether the other one can take it.
 
 use quorate_proto::admin as pb;
 
-use super::{AdminService, Port, PortError, loaded};
-use crate::command::{Command, Refused};
-use crate::inquiry;
+use super::admin::{AdminService, loaded};
+use super::inquiry;
+use super::live::LiveView;
+use super::port::{Port, PortError};
+use crate::commands::{Command, Refused};
 use crate::model::{Element, Instance, Model};
-use crate::status::LiveView;
 
-/// So many entries an element may be behind its set. The copies are not asked at the same moment, and a busy set goes on meanwhile.
+/// So many entries an element may be behind its set. The copies are not asked at the same moment, and a busy set goes
+/// on meanwhile.
 const BEHIND_MAX: u64 = 1000;
 
 /// Why an instance should not lead with this element.
@@ -67,7 +70,7 @@ impl<P: Port> AdminService<P> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lifecycle::Status;
+    use crate::model::lifecycle::Status;
     use crate::testing;
 
     #[test]
