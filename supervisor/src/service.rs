@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use quorate_config::{PeerTls, Role};
 use quorate_management::Model;
-use quorate_management::orders::Orders;
-use quorate_management::service::{Caller, Clearance};
+use quorate_management::planning::desired_state::DesiredState;
+use quorate_management::service::{AccessLevel, Caller};
 use quorate_proto::Refused;
 use quorate_proto::supervisor::{self as pb, Supervisor, SupervisorServer};
 use quorate_tls::{Accepted, Credentials, Kind, Protocol, Stream};
@@ -41,7 +41,8 @@ struct Authenticator {
 
 /// The newest management model that any of the instances has saved.
 fn newest_model(instances: &[Handle]) -> Option<Box<Model>> {
-    let model_of = |supervised: &Handle| presence::read::<Orders>(&supervised.config.data.join("orders")).ok()??.model;
+    let model_of =
+        |supervised: &Handle| presence::read::<DesiredState>(&supervised.config.data.join("orders")).ok()??.model;
     tokio::task::block_in_place(|| {
         instances.iter().filter_map(model_of).max_by_key(|model| (model.era, model.sequence))
     })
@@ -75,7 +76,7 @@ impl Authenticator {
             _ if peer_tls == PeerTls::Require => {
                 return refuse_operator(socket.into(), quorate_proto::NEEDS_CERTIFICATE).await.map(|()| None);
             }
-            _ => return Ok(Some((socket.into(), caller("somebody", Clearance::Operator)))),
+            _ => return Ok(Some((socket.into(), caller("somebody", AccessLevel::Operator)))),
         };
         let Accepted { stream, protocol: Some(Protocol::Admin), caller: Some(subject), .. } =
             own.accept_member(socket).await?
@@ -85,8 +86,8 @@ impl Authenticator {
         // Earlier revocations stay in force while the disk is missing.
         newest_model(&self.instances).into_iter().for_each(|model| own.refuse(model.refused_keys()));
         let clearance = match subject.kind.filter(|_| !own.refuses(&subject.key)) {
-            Some(Kind::Operator | Kind::Instance) => Clearance::Operator,
-            Some(Kind::Viewer) => Clearance::Viewer,
+            Some(Kind::Operator | Kind::Instance) => AccessLevel::Operator,
+            Some(Kind::Viewer) => AccessLevel::Viewer,
             _ => {
                 return refuse_operator(
                     stream,
@@ -197,7 +198,7 @@ impl Supervisor for Service {
         let outcome = match command {
             None => Ok(String::new()),
             Some(command) => {
-                let is_allowed = caller.clearance >= Clearance::Operator;
+                let is_allowed = caller.clearance >= AccessLevel::Operator;
                 tracing::info!(caller = caller.name, instance, action, force, is_allowed, "an operator's command");
                 if !is_allowed {
                     return Err(refusal(

@@ -4,8 +4,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
-use quorate_management::durability::{Attempt, Phase};
-use quorate_management::orders::DurabilityOrder;
+use quorate_management::model::durability::{Attempt, Phase};
+use quorate_management::planning::desired_state::DesiredDurability;
 use quorate_sql::storage;
 use quorate_txn::clock::Timestamp;
 use tokio::sync::Notify;
@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 /// The durability state of one database.
 #[derive(Default)]
 pub(crate) struct Durability {
-    order: RwLock<DurabilityOrder>,
+    order: RwLock<DesiredDurability>,
     /// Signals a change of the desired durability.
     pub(crate) news: Notify,
     attempt: Mutex<Option<Attempt>>,
@@ -24,14 +24,14 @@ pub(crate) struct Durability {
 }
 
 impl Durability {
-    pub(crate) fn take_order(&self, order: Option<DurabilityOrder>) {
+    pub(crate) fn take_order(&self, order: Option<DesiredDurability>) {
         let order = order.unwrap_or_default();
         if std::mem::replace(&mut *self.order.write(), order) != order {
             self.news.notify_one();
         }
     }
 
-    pub(crate) fn order(&self) -> DurabilityOrder {
+    pub(crate) fn order(&self) -> DesiredDurability {
         *self.order.read()
     }
 
@@ -45,13 +45,13 @@ impl Durability {
 
     /// Whether the phase ends with an epoch that this gateway has not made yet.
     pub(crate) fn awaits_epoch(&self) -> bool {
-        let DurabilityOrder { phase, since, .. } = self.order();
+        let DesiredDurability { phase, since, .. } = self.order();
         matches!(phase, Phase::Changing | Phase::ReadOnly)
             && *self.attempt.lock() != Some(Attempt { since, is_made: true })
     }
 
     /// Records the outcome of an attempt that began under `order`.
-    pub(crate) fn note_attempt(&self, order: DurabilityOrder, is_made: bool) {
+    pub(crate) fn note_attempt(&self, order: DesiredDurability, is_made: bool) {
         *self.attempt.lock() = (order.phase != Phase::Synced).then_some(Attempt { since: order.since, is_made });
     }
 

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures::future::{join_all, try_join_all};
-use quorate_management::durability::Phase;
+use quorate_management::model::durability::Phase;
 use quorate_management::model::id_of;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::storage;

@@ -3,14 +3,15 @@
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
-use quorate_management::roles as recorded;
+use quorate_management::model::roles as recorded;
 use quorate_sql::catalog::{GridRole, Roles, RolesChange};
 use quorate_sql::error::Error;
 use quorate_sql::parse::Verifier;
 use tokio::sync::watch;
 
 /// Proposes a change to management, and briefly waits for all instances to learn of it.
-pub type Propose = Box<dyn Fn(recorded::Change) -> BoxFuture<'static, Result<(), Error>> + Send + Sync>;
+pub type Propose =
+    Box<dyn Fn(quorate_management::commands::roles::Change) -> BoxFuture<'static, Result<(), Error>> + Send + Sync>;
 
 /// The roles of the newest desired state.
 #[derive(Default)]
@@ -75,6 +76,6 @@ impl RoleCache {
         };
         let roles = roles.into_iter().map(|(name, role)| (name, role.map(to_record))).collect();
         let propose = self.propose.get().ok_or_else(|| Error::retry("the instance is starting"))?;
-        propose(recorded::Change::Replace { version, roles, by }).await
+        propose(quorate_management::commands::roles::Change::Replace { version, roles, by }).await
     }
 }

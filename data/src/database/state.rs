@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use parking_lot::RwLock;
 use quorate_management::FeatureLevel;
 use quorate_management::model::{DistributionMap, Isolation};
-use quorate_management::orders::DatabaseDirectory;
+use quorate_management::planning::desired_state::DatabaseDirectory;
 use quorate_sql::board::Board;
 use quorate_sql::catalog::{DESCRIPTOR_LEVEL, Description};
 use quorate_sql::databases::Ctype;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_backup::{Destination as _, Error as BackupError, Origin, Record, Source as _};
 use quorate_gateway::TokioTimer;
-use quorate_management::databases::RequestId;
+use quorate_management::model::options::RequestId;
 use quorate_sql::board::SessionDefault;
 use quorate_sql::catalog::{Rights, oids};
 use quorate_sql::error::Error;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_management::FeatureLevel;
-use quorate_management::orders::DatabaseDirectory;
+use quorate_management::planning::desired_state::DatabaseDirectory;
 use quorate_txn::clock::Clock;
 use quorate_txn::coordinator::Config;
 use quorate_txn::protocol::GatewayId;

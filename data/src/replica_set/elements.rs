@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use quorate_files::bytes_of;
-use quorate_management::durability::Recollection;
-use quorate_management::inquiry::{Holding, Remains};
-use quorate_management::orders::{ElementOrder, Goal};
-use quorate_management::topology::moves::Outcome;
+use quorate_management::model::durability::RecoveryState;
+use quorate_management::model::moves::Outcome;
+use quorate_management::planning::desired_state::{DesiredElement, Goal};
+use quorate_management::service::messages::{SurvivingCopy, TransactionLocks};
 use quorate_management::{ElementNumber, ElementReport, Status};
 use quorate_proto::admin::ElementDetails;
 use quorate_raft::GroupId;
@@ -49,7 +49,7 @@ pub struct Elements {
 }
 
 struct Entry {
-    order: Mutex<ElementOrder>,
+    order: Mutex<DesiredElement>,
     state: Mutex<State>,
     news: Notify,
     /// The desired state no longer lists the element: its management generation has ended, or its instance was deleted.
@@ -73,12 +73,12 @@ struct State {
     /// This process created its files, so it had nothing to catch up with unless it received a snapshot.
     made: bool,
     /// Its contents when it last began to wait for seed.
-    waiting: Option<Arc<(Recollection, Remains)>>,
+    waiting: Option<Arc<(RecoveryState, SurvivingCopy)>>,
 }
 
 impl State {
     /// Its contents, if it is waiting for seed.
-    fn has(&self) -> Option<&(Recollection, Remains)> {
+    fn has(&self) -> Option<&(RecoveryState, SurvivingCopy)> {
         self.waiting.as_deref().filter(|_| self.status == Status::WaitingForSeed)
     }
 
@@ -124,7 +124,7 @@ impl Elements {
     }
 
     /// Disables fsync for the logs of relaxed elements, and makes all other logs durable. Blocks if that is a change.
-    fn relax(&self, orders: &[ElementOrder]) {
+    fn relax(&self, orders: &[DesiredElement]) {
         let relaxed = orders.iter().filter(|order| order.is_relaxed && !self.stop.is_cancelled());
         let groups = relaxed.map(|order| GroupId { database: order.database, set: order.set }).collect();
         if let Err(error) = self.context.raft.log().relax(groups) {
@@ -134,7 +134,7 @@ impl Elements {
 
     /// Adopts a new desired state. Durability changes at once; all other steps run in the background. Starts nothing
     /// after shutdown has begun.
-    pub fn take_orders(self: &Arc<Self>, orders: &[ElementOrder]) {
+    pub fn take_orders(self: &Arc<Self>, orders: &[DesiredElement]) {
         self.relax(orders);
         let mut entries = self.entries.lock();
         if self.stop.is_cancelled() {
@@ -189,7 +189,7 @@ impl Elements {
 
     /// Removes an unloaded element that management no longer lists. Its files stay, since nobody ordered their
     /// deletion.
-    fn release_forgotten(&self, entry: &Entry, order: &ElementOrder) -> bool {
+    fn release_forgotten(&self, entry: &Entry, order: &DesiredElement) -> bool {
         let mut entries = self.entries.lock();
         let forgotten = entry.forgotten.load(Ordering::Relaxed);
         if forgotten {
@@ -286,7 +286,7 @@ impl Elements {
     }
 
     /// The locks and prepared writes in the sets of a database that this instance leads.
-    pub fn holdings(&self, database: u32) -> Vec<Holding> {
+    pub fn holdings(&self, database: u32) -> Vec<TransactionLocks> {
         let serving: Vec<(SetId, Arc<Element>)> = {
             let serving = self.serving.read();
             let of_database = serving.iter().filter(|((of, _), _)| *of == database);
@@ -294,7 +294,7 @@ impl Elements {
         };
         let told = serving.into_iter().filter_map(|(set, element)| Some((set, element.replica().holdings()?)));
         told.flat_map(|(set, holdings)| {
-            holdings.into_iter().map(move |(txn, holding)| Holding {
+            holdings.into_iter().map(move |(txn, holding)| TransactionLocks {
                 replica_set: set,
                 transaction: txn.0,
                 gateway: txn.gateway().instance(),
@@ -308,7 +308,7 @@ impl Elements {
 
     /// The contents of this instance's replicas of a database that are running or waiting for seed. For the `lost`
     /// sets, unapplied log entries are included. Reads files.
-    pub fn remains(&self, database: u32, lost: &[SetId]) -> Result<Vec<Remains>, String> {
+    pub fn remains(&self, database: u32, lost: &[SetId]) -> Result<Vec<SurvivingCopy>, String> {
         let serving = self.serving.read().clone();
         let copies = serving.iter().filter(|((of, _), _)| *of == database);
         let told = copies.map(|((_, set), element)| revival::remains(&self.context, element, lost.contains(set)));
@@ -337,7 +337,7 @@ impl Elements {
     }
 
     /// Whether another local element of the same set, a predecessor or successor, satisfies `is`.
-    fn another(&self, order: &ElementOrder, is: impl Fn(ElementNumber, Status) -> bool) -> bool {
+    fn another(&self, order: &DesiredElement, is: impl Fn(ElementNumber, Status) -> bool) -> bool {
         self.entries.lock().values().any(|entry| {
             let (element, database, set) = {
                 let other = entry.order.lock();

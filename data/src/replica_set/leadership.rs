@@ -8,7 +8,8 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use quorate_management::orders::{ElementOrder, MemberPlace};
+use quorate_management::model::moves::MemberPlace;
+use quorate_management::planning::desired_state::DesiredElement;
 use quorate_raft::Group;
 use quorate_txn::element::ReplicaSet;
 use tokio::time::Instant;
@@ -58,7 +59,7 @@ impl LeadershipTransfer {
         &mut self,
         element: &Element,
         group: &Group,
-        order: &ElementOrder,
+        order: &DesiredElement,
         context: &ElementContext,
     ) {
         let (peers, replica) = (context.raft.peers(), element.replica());

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use quorate_management::ElementNumber;
-use quorate_management::orders::ElementOrder;
-use quorate_management::upgrade::FIRST_LEVEL;
+use quorate_management::model::level::FIRST_LEVEL;
+use quorate_management::planning::desired_state::DesiredElement;
 use quorate_raft::Group;
 use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::{GatewayId, GatewayStatus, Operation, Request, Sender, TxnId};
@@ -63,7 +63,7 @@ fn due(at: &mut Option<Instant>, interval: Duration) -> bool {
 
 /// Tells a leader that the gateways of deleted instances have ended, as their restart would. The leader logs this once,
 /// releases their locks and rejects their late requests.
-async fn end_departed(element: &Element, order: &ElementOrder) {
+async fn end_departed(element: &Element, order: &DesiredElement) {
     for instance in order.steering.iter().flat_map(|steering| &steering.departed) {
         let gateway = GatewayId::new(*instance, GatewayId(u32::MAX).incarnation());
         let sender =
@@ -83,7 +83,7 @@ impl Maintenance {
     pub(crate) async fn perform(
         &mut self,
         element: &Arc<Element>,
-        order: &ElementOrder,
+        order: &DesiredElement,
         confirmed: Option<Instant>,
         context: &ElementContext,
     ) {
@@ -128,7 +128,7 @@ impl Maintenance {
         &mut self,
         element: &Element,
         group: &Group,
-        order: &ElementOrder,
+        order: &DesiredElement,
         confirmed: Option<Instant>,
         context: &ElementContext,
     ) {
@@ -155,7 +155,7 @@ impl Maintenance {
         }
     }
 
-    fn flush(&mut self, group: Group, order: &ElementOrder, context: &ElementContext) {
+    fn flush(&mut self, group: Group, order: &DesiredElement, context: &ElementContext) {
         let flushing = self.flushing.as_ref().is_some_and(|flushing| !flushing.is_finished());
         let (interval, bytes) = match context.disk.space_level() {
             SpaceLevel::Ample => (FLUSH_INTERVAL, u64::MAX),

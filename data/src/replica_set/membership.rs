@@ -10,8 +10,10 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use quorate_management::ElementNumber;
-use quorate_management::orders::{ElementOrder, MemberPlace};
-use quorate_management::topology::moves::{Outcome, Steering};
+use quorate_management::model::moves::MemberPlace;
+use quorate_management::model::moves::Outcome;
+use quorate_management::planning::desired_state::DesiredElement;
+use quorate_management::planning::desired_state::MembershipPlan;
 use quorate_raft::{Group, Member};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -55,7 +57,7 @@ fn without_successors(
 pub(crate) struct Membership {
     change: Option<(Replacement, AbortOnDropHandle<()>)>,
     /// The task for any other membership change, and the order that it follows.
-    approach: Option<(ElementOrder, AbortOnDropHandle<Option<Outcome>>)>,
+    approach: Option<(DesiredElement, AbortOnDropHandle<Option<Outcome>>)>,
     /// The work of [`Membership::prepare`].
     preparing: Option<AbortOnDropHandle<()>>,
     /// The outcome of the last move that ended under this leader.
@@ -65,8 +67,8 @@ pub(crate) struct Membership {
 impl Membership {
     /// Ensures that a move uses a snapshot and respects its bandwidth limit. Runs on every member, because a new leader
     /// continues to replicate to the new element on its own.
-    pub(crate) fn prepare(&mut self, group: &Group, order: &ElementOrder, runtime: &tokio::runtime::Handle) {
-        let Some(Steering { moving: Some(ref moving), bandwidth, .. }) = order.steering else { return };
+    pub(crate) fn prepare(&mut self, group: &Group, order: &DesiredElement, runtime: &tokio::runtime::Handle) {
+        let Some(MembershipPlan { moving: Some(ref moving), bandwidth, .. }) = order.steering else { return };
         let copies = moving.to.iter().map(|to| to.element).filter(|new| !order.witnesses().contains(new));
         group.limit_copies(copies.collect(), bandwidth);
         if group.is_voter()
@@ -88,7 +90,7 @@ impl Membership {
     pub(crate) fn look(
         &mut self,
         group: &Group,
-        order: &ElementOrder,
+        order: &DesiredElement,
         confirmed: Option<u64>,
         runtime: &tokio::runtime::Handle,
     ) {
@@ -130,7 +132,7 @@ impl Membership {
     fn steer(
         &mut self,
         group: &Group,
-        order: &ElementOrder,
+        order: &DesiredElement,
         term: u64,
         wanted: &[MemberPlace],
         runtime: &tokio::runtime::Handle,
@@ -156,7 +158,7 @@ impl Membership {
 }
 
 /// Brings the group to the members of an order, for as long as this element leads in `term`.
-async fn approach(group: Group, order: ElementOrder, term: u64) -> Option<Outcome> {
+async fn approach(group: Group, order: DesiredElement, term: u64) -> Option<Outcome> {
     let brings_no_copy =
         order.moving().is_some_and(|moving| moving.to.iter().all(|to| order.witnesses().contains(&to.element)));
     while group.term() == Some(term) {

@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use quorate_management::durability::{self, Recollection};
-use quorate_management::inquiry::{Remains, StoredTable};
-use quorate_management::orders::ElementOrder;
+use quorate_management::model::durability::{self, RecoveryState};
+use quorate_management::planning::desired_state::DesiredElement;
+use quorate_management::service::messages::{StoredTable, SurvivingCopy};
 use quorate_management::{ElementNumber, Millis};
 use quorate_raft::log::GroupLog;
 use quorate_raft::{Committed, GroupId, Unapplied, first_state};
@@ -43,7 +43,7 @@ fn for_unapplied(
 }
 
 /// The contents of a running replica, including its unapplied log if its set `is_lost`. Reads files.
-pub(crate) fn remains(context: &ElementContext, element: &Element, is_lost: bool) -> anyhow::Result<Remains> {
+pub(crate) fn remains(context: &ElementContext, element: &Element, is_lost: bool) -> anyhow::Result<SurvivingCopy> {
     let group = element.group().ok_or_else(|| anyhow::anyhow!("it is being unloaded"))?;
     remains_of(context.raft.log().group(group.id())?, (group.element(), &element.replica()), is_lost)
 }
@@ -52,7 +52,7 @@ fn remains_of(
     log: GroupLog,
     (element, replica): (ElementNumber, &ReplicaSet),
     is_lost: bool,
-) -> anyhow::Result<Remains> {
+) -> anyhow::Result<SurvivingCopy> {
     let (start, end) = table_range();
     let (last, mut has) = (log.last_id().unwrap_or_default(), replica.remains(start..end)?);
     if is_lost {
@@ -70,7 +70,7 @@ fn remains_of(
             tables.insert(table.id, StoredTable { name, version, storage_id });
         }
     }
-    Ok(Remains {
+    Ok(SurvivingCopy {
         tables,
         map: map.map(|map| (map.routing, map.slots().map(|(_, owner)| owner).collect())),
         element,
@@ -84,10 +84,10 @@ fn remains_of(
 /// The epochs that an unloaded replica can roll back to, and its contents if it is revived as it is. Reads files.
 pub(crate) fn recollection(
     context: &ElementContext,
-    order: &ElementOrder,
+    order: &DesiredElement,
     element: &Element,
     is_forgetful: bool,
-) -> anyhow::Result<(Recollection, Remains)> {
+) -> anyhow::Result<(RecoveryState, SurvivingCopy)> {
     let log = context.raft.log().group(GroupId { database: order.database, set: order.set })?;
     let (last, replica) = (log.last_id().unwrap_or_default(), element.replica());
     let (mut marked, remains) = (replica.marked(), remains_of(log.clone(), (order.element, &replica), true)?);
@@ -99,13 +99,13 @@ pub(crate) fn recollection(
         let time_ms = Millis::try_from(time_ms).unwrap_or(Millis::MAX);
         durability::Epoch { number, at: at.0, time_ms, sets }
     };
-    Ok((Recollection { is_forgetful, last, epochs: marked.epochs().into_iter().map(told).collect() }, remains))
+    Ok((RecoveryState { is_forgetful, last, epochs: marked.epochs().into_iter().map(told).collect() }, remains))
 }
 
 /// Creates the ordered element's files from those of `seed`, an unloaded replica of the set `of`.
 pub(crate) fn bootstrap(
     context: &ElementContext,
-    order: &ElementOrder,
+    order: &DesiredElement,
     (seed, of): (ElementNumber, SetId),
 ) -> anyhow::Result<()> {
     let open = |directory: &Path| {

@@ -15,7 +15,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use quorate_management::model::id_of;
-use quorate_management::orders::DatabaseDirectory;
+use quorate_management::planning::desired_state::DatabaseDirectory;
 use quorate_raft::peers::{self, Identity, MESSAGE_BYTES_MAX, Peers, Service};
 use quorate_raft::{FIRST_FREE_SERVICE, InstanceId, vital};
 use quorate_txn::protocol::{

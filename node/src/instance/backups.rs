@@ -14,9 +14,11 @@ use quorate_backup::{
     Chain, Epoch, Error, Keep, Kind, Losses, Manifest, Name, Origin, Overseer, Repository, Source as _, Taker,
 };
 use quorate_data::{BackupSource, Database, RestoreDestination};
-use quorate_management::backup::description::Description;
-use quorate_management::backup::{Change, GRID_BACKUP_LEVEL, Good, Job, Place, Progress, State, Work};
-use quorate_management::databases::Locale;
+use quorate_management::commands::backup::Change;
+use quorate_management::model::backup::{BackupLocation, CompletedBackup, Job, JobKind, Progress, State};
+use quorate_management::model::descriptor::GridDescriptor;
+use quorate_management::model::level::GRID_BACKUP_LEVEL;
+use quorate_management::model::options::Locale;
 use quorate_management::{Command, DatabaseNumber, Millis, Model, Target};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -69,7 +71,7 @@ struct Failure {
 }
 
 /// The repository of a place.
-pub(super) async fn open(place: &Place) -> Result<Repository, Error> {
+pub(super) async fn open(place: &BackupLocation) -> Result<Repository, Error> {
     Repository::open(&place.location, &place.database, place.key_file.as_deref()).await
 }
 
@@ -226,7 +228,7 @@ impl Errand {
         *failure = Some(Failure { since, why, rows: rows.max(most) });
     }
 
-    async fn persist(&self) -> Result<Good, String> {
+    async fn persist(&self) -> Result<CompletedBackup, String> {
         let mut pause = LOOK;
         loop {
             self.pace(0, 0).await;
@@ -246,18 +248,18 @@ impl Errand {
         }
     }
 
-    async fn attempt(&self) -> Result<Good, Error> {
+    async fn attempt(&self) -> Result<CompletedBackup, Error> {
         quorate_txn::failpoint::hit("job.backup");
         let (wish, source) = (&self.job.wish, self.source());
         let repository = open(&wish.place).await?;
         let kind = match &wish.work {
-            Work::Full => Kind::Full,
-            Work::Incremental => Kind::Incremental,
-            Work::Continuous => Kind::Continuous,
-            Work::Verify(backup) | Work::Restore(backup) => {
+            JobKind::Full => Kind::Full,
+            JobKind::Incremental => Kind::Incremental,
+            JobKind::Continuous => Kind::Continuous,
+            JobKind::Verify(backup) | JobKind::Restore(backup) => {
                 let chain = Chain::of(&repository, name_of(backup)?).await?;
                 match wish.work {
-                    Work::Verify(_) => chain.verify(self).await?,
+                    JobKind::Verify(_) => chain.verify(self).await?,
                     _ => chain.restore(&RestoreDestination::new(&self.database, chain.newest()), self).await?,
                 }
                 return Ok(self.good(chain.newest()));
@@ -298,13 +300,13 @@ impl Errand {
     }
 
     /// Stores the grid's roles and settings beside the backups, unless the `last` description has them.
-    async fn save_description(&self, repository: &Repository, last: &mut Option<Description>) -> Result<(), Error> {
+    async fn save_description(&self, repository: &Repository, last: &mut Option<GridDescriptor>) -> Result<(), Error> {
         let (model, wish) = (self.manager.last_known(), &self.job.wish);
         if last.as_ref().is_some_and(|last| last.sequence == model.sequence) {
             return Ok(());
         }
         let has_passwords = wish.with_passwords || wish.place.key_file.is_some();
-        let Some(description) = Description::of(&model, self.number, has_passwords, now_ms()) else { return Ok(()) };
+        let Some(description) = GridDescriptor::of(&model, self.number, has_passwords, now_ms()) else { return Ok(()) };
         if last.as_ref().is_none_or(|last| last.grid != description.grid) {
             repository.put_description(&description.grid.uuid.to_string(), description.encode()).await?;
         }
@@ -319,14 +321,14 @@ impl Errand {
             database: &self.database,
             origin: self.origin.clone(),
             hold,
-            is_continuous: wish.work == Work::Continuous,
+            is_continuous: wish.work == JobKind::Continuous,
         }
     }
 
-    fn good(&self, backup: &Manifest) -> Good {
+    fn good(&self, backup: &Manifest) -> CompletedBackup {
         let (Name { epoch, time_ms, is_full, .. }, run) = (backup.name(), self.job.run);
         let current_ms = Millis::try_from(time_ms).unwrap_or(Millis::MAX);
-        Good { run, epoch, current_ms, is_full, rows: backup.records(), bytes: backup.bytes() }
+        CompletedBackup { run, epoch, current_ms, is_full, rows: backup.records(), bytes: backup.bytes() }
     }
 
     /// Whether operators have paused the job, and the bytes a second that they allow it.

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_data::Database;
-use quorate_management::databases::{Change, Creation, RequestId};
+use quorate_management::commands::databases::Change;
+use quorate_management::model::options::{Creation, RequestId};
 use quorate_management::{Command, DatabaseNumber, Model};
 use tokio_util::task::AbortOnDropHandle;
 

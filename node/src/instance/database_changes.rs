@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::{BoxFuture, join_all};
-use quorate_management::databases::{self as recorded, Change, Definition, Outcome};
-use quorate_management::inquiry::{self as questions, Question};
+use quorate_management::commands::databases::{Change, Definition};
 use quorate_management::model::Isolation;
-use quorate_management::orders::Orders;
+use quorate_management::model::{Outcome, options as recorded};
+use quorate_management::planning::desired_state::DesiredState;
 use quorate_management::service::ACTIVE_TIMEOUT;
+use quorate_management::service::messages::{self as questions, InstanceRequest};
 use quorate_management::{InstanceNumber, Refused};
 use quorate_sql::databases::{DatabaseInfo, Locale};
 use quorate_sql::error::{Error, SqlState};
@@ -85,7 +86,7 @@ fn definition(NewDatabase { info, owner, template, isolation }: NewDatabase) -> 
 }
 
 impl DatabaseChanges {
-    fn orders(&self) -> Option<Arc<Orders>> {
+    fn orders(&self) -> Option<Arc<DesiredState>> {
         self.changes.seat.upgrade()?.orders()
     }
 
@@ -157,9 +158,9 @@ impl DatabaseChanges {
             let local = self.known.upgrade()?.connections(name);
             return Some(local.into_iter().map(|session| (session.process_id, session.user)).collect());
         }
-        let question = Question::Sessions { database: name.to_owned() };
+        let question = InstanceRequest::Sessions { database: name.to_owned() };
         let answer = timeout(ANSWER_TIMEOUT, inquiry::ask(&self.changes.peers, instance, &question)).await;
-        let Ok(Ok(questions::Answer::Sessions(remote))) = answer else { return None };
+        let Ok(Ok(questions::InstanceResponse::Sessions(remote))) = answer else { return None };
         Some(remote.into_iter().map(|session| (session.process_id, session.user)).collect())
     }
 }

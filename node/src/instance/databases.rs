@@ -9,8 +9,8 @@ use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use quorate_data::{BuiltinDatabase, Database, Elements, RoleCache, Router, SharedState, builtin_databases};
 use quorate_gateway::{ConnectionInfo, Databases, Farewell, Gateway};
-use quorate_management::durability::Attempt;
-use quorate_management::orders::{DatabaseDirectory, Orders};
+use quorate_management::model::durability::Attempt;
+use quorate_management::planning::desired_state::{DatabaseDirectory, DesiredState};
 use quorate_management::{DatabaseNumber, DisconnectMode, FeatureLevel};
 use quorate_raft::peers::{Identity, Peers, Service};
 use quorate_sql::databases::{DatabaseInfo, Locale};
@@ -188,7 +188,7 @@ impl KnownDatabases {
     }
 
     /// Takes over which databases there are, unless they are shut down. Must be called within a tokio runtime.
-    pub fn take_orders(&self, orders: &Orders) {
+    pub fn take_orders(&self, orders: &DesiredState) {
         let mut state = self.state.write();
         if state.closed {
             return;
@@ -292,7 +292,7 @@ impl KnownDatabases {
     }
 }
 
-fn listing(orders: &Orders) -> Vec<DatabaseInfo> {
+fn listing(orders: &DesiredState) -> Vec<DatabaseInfo> {
     let describe = |DatabaseDirectory { number, name, options, .. }: &DatabaseDirectory| {
         let (locale, default) = (options.locale.clone(), Locale::default());
         DatabaseInfo {

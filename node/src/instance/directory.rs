@@ -18,8 +18,8 @@ use fs2::FileExt as _;
 use parking_lot::Mutex;
 use quorate_data::ElementPaths;
 use quorate_files::{CreatedDirectories, about, close_to_others, may_exist, replace_file};
-use quorate_management::era::{Era, Position};
-use quorate_management::upgrade::FIRST_LEVEL;
+use quorate_management::model::generation::{Generation, Position};
+use quorate_management::model::level::FIRST_LEVEL;
 use quorate_management::{FeatureLevel, InstanceSpec};
 use quorate_raft::peers::{FEATURE_LEVEL, draw_start};
 use quorate_supervisor::presence;
@@ -85,7 +85,7 @@ pub struct SeatRecord {
     /// The orders that made it so; older ones change nothing.
     pub since: Position,
     /// The group.
-    pub era: Era,
+    pub era: Generation,
     /// Its id there; `None`: whatever is left of that group is to be removed.
     pub member: Option<u64>,
 }

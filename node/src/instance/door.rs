@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_gateway::{Gateway, Operator};
-use quorate_management::keys::Proof;
-use quorate_management::service::{self, Clearance};
+use quorate_management::model::keys::Credential;
+use quorate_management::service::{self, AccessLevel};
 use quorate_proto::NEEDS_CERTIFICATE;
 use quorate_raft::peers::{HELLO_BYTES, PREFACE, Peers, is_partial_hello};
 use quorate_supervisor::operator::{TLS_HANDSHAKE, refuse_operator};
@@ -43,11 +43,11 @@ pub(super) struct Admitted {
     pub key: Option<String>,
 }
 
-fn operator(name: &str, kind: Kind, proof: Option<Proof>, from: SocketAddr) -> Option<service::Caller> {
+fn operator(name: &str, kind: Kind, proof: Option<Credential>, from: SocketAddr) -> Option<service::Caller> {
     let clearance = match kind {
-        Kind::Instance => Clearance::Instance,
-        Kind::Operator => Clearance::Operator,
-        Kind::Viewer => Clearance::Viewer,
+        Kind::Instance => AccessLevel::Instance,
+        Kind::Operator => AccessLevel::Operator,
+        Kind::Viewer => AccessLevel::Viewer,
         Kind::Client => return None,
     };
     Some(service::Caller { name: format!("{name} at {}", from.ip()), clearance, proof })
@@ -92,7 +92,7 @@ impl Door {
             };
             // Whoever has read the end of the exchange says so: else its reader might take what follows, too.
             stream.read_u8().await?;
-            let operator = operator(&format!("role {role:?}"), kind, Some(Proof::Password(role, version)), from);
+            let operator = operator(&format!("role {role:?}"), kind, Some(Credential::Password(role, version)), from);
             return Ok(Some(Admitted { stream, operator, key: None }));
         }
         let Accepted { stream, protocol: Some(protocol), caller: Some(subject), .. } = accepted else {
@@ -109,7 +109,7 @@ impl Door {
                 let name = format!("{subject} with key {}", subject.key);
                 let caller = kind
                     .filter(|_| !is_refused)
-                    .and_then(|kind| operator(&name, kind, Some(Proof::Key(subject.key)), from));
+                    .and_then(|kind| operator(&name, kind, Some(Credential::Key(subject.key)), from));
                 if caller.is_none() {
                     tracing::warn!(%from, caller = name, is_refused, "refused a certificate that is not authorized for \
                          any command");

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use quorate_management::orders::Orders;
+use quorate_management::planning::desired_state::DesiredState;
 use quorate_proto::admin as pb;
 use quorate_raft::{Failover, GroupId, RaftHost, Trigger};
 use tokio::sync::broadcast::Receiver;
@@ -35,13 +35,13 @@ fn ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn instance_name(orders: Option<&Orders>, number: u32) -> String {
+fn instance_name(orders: Option<&DesiredState>, number: u32) -> String {
     let known = orders.into_iter().flat_map(|orders| &orders.instances).find(|known| known.number == number);
     known.map_or_else(|| format!("instance {number}"), |known| known.name.clone())
 }
 
 /// What all records of a group have, whose leader was on the instance `old`.
-fn record(orders: Option<&Orders>, group: GroupId, old: u32) -> pb::Failover {
+fn record(orders: Option<&DesiredState>, group: GroupId, old: u32) -> pb::Failover {
     let database = orders.into_iter().flat_map(|orders| &orders.databases).find(|known| known.number == group.database);
     let named = database
         .and_then(|database| Some((&database.name, database.sets.iter().find(|set| set.id == group.set)?.number)));

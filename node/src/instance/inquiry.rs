@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_gateway::ConnectionInfo;
 use quorate_management::InstanceNumber;
-use quorate_management::inquiry::{Answer, Question};
+use quorate_management::service::messages::{InstanceRequest, InstanceResponse};
 use quorate_proto::admin as pb;
 use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::{Class, Identity, Peers, Service};
@@ -43,7 +43,11 @@ impl Service for Receiver {
 }
 
 /// Asks another instance.
-pub(crate) async fn ask(peers: &Peers, instance: InstanceNumber, question: &Question) -> Result<Answer, String> {
+pub(crate) async fn ask(
+    peers: &Peers,
+    instance: InstanceNumber,
+    question: &InstanceRequest,
+) -> Result<InstanceResponse, String> {
     let message = serde_json::to_vec(question).map_err(|error| error.to_string())?;
     let bytes = peers.call(instance, Class::Bulk, SERVICE, Bytes::from(message)).await.map_err(|e| e.to_string())?;
     serde_json::from_slice(&bytes).map_err(|error| format!("decode the answer: {error}"))
@@ -53,46 +57,46 @@ pub(crate) async fn ask(peers: &Peers, instance: InstanceNumber, question: &Ques
 pub(crate) async fn answer(
     running: &Running,
     databases: &KnownDatabases,
-    question: &Question,
-) -> Result<Answer, String> {
+    question: &InstanceRequest,
+) -> Result<InstanceResponse, String> {
     let elements = &running.elements;
     Ok(match question {
-        Question::Stop { drain } => {
+        InstanceRequest::Stop { drain } => {
             tracing::info!(drain, "an operator is stopping this instance");
             // Before the answer: whoever wants to stop the next instance has to see it.
             running.raft.retire();
             tokio::task::block_in_place(|| running.stop.on_purpose("instanceStop"));
             if *drain { &running.stop.drained } else { &running.stop.now }.cancel();
-            Answer::Stopping
+            InstanceResponse::Stopping
         }
-        Question::Sessions { database } => {
+        InstanceRequest::Sessions { database } => {
             let incarnation = databases.incarnation();
             let told = |info: &ConnectionInfo| {
                 let statement = info.transaction.map(|_| databases.statement_of(info.process_id)).unwrap_or_default();
                 pb::Connection { statement, ..session(info, incarnation) }
             };
-            Answer::Sessions(databases.connections(database).iter().map(told).collect())
+            InstanceResponse::Sessions(databases.connections(database).iter().map(told).collect())
         }
-        Question::Failovers => Answer::Failovers(running.failovers.all(&running.raft)),
-        Question::Configuration => {
+        InstanceRequest::Failovers => InstanceResponse::Failovers(running.failovers.all(&running.raft)),
+        InstanceRequest::Configuration => {
             let keys = tokio::task::block_in_place(|| Config::keys(&running.origin));
-            Answer::Configuration(
+            InstanceResponse::Configuration(
                 keys.map(|keys| keys.to_string()).map_err(|error| format!("{:#}", anyhow::Error::from(error))),
             )
         }
-        Question::EndTransaction { database, incarnation, process_id, transaction } => Answer::Ended(
+        InstanceRequest::EndTransaction { database, incarnation, process_id, transaction } => InstanceResponse::Ended(
             *incarnation == databases.incarnation()
                 && databases.end_transaction(database, *process_id, *transaction).await,
         ),
-        Question::Holdings { database } => Answer::Holdings(elements.holdings(*database)),
-        Question::Remains { database, lost } => {
-            Answer::Remains(tokio::task::block_in_place(|| elements.remains(*database, lost))?)
+        InstanceRequest::Holdings { database } => InstanceResponse::Holdings(elements.holdings(*database)),
+        InstanceRequest::Remains { database, lost } => {
+            InstanceResponse::Remains(tokio::task::block_in_place(|| elements.remains(*database, lost))?)
         }
-        Question::Elements { database } => {
+        InstanceRequest::Elements { database } => {
             let (elements, database) = (elements.clone(), *database);
             // The sizes of files are asked of the file system.
             let details = tokio::task::spawn_blocking(move || elements.details(database));
-            Answer::Elements(details.await.map_err(|error| error.to_string())?)
+            InstanceResponse::Elements(details.await.map_err(|error| error.to_string())?)
         }
     })
 }

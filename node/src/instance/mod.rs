@@ -72,7 +72,7 @@ use port::OperatorPort;
 
 // Whoever raises one of them has to look at the others.
 const _: () = assert!(
-    FEATURE_LEVEL == quorate_management::snapshot::NEWEST && FEATURE_LEVEL == quorate_txn::STORE_VERSION,
+    FEATURE_LEVEL == quorate_management::model::encoding::NEWEST && FEATURE_LEVEL == quorate_txn::STORE_VERSION,
     "replicas, managers and stores know the same feature levels"
 );
 

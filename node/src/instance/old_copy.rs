@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use quorate_files::replace_file;
-use quorate_management::old_copy::voted_alone;
+use quorate_management::planning::old_copy::voted_alone;
 use quorate_raft::peers::{Identity as PeerIdentity, Peers, draw_start};
 use quorate_tls::Credentials;
 

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_management::backup::description::Description;
-use quorate_management::backup::{self, Place};
-use quorate_management::distribution::Progress;
-use quorate_management::era::Position;
-use quorate_management::inquiry::{Answer, Question};
+use quorate_management::model::backup::{self, BackupLocation};
+use quorate_management::model::descriptor::GridDescriptor;
+use quorate_management::model::distribution::Progress;
+use quorate_management::model::generation::Position;
 use quorate_management::model::{Database, SetId};
+use quorate_management::service::LiveView;
+use quorate_management::service::messages::{InstanceRequest, InstanceResponse};
+use quorate_management::service::survey::Survey;
 use quorate_management::service::{BackupPort, Port, PortError, SetHashes};
-use quorate_management::status::LiveView;
-use quorate_management::survey::Survey;
 use quorate_management::{Command, InstanceNumber, Millis, Model, Refused, Reply};
 use quorate_proto::admin as pb;
 use quorate_raft::peers::Peers;
@@ -117,10 +117,11 @@ impl Port for OperatorPort {
     }
 
     async fn check_configurations(&self, model: &Model) -> pb::ConfigCheckReply {
-        let (answers, silent) = quorate_management::inquiry::ask_all(self, model, &Question::Configuration).await;
+        let (answers, silent) =
+            quorate_management::service::inquiry::ask_all(self, model, &InstanceRequest::Configuration).await;
         let mut all = Vec::new();
         for (instance, answer) in answers {
-            let Answer::Configuration(text) = answer else { continue };
+            let InstanceResponse::Configuration(text) = answer else { continue };
             let keys = text.and_then(|text| text.parse().map_err(|error: toml::de::Error| error.to_string()));
             let mut own = Checked::new(instance.full_name(), keys);
             if let Some(config) = own.config.as_ref().filter(|config| !config.moved && own.wrong.is_empty()) {
@@ -216,7 +217,11 @@ impl Port for OperatorPort {
         self.in_grid()?.seat.begin_era(newest).await
     }
 
-    async fn ask_instance(&self, instance: InstanceNumber, question: Question) -> Result<Answer, String> {
+    async fn ask_instance(
+        &self,
+        instance: InstanceNumber,
+        question: InstanceRequest,
+    ) -> Result<InstanceResponse, String> {
         let running = self.running().ok_or("the instance is starting")?;
         if instance == running.membership.instance {
             return inquiry::answer(&running, &self.databases, &question).await;
@@ -286,7 +291,7 @@ impl Port for OperatorPort {
         quorate_proto::connect_by(endpoint, move || credentials.clone().dial(address.clone())).await
     }
 
-    fn takes(&self, proof: &quorate_management::keys::Proof) -> bool {
+    fn takes(&self, proof: &quorate_management::model::keys::Credential) -> bool {
         let orders = self.running().and_then(|running| running.seat.orders());
         orders.as_ref().and_then(|orders| orders.model.as_ref()).is_none_or(|model| model.takes(proof))
     }
@@ -316,29 +321,29 @@ impl BackupPort for OperatorPort {
         Ok(pb::DbEpochsReply { database: database.name.clone(), ..status })
     }
 
-    async fn probe(&self, place: &Place, must_delete: bool) -> Result<(), String> {
+    async fn probe(&self, place: &BackupLocation, must_delete: bool) -> Result<(), String> {
         with_repository(async { backups::open(place).await?.probe(must_delete).await }).await
     }
 
-    async fn stored(&self, place: &Place) -> Result<Vec<pb::StoredBackup>, String> {
+    async fn stored(&self, place: &BackupLocation) -> Result<Vec<pb::StoredBackup>, String> {
         let names = with_repository(async { backups::open(place).await?.list().await }).await?;
         Ok(names.into_iter().map(stored_backup).collect())
     }
 
-    async fn latest(&self, place: &Place) -> Result<Option<pb::StoredBackup>, String> {
+    async fn latest(&self, place: &BackupLocation) -> Result<Option<pb::StoredBackup>, String> {
         Ok(with_repository(async { backups::open(place).await?.latest().await }).await?.map(stored_backup))
     }
 
-    async fn origin(&self, place: &Place, backup: &str) -> Result<backup::Origin, String> {
+    async fn origin(&self, place: &BackupLocation, backup: &str) -> Result<backup::Origin, String> {
         let manifest = async { backups::open(place).await?.manifest(backups::name_of(backup)?).await };
         let quorate_backup::Manifest { origin, epoch, .. } = with_repository(manifest).await?;
         let replica_sets = u32::try_from(epoch.sets.len()).unwrap_or(u32::MAX);
         Ok(backup::Origin { lineage: origin.lineage, locale: backups::locale_of(&origin)?, replica_sets })
     }
 
-    async fn description(&self, place: &Place) -> Result<Option<Description>, String> {
+    async fn description(&self, place: &BackupLocation) -> Result<Option<GridDescriptor>, String> {
         let stored = with_repository(async { backups::open(place).await?.description().await }).await?;
-        stored.map(|bytes| Description::decode(&bytes).map_err(|error| error.to_string())).transpose()
+        stored.map(|bytes| GridDescriptor::decode(&bytes).map_err(|error| error.to_string())).transpose()
     }
 
     async fn folders(&self, location: &str) -> Result<Vec<String>, String> {
@@ -347,7 +352,7 @@ impl BackupPort for OperatorPort {
 
     async fn delete(
         &self,
-        place: &Place,
+        place: &BackupLocation,
         before: Option<Millis>,
         is_dry_run: bool,
     ) -> Result<Vec<pb::StoredBackup>, String> {

@@ -9,9 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use quorate_data::RoleCache;
-use quorate_management::roles::{Change, Objection};
+use quorate_management::commands::databases;
+use quorate_management::commands::roles::{AccessError, Change};
 use quorate_management::service::{ACTIVE_TIMEOUT, PortError};
-use quorate_management::{Command, InstanceNumber, Refused, Reply, databases};
+use quorate_management::{Command, InstanceNumber, Refused, Reply};
 use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::{CallError, Class, Identity, Peers, Service};
 use quorate_sql::error::{Error, SqlState};
@@ -78,7 +79,7 @@ impl SessionChanges {
                         Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message).with_hint("Check pg_roles.")
                     );
                 }
-                Answer::Refused(Refused::Roles(Objection::Outdated)) => {
+                Answer::Refused(Refused::Roles(AccessError::Outdated)) => {
                     if let Change::Replace { version, .. } = change {
                         self.answer(Ask::Hear(version + 1)).await;
                     }

@@ -8,10 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_data::{Elements, SpaceLevel};
-use quorate_management::era::Era;
-use quorate_management::orders::Orders;
-use quorate_management::relocation::Location;
-use quorate_management::topology::moves::Outcome;
+use quorate_management::model::Location;
+use quorate_management::model::generation::Generation;
+use quorate_management::model::moves::Outcome;
+use quorate_management::planning::desired_state::DesiredState;
 use quorate_management::{DatabaseNumber, ElementNumber, InstanceNumber, InstanceReport, SetId};
 use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::{Class, Identity, Peers, Service};
@@ -64,7 +64,7 @@ pub const DELETED: &str = "this instance was deleted from its grid or replaced, 
      remove its data directory. With an empty directory it joins as a new instance";
 
 /// Whether that is so.
-pub fn is_deleted(orders: &Orders, instance: InstanceNumber) -> bool {
+pub fn is_deleted(orders: &DesiredState, instance: InstanceNumber) -> bool {
     orders.model.as_ref().is_some_and(|model| model.topology.is_over(instance))
 }
 
@@ -73,7 +73,7 @@ const FORGOTTEN: &str = "management was recovered by force (mgmtActiveStart) fro
      not joined yet, so the grid knows neither it nor its databases. Start it with an empty data directory to join as \
      a new instance";
 
-fn is_forgotten(orders: &Orders, instance: InstanceNumber, identity: uuid::Uuid) -> bool {
+fn is_forgotten(orders: &DesiredState, instance: InstanceNumber, identity: uuid::Uuid) -> bool {
     // Orders that another instance passed on may be from before this one joined.
     let numbered =
         orders.model.as_ref().filter(|model| model.has_given_out(instance) && !model.topology.is_over(instance));
@@ -81,7 +81,7 @@ fn is_forgotten(orders: &Orders, instance: InstanceNumber, identity: uuid::Uuid)
 }
 
 /// Ends the process if these orders are not for it: their grid has forgotten this data directory, or knows a newer start.
-pub fn end_if_unwanted(orders: &Orders, own: Identity, directory: uuid::Uuid) {
+pub fn end_if_unwanted(orders: &DesiredState, own: Identity, directory: uuid::Uuid) {
     if is_forgotten(orders, own.instance, directory) {
         quorate_raft::fatal(FORGOTTEN);
     }
@@ -91,7 +91,7 @@ pub fn end_if_unwanted(orders: &Orders, own: Identity, directory: uuid::Uuid) {
 }
 
 /// Tells the connections at which feature level the grid works, where each instance is, and which of its starts is the newest that management knows.
-pub fn introduce(orders: &Orders, peers: &Peers) {
+pub fn introduce(orders: &DesiredState, peers: &Peers) {
     peers.require_level(orders.level);
     orders.model.iter().flat_map(|model| model.topology.departed.keys()).for_each(|departed| peers.forget(*departed));
     for instance in &orders.instances {
@@ -137,7 +137,7 @@ pub async fn end_if_superseded(peers: Peers, directory: Arc<DataDirectory>) {
 }
 
 /// The newest start of an instance that management knows; 0 if it knows none.
-pub fn newest_start(orders: &Orders, instance: InstanceNumber) -> u64 {
+pub fn newest_start(orders: &DesiredState, instance: InstanceNumber) -> u64 {
     orders.instances.iter().find(|known| known.number == instance).map_or(0, |known| known.incarnation)
 }
 
@@ -155,8 +155,8 @@ pub struct Report {
     /// Sequence of the newest orders it has.
     pub known_sequence: u64,
     /// Their era.
-    #[serde(default, skip_serializing_if = "Era::is_first")]
-    pub era: Era,
+    #[serde(default, skip_serializing_if = "Generation::is_first")]
+    pub era: Generation,
     /// A write of its log or of its orders has been waiting for [`DISK_MAX`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disk_hangs: bool,
@@ -168,7 +168,7 @@ pub struct Report {
     pub outrun: Vec<ElementNumber>,
     /// What came of its last epochs, where the durability is not 1.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub attempts: Vec<(DatabaseNumber, quorate_management::durability::Attempt)>,
+    pub attempts: Vec<(DatabaseNumber, quorate_management::model::durability::Attempt)>,
     /// Where it is, if its orders say otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved_to: Option<Location>,
@@ -189,7 +189,7 @@ pub struct Report {
 #[derive(Debug, Serialize, Deserialize)]
 enum Answer {
     /// Taken; with newer orders if there are any.
-    Taken(Option<Orders>),
+    Taken(Option<DesiredState>),
     /// Another instance is active.
     NotActive(Option<InstanceNumber>),
 }
@@ -294,7 +294,7 @@ impl Agent {
         }
     }
 
-    fn take(&self, orders: Orders, asked: Instant) -> Taking {
+    fn take(&self, orders: DesiredState, asked: Instant) -> Taking {
         let (kept, elements) = (self.seat.surroundings.orders.clone(), self.elements.clone());
         let work = async move {
             kept.take(orders);
@@ -381,7 +381,7 @@ mod tests {
                 "data": true, "management": false, "incarnation": 7
             }]
         });
-        let orders: Orders = serde_json::from_value(orders).expect("orders");
+        let orders: DesiredState = serde_json::from_value(orders).expect("orders");
         quorate_files::replace_file(&directory.orders(), &serde_json::to_vec(&orders).expect("encoded")).expect("kept");
         let superseded = [6, 7, 8].map(|incarnation| is_superseded(4, incarnation));
         assert_eq!(superseded, [true, true, false]);

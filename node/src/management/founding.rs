@@ -10,10 +10,10 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use quorate_management::era::ERAS_LEVEL;
-use quorate_management::old_copy::Obstacle;
-use quorate_management::orders::{Orders, orders};
-use quorate_management::upgrade::FIRST_LEVEL;
+use quorate_management::model::level::FIRST_LEVEL;
+use quorate_management::model::level::GENERATIONS_LEVEL;
+use quorate_management::planning::desired_state::{DesiredState, orders};
+use quorate_management::planning::old_copy::OldCopyError;
 use quorate_management::{Command, FeatureLevel, InstanceSpec, Refused, Reply};
 use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::{FEATURE_LEVEL, Identity, Peers, Service};
@@ -94,7 +94,7 @@ enum Answer {
     /// The active manager, who lets instances in, has this address. Not said to programs of feature level 1.
     Elsewhere(String),
     /// The newest orders for an old copy.
-    GoBack(Result<Box<Orders>, Obstacle>),
+    GoBack(Result<Box<DesiredState>, OldCopyError>),
     /// The grid does not take this instance as it is.
     Refused(Refused),
 }
@@ -244,7 +244,9 @@ impl Founding {
                 let group = seat.member().ok_or("this instance is not a management instance")?;
                 let model = group.read().await.map_err(|error| error.to_string())?;
                 let instance = model.may_go_back(directory);
-                Ok(Answer::GoBack(instance.and_then(|own| orders(&model, own).map(Box::new).ok_or(Obstacle::Unknown))))
+                Ok(Answer::GoBack(
+                    instance.and_then(|own| orders(&model, own).map(Box::new).ok_or(OldCopyError::Unknown)),
+                ))
             }
             Ask::Found(membership) => self.found(membership).map(|()| Answer::Done),
             Ask::Join(Newcomer { spec, level }) => {
@@ -254,7 +256,7 @@ impl Founding {
                 };
                 let seat = seat.ok_or("this instance is stopping")?;
                 // Managers change, and configurations that name them do not.
-                if let Some(active) = seat.active_elsewhere().filter(|_| level >= ERAS_LEVEL) {
+                if let Some(active) = seat.active_elsewhere().filter(|_| level >= GENERATIONS_LEVEL) {
                     return Ok(Answer::Elsewhere(active));
                 }
                 let group = seat.member().ok_or("this instance is not a management instance")?;
@@ -274,7 +276,7 @@ impl Founding {
                     }));
                 }
                 let is_founder = membership.founders.iter().any(|founder| founder.identity == spec.identity);
-                if spec.management && (is_founder || required < ERAS_LEVEL) {
+                if spec.management && (is_founder || required < GENERATIONS_LEVEL) {
                     return place_of_founder(membership, &spec, &group).map(Answer::Joined);
                 }
                 let outcome = group.propose(Command::RegisterInstance { spec, at_ms: now_ms() }).await;
@@ -378,7 +380,7 @@ pub async fn member_at(peers: &Peers, address: &str) -> Option<u32> {
 }
 
 /// The orders with which an old copy of a data directory may go on; `None` if no active manager is reached by this address.
-pub async fn go_back(peers: &Peers, address: &str, directory: Uuid) -> Option<Result<Box<Orders>, Obstacle>> {
+pub async fn go_back(peers: &Peers, address: &str, directory: Uuid) -> Option<Result<Box<DesiredState>, OldCopyError>> {
     match ask_active(peers, address, &Ask::GoBack(directory)).await {
         Ok(Answer::GoBack(verdict)) => Some(verdict),
         _ => None,

@@ -9,12 +9,13 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_management::era::Era;
-use quorate_management::orders::{Orders, orders};
+use quorate_management::commands::topology::Change;
+use quorate_management::model::generation::Generation;
+use quorate_management::planning::desired_state::{DesiredState, orders};
+use quorate_management::planning::repair;
 use quorate_management::service::PortError;
-use quorate_management::status::{LiveView, SILENT, Unreachable};
-use quorate_management::topology::Change;
-use quorate_management::{Command, FeatureLevel, InstanceNumber, Millis, Model, Refused, Reply, repair};
+use quorate_management::service::{LiveView, SILENT, Unreachable};
+use quorate_management::{Command, FeatureLevel, InstanceNumber, Millis, Model, Refused, Reply};
 use quorate_raft::peers::{FEATURE_LEVEL, Peers};
 use quorate_raft::{Group, NOT_TAKEN, QUORUM_WAIT};
 use tokio::sync::{oneshot, watch};
@@ -42,7 +43,7 @@ pub struct ManagementGroup {
     machine: Arc<ManagementMachine>,
     peers: Peers,
     membership: Membership,
-    era: Era,
+    era: Generation,
     orders: Arc<KeptOrders>,
     /// Whether it leads, and since when that is so.
     role: Mutex<(bool, Millis)>,
@@ -59,7 +60,7 @@ impl ManagementGroup {
         machine: Arc<ManagementMachine>,
         peers: Peers,
         membership: Membership,
-        era: Era,
+        era: Generation,
         orders: Arc<KeptOrders>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -77,7 +78,7 @@ impl ManagementGroup {
     }
 
     /// The era of its group.
-    pub fn era(&self) -> Era {
+    pub fn era(&self) -> Generation {
         self.era
     }
 
@@ -178,7 +179,7 @@ impl ManagementGroup {
     }
 
     /// Takes an instance's report; answers what it should do, if it does not know that already, or who is active.
-    pub async fn take_report(&self, report: Report) -> Result<Option<Orders>, Option<InstanceNumber>> {
+    pub async fn take_report(&self, report: Report) -> Result<Option<DesiredState>, Option<InstanceNumber>> {
         let Some(term) = self.active_term() else {
             return Err(self.active().filter(|active| *active != self.membership.instance));
         };
@@ -490,7 +491,7 @@ mod tests {
         let membership =
             Membership { uuid, name, k: 1, instance: 1, founders: Vec::new(), level: 1, later_managers: Vec::new() };
         let orders = KeptOrders::recall(1, directory).expect("there are none");
-        let member = ManagementGroup::new(group, machine, peers.clone(), membership, Era::default(), orders);
+        let member = ManagementGroup::new(group, machine, peers.clone(), membership, Generation::default(), orders);
         let outcome = member.propose_in(1, Command::Topology { change: Change::Cancel, at_ms: 0 }).await;
         assert!(matches!(outcome, Err(PortError::NoMajority(_))), "{outcome:?}");
         member.shut_down().await;

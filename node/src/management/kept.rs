@@ -8,8 +8,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use quorate_files::about;
 use quorate_files::replace_file;
-use quorate_management::era::Position;
-use quorate_management::orders::{Orders, orders};
+use quorate_management::model::generation::Position;
+use quorate_management::planning::desired_state::{DesiredState, orders};
 use quorate_management::service::PortError;
 use quorate_management::{InstanceNumber, Model, Refused};
 use tokio::sync::watch;
@@ -17,10 +17,10 @@ use tokio::sync::watch;
 use crate::instance::directory::DataDirectory;
 
 /// Called with orders whenever newer ones arrive, one call at a time.
-pub type OnOrders = Box<dyn Fn(&Orders) + Send + Sync>;
+pub type OnOrders = Box<dyn Fn(&DesiredState) + Send + Sync>;
 
 /// The orders kept from before, if there are any; what was cut off or is of another version counts as none.
-pub fn read(directory: &DataDirectory) -> anyhow::Result<Option<Orders>> {
+pub fn read(directory: &DataDirectory) -> anyhow::Result<Option<DesiredState>> {
     let path = directory.orders();
     match std::fs::read(&path) {
         Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok()),
@@ -33,7 +33,7 @@ pub fn read(directory: &DataDirectory) -> anyhow::Result<Option<Orders>> {
 pub struct KeptOrders {
     instance: InstanceNumber,
     directory: Arc<DataDirectory>,
-    newest: watch::Sender<Option<Arc<Orders>>>,
+    newest: watch::Sender<Option<Arc<DesiredState>>>,
     /// Held from comparing positions until the orders are acted on; `None` before [`KeptOrders::act`].
     on_orders: Mutex<Option<OnOrders>>,
 }
@@ -55,7 +55,7 @@ impl KeptOrders {
     }
 
     /// The orders at hand.
-    pub fn newest(&self) -> Option<Arc<Orders>> {
+    pub fn newest(&self) -> Option<Arc<DesiredState>> {
         self.newest.borrow().clone()
     }
 
@@ -64,12 +64,12 @@ impl KeptOrders {
         self.newest().map(|orders| orders.position()).unwrap_or_default()
     }
 
-    pub(super) fn watch(&self) -> watch::Receiver<Option<Arc<Orders>>> {
+    pub(super) fn watch(&self) -> watch::Receiver<Option<Arc<DesiredState>>> {
         self.newest.subscribe()
     }
 
     /// Takes orders if they are newer.
-    pub(super) fn take(&self, orders: Orders) {
+    pub(super) fn take(&self, orders: DesiredState) {
         // A slow disk must not hold up what else this thread serves.
         tokio::task::block_in_place(|| {
             let acting = self.on_orders.lock();
@@ -105,11 +105,11 @@ impl KeptOrders {
         })
     }
 
-    fn write(&self, orders: &Orders) -> anyhow::Result<()> {
+    fn write(&self, orders: &DesiredState) -> anyhow::Result<()> {
         replace_file(&self.directory.orders(), &serde_json::to_vec(orders)?)
     }
 
-    fn publish(&self, orders: Orders, on_orders: Option<&OnOrders>) {
+    fn publish(&self, orders: DesiredState, on_orders: Option<&OnOrders>) {
         let (before, era) = (self.position(), orders.position().era);
         if before.sequence > 0 && before.era != era {
             tracing::warn!(%era, old_era = %before.era, old_sequence = before.sequence, "management was recovered by force");

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use quorate_data::ElementPaths as _;
 use quorate_files::about;
 use quorate_management::InstanceNumber;
-use quorate_management::era::Era;
-use quorate_management::relocation::Location;
+use quorate_management::model::Location;
+use quorate_management::model::generation::Generation;
 use quorate_raft::{Group, GroupId, GroupOptions, Member, RaftHost};
 use tokio_util::sync::CancellationToken;
 
@@ -50,7 +50,7 @@ pub struct Seat {
     pub(super) last_report: Mutex<Option<super::agent::Report>>,
 }
 
-fn group_of(era: Era) -> GroupId {
+fn group_of(era: Generation) -> GroupId {
     GroupId { set: era.group(), ..GroupId::MANAGEMENT }
 }
 
@@ -93,12 +93,14 @@ impl Seat {
     }
 
     /// The newest orders at hand.
-    pub fn orders(&self) -> Option<Arc<quorate_management::orders::Orders>> {
+    pub fn orders(&self) -> Option<Arc<quorate_management::planning::desired_state::DesiredState>> {
         self.surroundings.orders.newest()
     }
 
     /// The orders in effect, with changes.
-    pub fn watch_orders(&self) -> tokio::sync::watch::Receiver<Option<Arc<quorate_management::orders::Orders>>> {
+    pub fn watch_orders(
+        &self,
+    ) -> tokio::sync::watch::Receiver<Option<Arc<quorate_management::planning::desired_state::DesiredState>>> {
         self.surroundings.orders.watch()
     }
 
@@ -161,7 +163,7 @@ impl Seat {
         let Surroundings { directory, raft, .. } = &self.surroundings;
         let old = *self.record.lock();
         directory.change_identity(|identity| {
-            identity.reach_level(quorate_management::era::ERAS_LEVEL);
+            identity.reach_level(quorate_management::model::level::GENERATIONS_LEVEL);
             identity.seat = Some(SeatRecord { since: wanted.since, era: old.era, member: None });
         })?;
         raft.log().remove_group(group_of(old.era))?;
@@ -206,7 +208,7 @@ impl Seat {
 
     /// Makes the first membership of an era's group, which is nothing to do once there is one. Each founder does it in its turn, since those before it
     /// may not have heard of the grid.
-    async fn found(&self, group: &Group, era: Era) {
+    async fn found(&self, group: &Group, era: Generation) {
         let founders = match era.is_first() {
             true => self.surroundings.membership.first_managers().map(|(number, _)| number).collect(),
             false => vec![era.founder],

@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-use quorate_management::era::{ERAS_LEVEL, Position};
-use quorate_management::managers::Stage;
+use quorate_management::model::generation::Position;
+use quorate_management::model::level::GENERATIONS_LEVEL;
+use quorate_management::model::managers::Stage;
 use quorate_management::service::PortError;
-use quorate_management::survey::{Heard, Standing, Survey, Surveyed};
+use quorate_management::service::survey::{ManagementState, Survey, SurveyResponse, SurveyedInstance};
 use quorate_management::{InstanceNumber, Model};
 use quorate_raft::QUORUM_WAIT;
 use quorate_raft::peers::{CallError, Class, Identity, Service};
@@ -43,7 +44,7 @@ const BEGUN_AGAIN: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Ask {
-    /// Answered by a [`Standing`].
+    /// Answered by a [`ManagementState`].
     Standing,
     /// Answered by the model, if there is a newer one.
     NewerThan(Position),
@@ -86,7 +87,7 @@ impl Service for Receiver {
 }
 
 impl Seat {
-    async fn standing(&self) -> Standing {
+    async fn standing(&self) -> ManagementState {
         let mut position = self.surroundings.orders.position();
         let mut member = None;
         if let Some(running) = self.member() {
@@ -94,7 +95,7 @@ impl Seat {
             position = position.max(running.last_known().position());
         }
         let seated = self.managers().contains(&self.surroundings.membership.instance);
-        Standing {
+        ManagementState {
             position,
             seated,
             room: self.surroundings.directory.room(),
@@ -109,18 +110,18 @@ impl Seat {
         let (orders, applied) = (self.surroundings.orders.newest(), self.member().map(|member| member.last_known()));
         let ordered = orders.as_ref().and_then(|orders| orders.model.as_deref());
         let newest = ordered.into_iter().chain(applied.as_deref()).max_by_key(|model| model.position())?;
-        (newest.level >= ERAS_LEVEL && newest.position() > known).then(|| newest.clone())
+        (newest.level >= GENERATIONS_LEVEL && newest.position() > known).then(|| newest.clone())
     }
 
     /// The answer of another instance, or what can be told without.
-    async fn ask<T: DeserializeOwned>(&self, to: InstanceNumber, ask: &Ask) -> Result<T, Heard> {
+    async fn ask<T: DeserializeOwned>(&self, to: InstanceNumber, ask: &Ask) -> Result<T, SurveyResponse> {
         let message = Bytes::from(serde_json::to_vec(ask).expect("a question has no unserialisable parts"));
         match tokio::time::timeout(ANSWER_MAX, self.surroundings.raft.peers().call(to, Class::Bulk, SERVICE, message))
             .await
         {
-            Ok(Ok(bytes)) => serde_json::from_slice(&bytes).map_err(|_| Heard::Alive),
-            Ok(Err(CallError::Refused { .. })) => Err(Heard::Alive),
-            Ok(Err(_)) | Err(_) => Err(Heard::Silent),
+            Ok(Ok(bytes)) => serde_json::from_slice(&bytes).map_err(|_| SurveyResponse::Alive),
+            Ok(Err(CallError::Refused { .. })) => Err(SurveyResponse::Alive),
+            Ok(Err(_)) | Err(_) => Err(SurveyResponse::Silent),
         }
     }
 
@@ -142,7 +143,7 @@ impl Seat {
         // The upgrade may have been finalised while this instance was away.
         others.retain(|other| {
             *other != self.surroundings.membership.instance
-                && levels.get(other).is_none_or(|level| *level >= ERAS_LEVEL)
+                && levels.get(other).is_none_or(|level| *level >= GENERATIONS_LEVEL)
         });
         others.sort_unstable();
         others
@@ -199,14 +200,14 @@ impl Seat {
         join_all(configured.into_iter().map(watch)).await;
     }
 
-    async fn hear(&self, instance: InstanceNumber) -> Heard {
+    async fn hear(&self, instance: InstanceNumber) -> SurveyResponse {
         if instance == self.surroundings.membership.instance {
-            return Heard::Standing(self.standing().await);
+            return SurveyResponse::Standing(self.standing().await);
         }
         if self.surroundings.raft.peers().unreachable(instance) == Some(true) {
             tokio::time::sleep(REDIAL).await;
         }
-        self.ask(instance, &Ask::Standing).await.map_or_else(|heard| heard, Heard::Standing)
+        self.ask(instance, &Ask::Standing).await.map_or_else(|heard| heard, SurveyResponse::Standing)
     }
 
     /// Asks all instances, also those that only a newer state names, which is taken over.
@@ -230,14 +231,14 @@ impl Seat {
                 join_all(unasked.into_iter().map(|number| async move { (number, self.hear(number).await) })).await,
             );
             for (number, heard) in &heard {
-                if matches!(heard, Heard::Standing(standing) if standing.position > kept.position()) {
+                if matches!(heard, SurveyResponse::Standing(standing) if standing.position > kept.position()) {
                     self.learn_from(*number, kept.position()).await;
                 }
             }
         };
         let model = orders.model.as_deref();
         let seats = model.map(Model::seats).unwrap_or_default();
-        let instances = orders.instances.iter().map(|known| Surveyed {
+        let instances = orders.instances.iter().map(|known| SurveyedInstance {
             number: known.number,
             name: known.name.clone(),
             address: known.peer_address.clone(),
@@ -246,7 +247,7 @@ impl Seat {
                 .and_then(|model| model.instances.get(&known.number))
                 .is_some_and(|known| known.spec.management),
             leaving: model.is_some_and(|model| model.topology.wanted.leaving.contains(&known.number)),
-            heard: heard.remove(&known.number).unwrap_or(Heard::Silent),
+            heard: heard.remove(&known.number).unwrap_or(SurveyResponse::Silent),
         });
         Ok(Survey { position: orders.position(), level: orders.level, instances: instances.collect() })
     }

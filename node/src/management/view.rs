@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use quorate_management::status::{LiveView, Unreachable};
+use quorate_management::service::{LiveView, Unreachable};
 use quorate_management::{ElementNumber, InstanceNumber, Model, Status};
 use tokio::time::Instant;
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_files::may_exist;
-use quorate_management::orders::{ElementOrder, Goal};
-use quorate_management::repair::LOST_FILES;
+use quorate_management::planning::desired_state::{DesiredElement, Goal};
+use quorate_management::planning::repair::LOST_FILES;
 use quorate_management::{ElementNumber, Status};
 use quorate_raft::{Group, GroupId, GroupOptions, Member, beat};
 use quorate_txn::failpoint;
@@ -95,7 +95,7 @@ pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
 }
 
 /// Waits until an element's timers must be checked again.
-async fn next_tick(state: &State, order: &ElementOrder) {
+async fn next_tick(state: &State, order: &DesiredElement) {
     // A witness that becomes leader must transfer leadership before any request can be served.
     let settled =
         state.status == Status::Opened && order.moving().is_none() && !order.witnesses().contains(&order.element);
@@ -117,14 +117,14 @@ fn is_idle(element: &Element) -> bool {
 }
 
 /// Whether an element that should be loaded is waiting for its predecessor to be destroyed.
-fn is_waiting(state: &State, order: &ElementOrder) -> bool {
+fn is_waiting(state: &State, order: &DesiredElement) -> bool {
     matches!(order.goal, Goal::Open | Goal::Loaded)
         && state.failed_at != Some(order.attempt)
         && state.status != Status::WaitingForSeed
 }
 
 /// Takes one step towards the order; `false` if there is nothing to do now.
-async fn step(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) -> bool {
+async fn step(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) -> bool {
     let state = entry.state.lock().clone();
     // A failed step is not retried automatically, but other steps run: an element that failed to open can be unloaded.
     let failed = match (order.goal, state.status) {
@@ -270,11 +270,11 @@ fn loading(group: &Group) -> Option<String> {
 }
 
 /// The replica from which an element has yet to be created, and that replica's set.
-fn seed(elements: &Elements, order: &ElementOrder) -> Option<(ElementNumber, SetId)> {
+fn seed(elements: &Elements, order: &DesiredElement) -> Option<(ElementNumber, SetId)> {
     order.seed.filter(|_| !order.created && !element::is_made(&elements.context.directory.element(order.element)))
 }
 
-async fn load(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) {
+async fn load(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) {
     let context = &elements.context;
     let directory = context.directory.element(order.element);
     let creating = !order.created && !element::is_made(&directory);
@@ -334,7 +334,7 @@ async fn load(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) {
 async fn wait_for_seed(
     elements: &Elements,
     entry: &Entry,
-    order: &ElementOrder,
+    order: &DesiredElement,
     copy: Arc<Element>,
     is_forgetful: bool,
 ) {
@@ -355,7 +355,7 @@ async fn wait_for_seed(
 async fn start_group(
     context: &ElementContext,
     element: &Arc<Element>,
-    order: &ElementOrder,
+    order: &DesiredElement,
 ) -> Result<Group, std::io::Error> {
     let options = GroupOptions {
         id: GroupId { database: order.database, set: order.set },
@@ -372,7 +372,7 @@ async fn start_group(
 /// How long an element without members waits before bootstrapping its group; `None` if it is no initial member. The
 /// preferred leader starts at once, and the others follow in turn in case it is down. All write the same first entry,
 /// so concurrent attempts are safe.
-fn bootstrap_delay(order: &ElementOrder) -> Option<Duration> {
+fn bootstrap_delay(order: &DesiredElement) -> Option<Duration> {
     let place = |element| order.members.iter().position(|member| member.element == element);
     let (own, first) = (place(order.element)?, place(order.preferred_leader)?);
     let turn = (own + order.members.len() - first) % order.members.len();
@@ -380,7 +380,7 @@ fn bootstrap_delay(order: &ElementOrder) -> Option<Duration> {
 }
 
 /// Bootstraps the group. Returns false if this element has already voted for another that is bootstrapping it.
-async fn bootstrap(elements: &Elements, group: &Group, order: &ElementOrder) -> bool {
+async fn bootstrap(elements: &Elements, group: &Group, order: &DesiredElement) -> bool {
     let members: BTreeMap<_, _> =
         order.members.iter().map(|place| (place.element, Member { instance: place.instance })).collect();
     let bootstrapping = {
@@ -397,7 +397,7 @@ async fn bootstrap(elements: &Elements, group: &Group, order: &ElementOrder) -> 
 /// Transfers leadership if needed, and returns whether another full replica leads, so that this one can close
 /// unnoticed. Removed files stay readable while they are open, and without another leader they are the best remaining
 /// copy. A leading witness has no rows, and may need this replica to take over.
-async fn resign_leadership(element: &Element, order: &ElementOrder) -> bool {
+async fn resign_leadership(element: &Element, order: &DesiredElement) -> bool {
     let Some(group) = element.group() else { return false };
     let others = order.members.iter().filter(|member| order.is_another_copy(member.element));
     if group.term().is_none() {
@@ -416,7 +416,7 @@ async fn resign_leadership(element: &Element, order: &ElementOrder) -> bool {
     false
 }
 
-async fn unload(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) {
+async fn unload(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) {
     elements.serving.write().remove(&(order.database, order.set));
     let element = entry.state.lock().element.take();
     let Some(element) = element else { return };
@@ -426,7 +426,7 @@ async fn unload(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) {
     }
 }
 
-fn destroy(elements: &Arc<Elements>, entry: &Entry, order: &ElementOrder) {
+fn destroy(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) {
     elements.set_status(entry, Status::Destroying, "");
     if failpoint::fails("element.destroy") {
         return elements.set_status(entry, Status::DestroyFailed, "failpoint element.destroy");

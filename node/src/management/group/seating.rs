@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_management::Command;
-use quorate_management::managers::Stage;
+use quorate_management::model::managers::Stage;
+use quorate_management::service::survey::MemberState;
 use quorate_management::service::{ACTIVE_TIMEOUT, PortError};
-use quorate_management::survey::MemberStanding;
 use quorate_raft::{Member, QUORUM_WAIT};
 use tokio::time::{Instant, timeout};
 
@@ -19,10 +19,10 @@ const PROOF_MAX: Duration = Duration::from_secs(1);
 
 impl ManagementGroup {
     /// What this member says of itself.
-    pub async fn standing(&self) -> MemberStanding {
+    pub async fn standing(&self) -> MemberState {
         let decides = matches!(timeout(PROOF_MAX, self.read()).await, Ok(Ok(_)));
         let (leads, since_ms) = self.note_role();
-        MemberStanding {
+        MemberState {
             leads,
             decides,
             term: self.group.current_term(),
