@@ -84,7 +84,7 @@ def run_checks(program: str, context: Context, logs: Path) -> dict[str, bool]:
             else:
                 passed.add(check.step)
                 verdict = "passes"
-        print(f"{program:<12}{check.name:<26}{time.monotonic() - started:6.1f} s  {verdict}", flush=True)
+        print(f"{program:<15}{check.name:<26}{time.monotonic() - started:6.1f} s  {verdict}", flush=True)
         results[f"{program} {check.name}"] = check.step in passed
     return results
 

@@ -10,12 +10,15 @@ import os
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import TypeVar
 
 from .harness import process
 from .harness.ports import Ports, is_listening
 from .harness.process import HarnessError
 from .harness.servers import Database
 from .installers import Installer
+
+T = TypeVar("T")
 
 
 class Context:
@@ -52,6 +55,10 @@ class Context:
         self._cleanup.enter_context(
             process.service(command, log=log, ready=lambda: is_listening(port), env=self.environment)
         )
+
+    def keep(self, resource: contextlib.AbstractContextManager[T]) -> T:
+        """Enters a context manager, and leaves it after the program's last check."""
+        return self._cleanup.enter_context(resource)
 
     def expect_sql(self, query: str, expected: str) -> None:
         """Checks the database's content through psql, independently of the program."""
