@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from . import determinism
 from .corpus import RegressionFile
 from .replay import Answers
+from .scope import Scope
 from .script import Statement
 from .session import Answer, Result
 
@@ -36,14 +37,18 @@ class Judgement:
     reason: str
     expected: Answer
     actual: Answer
+    exclusion: str
+    """Why the statement is out of scope (see scope.py). Empty if it is in scope."""
 
 
 def judge(file: RegressionFile, answers: Sequence[Answers]) -> Iterator[Judgement]:
     """Judges all statements of a file except its setup, EXPLAIN, and those that time out on the reference."""
     # The mirror cannot follow a write that only Quorate accepts, so the written objects differ from then on.
     diverged: set[str] = set()
+    scope = Scope()
     pairs = zip(file.setup + file.statements, answers, strict=True)
     for number, (statement, answer) in enumerate(pairs, 1 - len(file.setup)):
+        exclusion = scope.exclusion(statement, succeeded=not answer.reference.sqlstate)
         if determinism.is_plan(statement) or answer.reference.sqlstate == "57014":
             continue
         expected, actual = answer.reference, answer.quorate
@@ -67,7 +72,7 @@ def judge(file: RegressionFile, answers: Sequence[Answers]) -> Iterator[Judgemen
             elif statement.tokens[0] == "create":
                 diverged.discard(target[1])
         if number > 0:
-            yield Judgement(number, statement, verdict, reason, expected, actual)
+            yield Judgement(number, statement, verdict, reason, expected, actual, exclusion)
 
 
 def difference(statement: Statement, expected: Answer, actual: Answer) -> str:

@@ -28,7 +28,8 @@ _DDL = """
     create_table create_table_like select_into create_view alter_table constraints foreign_key identity generated
     sequence drop_if_exists temp
 """
-FILES = f"{_TYPES} {_QUERIES} {_DML} {_DDL}".split()
+_ROUTINES = "updatable_views matview create_function_sql create_procedure plpgsql triggers rowsecurity"
+FILES = f"{_TYPES} {_QUERIES} {_DML} {_DDL} {_ROUTINES}".split()
 
 # Files that query the tables of other files, besides those of test_setup.
 _DEPENDENCIES = {"horology": ("time", "timetz", "date", "timestamp", "timestamptz", "interval")}

@@ -12,13 +12,19 @@ _SHOWN_CHARACTERS = 300
 
 
 def table_header() -> str:
-    return _table_line("file", ["statements", *(verdict.value for verdict in Verdict), "% equal", "seconds"])
+    verdicts = (verdict.value for verdict in Verdict)
+    return _table_line("file", ["statements", *verdicts, "% equal", "in scope", "% of these", "seconds"])
 
 
 def table_row(name: str, judgements: Sequence[Judgement], seconds: float) -> str:
     counts = Counter(judgement.verdict for judgement in judgements)
-    share = f"{100 * counts[Verdict.EQUAL] / len(judgements):.1f}"
-    return _table_line(name, [len(judgements), *(counts[verdict] for verdict in Verdict), share, f"{seconds:.1f}"])
+    in_scope = [judgement for judgement in judgements if not judgement.exclusion]
+    shares = [_percent_equal(judgements), len(in_scope), _percent_equal(in_scope)]
+    return _table_line(name, [len(judgements), *(counts[verdict] for verdict in Verdict), *shares, f"{seconds:.1f}"])
+
+
+def _percent_equal(judgements: Sequence[Judgement]) -> str:
+    return f"{100 * sum(it.verdict == Verdict.EQUAL for it in judgements) / len(judgements):.1f}" if judgements else "-"
 
 
 def _table_line(name: str, cells: Iterable[object]) -> str:
@@ -26,16 +32,24 @@ def _table_line(name: str, cells: Iterable[object]) -> str:
 
 
 def write(folder: Path, judgements: Mapping[str, Sequence[Judgement]]) -> None:
-    """Writes one file per verdict, such as different.txt."""
+    """Writes one file per verdict, such as different.txt, and out-of-scope.txt."""
     folder.mkdir(parents=True, exist_ok=True)
     for verdict in set(Verdict) - {Verdict.EQUAL}:
         entries = [describe(name, it) for name, file in judgements.items() for it in file if it.verdict == verdict]
         (folder / f"{verdict.value.replace(' ', '-')}.txt").write_text("\n".join(entries), encoding="utf-8")
+    excluded = [
+        f"{name}.sql:{it.statement.line} ({it.exclusion}): {' '.join(it.statement.sql.split())[:_SHOWN_CHARACTERS]}\n"
+        for name, file in judgements.items()
+        for it in file
+        if it.exclusion
+    ]
+    (folder / "out-of-scope.txt").write_text("".join(excluded), encoding="utf-8")
 
 
 def describe(name: str, judgement: Judgement) -> str:
+    scope = f" (out of scope: {judgement.exclusion})" if judgement.exclusion else ""
     lines = [
-        f"== {name}.sql:{judgement.statement.line}, statement {judgement.number}: {judgement.reason}",
+        f"== {name}.sql:{judgement.statement.line}, statement {judgement.number}: {judgement.reason}{scope}",
         f"{judgement.statement.sql};",
         "-- PostgreSQL",
         *_describe_answer(judgement.expected, judgement.actual),
