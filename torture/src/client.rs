@@ -106,7 +106,17 @@ impl Client {
     /// Runs a statement whose columns are integers, or texts of integers and blanks. A row is all its integers; NULL adds none.
     pub async fn rows(&mut self, sql: impl Into<String>) -> Result<Vec<Vec<i64>>, Failure> {
         let sql = sql.into();
-        let may_commit = !self.in_block && !sql.starts_with("SELECT");
+        let may_write = !sql.starts_with("SELECT");
+        self.query(sql, may_write).await
+    }
+
+    /// Like [`Client::rows`], for a SELECT that calls a function that writes.
+    pub async fn call(&mut self, sql: String) -> Result<Vec<Vec<i64>>, Failure> {
+        self.query(sql, true).await
+    }
+
+    async fn query(&mut self, sql: String, may_write: bool) -> Result<Vec<Vec<i64>>, Failure> {
+        let may_commit = !self.in_block && may_write;
         self.statements.push(sql.clone());
         let mut rows = Vec::new();
         for message in answer(self.session.simple_query(&sql), may_commit).await? {

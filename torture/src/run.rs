@@ -13,8 +13,10 @@ use rand::rngs::StdRng;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio_postgres::Config;
+use tokio_postgres::error::SqlState;
 use tokio_util::sync::CancellationToken;
 
+use crate::client::Failure;
 use crate::grid::operator::Operator;
 use crate::grid::{self, Grid};
 use crate::history::{Chronicle, Clock};
@@ -166,9 +168,17 @@ pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
             .await
             .with_context(|| format!("connect to gateway {}", number + 1))?;
     }
-    let mut clients = Vec::new();
-    for kind in &kinds {
-        clients.push((kind.prepare)(&stage).await.with_context(|| format!("prepare {}", kind.name))?);
+    let (mut prepared, mut clients) = (Vec::new(), Vec::new());
+    for kind in kinds {
+        match (kind.prepare)(&stage).await {
+            Err(error) if kind.needs_routines && options.workloads.is_empty() && is_unsupported(&error) => {
+                tell(format_args!("Skipping the workload {}: {}", kind.name, error.root_cause()));
+            }
+            result => {
+                clients.push(result.with_context(|| format!("prepare {}", kind.name))?);
+                prepared.push(kind);
+            }
+        }
     }
     if let Some(grid) = &grid {
         // Without its tables a grid could not show which commits it has lost.
@@ -211,7 +221,7 @@ pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
     if let (Ok(()), Some(grid)) = (&whole, &mut grid) {
         whole = unless_signalled(grid.verify()).await.flatten();
     }
-    for kind in kinds {
+    for kind in prepared {
         chronicle
             .workloads
             .push((kind.name.to_owned(), workload::history_file(&stage.directory, kind.name).metadata()?.len()));
@@ -221,6 +231,11 @@ pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
     std::fs::write(stage.directory.join(Chronicle::FILE), serde_json::to_vec_pretty(&chronicle)?)
         .context("write down the run")?;
     Ok(stage.directory.clone())
+}
+
+/// Whether the server refused a statement because it lacks the feature.
+fn is_unsupported(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<Failure>().is_some_and(|failure| failure.state == Some(SqlState::FEATURE_NOT_SUPPORTED))
 }
 
 /// Ends at the next Ctrl-C, SIGTERM or hang-up.

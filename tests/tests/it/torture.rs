@@ -56,6 +56,12 @@ fn nothing_is_found_in_reads_by_lease() {
     assert!(run(line, &[], &[0]).starts_with("No anomaly found"));
 }
 
+#[test]
+fn functions_and_triggers_take_effect_exactly_once_under_kills_and_partitions() {
+    let said = run("--time 7s --fault-time 1s --seed 1 --faults kill,partition --workloads audit", &[], &[0]);
+    assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
+}
+
 fn without(rule: &str, line: &str, anomaly: &str) {
     hunt(&format!("--failpoint rule.{rule}=break {line}"), &[anomaly]);
 }
@@ -103,7 +109,7 @@ async fn postgresql_shows_what_its_levels_are_known_for() {
     );
     // Not `schema`: a table that PostgreSQL rewrites looks empty to older snapshots, at every level.
     let workloads =
-        "--workloads register,list-append,rw-register,long-fork,write-skew,bank,set,queue,unique,foreign-key";
+        "--workloads register,list-append,rw-register,long-fork,write-skew,bank,set,queue,unique,foreign-key,audit";
     let said =
         hunt(&format!("{} {workloads}", at("repeatable-read")), &["G2-item in list-append", "G2-item in write-skew"]);
     let mut found = said

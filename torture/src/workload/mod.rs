@@ -1,5 +1,6 @@
 //! What clients do. A workload has tables of its own, thinks of operations, turns them into SQL, and judges their history.
 
+mod audit;
 mod bank;
 mod drive;
 mod foreign_key;
@@ -31,6 +32,8 @@ trait Workload: Default + 'static {
     const NAME: &str;
     /// Whether it cannot do without indexes, constraints or sequences.
     const NEEDS_INDEXES: bool = false;
+    /// Whether it needs PL/pgSQL functions and triggers.
+    const NEEDS_ROUTINES: bool = false;
 
     /// An operation, with room for what it sees. It is stored as `{"f": …, "value": …}`.
     type Action: Clone + Serialize + DeserializeOwned;
@@ -61,6 +64,8 @@ pub struct Kind {
     pub name: &'static str,
     /// Whether it needs feature level 2.
     pub needs_indexes: bool,
+    /// Whether it needs feature level 3.
+    pub needs_routines: bool,
     /// Makes its tables, and gives its clients.
     pub prepare: for<'a> fn(&'a Stage) -> LocalBoxFuture<'a, anyhow::Result<Clients<'a>>>,
     /// Judges the history in a file.
@@ -80,12 +85,14 @@ pub const ALL: &[Kind] = &[
     kind::<unique::Unique>(),
     kind::<foreign_key::ForeignKey>(),
     kind::<schema::Schema>(),
+    kind::<audit::Audit>(),
 ];
 
 const fn kind<W: Workload>() -> Kind {
     Kind {
         name: W::NAME,
         needs_indexes: W::NEEDS_INDEXES,
+        needs_routines: W::NEEDS_ROUTINES,
         prepare: |stage| Box::pin(drive::prepare::<W>(stage)),
         check: |file| {
             let mut found = Anomalies::default();
