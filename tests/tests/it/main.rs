@@ -62,6 +62,7 @@ mod recovery;
 mod refusals;
 mod released;
 mod rest;
+mod routines;
 mod rows_read;
 mod savepoints;
 mod schema_races;

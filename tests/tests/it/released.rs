@@ -22,7 +22,7 @@ const FIRST: &str = "496a7fb";
 const SECOND: &str = "83fbcf3";
 const ACCOUNTS: i64 = 60;
 /// Statements whose result a released version could not read, with their error before the upgrade is finalized.
-const NEEDS_LEVEL_3: [(&str, &str); 9] = [
+const NEEDS_LEVEL_3: [(&str, &str); 16] = [
     ("CREATE TABLE documents (doc jsonb)", "0A000"),
     ("CREATE TYPE mood AS ENUM ('glad')", "0A000"),
     ("ALTER TABLE plain ADD wide numeric(50)", "0A000"),
@@ -32,6 +32,13 @@ const NEEDS_LEVEL_3: [(&str, &str); 9] = [
     ("INSERT INTO plain (n) VALUES (1e50 + 1)", "0A000"),
     ("INSERT INTO plain (a) VALUES ('{{1},{2}}')", "0A000"),
     ("INSERT INTO plain (v) VALUES (repeat('x', 2000000))", "54000"),
+    ("CREATE VIEW plain_view AS SELECT n FROM plain", "0A000"),
+    ("CREATE MATERIALIZED VIEW plain_count AS SELECT count(*) FROM plain", "0A000"),
+    ("CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'", "0A000"),
+    ("CREATE PROCEDURE clear() LANGUAGE sql AS 'DELETE FROM plain'", "0A000"),
+    ("CREATE TRIGGER keep BEFORE INSERT ON plain FOR EACH ROW EXECUTE FUNCTION keep()", "0A000"),
+    ("CREATE POLICY positive ON plain USING (n > 0)", "0A000"),
+    ("ALTER TABLE plain ENABLE ROW LEVEL SECURITY", "0A000"),
 ];
 
 /// Ends an instance as an operator would, and starts it with another program.
